@@ -1,4 +1,4 @@
-//! The connection to whichever master answers.
+//! Connects to the first responsive master, and retries requests on the others.
 
 use crate::failure::Failure;
 use dm_net::Security;
@@ -13,23 +13,22 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-/// When an address has not answered after this time, the next one is dialled as well.
+/// How long to wait for one address before dialling the next one concurrently.
 const NEXT_AFTER: Duration = Duration::from_millis(250);
-/// How long one address may take to connect and to answer the probe; as in DM.
+/// Timeout for connecting to one address and probing it. DM uses the same value.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// Time between two pings while a call waits, so that dmctl does not wait for a frozen master for ever.
+/// Interval of the pings during a request, which keep dmctl from waiting indefinitely for a frozen master.
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// Deadline of a ping.
 const PING_WITHIN: Duration = Duration::from_secs(3);
-/// Largest answer.
 const ANSWER_MAX_BYTES: usize = 256 << 20;
-/// A method that no master has. It is refused at once and not forwarded, which shows that the master works.
+/// A method that does not exist. A master rejects it without forwarding, which proves that the process is
+/// responsive.
 const PROBE: &str = "/raftdm.Probe/Answer";
 
-/// What is sent with a request besides its message.
+/// Options that are sent as gRPC metadata.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CallOptions {
-    /// Deadline told to the server.
+    /// The timeout that is sent to the server.
     pub timeout: Option<Duration>,
     /// `start-task --adopt-meta`.
     pub adopt_meta: bool,
@@ -37,35 +36,34 @@ pub struct CallOptions {
     pub with_passwords: bool,
 }
 
-/// A cluster's masters, and the connection to the first that answered.
+/// A client that knows the addresses of a cluster's masters and is connected to one of them.
 #[derive(Clone, Debug)]
 pub struct Masters {
     security: Security,
     addresses: Vec<String>,
-    /// Which of them the connection goes to.
+    /// The address to which `client` is connected.
     address: String,
     client: MasterClient<Channel>,
 }
 
-/// A connected master, or why it does not answer.
+/// A connection to a master, or the reason why there is none.
 enum Dialled {
     Connected(Channel),
     Silent(String),
 }
 
 impl Masters {
-    /// Connects to the first address that answers. They are dialled one after another without waiting for each other's deadline.
+    /// Connects to the first address that responds.
     pub async fn connect(security: Security, addresses: Vec<String>) -> Result<Self, Failure> {
         let (address, client) = first_that_answers(&security, &addresses).await?;
         Ok(Self { security, addresses, address, client })
     }
 
-    /// Whether more than one master was named.
     pub fn are_several(&self) -> bool {
         self.addresses.len() > 1
     }
 
-    /// More addresses, which are dialled after those that it has.
+    /// Appends new master addresses, which are dialled after the known ones.
     pub fn learn(&mut self, addresses: impl IntoIterator<Item = String>) {
         for address in addresses {
             if !self.addresses.contains(&address) {
@@ -74,54 +72,58 @@ impl Masters {
         }
     }
 
-    /// Sends `message`. When the master is gone or says that it is unavailable, dials anew from the first address and
-    /// sends it once more, as DM's dmctl does; when it knows of no leader, asks the others too. The masters take a repeated
-    /// command as one.
+    /// Sends `message` with the RPC `send` and returns the response.
+    ///
+    /// If the master is unavailable, reconnects and retries once, as DM's dmctl does. If the master cannot
+    /// reach a leader, tries the other addresses. All attempts carry the same request ID, so the masters
+    /// execute the command only once.
     pub async fn call<Q: Clone, R>(
         &mut self,
         message: Q,
         options: CallOptions,
         send: impl AsyncFn(MasterClient<Channel>, Request<Q>) -> Result<Response<R>, Status>,
     ) -> Result<R, Failure> {
-        let name = format!("{:032x}", rand::random::<u128>());
-        let mut answer = send(self.client.clone(), request(message.clone(), options, &name)).await;
-        if answer.as_ref().is_err_and(is_worth_repeating) {
+        let request_id = format!("{:032x}", rand::random::<u128>());
+        let mut result = send(self.client.clone(), request(message.clone(), options, &request_id)).await;
+        if result.as_ref().is_err_and(is_worth_repeating) {
             (self.address, self.client) = first_that_answers(&self.security, &self.addresses).await?;
-            answer = send(self.client.clone(), repeated(message.clone(), options, &name)).await;
+            result = send(self.client.clone(), repeated(message.clone(), options, &request_id)).await;
         }
-        // Another master may reach the leader, and another address may be a master's.
-        let mut not_asked = self.addresses.clone();
-        while answer.as_ref().is_err_and(another_may_answer) {
-            not_asked.retain(|address| *address != self.address);
-            if not_asked.is_empty() {
+        // Another master may be able to reach the leader, or this address may not be a master at all.
+        let mut untried = self.addresses.clone();
+        while result.as_ref().is_err_and(another_may_answer) {
+            untried.retain(|address| *address != self.address);
+            if untried.is_empty() {
                 break;
             }
-            let Ok(next) = first_that_answers(&self.security, &not_asked).await else { break };
+            let Ok(next) = first_that_answers(&self.security, &untried).await else { break };
             (self.address, self.client) = next;
-            answer = send(self.client.clone(), repeated(message.clone(), options, &name)).await;
+            result = send(self.client.clone(), repeated(message.clone(), options, &request_id)).await;
         }
-        Ok(answer?.into_inner())
+        Ok(result?.into_inner())
     }
 }
 
-/// The answer to a call that masters of an earlier version don't know: `None` from those.
-pub fn if_known<R>(answer: Result<Response<R>, Status>) -> Result<Response<Option<R>>, Status> {
-    match answer {
+/// Maps the status `Unimplemented`, which masters of earlier releases return for a newer RPC, to `None`.
+pub fn if_known<R>(result: Result<Response<R>, Status>) -> Result<Response<Option<R>>, Status> {
+    match result {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-        answer => answer.map(|response| response.map(Some)),
+        result => result.map(|response| response.map(Some)),
     }
 }
 
-fn repeated<Q>(message: Q, options: CallOptions, name: &str) -> Request<Q> {
-    let mut request = request(message, options, name);
+/// Builds a request that is marked as a retry of the request with the same ID.
+fn repeated<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> {
+    let mut request = request(message, options, request_id);
     request.metadata_mut().insert(REPEATED, MetadataValue::from_static("true"));
     request
 }
 
-fn request<Q>(message: Q, options: CallOptions, name: &str) -> Request<Q> {
+/// Wraps `message` in a gRPC request with the request ID and `options` as metadata.
+fn request<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> {
     let mut request = Request::new(message);
-    if let Ok(name) = name.parse() {
-        request.metadata_mut().insert(REQUEST_ID, name);
+    if let Ok(request_id) = request_id.parse() {
+        request.metadata_mut().insert(REQUEST_ID, request_id);
     }
     if let Some(timeout) = options.timeout {
         request.set_timeout(timeout);
@@ -135,19 +137,22 @@ fn request<Q>(message: Q, options: CallOptions, name: &str) -> Request<Q> {
     request
 }
 
-/// Whether to send the request again: after Unavailable and ResourceExhausted, as in DM, and when the connection broke. That status has a source.
+/// Returns true for `Unavailable` and `ResourceExhausted`, as in DM, and for a broken connection, whose
+/// status has a source error.
 fn is_worth_repeating(status: &Status) -> bool {
     let lost = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
     matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
         || (lost && status.source().is_some())
 }
 
-/// Whether the master could not reach a leader, or this is no master.
+/// Returns true if the master could not reach a leader, or if the address does not implement the RPC.
 fn another_may_answer(status: &Status) -> bool {
     status.code() == Code::Unimplemented
         || status.message().contains(&format!("code={}", ErrorCode::NotLeader.number()))
 }
 
+/// Dials the addresses concurrently, with staggered starts, and returns the first that responds with its
+/// client.
 async fn first_that_answers(
     security: &Security,
     addresses: &[String],
@@ -155,12 +160,12 @@ async fn first_that_answers(
     let client = |channel| MasterClient::new(channel).max_decoding_message_size(ANSWER_MAX_BYTES);
     let mut causes = Vec::new();
     let mut dials = JoinSet::new();
-    let mut not_yet = addresses.iter();
+    let mut undialled = addresses.iter();
     loop {
-        if let Some(address) = not_yet.next() {
+        if let Some(address) = undialled.next() {
             dials.spawn(dial_within(security.clone(), address.clone()));
         }
-        let tried = match not_yet.as_slice() {
+        let tried = match undialled.as_slice() {
             [] => dials.join_next().await,
             _ => match tokio::time::timeout(NEXT_AFTER, dials.join_next()).await {
                 Ok(tried) => tried,
@@ -182,10 +187,11 @@ async fn dial_within(security: Security, address: String) -> Result<(String, Cha
     match tokio::time::timeout(ANSWER_WITHIN, dial(&security, &address)).await {
         Ok(Dialled::Connected(channel)) => Ok((address, channel)),
         Ok(Dialled::Silent(cause)) => Err(format!("{address}: {cause}")),
-        Err(_) => Err(format!("{address}: no answer")),
+        Err(_) => Err(format!("{address}: timed out")),
     }
 }
 
+/// Connects to `address` and probes whether the master responds and accepts this client.
 async fn dial(security: &Security, address: &str) -> Dialled {
     let bare = address.trim_start_matches("http://").trim_start_matches("https://");
     let host = if bare.starts_with(':') { "127.0.0.1" } else { "" };
@@ -198,16 +204,17 @@ async fn dial(security: &Security, address: &str) -> Dialled {
         Ok(channel) => channel,
         Err(error) => return Dialled::Silent(innermost(&error)),
     };
-    // The system accepts connections for a frozen process too: only an answer shows that it works.
+    // The kernel also accepts connections for a frozen process, so only a response proves that the master
+    // works.
     let mut probe = tonic::client::Grpc::new(channel.clone());
     if let Err(error) = probe.ready().await {
         return Dialled::Silent(innermost(&error));
     }
     let codec = tonic_prost::ProstCodec::<(), ()>::default();
     match probe.unary(Request::new(()), PathAndQuery::from_static(PROBE), codec).await {
-        // The connection broke, for example because the master refuses the certificate. The innermost error says why.
+        // The connection broke, for example because the master rejected the certificate.
         Err(status) if status.source().is_some() => Dialled::Silent(innermost(&status)),
-        // The master works and refuses this client.
+        // The master is responsive but rejects this client.
         Err(status) if matches!(status.code(), Code::Unavailable | Code::Unauthenticated) => {
             Dialled::Silent(status.message().to_owned())
         }
@@ -223,7 +230,7 @@ fn innermost(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// Splits and checks a list of addresses: each has a port; a scheme is removed only to look.
+/// Splits a comma-separated list of addresses. Fails if the list is empty or an address has no port.
 pub fn addresses(text: &str) -> Result<Vec<String>, Failure> {
     let items = text.split(',').map(str::trim).filter(|a| !a.is_empty()).map(|address| {
         let bare = address.trim_start_matches("http://").trim_start_matches("https://");

@@ -1,4 +1,4 @@
-//! What every command works with.
+//! The state that all commands share.
 
 use crate::args::Output;
 use crate::client::{CallOptions, Masters};
@@ -7,26 +7,27 @@ use crate::terminal::{Progress, is_attended};
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
 use std::time::Duration;
 
-/// The cluster, and the flags of the whole program.
+/// The connection to the cluster and the global flags.
 #[derive(Debug)]
 pub struct Context {
-    /// The cluster.
+    /// The client for requests to the masters.
     pub masters: Masters,
-    /// Deadline of query-status.
+    /// The value of `--rpc-timeout`.
     pub rpc_timeout: Duration,
-    /// How answers are printed, where the user has said it.
+    /// The output format, if the user has selected one.
     pub output: Option<Output>,
-    /// Of the command that runs.
+    /// The progress indicator of the running command.
     pub(crate) progress: Progress,
 }
 
-/// Whether standard error may show progress. It must not get between the JSON that a script reads from a pseudo-terminal.
+/// Returns true if progress may be drawn on standard error. It must not mix with JSON that a script reads
+/// from a pseudo-terminal.
 pub(crate) fn shows_progress(output: Option<Output>) -> bool {
     is_attended() || output.is_some_and(Output::is_table)
 }
 
 impl Context {
-    /// Whether answers are printed for people.
+    /// Returns true if responses are printed as tables rather than JSON.
     pub fn prints_tables(&self) -> bool {
         self.output.is_some_and(Output::is_table)
     }

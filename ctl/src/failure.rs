@@ -1,35 +1,35 @@
-//! Why a command failed, and what dmctl prints then.
+//! The ways in which a command can fail, with their output and exit codes.
 
 use crate::terminal::visible;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use dm_proto::error::Error;
 use tonic::{Code, Status};
 
-/// A command that did not deliver an answer.
+/// The outcome of a command that did not produce a regular response.
 #[derive(Debug)]
 pub enum Failure {
-    /// Printed after `Error: `.
+    /// An error message, which is printed after `Error: `.
     Message(String),
-    /// The command was used wrongly: its help goes to standard output.
+    /// The arguments are invalid. Holds the command's help, which goes to standard output.
     Usage(String),
-    /// A command that does not exist.
+    /// The command does not exist.
     UnknownCommand(String),
-    /// Not a failure: help was asked for.
+    /// The user requested help. The exit code is 0.
     Help(String),
-    /// The report of `doctor`, which has found something critical.
+    /// A report of `doctor` that has a critical finding.
     Critical(String),
 }
 
-/// Printed after the help of a command.
+/// DM's error message for invalid arguments, which is printed after the help.
 const SEE_OUTPUT: &str = "please check output to see error";
 
 impl Failure {
-    /// A failure with the text of any error.
+    /// Creates a failure from a message or any displayable error.
     pub fn message(text: impl ToString) -> Self {
         Self::Message(text.to_string())
     }
 
-    /// The texts for standard output and for standard error.
+    /// Returns the texts to print on standard output and on standard error.
     pub fn texts(&self) -> (String, String) {
         match self {
             Self::Message(text) => (String::new(), format!("Error: {}\n", visible(text))),
@@ -41,7 +41,7 @@ impl Failure {
         }
     }
 
-    /// Exit code of a one-shot command.
+    /// Returns the exit code of dmctl outside the interactive mode.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Help(_) => 0,
@@ -50,7 +50,8 @@ impl Failure {
         }
     }
 
-    /// An error of clap, in the words of DM's dmctl. `root` gives the help texts.
+    /// Converts a command-line parsing error to the wording of DM's dmctl. `root` and the arguments `words`
+    /// select the help text.
     pub fn from_clap(error: &clap::Error, mut root: clap::Command, words: &[String]) -> Self {
         let context = |kind| match error.get(kind) {
             Some(ContextValue::String(text)) => text.clone(),
@@ -81,7 +82,7 @@ impl Failure {
             ErrorKind::TooManyValues if flag.starts_with('-') => {
                 let value = context(ContextKind::InvalidValue);
                 Self::Message(format!(
-                    "invalid argument \"{value}\" for \"{flag}\" flag: true or false is possible"
+                    "invalid argument \"{value}\" for \"{flag}\" flag: expected true or false"
                 ))
             }
             ErrorKind::InvalidSubcommand
@@ -90,7 +91,7 @@ impl Failure {
             | ErrorKind::UnknownArgument
             | ErrorKind::TooManyValues => usage(),
             _ => {
-                // The error, and what would be right.
+                // The first paragraph has the error and the valid values.
                 let text = error.render().to_string();
                 let lines: Vec<&str> =
                     text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
@@ -106,7 +107,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// A gRPC error as grpc-go prints it.
+/// Formats a gRPC error as grpc-go does.
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let code = match status.code() {
@@ -115,7 +116,8 @@ impl From<Status> for Failure {
         };
         let message = match status.message() {
             "" if status.code() == Code::Unimplemented => {
-                "this address does not serve the command: it takes the `master-addr` of a dm-master, whose port is 8261 by default"
+                "the server does not support this command: specify the `master-addr` of a dm-master, \
+                 whose port is 8261 by default"
             }
             message => message,
         };

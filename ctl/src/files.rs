@@ -1,9 +1,10 @@
-//! Files that are named on the command line.
+//! Reads the files that are named on the command line.
 
 use crate::failure::Failure;
 use dm_proto::config::{TaskConfig, with_tls_files};
 
-/// The name of a task, which may be given as its file.
+/// Returns the task name from the file if `word` is the path of a valid task file, and `word` itself
+/// otherwise.
 pub fn task_name(word: String) -> String {
     if !word.ends_with(".yaml") && !word.ends_with(".yml") {
         return word;
@@ -12,35 +13,36 @@ pub fn task_name(word: String) -> String {
     text.and_then(|text| TaskConfig::check_yaml(&text).ok().flatten()).unwrap_or(word)
 }
 
-/// A source or task file with the content of the certificate files that it names, which may exist only on this machine. If one can't be read
-/// here, the master tries to read it.
+/// Reads a source or task file and embeds the certificate files that it names, because they may exist only on
+/// this machine. If one of them is unreadable, returns the file unchanged, and the master tries to read them.
 pub fn read_config(path: &str) -> Result<String, Failure> {
     let text = read_file(path)?;
     Ok(with_tls_files(&text).unwrap_or(text))
 }
 
+/// Reads a text file in UTF-8 or UTF-16.
 pub fn read_file(path: &str) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(|error| Failure::message(format!("open {path}: {error}")))?;
-    text(bytes).map_err(|why| Failure::message(format!("read {path}: {why}")))
+    text(bytes).map_err(|reason| Failure::message(format!("cannot read {path}: {reason}")))
 }
 
-/// Text in UTF-8, or in UTF-16, as editors and shells of Windows write it.
+/// Decodes UTF-8, or the UTF-16 that Windows editors and shells write, and removes a byte order mark.
 fn text(bytes: Vec<u8>) -> Result<String, String> {
     let pairs = |from_pair: fn([u8; 2]) -> u16| {
         let (pairs, odd) = bytes.as_chunks::<2>();
         let text = String::from_utf16(&pairs.iter().copied().map(from_pair).collect::<Vec<_>>());
         text.ok()
             .filter(|_| odd.is_empty())
-            .ok_or_else(|| "its UTF-16 is damaged: save it as UTF-8".to_owned())
+            .ok_or_else(|| "the file is not valid UTF-16: save it as UTF-8".to_owned())
     };
-    // The first character of a file that people write is ASCII, if it is no mark.
+    // Without a byte order mark, assume that the first character is ASCII.
     let text = match bytes.as_slice() {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => pairs(u16::from_le_bytes)?,
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => pairs(u16::from_be_bytes)?,
         _ => String::from_utf8(bytes).map_err(|error| {
             let before = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-            format!("line {line} is not in UTF-8: save it as UTF-8")
+            format!("line {line} is not valid UTF-8: save the file as UTF-8")
         })?,
     };
     Ok(text.strip_prefix('\u{feff}').map_or_else(|| text.clone(), str::to_owned))
@@ -51,7 +53,7 @@ mod tests {
     use super::text;
 
     #[test]
-    fn files_of_windows_are_read() {
+    fn decodes_windows_encodings() {
         let written = "name: größe\n";
         let le: Vec<u8> = written.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let be: Vec<u8> = written.encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -66,7 +68,7 @@ mod tests {
         ] {
             assert_eq!(text(bytes).unwrap(), written);
         }
-        assert!(text(b"a: 1\nb: gr\xf6\xdfe".to_vec()).unwrap_err().contains("line 2 is not in UTF-8"));
+        assert!(text(b"a: 1\nb: gr\xf6\xdfe".to_vec()).unwrap_err().contains("line 2 is not valid UTF-8"));
         assert!(text(le[..5].to_vec()).is_err());
         assert_eq!(text(Vec::new()).unwrap(), "");
     }

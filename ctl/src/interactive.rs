@@ -1,4 +1,4 @@
-//! Commands line by line, from a terminal or a pipe, until the input ends.
+//! The interactive mode, which reads one command per line from a terminal or a pipe.
 
 use crate::args::{Line, plain_flags};
 use crate::commands;
@@ -11,10 +11,10 @@ use clap::{CommandFactory, Parser};
 use std::io::IsTerminal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// Longest line that is read.
 const LINE_MAX_BYTES: u64 = 16 << 20;
 
-/// Reads, runs, prints; a command that fails does not end it.
+/// Runs commands from standard input until `exit` or the end of the input. A failed command does not end the
+/// loop.
 pub async fn run(context: &mut Context) -> Result<(), Failure> {
     let terminal = std::io::stdin().is_terminal();
     let mut input = BufReader::new(tokio::io::stdin());
@@ -30,8 +30,8 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
         let line = String::from_utf8_lossy(&bytes);
         let words = match shell_words::split(&line) {
             Ok(words) => words,
-            Err(why) => {
-                say(&format!("fail to split: {why}\n"));
+            Err(reason) => {
+                say(&format!("fail to split: {reason}\n"));
                 continue;
             }
         };
@@ -55,6 +55,7 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
     }
 }
 
+/// Parses the arguments of one input line, runs the command and returns its output.
 async fn execute(context: &mut Context, words: &[String]) -> Result<String, Failure> {
     let words = plain_flags(words.to_vec(), &Line::command());
     let line = Line::try_parse_from(&words).map_err(|e| Failure::from_clap(&e, Line::command(), &words))?;

@@ -1,4 +1,4 @@
-//! Messages as JSON in the form of DM's dmctl: gogo's jsonpb, defaults printed, four blanks of indent.
+//! Formats messages as DM's dmctl does: gogo's jsonpb, with default values and an indent of four spaces.
 
 use crate::failure::Failure;
 use prost::Message;
@@ -10,7 +10,7 @@ const STEP: &str = "    ";
 /// DM has no such field. It is omitted when empty, so the status of a healthy task matches DM's output.
 const FINDINGS: &str = "pb.SubTaskStatus.findings";
 
-/// Prints `message`, whose type is `pb.<name>`.
+/// Returns `message`, whose protobuf type is `pb.<name>`, as JSON in DM's format.
 pub fn print(message: &impl Message, name: &str) -> Result<String, Failure> {
     static POOL: OnceLock<Result<DescriptorPool, String>> = OnceLock::new();
     let pool = POOL
@@ -18,7 +18,9 @@ pub fn print(message: &impl Message, name: &str) -> Result<String, Failure> {
         .as_ref()
         .map_err(Failure::message)?;
     let kind = pool.get_message_by_name(&format!("pb.{name}"));
-    let kind = kind.ok_or_else(|| Failure::message(format!("no message pb.{name}")))?;
+    let kind = kind.ok_or_else(|| {
+        Failure::message(format!("cannot format the response: unknown protobuf message type pb.{name}"))
+    })?;
     let message =
         DynamicMessage::decode(kind, message.encode_to_vec().as_slice()).map_err(Failure::message)?;
     let mut out = String::new();
@@ -26,6 +28,7 @@ pub fn print(message: &impl Message, name: &str) -> Result<String, Failure> {
     Ok(out)
 }
 
+/// Appends `message` to `out` as a JSON object.
 fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
     let inner = format!("{indent}{STEP}");
     out.push_str("{\n");
@@ -50,6 +53,7 @@ fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
     let _ = write!(out, "\n{indent}}}");
 }
 
+/// Appends the value of a repeated, map or singular field to `out` as JSON.
 fn write_field(out: &mut String, field: &FieldDescriptor, value: &Value, indent: &str) {
     let inner = format!("{indent}{STEP}");
     match value {
@@ -79,8 +83,9 @@ fn write_field(out: &mut String, field: &FieldDescriptor, value: &Value, indent:
     }
 }
 
+/// Appends a scalar or a message to `out` as JSON. 64-bit integers become strings.
 fn write_value(out: &mut String, kind: &Kind, value: &Value, indent: &str) {
-    // Writing to a String can't fail.
+    // Writing to a String cannot fail.
     let _ = match value {
         Value::Bool(v) => write!(out, "{v}"),
         Value::I32(v) => write!(out, "{v}"),
@@ -124,7 +129,7 @@ fn key_text(key: &MapKey) -> String {
     }
 }
 
-/// As Go prints it: shortest digits, an exponent below 1e-6 and from 1e21.
+/// Formats a float as Go does: with the fewest digits, and with an exponent below 1e-6 and from 1e21.
 fn double(value: f64) -> String {
     let size = value.abs();
     if value.is_nan() {
@@ -139,7 +144,7 @@ fn double(value: f64) -> String {
     }
 }
 
-/// A JSON string with Go's HTML escapes.
+/// Appends `text` to `out` as a JSON string with Go's HTML escapes.
 pub fn quote(out: &mut String, text: &str) {
     out.push('"');
     for c in text.chars() {
@@ -160,12 +165,14 @@ pub fn quote(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Characters that Go escapes so that JSON may stand in HTML and JavaScript, and those that a terminal obeys.
+/// Returns true for the characters that Go escapes to make JSON safe in HTML and JavaScript, and for DEL and
+/// the C1 controls.
 fn html(c: char) -> bool {
     matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{7f}'..='\u{9f}')
 }
 
-/// Objects that dmctl makes itself: encoding/json's form, where empty lists are `[]`.
+/// Formats a value that is not a protobuf message like Go's encoding/json, which prints an empty list as
+/// `[]`.
 pub fn plain(value: &impl serde::Serialize) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(STEP.as_bytes());
@@ -173,7 +180,7 @@ pub fn plain(value: &impl serde::Serialize) -> Result<String, Failure> {
         .serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))
         .map_err(Failure::message)?;
     let text = String::from_utf8(bytes).map_err(Failure::message)?;
-    // These characters stand only inside strings, so escaping them afterwards is safe.
+    // These characters occur only inside strings, so escaping them afterwards is safe.
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         if html(c) {

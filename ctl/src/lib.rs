@@ -1,4 +1,4 @@
-//! The operator's tool: one command, or commands line by line, against whichever master answers.
+//! dmctl, the command-line client of a raft-dm cluster. It runs one command, or reads commands line by line.
 
 pub mod args;
 pub mod client;
@@ -29,10 +29,10 @@ use std::io::{IsTerminal, Write};
 use terminal::{Line, Progress, Screen, Tone, is_attended};
 use tokio::signal::unix::SignalKind;
 
-/// For a person who gets the status as JSON without having asked for that.
-const HINT: &str = "As a table: --output table. On every terminal: export DMCTL_OUTPUT=auto";
+/// Shown to an interactive user who gets the status as JSON by default.
+const HINT: &str = "For a table, add --output table, or export DMCTL_OUTPUT=auto";
 
-/// Runs dmctl with the words after the program's name; gives the exit code.
+/// Runs dmctl with the arguments that follow the program name, and returns the exit code.
 pub async fn run(words: Vec<String>) -> u8 {
     let words = plain_flags(two_dashes(words, |flag| ONE_DASH.contains(&flag)), &Root::command());
     let root = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
@@ -56,7 +56,7 @@ pub async fn run(words: Vec<String>) -> u8 {
         result = run_command(root) => {
             let code = finish(result);
             if hint && code == 0 {
-                // A closed standard error is no failure of the command.
+                // A closed standard error must not fail the command.
                 let _ = writeln!(std::io::stderr(), "{}", Line::of(Tone::Faint, HINT).text(Screen::now().colour));
             }
             code
@@ -65,6 +65,7 @@ pub async fn run(words: Vec<String>) -> u8 {
     }
 }
 
+/// Connects to the masters and runs the command, or the interactive mode if no command is given.
 async fn run_command(root: Root) -> Result<String, Failure> {
     let mut context = connect(&root.connection, root.output).await?;
     match root.command {
@@ -73,9 +74,10 @@ async fn run_command(root: Root) -> Result<String, Failure> {
     }
 }
 
+/// Connects to a master with the addresses, certificates and join token from the flags and the environment.
 async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, Failure> {
     if let Some(path) = &flags.config {
-        // As in DM the file's addresses never count; only a file that can't be read is an error.
+        // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
     }
     let keys = TlsKeys {
@@ -88,7 +90,7 @@ async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, 
     let security =
         tls.map_err(|error| Code::CtlTls.error(error.message.clone()).with_cause(&error.raw_cause))?;
     let token = flags.join_token_path.clone().or_else(|| std::env::var("DM_JOIN_TOKEN_PATH").ok());
-    // Optional: scripts are given the token before the cluster is.
+    // The token is optional because scripts are configured with it before the cluster is.
     let token = token
         .filter(|path| !path.is_empty())
         .map(|path| JoinTokenConfig { path: path.into(), optional: true });
@@ -97,14 +99,17 @@ async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, 
     let addresses = given.or_else(|| std::env::var("DM_MASTER_ADDR").ok()).unwrap_or_default();
     let addresses = client::addresses(&addresses)?;
     let rpc_timeout = parse_duration(&flags.rpc_timeout).filter(|d| !d.is_zero()).ok_or_else(|| {
-        Failure::message(format!("--rpc-timeout `{}` is not a duration above zero", flags.rpc_timeout))
+        Failure::message(format!(
+            "--rpc-timeout `{}` is invalid: expected a positive duration, such as 30s",
+            flags.rpc_timeout
+        ))
     })?;
     let progress = Progress::new("connecting to the masters");
     let masters = progress.during(shows_progress(output), Masters::connect(security, addresses)).await?;
     Ok(Context { masters, rpc_timeout, output, progress })
 }
 
-/// Prints the result; gives the exit code.
+/// Prints the output or the error of a command, and returns the exit code.
 fn finish(result: Result<String, Failure>) -> u8 {
     let (out, error, code) = match result {
         Ok(out) => (out, String::new(), 0),
@@ -114,12 +119,13 @@ fn finish(result: Result<String, Failure>) -> u8 {
         }
     };
     say(&out);
-    // A closed standard error is no failure of the command.
+    // A closed standard error must not fail the command.
     let _ = std::io::stderr().write_all(error.as_bytes());
     code
 }
 
-/// Waits for a signal that ends the process and gives the exit code: 0 for SIGTERM and for Ctrl-C at the prompt, else 1.
+/// Waits for a termination signal and returns the exit code: 0 for SIGTERM and for Ctrl-C in the interactive
+/// mode, otherwise 1.
 async fn ended_by_signal(interactive: bool) -> u8 {
     let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()];
     let Ok(signals) = Signals::listen(&[terminate, interrupt, SignalKind::hangup(), SignalKind::quit()])

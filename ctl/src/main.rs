@@ -1,4 +1,4 @@
-//! dmctl: parses, runs, exits.
+//! The entry point of dmctl.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,7 @@ fn main() -> ExitCode {
         }
     };
     let code = runtime.block_on(dmctl::run(std::env::args().skip(1).collect()));
-    // Standard input may still be waited for by a thread of its own: don't wait for it.
+    // A runtime thread may still be blocked reading standard input, so do not wait for it.
     runtime.shutdown_background();
     ExitCode::from(code)
 }

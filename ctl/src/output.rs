@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-/// Prints at once. False when nobody reads the output any more (`| head -1`), which is no failure of the command.
+/// Writes to standard output and flushes it. Returns false instead of panicking if the output is closed, as
+/// with `| head -1`.
 pub fn say(text: &str) -> bool {
     let mut out = std::io::stdout();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()

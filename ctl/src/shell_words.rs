@@ -1,6 +1,9 @@
-//! Splitting a line into words as a POSIX shell does: quotes, backslashes, `#` comments; nothing is expanded.
+//! Splits a line of the interactive mode like google/shlex, which DM's dmctl uses.
+//!
+//! The `shlex` crate would change the meaning of existing scripts: it keeps most backslashes inside double
+//! quotes, and does not treat the carriage return of a CRLF line as whitespace.
 
-/// The words of `line`, or what is wrong with it.
+/// Splits `line` into arguments, honouring quotes, backslashes and `#` comments. Nothing is expanded.
 pub fn split(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

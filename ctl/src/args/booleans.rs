@@ -1,40 +1,41 @@
-//! `--remove-meta=true`: flags without a value may have one, as Go's flags may.
+//! Accepts Go's syntax for boolean flags, such as `--remove-meta=true`.
 
 use std::any::TypeId;
 
 use clap::{ArgAction, Command};
 
-/// The words with such flags as clap takes them: a false one is left out. Everything else stays as it is.
+/// Rewrites `--flag=BOOL` arguments into the form that clap accepts. A switch that is set to false is
+/// removed.
 pub fn plain_flags(words: Vec<String>, root: &Command) -> Vec<String> {
     let mut command = root;
-    let mut only_names = false;
-    let mut plain = Vec::new();
+    let mut after_separator = false;
+    let mut normalised = Vec::new();
     for word in words {
-        only_names |= word == "--";
-        let flag = word.split_once('=').filter(|(name, _)| name.starts_with('-') && !only_names);
+        after_separator |= word == "--";
+        let flag = word.split_once('=').filter(|(name, _)| name.starts_with('-') && !after_separator);
         let value = flag.and_then(|(name, value)| Some((name, kind(root, command, name)?, truth(value)?)));
         match value {
-            Some((name, Kind::Plain, true)) => plain.push(name.to_owned()),
+            Some((name, Kind::Plain, true)) => normalised.push(name.to_owned()),
             Some((_, Kind::Plain, false)) => {}
-            Some((name, Kind::Valued, value)) => plain.push(format!("{name}={value}")),
+            Some((name, Kind::Valued, value)) => normalised.push(format!("{name}={value}")),
             None => {
                 command = command.find_subcommand(&word).unwrap_or(command);
-                plain.push(word);
+                normalised.push(word);
             }
         }
     }
-    plain
+    normalised
 }
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// It stands for true, and takes no value.
+    /// The flag takes no value; its presence means true.
     Plain,
-    /// It takes `true` or `false`.
+    /// The flag takes `true` or `false`.
     Valued,
 }
 
-/// `None` for flags that are not about true and false.
+/// Returns how `flag` of `command` or `root` takes its value, or `None` if it is not a boolean flag.
 fn kind(root: &Command, command: &Command, flag: &str) -> Option<Kind> {
     let arg =
         command.get_arguments().chain(root.get_arguments()).find(|arg| match flag.strip_prefix("--") {
@@ -49,7 +50,7 @@ fn kind(root: &Command, command: &Command, flag: &str) -> Option<Kind> {
     }
 }
 
-/// As Go reads it.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 fn truth(value: &str) -> Option<bool> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -65,13 +66,13 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn flags_may_say_true_and_false() {
+    fn boolean_flags_accept_explicit_values() {
         let cases = [
             ("start-task a.yaml --remove-meta=true", "start-task a.yaml --remove-meta"),
             ("start-task a.yaml --remove-meta=F -s=a", "start-task a.yaml -s=a"),
             ("start-task a.yaml --remove-meta=maybe", "start-task a.yaml --remove-meta=maybe"),
             ("list-member -w=1 -m=0", "list-member -w"),
-            // Here it is the name of a worker.
+            // For this command, `-w` takes the name of a worker.
             ("operate-source create a.yaml -w=1", "operate-source create a.yaml -w=1"),
             ("binlog-schema update --flush=0", "binlog-schema update --flush=false"),
             ("binlog inject t -- --all=true", "binlog inject t -- --all=true"),

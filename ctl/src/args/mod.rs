@@ -1,4 +1,4 @@
-//! The command line as typed.
+//! Defines the command line. The doc comments of commands and flags are their help texts.
 
 mod booleans;
 mod older;
@@ -18,118 +18,121 @@ pub use relay::*;
 pub use validation::*;
 pub use words::*;
 
-/// Long flags of the root that DM's dmctl also takes with one dash.
+/// Global long flags that DM's dmctl also accepts with a single dash.
 pub const ONE_DASH: [&str; 7] =
     ["master-addr", "config", "rpc-timeout", "ssl-ca", "ssl-cert", "ssl-key", "version"];
 
-/// Operates a raft-dm cluster.
+/// Manages a raft-dm cluster.
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", disable_version_flag = true, infer_long_args = false)]
 pub struct Root {
     #[command(flatten)]
     pub connection: Connection,
-    /// Sources that the command is about (`source-id`), separated by commas
+    /// Comma-separated IDs of the sources to which the command applies (`source-id`)
     #[arg(short, long, global = true, value_delimiter = ',')]
     pub source: Vec<String>,
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Form of the answers. Default: the environment variable `DMCTL_OUTPUT`, else json (`doctor`: auto).
+    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else json (`doctor`: auto).
     #[arg(long, global = true, value_enum, env = "DMCTL_OUTPUT", hide_env = true)]
     pub output: Option<Output>,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
 
-/// How answers are printed.
+/// The format in which responses are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// as DM prints them, for scripts
+    /// DM's JSON, for scripts
     Json,
-    /// for people
+    /// human-readable tables
     Table,
     /// table on a terminal, json elsewhere
     Auto,
 }
 
 impl Output {
-    /// Whether standard output gets the form for people.
+    /// Returns true if responses are printed as tables. `Auto` depends on whether standard output is a
+    /// terminal.
     pub fn is_table(self) -> bool {
         self == Self::Table || (self == Self::Auto && std::io::stdout().is_terminal())
     }
 }
 
-/// How to reach the masters.
+/// Flags for the connection to the masters.
 #[derive(Debug, Args)]
 pub struct Connection {
-    /// Addresses of masters, separated by commas. Default: the environment variable `DM_MASTER_ADDR`.
+    /// Comma-separated addresses of the masters. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]
     pub master_addr: Option<String>,
-    /// How long to wait for the answer to `query-status`
+    /// Timeout for `query-status`, `doctor` and reading a configuration
     #[arg(long, global = true, default_value = "10m", value_name = "DURATION")]
     pub rpc_timeout: String,
-    /// No effect: the file has to exist, and its addresses do not count
+    /// No effect: the file must exist, but its content is ignored
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<String>,
-    /// File with the certificates of the CAs that sign those of the masters. Switches TLS on.
+    /// File with the CA certificates that verify the masters. Enables TLS.
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_ca: Option<String>,
-    /// File with your certificate
+    /// File with the client certificate
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_cert: Option<String>,
-    /// File with the private key of that certificate
+    /// File with the private key of the client certificate
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_key: Option<String>,
-    /// File with the join token of a cluster without TLS; needed to change something. Default: the environment variable `DM_JOIN_TOKEN_PATH`.
+    /// File with the join token of a cluster without TLS; required for commands that make changes. Default:
+    /// the environment variable `DM_JOIN_TOKEN_PATH`.
     #[arg(long, global = true, value_name = "FILE")]
     pub join_token_path: Option<String>,
 }
 
-/// One line of the interactive mode: no root flags there.
+/// One command of the interactive mode, which accepts no connection or output flags.
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", no_binary_name = true, disable_version_flag = true)]
 pub struct Line {
-    /// Sources that the command is about (`source-id`), separated by commas
+    /// Comma-separated IDs of the sources to which the command applies (`source-id`)
     #[arg(short, long, global = true, value_delimiter = ',')]
     pub source: Vec<String>,
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What dmctl can do.
+/// The commands of dmctl.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create, change, remove or show sources
+    /// Create, update, remove or show sources
     OperateSource(OperateSource),
     /// Start a task
     StartTask(StartTask),
-    /// Check a task file, and show which table goes where; nothing is changed
+    /// Run the pre-check for a task file and show where each table is routed, without changing anything
     CheckTask(CheckTask),
-    /// Stop and remove a task, or all tasks of a source; what it has copied and its progress stay at the target
+    /// Stop and remove a task, or all tasks of a source; the copied data and the checkpoint remain on the
+    /// target
     StopTask(TaskArgs),
     /// Pause a task, or all tasks of a source
     PauseTask(TaskArgs),
     /// Resume a paused task, or all tasks of a source
     ResumeTask(TaskArgs),
-    /// Limit how fast a task copies its tables, also while it does so
+    /// Throttle the full load of a task; also applies to a running load
     LimitLoad(LimitLoad),
     /// Show the state of tasks
     QueryStatus(QueryStatus),
-    /// Watch the whole cluster: what needs a person, lag, loads, workers, masters, failovers
+    /// Show a live view of the cluster: problems, lag, loads, workers, masters and failovers
     Top(Top),
-    /// Examine cluster, sources and targets, and say what will hurt; exit code 2 if something is critical
+    /// Check the cluster, sources and targets for problems and risks; exits with 2 if a finding is critical
     Doctor,
-    /// Show who has changed what in the cluster
+    /// Show the audit log of changes to the cluster
     Audit(Audit),
     /// List masters and workers
     ListMember(ListMember),
-    /// Skip or replace an event of the binlog, or execute statements before it
+    /// Skip or replace a binlog event, or execute statements before it
     #[command(arg_required_else_help = true)]
     Binlog(Binlog),
-    /// Show, set or delete the table definitions with which a paused task reads the binlog
+    /// Show, set or delete the table definitions that a paused task uses to decode the binlog
     #[command(arg_required_else_help = true)]
     BinlogSchema(BinlogSchema),
-    /// Compare changed rows at source and target while a task follows the binlog
+    /// Compare changed rows between source and target while a task replicates
     #[command(arg_required_else_help = true)]
     Validation(ValidationArgs),
     /// Older name of `binlog`
@@ -138,14 +141,14 @@ pub enum Command {
     /// Older name of `binlog-schema`
     #[command(hide = true)]
     OperateSchema(OperateSchema),
-    /// Remove a master, or a worker that is offline, from the cluster
+    /// Remove a master or an offline worker from the cluster
     OfflineMember(OfflineMember),
-    /// Make another master lead than the one of `--master-addr`, or let that one lead again
+    /// Move leadership away from the master at `--master-addr`, or allow that master to lead again
     OperateLeader {
         #[arg(value_enum)]
         op: LeaderOperation,
     },
-    /// Show a configuration without its passwords, write all into files, or create all from files
+    /// Show a configuration with its passwords masked, or export or import all sources and tasks
     #[command(arg_required_else_help = true)]
     Config(Config),
     /// Older name of `config`
@@ -153,27 +156,27 @@ pub enum Command {
     GetConfig(GetConfig),
     /// Encrypt a password for task and source files
     Encrypt(SecretText),
-    /// Decrypt what `encrypt` gave
+    /// Decrypt the output of `encrypt`
     Decrypt(SecretText),
     /// Move a source to another worker
     TransferSource(TransferSource),
-    /// Move sources until all workers have equally many
+    /// Distribute the sources evenly over the workers
     BalanceSources {
-        /// Only show what would move
+        /// Show the planned transfers without performing them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Keep a relay log of a source: its binlog on the disk of its worker, from which its tasks read
+    /// Start the relay log of a source: its worker copies the binlog to disk, and its tasks read that copy
     StartRelay(RelayWorkers),
-    /// Keep no relay log of a source; its tasks read from the source
+    /// Stop the relay log of a source; its tasks then read directly from the source
     StopRelay(RelayWorkers),
-    /// Pause the relay log of a source; its tasks read from the source meanwhile
+    /// Pause the relay log of a source; its tasks read directly from the source until it resumes
     PauseRelay,
     /// Resume the relay log of a source
     ResumeRelay,
-    /// Remove files of a relay log that no task needs
+    /// Delete old relay log files that no task needs
     PurgeRelay(PurgeRelay),
-    /// Show the merged tables whose shards have not had the same DDL statements, or end a wait for them
+    /// Show or resolve shard DDL locks: merged tables whose shards have not all applied the same DDL
     ShardDdlLock(ShardDdlLock),
     /// Older name of `shard-ddl-lock`
     #[command(hide = true)]
@@ -181,14 +184,14 @@ pub enum Command {
     /// Older name of `shard-ddl-lock unlock`
     #[command(hide = true)]
     UnlockDdlLock(UnlockLock),
-    /// Print a script with which a shell completes commands: `source <(dmctl completion bash)`
+    /// Print a shell completion script: `source <(dmctl completion bash)`
     Completion {
-        /// The shell
+        /// Shell for which the script is generated
         shell: Shell,
     },
     /// Write manual pages
     Man {
-        /// Folder of the pages; it is created if necessary
+        /// Output directory; it is created if necessary
         #[arg(default_value = "man1")]
         dir: PathBuf,
     },
@@ -213,16 +216,16 @@ pub enum Command {
     /// DM 1.0: workers hold no locks
     #[command(hide = true)]
     BreakDdlLock(Gone),
-    /// DM 1.0: the worker notices another server by itself
+    /// DM 1.0: the worker detects a change of server automatically
     #[command(hide = true)]
     SwitchRelayMaster(Gone),
     /// DM 1.0: stop and create the source
     #[command(hide = true)]
     UpdateRelay(Gone),
-    /// DM 1.0: the start point is in the source's file
+    /// DM 1.0: set the start position in the source file
     #[command(hide = true)]
     MigrateRelay(Gone),
-    /// DM 1.0: sources find their workers by themselves
+    /// DM 1.0: sources are assigned to workers automatically
     #[command(hide = true)]
     UpdateMasterConfig(Gone),
 }
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn one_dash_is_enough_for_the_roots_flags() {
+    fn global_flags_accept_a_single_dash() {
         let words = ["-master-addr=a:1", "-master-addr", "-s", "-x", "--config"].map(str::to_owned);
         let words = two_dashes(words, |flag| ONE_DASH.contains(&flag));
         assert_eq!(words, ["--master-addr=a:1", "--master-addr", "-s", "-x", "--config"]);

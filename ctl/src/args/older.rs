@@ -1,4 +1,4 @@
-//! Commands under the names that they had in earlier versions of DM.
+//! Arguments of the commands that earlier versions of DM had.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap::Args;
 /// `query-error` of DM 1.0.
 #[derive(Debug, Args)]
 pub struct OldTask {
-    /// No effect: the task is found without it
+    /// No effect: the masters know which worker runs the task
     #[arg(short, long)]
     pub worker: Vec<String>,
     /// Name of the task, or its file
@@ -17,15 +17,15 @@ pub struct OldTask {
 /// `sql-skip`, `sql-replace`, `sql-inject` of DM 1.0.
 #[derive(Debug, Args)]
 pub struct OldOperator {
-    /// No effect: the task is found without it
+    /// No effect: the masters know which worker runs the task
     #[arg(short, long)]
     pub worker: Vec<String>,
-    /// Position at which the event begins, `FILE:POS`
+    /// Start position of the event, as `FILE:POS`
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub binlog_pos: String,
     /// Name of the task, or its file
     pub task: String,
-    /// Statements, `;` between them
+    /// SQL statements, separated by `;`
     pub sql: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ pub struct GetConfig {
     /// `task` or `source`, then its name
     #[arg(required = true, num_args = 1..=2)]
     pub words: Vec<String>,
-    /// File to write the configuration into. Default: standard output.
+    /// Output file; it is overwritten. Default: standard output.
     #[arg(short, long)]
     pub file: Option<PathBuf>,
 }
@@ -50,7 +50,7 @@ pub struct GetConfig {
 /// `handle-error`.
 #[derive(Debug, Args)]
 pub struct HandleError {
-    /// Position at which the event begins, `FILE:POS`. Default: where the task has stopped.
+    /// Start position of the event, as `FILE:POS`. Default: the event at which the task failed.
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub binlog_pos: String,
     /// Name of the task, or its file
@@ -70,13 +70,13 @@ pub struct OperateSchema {
     pub task: String,
     /// With `set`: file with one CREATE TABLE statement
     pub schema_file: Option<String>,
-    /// Database at the source
+    /// Database on the source
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub database: String,
-    /// Table at the source
+    /// Table on the source
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub table: String,
-    /// No effect: a definition is always stored at once
+    /// No effect: a definition is always stored immediately
     #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub flush: bool,
     /// No effect: other shards need no change

@@ -1,10 +1,10 @@
-//! Arguments of the commands about relay logs.
+//! Arguments of the relay log commands.
 use clap::Args;
 
 /// `start-relay` and `stop-relay`.
 #[derive(Debug, Args)]
 pub struct RelayWorkers {
-    /// No effect: only the worker that has the source keeps its relay log
+    /// No effect: the relay log is always on the worker that serves the source
     #[arg(hide = true)]
     pub worker: Vec<String>,
 }
@@ -12,10 +12,11 @@ pub struct RelayWorkers {
 /// `purge-relay`.
 #[derive(Debug, Args)]
 pub struct PurgeRelay {
-    /// First file that stays, such as `mysql-bin.000006`. Required.
+    /// Delete the files before this one, such as `mysql-bin.000006`. Required.
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub filename: String,
-    /// Folder of the file, as `query-status` shows it. Default: the newest one that has the file.
+    /// Relay subdirectory of the file, as shown by `query-status`. Default: the newest one that contains the
+    /// file.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub sub_dir: String,
 }

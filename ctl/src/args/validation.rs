@@ -9,30 +9,31 @@ pub struct ValidationArgs {
     pub verb: ValidationVerb,
 }
 
-/// What to do.
+/// The subcommands of `validation`.
 #[derive(Debug, Subcommand)]
 pub enum ValidationVerb {
-    /// Start to compare every row that changes
+    /// Start comparing every changed row
     Start {
         #[command(flatten)]
         tasks: Tasks,
-        /// What is compared. Default: as the task file says, else all columns.
+        /// Compare all columns (`full`), or only check that the row exists (`fast`). Default: the mode in the
+        /// task file, else `full`.
         #[arg(long, value_enum)]
         mode: Option<ModeWord>,
-        /// Compare also what the source has changed since then, such as `"2021-10-21 00:01:00"`. Default: now.
+        /// Also compare the rows changed since this time, such as `"2021-10-21 00:01:00"`. Default: now.
         #[arg(long, value_name = "TIME")]
         start_time: Option<String>,
     },
-    /// Stop comparing rows; the next `start` goes on from there
+    /// Stop comparing rows; the next `start` resumes from the same position
     Stop {
         #[command(flatten)]
         tasks: Tasks,
     },
-    /// Show how far the validation is, and which tables it compares
+    /// Show the progress of the validation and the tables that it compares
     Status {
         /// Name of the task, or its file
         task: String,
-        /// Only show tables in this state
+        /// Only show tables in this stage
         #[arg(long, value_enum)]
         table_stage: Option<TableStage>,
     },
@@ -40,17 +41,17 @@ pub enum ValidationVerb {
     ShowError {
         /// Name of the task, or its file
         task: String,
-        /// Which rows
+        /// Only show rows with this status
         #[arg(long, value_enum, default_value_t)]
         error: ErrorWord,
     },
-    /// Mark a row as one that may differ
+    /// Mark a differing row as ignored
     IgnoreError(ErrorArgs),
-    /// Mark a row as corrected
+    /// Mark a differing row as fixed
     ResolveError(ErrorArgs),
-    /// Remove a row from the list
+    /// Delete the record of a differing row; the row itself is not changed
     ClearError(ErrorArgs),
-    /// Set a position of the binlog that `status` shows until all changes before it are compared
+    /// Set a cutover position, which `status` shows until all earlier changes have been compared
     Update {
         /// Name of the task, or its file
         task: String,
@@ -63,26 +64,26 @@ pub enum ValidationVerb {
     },
 }
 
-/// One task, or all of them.
+/// Selects one task or all tasks.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["task", "all_task"]))]
 pub struct Tasks {
     /// Name of the task, or its file
     pub task: Option<String>,
-    /// All tasks that there are
+    /// Apply to all tasks
     #[arg(long)]
     pub all_task: bool,
 }
 
-/// One error, or all.
+/// Selects one validation error or all errors of a task.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("rows").required(true).args(["error_id", "all"]))]
 pub struct ErrorArgs {
     /// Name of the task, or its file
     pub task: String,
-    /// Id of the row, as `show-error` shows it
+    /// ID of the error, as shown by `show-error`
     pub error_id: Option<u64>,
-    /// All rows that differ now
+    /// Apply to all rows that currently differ
     #[arg(long)]
     pub all: bool,
 }

@@ -7,16 +7,17 @@ use clap::{Args, Subcommand, ValueEnum};
 /// `operate-leader`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LeaderOperation {
-    /// another master leads, until `cancel-evict` or until this one is started again
+    /// keep this master from leading until `cancel-evict` or until it restarts
     Evict,
-    /// this master may lead again
+    /// allow this master to lead again
     CancelEvict,
 }
 
 /// `config`.
 #[derive(Debug, Args)]
 pub struct Config {
-    /// File to write the configuration into; with `export` and `import` a folder. Default: standard output, and the folder `configs`.
+    /// Output file, which is overwritten; for `export` and `import`, a directory. Default: standard output,
+    /// or the directory `configs`.
     #[arg(short, long, global = true, value_name = "FILE")]
     pub path: Option<PathBuf>,
     /// Older name of --path
@@ -26,7 +27,7 @@ pub struct Config {
     pub of: ConfigOf,
 }
 
-/// Whose configuration.
+/// The subcommands of `config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigOf {
     /// Show the configuration of a task
@@ -36,7 +37,7 @@ pub enum ConfigOf {
     },
     /// Show the configuration of a source
     Source {
-        /// Id of the source
+        /// ID of the source
         name: String,
     },
     #[command(hide = true)]
@@ -51,13 +52,14 @@ pub enum ConfigOf {
         /// Name of the worker
         name: String,
     },
-    /// Write all sources and tasks into the files of a folder. Passwords are encrypted with the key of the masters; without one they are `******`.
+    /// Export all sources and tasks to a directory, overwriting an earlier export. Passwords are encrypted
+    /// with the masters' secret key, or replaced by `******` if there is none.
     Export {
-        /// Write the passwords in clear where the masters have no key (`secret-key-path`)
+        /// Write the passwords in plaintext if the masters have no secret key (`secret-key-path`)
         #[arg(long)]
         with_passwords: bool,
     },
-    /// Create the sources and start the tasks of such a folder. Those that exist already stay as they are.
+    /// Create the sources and start the tasks of an exported directory. Existing ones are left unchanged.
     Import,
 }
 
@@ -66,12 +68,13 @@ pub enum ConfigOf {
 pub struct SecretText {
     /// Text to encrypt or decrypt
     pub text: String,
-    /// File with the secret key of the masters. `decrypt` needs it; without it `encrypt` asks a master.
+    /// File with the masters' secret key. `decrypt` requires it; without it, `encrypt` sends the text to a
+    /// master.
     #[arg(long, value_name = "FILE")]
     pub secret_key_path: Option<PathBuf>,
 }
 
-/// A task, or all of them.
+/// Optionally restricts a command to one task.
 #[derive(Debug, Args)]
 pub struct TaskOnly {
     /// Name of the task, or its file
@@ -88,25 +91,27 @@ pub struct ShardDdlLock {
     pub verb: Option<LockVerb>,
 }
 
-/// What to do with a lock.
+/// The subcommands of `shard-ddl-lock`.
 #[derive(Debug, Subcommand)]
 pub enum LockVerb {
-    /// End a wait: say what becomes of the DDL statement at the target
+    /// Resolve a lock by skipping or executing its DDL statement on the target
     Unlock(UnlockLock),
 }
 
 /// `shard-ddl-lock unlock`.
 #[derive(Debug, Args)]
 pub struct UnlockLock {
-    /// Id of the lock, as `shard-ddl-lock` shows it
+    /// ID of the lock, as shown by `shard-ddl-lock`
     pub lock_id: String,
-    /// With `shard-mode: pessimistic`: the source whose statement is executed. Default: the one that came first.
+    /// With `shard-mode: pessimistic`: the source whose statement is executed. Default: the first source that
+    /// reached it.
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub owner: String,
-    /// Only let the others go on without a shard that holds them up and does not answer
+    /// Only revoke the turn of an unresponsive shard that blocks the others, so that they continue without it
     #[arg(short, long)]
     pub force_remove: bool,
-    /// What becomes of the statement, where shards are named (`-s`, `-d`, `-t`) or with `shard-mode: optimistic`
+    /// Whether to skip or execute the statement; applies if shards are selected (`-s`, `-d`, `-t`) or with
+    /// `shard-mode: optimistic`
     #[arg(short, long, value_enum, default_value_t)]
     pub action: LockAction,
     /// Database of the shard
@@ -117,26 +122,27 @@ pub struct UnlockLock {
     pub table: String,
 }
 
-/// What becomes of a waiting DDL at the target.
+/// What happens to the DDL statement of a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LockAction {
-    /// it is not executed
+    /// do not execute the statement on the target
     #[default]
     Skip,
-    /// it is executed as it is
+    /// execute the statement unchanged
     Exec,
 }
 
 /// `operate-source`.
 #[derive(Debug, Args)]
 pub struct OperateSource {
-    /// `create`, `update`, `stop` or `show`, then source files; with `stop` and `show` also ids of sources
+    /// `create`, `update`, `stop` (removes the source) or `show`, followed by source files; `stop` also
+    /// accepts source IDs
     #[arg(required_unless_present = "print_sample_config", value_name = "OPERATION [FILE]...")]
     pub words: Vec<String>,
-    /// Print a sample of a source file
+    /// Print a sample source file
     #[arg(short, long)]
     pub print_sample_config: bool,
-    /// With `create`: the worker that gets the sources
+    /// With `create`: the worker to which the sources are assigned
     #[arg(short, long)]
     pub worker: Option<String>,
 }
@@ -146,13 +152,15 @@ pub struct OperateSource {
 pub struct StartTask {
     /// The task file
     pub config_file: String,
-    /// Forget the progress that the target holds for the task, and begin anew
+    /// Delete the task's checkpoint, load progress and validation results, and start over. A full load
+    /// overwrites target rows that have the same key.
     #[arg(long)]
     pub remove_meta: bool,
-    /// No effect: the progress that another cluster has written is always taken over
+    /// No effect: a checkpoint written by another cluster is always adopted
     #[arg(long)]
     pub adopt_meta: bool,
-    /// Follow the binlog from this time on, such as `"2021-01-01 00:00:00"`; needs `task-mode: incremental`
+    /// Replicate from this time instead of the checkpoint, such as `"2021-01-01 00:00:00"`; requires
+    /// `task-mode: incremental`
     #[arg(long, default_value = "", hide_default_value = true)]
     pub start_time: String,
 }
@@ -162,13 +170,13 @@ pub struct StartTask {
 pub struct CheckTask {
     /// The task file
     pub config_file: String,
-    /// Most errors that are shown; `0`: none, `-1`: all
+    /// Maximum number of errors to show; `0`: none, `-1`: all
     #[arg(short, long, default_value_t = 10, value_name = "COUNT", allow_negative_numbers = true)]
     pub error: i64,
-    /// Most warnings that are shown; `0`: none, `-1`: all
+    /// Maximum number of warnings to show; `0`: none, `-1`: all
     #[arg(short, long, default_value_t = 10, value_name = "COUNT", allow_negative_numbers = true)]
     pub warn: i64,
-    /// Follow the binlog from this time on, such as `"2021-01-01 00:00:00"`; needs `task-mode: incremental`
+    /// Check a start from this time, such as `"2021-01-01 00:00:00"`; requires `task-mode: incremental`
     #[arg(long, default_value = "", hide_default_value = true)]
     pub start_time: String,
 }
@@ -176,9 +184,9 @@ pub struct CheckTask {
 /// `stop-task`, `pause-task`, `resume-task`.
 #[derive(Debug, Args)]
 pub struct TaskArgs {
-    /// Name of the task, or its file. Default: all tasks of the source that `-s` names.
+    /// Name of the task, or its file. Default: all tasks of the source given with `-s`.
     pub task: Option<String>,
-    /// With all tasks of a source: how many at once
+    /// For all tasks of a source: upper limit on the tasks handled concurrently (dmctl handles one at a time)
     #[arg(long, default_value_t = 5)]
     pub batch_size: usize,
 }
@@ -188,10 +196,10 @@ pub struct TaskArgs {
 pub struct LimitLoad {
     /// Name of the task, or its file
     pub task: String,
-    /// Most rows in a second; `0`: no limit
+    /// Maximum rows per second; `0`: no limit
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     pub rows: u64,
-    /// Most bytes in a second, such as `10MiB`; `0`: no limit
+    /// Maximum bytes per second, such as `10MiB`; `0`: no limit
     #[arg(long, default_value = "0", value_name = "SIZE")]
     pub bytes: String,
 }
@@ -199,7 +207,7 @@ pub struct LimitLoad {
 /// `audit`.
 #[derive(Debug, Args)]
 pub struct Audit {
-    /// How many entries are shown, the newest; `0`: all that are kept
+    /// Number of recent entries to show; `0`: all retained entries
     #[arg(long, default_value_t = 50, value_name = "COUNT")]
     pub limit: u32,
 }
@@ -209,10 +217,10 @@ pub struct Audit {
 pub struct QueryStatus {
     /// Name of the task, or its file
     pub task: Option<String>,
-    /// Show details also of all tasks, and what each target can do
+    /// Show full details even without a task name, and the capabilities of each target
     #[arg(long)]
     pub more: bool,
-    /// Show the state as a table, again and again after so many seconds
+    /// Show the state as a table and refresh it at this interval
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "1")]
     pub watch: Option<u64>,
 }
@@ -220,23 +228,23 @@ pub struct QueryStatus {
 /// `top`.
 #[derive(Debug, Args)]
 pub struct Top {
-    /// Only this task: its name, or its file
+    /// Only show this task, given by its name or its file
     pub task: Option<String>,
 }
 
 /// `list-member`.
 #[derive(Debug, Args)]
 pub struct ListMember {
-    /// Only the leader
+    /// Only list the leader
     #[arg(short, long)]
     pub leader: bool,
-    /// Only masters
+    /// Only list masters
     #[arg(short, long)]
     pub master: bool,
-    /// Only workers
+    /// Only list workers
     #[arg(short, long)]
     pub worker: bool,
-    /// Only members with these names, separated by commas
+    /// Only list the members with these comma-separated names
     #[arg(short, long, value_delimiter = ',')]
     pub name: Vec<String>,
 }
@@ -245,10 +253,10 @@ pub struct ListMember {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("kind").required(true).args(["master", "worker"]))]
 pub struct OfflineMember {
-    /// The member is a master
+    /// Remove a master; it can rejoin only with an empty data directory
     #[arg(short, long)]
     pub master: bool,
-    /// The member is a worker
+    /// Remove a worker, which must be offline
     #[arg(short, long)]
     pub worker: bool,
     /// Name of the member
@@ -259,35 +267,35 @@ pub struct OfflineMember {
 /// `transfer-source`.
 #[derive(Debug, Args)]
 pub struct TransferSource {
-    /// Id of the source
+    /// ID of the source
     pub source_id: String,
-    /// Name of the worker that gets the source
+    /// Name of the destination worker
     pub worker_id: String,
 }
 
 /// `binlog`.
 #[derive(Debug, Args)]
 pub struct Binlog {
-    /// Position at which the event begins, `FILE:POS`. Default: where the task has stopped.
+    /// Start position of the event, as `FILE:POS`. Default: the event at which the task failed.
     #[arg(short, long, global = true, default_value = "", hide_default_value = true)]
     pub binlog_pos: String,
     #[command(subcommand)]
     pub verb: BinlogVerb,
 }
 
-/// What to do with the event.
+/// The subcommands of `binlog`.
 #[derive(Debug, Subcommand)]
 pub enum BinlogVerb {
-    /// Skip a DDL statement, or the whole transaction of a row event
+    /// Skip a DDL statement, or the entire transaction of a row event; its changes never reach the target
     Skip {
         /// Name of the task, or its file
         task: String,
     },
-    /// Execute other DDL statements in place of the event
+    /// Execute the given DDL statements instead of the event
     Replace {
         /// Name of the task, or its file
         task: String,
-        /// DDL statements, `;` between them; tables are named with their database
+        /// DDL statements, separated by `;`; qualify each table with its database
         #[arg(required = true)]
         sql: Vec<String>,
     },
@@ -295,18 +303,18 @@ pub enum BinlogVerb {
     Inject {
         /// Name of the task, or its file
         task: String,
-        /// DDL statements, `;` between them; tables are named with their database
+        /// DDL statements, separated by `;`; qualify each table with its database
         #[arg(required = true)]
         sql: Vec<String>,
     },
-    /// Withdraw commands that have not taken effect yet
+    /// Cancel pending binlog operators (skip, replace, inject)
     Revert {
         /// Name of the task, or its file
         task: String,
         #[arg(hide = true)]
         more: Vec<String>,
     },
-    /// Show commands that have not taken effect yet
+    /// List pending binlog operators (skip, replace, inject)
     List {
         /// Name of the task, or its file
         task: String,
@@ -320,41 +328,41 @@ pub struct BinlogSchema {
     pub verb: SchemaVerb,
 }
 
-/// Which table.
+/// Identifies a source table of a task.
 #[derive(Debug, Args)]
 pub struct TableArgs {
     /// Name of the task, or its file
     pub task: String,
-    /// Database at the source
+    /// Database on the source
     pub database: String,
-    /// Table at the source
+    /// Table on the source
     pub table: String,
 }
 
-/// What to do with the definition.
+/// The subcommands of `binlog-schema`.
 #[derive(Debug, Subcommand)]
 pub enum SchemaVerb {
     /// Show the definition of a table
     List(TableArgs),
-    /// Set the definition of a table, from a file or from one of the servers
+    /// Replace the stored definition of a table with one from a file, the source or the target
     Update {
         #[command(flatten)]
         table: TableArgs,
         /// File with one CREATE TABLE statement
         schema_file: Option<String>,
-        /// No effect: a definition is always stored at once
+        /// No effect: a definition is always stored immediately
         #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
         flush: bool,
         /// No effect: other shards need no change
         #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
         sync: bool,
-        /// Take the definition that the source has now
+        /// Use the current definition on the source
         #[arg(long)]
         from_source: bool,
-        /// Take the definition that the target has now
+        /// Use the current definition on the target
         #[arg(long)]
         from_target: bool,
     },
-    /// Delete the definition of a table: it is read from the source at the next row
+    /// Delete the stored definition of a table; it is read from the source again at the next row event
     Delete(TableArgs),
 }

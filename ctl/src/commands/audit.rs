@@ -9,7 +9,7 @@ use dm_proto::pb::ShowAuditRequest;
 
 pub(super) async fn show(context: &mut Context, args: Audit) -> Result<String, Failure> {
     let request = ShowAuditRequest { limit: args.limit };
-    let answer =
+    let response =
         context.masters.call(request, CallOptions::default(), async |mut c, r| c.show_audit(r).await).await?;
-    jsonpb::print(&answer, "ShowAuditResponse")
+    jsonpb::print(&response, "ShowAuditResponse")
 }

@@ -10,7 +10,7 @@ use dm_proto::balance::even_moves;
 use dm_proto::pb::{ListMemberRequest, PlannedMove, TransferSourceRequest, WorkerInfo, members::Member};
 use serde::Serialize;
 
-/// The object that is printed.
+/// The JSON output of `balance-sources`.
 #[derive(Debug, Serialize)]
 struct Outcome {
     result: bool,
@@ -18,25 +18,26 @@ struct Outcome {
     moves: Vec<Move>,
 }
 
-/// The move of one source.
+/// The transfer of one source to another worker.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Move {
     source: String,
     from: String,
     to: String,
-    /// Remark for a person.
+    /// The message in the master's response.
     msg: String,
 }
 
-/// Moves sources one after another, as `transfer-source` does, until one fails.
+/// Transfers sources one at a time until they are evenly distributed, and stops at the first failure. With
+/// `dry_run`, only returns the plan.
 pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<String, Failure> {
     let request = ListMemberRequest { worker: true, ..Default::default() };
     let options = CallOptions::default();
-    let answer = context.masters.call(request, options, async |mut c, r| c.list_member(r).await).await?;
-    if !answer.result {
-        return Err(Failure::message(answer.msg));
+    let response = context.masters.call(request, options, async |mut c, r| c.list_member(r).await).await?;
+    if !response.result {
+        return Err(Failure::message(response.msg));
     }
-    let workers = answer.members.into_iter().find_map(|section| match section.member {
+    let workers = response.members.into_iter().find_map(|section| match section.member {
         Some(Member::Worker(list)) => Some(list.workers),
         _ => None,
     });
@@ -51,27 +52,28 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
                 &format!("moving {} from {} to {}", next.source, next.from, next.to),
             );
             let request = TransferSourceRequest { source: next.source.clone(), worker: next.to.clone() };
-            let answer =
+            let response =
                 context.masters.call(request, options, async |mut c, r| c.transfer_source(r).await).await?;
-            if !answer.result {
+            if !response.result {
                 outcome.result = false;
-                outcome.msg = format!("source {} stays on {}: {}", next.source, next.from, answer.msg);
+                outcome.msg = format!("source {} stays on {}: {}", next.source, next.from, response.msg);
                 break;
             }
-            next.msg = answer.msg;
+            next.msg = response.msg;
         }
         outcome.moves.push(next);
     }
     jsonpb::plain(&outcome)
 }
 
-/// Offline workers are left out.
+/// Returns the fewest transfers that distribute the sources evenly over the online workers.
 fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
     let mut sources: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for worker in workers.iter().filter(|w| w.stage != "offline") {
-        // There is an entry for each source; masters of earlier versions have all of them in one.
-        let of_worker = worker.source.split(", ").filter(|source| !source.is_empty());
-        sources.entry(&worker.name).or_default().extend(of_worker);
+        // A worker has one entry per source, but masters of earlier releases list all its sources in one
+        // entry.
+        let worker_sources = worker.source.split(", ").filter(|source| !source.is_empty());
+        sources.entry(&worker.name).or_default().extend(worker_sources);
     }
     let moves = even_moves(sources).into_iter();
     moves.map(|PlannedMove { source, from, to }| Move { source, from, to, msg: String::new() }).collect()
@@ -82,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_moves_than_it_takes() {
+    fn plans_the_fewest_transfers() {
         let worker = |name: &str, stage: &str, source: &str| WorkerInfo {
             name: name.into(),
             stage: stage.into(),
@@ -98,8 +100,8 @@ mod tests {
             worker("d", "bound", "6"),
         ];
         let moves = moves(&all);
-        let told: Vec<_> = moves.iter().map(|m| format!("{} {}{}", m.source, m.from, m.to)).collect();
-        assert_eq!(told, ["5 ab", "4 ab", "3 ad"]);
+        let planned: Vec<_> = moves.iter().map(|m| format!("{} {}{}", m.source, m.from, m.to)).collect();
+        assert_eq!(planned, ["5 ab", "4 ab", "3 ad"]);
         assert!(super::moves(&all[3..]).is_empty() && super::moves(&[]).is_empty());
     }
 }

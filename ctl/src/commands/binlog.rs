@@ -9,6 +9,7 @@ use crate::files::task_name;
 use crate::jsonpb;
 use dm_proto::pb::{ErrorOp, HandleErrorRequest};
 
+/// Runs a `binlog` subcommand, which sets, cancels or lists binlog operators.
 pub(super) async fn operate(
     context: &mut Context,
     args: Binlog,
@@ -24,6 +25,7 @@ pub(super) async fn operate(
     send(context, op, task, &args.binlog_pos, &sql, sources).await
 }
 
+/// Runs `handle-error`, the older form of `binlog skip`, `replace` and `revert`.
 pub(super) async fn handle_error(
     context: &mut Context,
     args: HandleError,
@@ -50,28 +52,30 @@ pub(super) async fn handle_error(
     send(context, op, args.task, &args.binlog_pos, &args.sql, sources).await
 }
 
+/// Validates the position and the statements, sends the binlog operator to the masters and returns the
+/// response as JSON.
 async fn send(
     context: &mut Context,
     op: ErrorOp,
     task: String,
-    place: &str,
+    position_text: &str,
     sql: &[String],
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let binlog_pos = position(place)?;
+    let binlog_pos = position(position_text)?;
     let sqls = match sql {
         [] => Vec::new(),
         words => statements(words).map_err(Failure::message)?,
     };
     let request = HandleErrorRequest { op: op.into(), task: task_name(task), sources, binlog_pos, sqls };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.handle_error(r).await)
         .await?;
-    jsonpb::print(&answer, "HandleErrorResponse")
+    jsonpb::print(&response, "HandleErrorResponse")
 }
 
-/// `FILE:POSITION` without quotes around it.
+/// Validates `FILE:POSITION` and returns it without surrounding quotes. An empty text is valid.
 fn position(text: &str) -> Result<String, Failure> {
     let bare = text.trim().trim_matches(['"', '\'']);
     if bare.is_empty() {
@@ -81,7 +85,7 @@ fn position(text: &str) -> Result<String, Failure> {
     match parts {
         Some(_) => Ok(bare.to_owned()),
         None => Err(Failure::message(format!(
-            "invalid --binlog-pos '{text}': the form is binlog-file:binlog-pos, as in mysql-bin.000001:4"
+            "invalid --binlog-pos '{text}': expected binlog-file:binlog-pos, such as mysql-bin.000001:4"
         ))),
     }
 }

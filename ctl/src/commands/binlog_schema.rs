@@ -8,12 +8,13 @@ use crate::files::{read_file, task_name};
 use crate::jsonpb;
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 
+/// Runs a `binlog-schema` subcommand, which shows, sets or deletes a stored table definition.
 pub(super) async fn operate(
     context: &mut Context,
     args: BinlogSchema,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let of = |op: SchemaOp, table: TableArgs| OperateSchemaRequest {
+    let build_request = |op: SchemaOp, table: TableArgs| OperateSchemaRequest {
         op: op.into(),
         task: task_name(table.task),
         sources,
@@ -22,33 +23,34 @@ pub(super) async fn operate(
         ..Default::default()
     };
     let request = match args.verb {
-        SchemaVerb::List(table) => of(SchemaOp::GetSchema, table),
-        SchemaVerb::Delete(table) => of(SchemaOp::RemoveSchema, table),
+        SchemaVerb::List(table) => build_request(SchemaOp::GetSchema, table),
+        SchemaVerb::Delete(table) => build_request(SchemaOp::RemoveSchema, table),
         SchemaVerb::Update { table, schema_file, flush, sync, from_source, from_target } => {
             if from_source && from_target {
-                return Err(Failure::message("--from-source and --from-target exclude each other"));
+                return Err(Failure::message("--from-source and --from-target cannot be used together"));
             }
             let schema = match (&schema_file, from_source || from_target) {
                 (Some(file), false) => read_file(file)?,
                 (None, true) => String::new(),
                 (None, false) => {
                     return Err(Failure::message(
-                        "a schema file is needed, or --from-source or --from-target",
+                        "no table definition given: specify a schema file, --from-source or --from-target",
                     ));
                 }
                 (Some(_), true) => {
                     return Err(Failure::message(
-                        "a schema file is given, and --from-source or --from-target too",
+                        "a schema file cannot be combined with --from-source or --from-target",
                     ));
                 }
             };
-            let request = of(SchemaOp::SetSchema, table);
+            let request = build_request(SchemaOp::SetSchema, table);
             OperateSchemaRequest { schema, flush, sync, from_source, from_target, ..request }
         }
     };
     send(context, request).await
 }
 
+/// Runs `operate-schema`, the older form of `binlog-schema`.
 pub(super) async fn operate_old(
     context: &mut Context,
     args: OperateSchema,
@@ -92,9 +94,9 @@ pub(super) async fn operate_old(
 }
 
 async fn send(context: &mut Context, request: OperateSchemaRequest) -> Result<String, Failure> {
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_schema(r).await)
         .await?;
-    jsonpb::print(&answer, "OperateSchemaResponse")
+    jsonpb::print(&response, "OperateSchemaResponse")
 }

@@ -1,10 +1,10 @@
-//! The short form of `query-status`: one line per task.
+//! The short form of `query-status`, with one entry per task.
 
 use dm_proto::error::shell_word;
 use dm_proto::pb::{QueryStatusListResponse, Stage, SubTaskStatus, UnitType};
 use serde::Serialize;
 
-/// The object that is printed.
+/// The JSON output of `query-status` without arguments.
 #[derive(Debug, Serialize)]
 pub(super) struct Compact {
     result: bool,
@@ -23,10 +23,10 @@ struct Task {
     sources: Vec<String>,
 }
 
-/// Combines the subtasks of each task, in the answer's order.
-pub(super) fn of(answer: &QueryStatusListResponse) -> Compact {
+/// Combines the subtasks of each task into one entry, in the order of the response.
+pub(super) fn of(response: &QueryStatusListResponse) -> Compact {
     let mut tasks: Vec<Task> = Vec::new();
-    for source in &answer.sources {
+    for source in &response.sources {
         let status = source.source_status.as_ref();
         let relay = status.and_then(|s| s.relay_status.as_ref()).map(|relay| {
             let failed = relay.result.as_ref().is_some_and(|r| !r.errors.is_empty());
@@ -48,7 +48,7 @@ pub(super) fn of(answer: &QueryStatusListResponse) -> Compact {
             format!(". Please run `query-status {}` to get more details.", shell_word(&task.task_name));
         task.task_status.push_str(&hint);
     }
-    Compact { result: answer.result, msg: answer.msg.clone(), tasks }
+    Compact { result: response.result, msg: response.msg.clone(), tasks }
 }
 
 /// The task's state after one more subtask. The first case that applies counts.
@@ -96,8 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn the_short_form_is_dms() {
-        let answer = QueryStatusListResponse {
+    fn summary_matches_dms_output() {
+        let response = QueryStatusListResponse {
             result: true,
             msg: String::new(),
             sources: vec![
@@ -110,7 +110,7 @@ mod tests {
             ],
         };
         assert_eq!(
-            plain(&of(&answer)).unwrap(),
+            plain(&of(&response)).unwrap(),
             r#"{
     "result": true,
     "msg": "",
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn states_fold_in_dms_order() {
+    fn stages_merge_with_dms_precedence() {
         use Stage::{Finished, New, Paused, Running, Stopped};
         type Case = (&'static [(Stage, bool)], Option<Stage>, &'static str);
         let cases: [Case; 8] = [

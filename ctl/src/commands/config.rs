@@ -10,17 +10,17 @@ use crate::jsonpb;
 use dm_proto::pb::{CfgType, GetCfgRequest};
 use std::path::PathBuf;
 
-/// Folder of an export where none is named.
 const FOLDER: &str = "configs";
 
+/// Runs a `config` subcommand, which shows one configuration, or exports or imports all sources and tasks.
 pub(super) async fn show(context: &mut Context, args: Config) -> Result<String, Failure> {
     let path = args.path.or(args.dir);
-    let folder = || path.clone().unwrap_or_else(|| FOLDER.into());
+    let export_dir = || path.clone().unwrap_or_else(|| FOLDER.into());
     let (kind, name) = match args.of {
         ConfigOf::Export { with_passwords } => {
-            return export::export(context, &folder(), with_passwords).await;
+            return export::export(context, &export_dir(), with_passwords).await;
         }
-        ConfigOf::Import => return export::import(context, &folder()).await,
+        ConfigOf::Import => return export::import(context, &export_dir()).await,
         ConfigOf::Task { name } => (CfgType::TaskType, task_name(name)),
         ConfigOf::TaskTemplate { name } => (CfgType::TaskTemplateType, name),
         ConfigOf::Source { name } => (CfgType::SourceType, name),
@@ -30,14 +30,14 @@ pub(super) async fn show(context: &mut Context, args: Config) -> Result<String, 
     get(context, kind, name, path).await
 }
 
-/// One word is a task.
+/// Runs `get-config`, the older form of `config`. A single argument is the name of a task.
 pub(super) async fn show_old(context: &mut Context, args: GetConfig) -> Result<String, Failure> {
     let (kind, name) = match args.words.as_slice() {
         [name] => ("task", name),
         [kind, name] => (kind.as_str(), name),
         _ => {
             return Err(Failure::message(
-                "get-config needs task, source, master or worker, and a name".to_owned(),
+                "get-config requires a type (task, source, master or worker) and a name".to_owned(),
             ));
         }
     };
@@ -51,6 +51,8 @@ pub(super) async fn show_old(context: &mut Context, args: GetConfig) -> Result<S
     get(context, kind, name, args.file).await
 }
 
+/// Fetches a configuration and returns the response as JSON. With `file`, the configuration is written there
+/// instead.
 async fn get(
     context: &mut Context,
     kind: CfgType,
@@ -59,13 +61,13 @@ async fn get(
 ) -> Result<String, Failure> {
     let options = CallOptions { timeout: Some(context.rpc_timeout), ..CallOptions::default() };
     let request = GetCfgRequest { r#type: kind.into(), name };
-    let mut answer = context.masters.call(request, options, async |mut c, r| c.get_cfg(r).await).await?;
-    if let Some(file) = file.filter(|_| answer.result) {
-        export::write(&file, &answer.cfg).map_err(|error| {
-            Failure::message(format!("can't write config to file {}: {error}", file.display()))
+    let mut response = context.masters.call(request, options, async |mut c, r| c.get_cfg(r).await).await?;
+    if let Some(file) = file.filter(|_| response.result) {
+        export::write(&file, &response.cfg).map_err(|error| {
+            Failure::message(format!("cannot write config to file {}: {error}", file.display()))
         })?;
-        answer.msg = format!("write config to file {} succeed", file.display());
-        answer.cfg.clear();
+        response.msg = format!("write config to file {} succeed", file.display());
+        response.cfg.clear();
     }
-    jsonpb::print(&answer, "GetCfgResponse")
+    jsonpb::print(&response, "GetCfgResponse")
 }

@@ -1,4 +1,4 @@
-//! Commands of DM 1.0. Those that have another name now are carried out, and the new name is printed to standard error.
+//! Commands of DM 1.0.
 
 use super::{binlog, status};
 use crate::args::{Binlog, BinlogVerb, Command, OldOperator, QueryStatus};
@@ -6,6 +6,8 @@ use crate::context::Context;
 use crate::failure::Failure;
 use std::io::Write;
 
+/// Runs the successor of a DM 1.0 command and prints its name to standard error. Fails with advice if there
+/// is no successor.
 pub(super) async fn run(
     context: &mut Context,
     command: Command,
@@ -32,30 +34,35 @@ pub(super) async fn run(
             "{\n    \"result\": true,\n    \"msg\": \"nothing to refresh: the masters know every task\"\n}"
                 .to_owned(),
         ),
-        Command::UpdateTask(_) => {
-            Err(removed("update-task", "stop-task, edit the file, start-task: it goes on where it stood"))
-        }
+        Command::UpdateTask(_) => Err(removed(
+            "update-task",
+            "run stop-task, edit the task file and run start-task; the task resumes from its checkpoint",
+        )),
         Command::BreakDdlLock(_) => {
-            Err(removed("break-ddl-lock", "workers hold no locks; `shard-ddl-lock` shows the masters'"))
+            Err(removed("break-ddl-lock", "use `shard-ddl-lock`, because the masters hold all locks"))
         }
         Command::SwitchRelayMaster(_) => Err(removed(
             "switch-relay-master",
-            "a worker notices by itself that another server is behind the address",
+            "do nothing, because a worker detects automatically that the address leads to another server",
         )),
         Command::UpdateRelay(_) => {
-            Err(removed("update-relay", "operate-source update, with the edited file"))
+            Err(removed("update-relay", "edit the source file and run operate-source update"))
         }
-        Command::MigrateRelay(_) => {
-            Err(removed("migrate-relay", "tasks read the source's binlog from where they stand"))
-        }
+        Command::MigrateRelay(_) => Err(removed(
+            "migrate-relay",
+            "do nothing, because tasks read the source's binlog from their checkpoints",
+        )),
         Command::UpdateMasterConfig(_) => Err(removed(
             "update-master-config",
-            "sources find their workers by themselves; `transfer-source SOURCE WORKER` moves one",
+            "let the masters assign the sources to workers, or move a source with `transfer-source SOURCE \
+             WORKER`",
         )),
         _ => Err(Failure::message("no such command")),
     }
 }
 
+/// Prints the new name of `sql-skip`, `sql-replace` or `sql-inject`, and runs the equivalent `binlog`
+/// command.
 async fn operator(
     context: &mut Context,
     (old, new): (&str, &str),
@@ -67,13 +74,14 @@ async fn operator(
     binlog::operate(context, Binlog { binlog_pos: args.binlog_pos, verb }, sources).await
 }
 
+/// Prints to standard error that a command was renamed, and that `--worker` is ignored if it was given.
 fn print_new_name(old: &str, new: &str, workers: &[String]) {
     let ignored =
-        if workers.is_empty() { "" } else { "; --worker no longer chooses anything, `-s SOURCE` does" };
-    // A closed standard error is no failure of the command.
-    let _ = writeln!(std::io::stderr(), "`{old}` is `{new}` now{ignored}");
+        if workers.is_empty() { "" } else { "; --worker is ignored, select a source with `-s SOURCE`" };
+    // A closed standard error must not fail the command.
+    let _ = writeln!(std::io::stderr(), "`{old}` has been renamed to `{new}`{ignored}");
 }
 
-fn removed(old: &str, now: &str) -> Failure {
-    Failure::message(format!("`{old}` is a command of DM 1.0 that does not exist any more. Instead: {now}"))
+fn removed(old: &str, advice: &str) -> Failure {
+    Failure::message(format!("the DM 1.0 command `{old}` has been removed: {advice}"))
 }

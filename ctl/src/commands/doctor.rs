@@ -1,4 +1,4 @@
-//! `doctor`: what hurts, and what will.
+//! `doctor`: reports current problems and risks.
 
 use super::overview::unknown_to_masters;
 use crate::args::Output;
@@ -9,23 +9,25 @@ use crate::terminal::{Screen, escaped};
 use crate::{jsonpb, view};
 use dm_proto::pb::{DiagnoseRequest, Severity};
 
+/// Has the masters check the cluster and returns the report. A report with a critical finding is returned as
+/// `Critical`.
 pub(super) async fn run(context: &mut Context, sources: &[String]) -> Result<String, Failure> {
     if !sources.is_empty() {
-        return Err(Failure::message("doctor examines the whole cluster: please leave out `-s`"));
+        return Err(Failure::message("doctor always checks the whole cluster: omit `-s`"));
     }
     let options = CallOptions { timeout: Some(context.rpc_timeout), ..Default::default() };
-    let asked =
+    let call =
         context.masters.call(DiagnoseRequest {}, options, async |mut c, r| if_known(c.diagnose(r).await));
-    let answer = asked.await?.ok_or_else(|| unknown_to_masters("doctor"))?;
-    if !answer.result {
-        return Err(Failure::message(answer.msg));
+    let response = call.await?.ok_or_else(|| unknown_to_masters("doctor"))?;
+    if !response.result {
+        return Err(Failure::message(response.msg));
     }
-    // No script of DM's time calls it, so a terminal gets the form for people unasked.
+    // DM has no such command, so no existing script expects JSON on a terminal.
     let text = match context.output.unwrap_or(Output::Auto).is_table() {
-        true => view::diagnosis(&answer, answer.now_ms, &Screen::now()),
-        false => escaped(&jsonpb::print(&answer, "DiagnoseResponse")?),
+        true => view::diagnosis(&response, response.now_ms, &Screen::now()),
+        false => escaped(&jsonpb::print(&response, "DiagnoseResponse")?),
     } + "\n";
-    match answer.findings.iter().any(|finding| finding.severity() == Severity::Critical) {
+    match response.findings.iter().any(|finding| finding.severity() == Severity::Critical) {
         true => Err(Failure::Critical(text)),
         false => Ok(text),
     }

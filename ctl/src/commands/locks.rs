@@ -14,11 +14,11 @@ pub(super) async fn show(
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     let request = ShowDdlLocksRequest { task: args.task.map(task_name).unwrap_or_default(), sources };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.show_ddl_locks(r).await)
         .await?;
-    jsonpb::print(&answer, "ShowDDLLocksResponse")
+    jsonpb::print(&response, "ShowDDLLocksResponse")
 }
 
 pub(super) async fn unlock(
@@ -39,9 +39,9 @@ pub(super) async fn unlock(
         database: args.database,
         table: args.table,
     };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.unlock_ddl_lock(r).await)
         .await?;
-    jsonpb::print(&answer, "UnlockDDLLockResponse")
+    jsonpb::print(&response, "UnlockDDLLockResponse")
 }

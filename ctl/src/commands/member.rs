@@ -10,41 +10,43 @@ use dm_proto::pb::{LeaderOp, ListMemberRequest, OfflineMemberRequest, OperateLea
 pub(super) async fn list(context: &mut Context, args: ListMember) -> Result<String, Failure> {
     let ListMember { leader, master, worker, name: names } = args;
     let request = ListMemberRequest { leader, master, worker, names };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.list_member(r).await)
         .await?;
-    jsonpb::print(&answer, "ListMemberResponse")
+    jsonpb::print(&response, "ListMemberResponse")
 }
 
-/// Unlike other commands, it has exit code 1 when the masters refuse it.
+/// Removes a master or worker from the cluster. Unlike most commands, it exits with 1 if the masters reject
+/// it.
 pub(super) async fn offline(context: &mut Context, args: OfflineMember) -> Result<String, Failure> {
     let kind = if args.master { "master" } else { "worker" };
     let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.offline_member(r).await)
         .await?;
-    if !answer.result {
-        return Err(Failure::message(format!("offline member failed:{}", answer.msg)));
+    if !response.result {
+        return Err(Failure::message(format!("offline member failed:{}", response.msg)));
     }
-    jsonpb::print(&answer, "OfflineMemberResponse")
+    jsonpb::print(&response, "OfflineMemberResponse")
 }
 
-/// The command is about the master that is called, so exactly one has to be named.
+/// Evicts the connected master from leadership, or cancels the eviction. Fails if several master addresses
+/// were given.
 pub(super) async fn operate_leader(context: &mut Context, op: LeaderOperation) -> Result<String, Failure> {
     if context.masters.are_several() {
-        let why = "operate-leader is about one master: name it alone with --master-addr";
-        return Err(Failure::message(why));
+        let message = "operate-leader applies to one master: specify only its address with --master-addr";
+        return Err(Failure::message(message));
     }
     let op = match op {
         LeaderOperation::Evict => LeaderOp::EvictLeaderOp,
         LeaderOperation::CancelEvict => LeaderOp::CancelEvictLeaderOp,
     };
     let request = OperateLeaderRequest { op: op.into() };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_leader(r).await)
         .await?;
-    jsonpb::print(&answer, "OperateLeaderResponse")
+    jsonpb::print(&response, "OperateLeaderResponse")
 }

@@ -1,4 +1,4 @@
-//! The commands: each checks its arguments, calls a master, and gives the text to print.
+//! The commands. Each one validates its arguments, sends a request to a master and returns the text to print.
 
 mod audit;
 mod balance;
@@ -29,7 +29,7 @@ use crate::terminal::{Progress, escaped};
 use crate::{manual, table};
 use std::io::IsTerminal;
 
-/// Runs one command; `sources` are those of `-s`. Gives the text for standard output.
+/// Runs one command and returns the text for standard output. `sources` holds the values of `-s`.
 pub async fn execute(
     context: &mut Context,
     command: Command,
@@ -38,14 +38,14 @@ pub async fn execute(
     if let Some(done) = run_locally(&command) {
         return done;
     }
-    let doing = doing(&command);
-    let progress = Progress::new(doing.unwrap_or_default());
+    let message = doing(&command);
+    let progress = Progress::new(message.unwrap_or_default());
     context.progress = progress.clone();
-    let wanted = doing.is_some() && shows_progress(context.output);
-    progress.during(wanted, Box::pin(ask(context, command, sources))).await
+    let visible = message.is_some() && shows_progress(context.output);
+    progress.during(visible, Box::pin(ask(context, command, sources))).await
 }
 
-/// What stands beside the spinner; `None` for commands that draw on the screen themselves.
+/// Returns the message shown next to the spinner, or `None` for commands that redraw the screen themselves.
 fn doing(command: &Command) -> Option<&'static str> {
     Some(match command {
         Command::Top(_) => return None,
@@ -55,15 +55,16 @@ fn doing(command: &Command) -> Option<&'static str> {
         Command::StopTask(_) | Command::PauseTask(_) => "waiting until the workers have stopped writing",
         Command::ResumeTask(_) => "waiting until the task runs",
         Command::TransferSource(_) => "moving the source",
-        Command::Doctor => "examining cluster, sources and targets",
+        Command::Doctor => "checking the cluster, sources and targets",
         _ => "waiting for the cluster",
     })
 }
 
+/// Calls the handler of `command` and converts its result to the selected output format.
 async fn ask(context: &mut Context, command: Command, sources: Vec<String>) -> Result<String, Failure> {
     use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
     let mut text = match command {
-        // These have forms of their own for people.
+        // These commands format their own output.
         Command::Top(args) => return top::run(context, args, sources).await,
         Command::Doctor => return doctor::run(context, &sources).await,
         Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
@@ -113,7 +114,7 @@ async fn ask(context: &mut Context, command: Command, sources: Vec<String>) -> R
     Ok(text)
 }
 
-/// Runs a command that needs no master; `None` for every other command.
+/// Runs a command that needs no master. Returns `None` for every other command.
 pub fn run_locally(command: &Command) -> Option<Result<String, Failure>> {
     match command {
         Command::Completion { shell } => Some(manual::completion(*shell)),

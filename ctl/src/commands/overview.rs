@@ -5,7 +5,8 @@ use crate::failure::Failure;
 use dm_proto::pb::{GetOverviewRequest, GetOverviewResponse};
 use std::time::Duration;
 
-/// An empty name or list means all. `None` from masters of an earlier version.
+/// Fetches the cluster overview. An empty `task` or `sources` selects all. Returns `None` if the masters are
+/// too old to provide it.
 pub(super) async fn ask(
     masters: &mut Masters,
     task: &str,
@@ -17,10 +18,10 @@ pub(super) async fn ask(
     masters.call(request, options, async |mut c, r| if_known(c.get_overview(r).await)).await
 }
 
-/// For a command that such masters can't serve.
+/// Returns the error for a command that masters of earlier releases do not support.
 pub(super) fn unknown_to_masters(command: &str) -> Failure {
     Failure::message(format!(
-        "this address does not serve `{command}`: it is no dm-master, or one of an earlier version. \
-         `dmctl --output table query-status` works with every version"
+        "the server at --master-addr does not support `{command}`: it is not a dm-master, or it runs an \
+         earlier version. `dmctl --output table query-status` works with every version"
     ))
 }

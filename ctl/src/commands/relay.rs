@@ -12,7 +12,7 @@ use dm_proto::pb::{
 fn one(sources: Vec<String>) -> Result<String, Failure> {
     match <[String; 1]>::try_from(sources) {
         Ok([source]) => Ok(source),
-        Err(_) => Err(Failure::message("name exactly one source with -s")),
+        Err(_) => Err(Failure::message("specify exactly one source with -s")),
     }
 }
 
@@ -22,16 +22,16 @@ pub(super) async fn operate(
     args: RelayWorkers,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let mut before = String::new();
+    let mut warning = String::new();
     if !args.worker.is_empty() {
-        before.push_str(
-            "[warn] there is no need to name workers: the worker that has the source keeps its relay log\n",
+        warning.push_str(
+            "[warn] worker names are ignored: the relay log is always on the worker that serves the source\n",
         );
     }
     let request = OperateRelayRequest { op: op.into(), source: one(sources)?, worker: args.worker };
     let options = CallOptions::default();
-    let answer = context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await?;
-    Ok(before + &jsonpb::print(&answer, "OperateRelayResponse")?)
+    let response = context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await?;
+    Ok(warning + &jsonpb::print(&response, "OperateRelayResponse")?)
 }
 
 pub(super) async fn pause_or_resume(
@@ -40,15 +40,16 @@ pub(super) async fn pause_or_resume(
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     if sources.is_empty() {
-        return Err(Failure::message("name at least one source with -s"));
+        return Err(Failure::message("specify at least one source with -s"));
     }
     let request = OperateWorkerRelayRequest { op: op.into(), sources };
     let options = CallOptions::default();
-    let answer =
+    let response =
         context.masters.call(request, options, async |mut c, r| c.operate_worker_relay_task(r).await).await?;
-    jsonpb::print(&answer, "OperateWorkerRelayResponse")
+    jsonpb::print(&response, "OperateWorkerRelayResponse")
 }
 
+/// Runs `purge-relay`, which deletes the relay log files of one source that precede the given file.
 pub(super) async fn purge(
     context: &mut Context,
     args: PurgeRelay,
@@ -58,15 +59,15 @@ pub(super) async fn purge(
     let unquoted = |word: String| word.trim_matches(|c| c == '"' || c == '\'').to_owned();
     let (filename, sub_dir) = (unquoted(args.filename), unquoted(args.sub_dir));
     if filename.is_empty() {
-        return Err(Failure::message("name the first file that stays with --filename"));
+        return Err(Failure::message("specify the first relay log file to keep with --filename"));
     }
-    let before = match sub_dir.is_empty() {
+    let warning = match sub_dir.is_empty() {
         true => "[warn] no --sub-dir specified for --filename, the latest one that has it will be used\n",
         false => "",
     };
     let request = PurgeWorkerRelayRequest { sources, filename, sub_dir, ..Default::default() };
     let options = CallOptions::default();
-    let answer =
+    let response =
         context.masters.call(request, options, async |mut c, r| c.purge_worker_relay(r).await).await?;
-    Ok(before.to_owned() + &jsonpb::print(&answer, "PurgeWorkerRelayResponse")?)
+    Ok(warning.to_owned() + &jsonpb::print(&response, "PurgeWorkerRelayResponse")?)
 }

@@ -1,29 +1,29 @@
-# A source: a MySQL or MariaDB server whose binlog is followed. `dmctl operate-source create FILE` makes it.
+# A source is a MySQL or MariaDB server whose binlog is replicated. Create it with `dmctl operate-source create FILE`.
 
 # Name of the source in the cluster, at most 32 characters.
 source-id: "mysql-replica-01"
 
-# Positions are GTID sets (needs gtid_mode=ON, or MariaDB); else file and offset.
+# Track positions as GTID sets instead of file and offset. Requires gtid_mode=ON, or MariaDB.
 enable-gtid: true
 
-# How the workers connect. The account needs SELECT, RELOAD, REPLICATION SLAVE and REPLICATION CLIENT.
+# The connection from the workers to the source. The account needs SELECT, RELOAD, REPLICATION SLAVE and REPLICATION CLIENT.
 from:
   host: "127.0.0.1"
   port: 3306
   user: "dm"
-  # In clear, or as `dmctl encrypt` gives it.
+  # Plaintext, or the output of `dmctl encrypt`.
   password: ""
-  # TLS to the server. dmctl reads the file and sends its content along.
+  # TLS to the server. dmctl reads the file and sends its content to the masters.
   #security:
     #ssl-ca: "source-ca.pem"
 
-# Keep the binlog on the worker's disk: for a source with many tasks, or one that removes its binlog early.
+# Copy the binlog to the disk of the worker. Useful if the source has many tasks or purges its binlog early.
 #enable-relay: true
 #purge:
-  # Remove files that no task needs after so many hours, and while fewer GiB than this are free.
+  # Delete files that no task needs after this many hours, or while fewer than this many GiB are free.
   #expires: 72
   #remain-space: 15
 
-# After an error that may pass, tasks try again for as long as it takes. With false they wait for `dmctl resume-task`.
+# Retry indefinitely after a temporary error. With false, tasks wait for `dmctl resume-task`.
 checker:
   check-enable: true

@@ -11,6 +11,7 @@ use dm_proto::pb::{OperateSourceRequest, SourceOp, TransferSourceRequest};
 
 pub(super) const SAMPLE: &str = include_str!("sample-source.yaml");
 
+/// Runs `operate-source`, which creates, updates, removes or shows sources.
 pub(super) async fn operate(
     context: &mut Context,
     args: OperateSource,
@@ -36,8 +37,9 @@ pub(super) async fn operate(
             }
         }
     }
-    let nothing = request.config.is_empty() && (request.source_id.is_empty() || op != SourceOp::StopSource);
-    if nothing && op != SourceOp::ShowSource {
+    let no_source_given =
+        request.config.is_empty() && (request.source_id.is_empty() || op != SourceOp::StopSource);
+    if no_source_given && op != SourceOp::ShowSource {
         return Err(Failure::message("operate-source create/update/stop should specify config-file(s)"));
     }
     if let Some(worker) = args.worker {
@@ -48,18 +50,18 @@ pub(super) async fn operate(
         }
         request.worker_name = worker;
     }
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_source(r).await)
         .await?;
-    jsonpb::print(&answer, "OperateSourceResponse")
+    jsonpb::print(&response, "OperateSourceResponse")
 }
 
 pub(super) async fn transfer(context: &mut Context, args: TransferSource) -> Result<String, Failure> {
     let request = TransferSourceRequest { source: args.source_id, worker: args.worker_id };
-    let answer = context
+    let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.transfer_source(r).await)
         .await?;
-    jsonpb::print(&answer, "TransferSourceResponse")
+    jsonpb::print(&response, "TransferSourceResponse")
 }

@@ -1,6 +1,7 @@
 //! Splits arguments into SQL statements, at semicolons outside of quotes and comments.
 
-/// The statements in the arguments of a command, which are joined by blanks. One pair of double quotes around all of them is removed.
+/// Joins the arguments with spaces and splits them into SQL statements. Removes one pair of double quotes
+/// around the whole text.
 pub fn statements(words: &[String]) -> Result<Vec<String>, &'static str> {
     let text = words.join(" ");
     let text = text.trim();
@@ -20,7 +21,7 @@ pub fn statements(words: &[String]) -> Result<Vec<String>, &'static str> {
                     Some((_, '\\')) if c != '`' => drop(rest.next()),
                     Some((_, other)) if other == c => break,
                     Some(_) => {}
-                    None => return Err("a quote is not closed"),
+                    None => return Err("the SQL text has an unterminated quote"),
                 }
             },
             '/' if next == Some('*') => {
@@ -30,14 +31,14 @@ pub fn statements(words: &[String]) -> Result<Vec<String>, &'static str> {
                     match rest.next() {
                         Some((_, '/')) if last == '*' => break,
                         Some((_, other)) => last = other,
-                        None => return Err("a comment is not closed"),
+                        None => return Err("the SQL text has an unterminated comment"),
                     }
                 }
             }
             '#' => while rest.next_if(|(_, c)| *c != '\n').is_some() {},
             '-' if next == Some('-') => {
                 rest.next();
-                // A comment only with a blank after it: `1--1` is arithmetic.
+                // `--` starts a comment only before whitespace: `1--1` is arithmetic.
                 if rest.peek().is_none_or(|(_, c)| c.is_whitespace()) {
                     while rest.next_if(|(_, c)| *c != '\n').is_some() {}
                 }
@@ -47,7 +48,7 @@ pub fn statements(words: &[String]) -> Result<Vec<String>, &'static str> {
     }
     all.push(bare[start..].trim());
     let all: Vec<String> = all.into_iter().filter(|s| !s.is_empty()).map(str::to_owned).collect();
-    if all.is_empty() { Err("no statement is given") } else { Ok(all) }
+    if all.is_empty() { Err("no SQL statement given") } else { Ok(all) }
 }
 
 #[cfg(test)]
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn semicolons_in_quotes_and_comments_do_not_cut() {
+    fn semicolons_in_quotes_and_comments_do_not_split() {
         assert_eq!(of("\"drop table a.b; drop table a.c;\""), ["drop table a.b", "drop table a.c"]);
         assert_eq!(of("alter table a.b comment 'x;''y\\';'"), ["alter table a.b comment 'x;''y\\';'"]);
         assert_eq!(of("drop /* a; b */ table `a;b`.c -- ; d"), ["drop /* a; b */ table `a;b`.c -- ; d"]);

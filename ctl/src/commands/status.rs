@@ -13,7 +13,7 @@ use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-/// The status of a task on these sources; an empty name or list means all.
+/// Fetches the status of task `name` on `sources`. An empty name or list selects all.
 pub(super) async fn ask(
     context: &mut Context,
     name: String,
@@ -24,10 +24,11 @@ pub(super) async fn ask(
     context.masters.call(request, options, async |mut c, r| c.query_status(r).await).await
 }
 
-/// The status for people: on a terminal from the masters' overview, elsewhere in the columns that scripts know.
+/// Fetches the status and formats it as a table: the overview on a terminal, and DM's columns followed by the
+/// findings elsewhere.
 async fn table(context: &mut Context, name: &str, sources: &[String], more: bool) -> Result<String, Failure> {
     let overview = overview::ask(&mut context.masters, name, sources, context.rpc_timeout).await?;
-    // Why a name is refused, query-status says in DM's words.
+    // If the masters reject the name, fall back to `QueryStatus`, which reports the error in DM's wording.
     let overview = overview.filter(|overview| overview.result);
     if let Some(overview) = overview.as_ref().filter(|_| std::io::stdout().is_terminal()) {
         return Ok(view::status(overview, more, &Screen::now()));
@@ -40,8 +41,8 @@ async fn table(context: &mut Context, name: &str, sources: &[String], more: bool
     Ok(text)
 }
 
-/// Gives the table. With `--watch` it prints it again and again until it is interrupted or nobody reads the output, and goes on when a
-/// call fails.
+/// Returns the status table. With `--watch`, prints it periodically, including errors, until dmctl is
+/// interrupted or standard output is closed.
 pub(super) async fn show(
     context: &mut Context,
     args: QueryStatus,
@@ -61,7 +62,8 @@ pub(super) async fn show(
     }
 }
 
-/// The status as DM prints it.
+/// Fetches the status and returns it in DM's format. Without a task, a source or `--more`, returns one entry
+/// per task.
 pub(super) async fn query(
     context: &mut Context,
     args: QueryStatus,
@@ -69,17 +71,21 @@ pub(super) async fn query(
 ) -> Result<String, Failure> {
     let name = args.task.map(task_name).unwrap_or_default();
     let short = name.is_empty() && sources.is_empty() && !args.more;
-    let mut answer = ask(context, name, sources).await?;
+    let mut response = ask(context, name, sources).await?;
     if !args.more {
-        // Scripts count words in this output.
-        answer.sources.iter_mut().flat_map(|s| &mut s.sub_task_status).for_each(|s| s.target_profile = None);
+        // Omit the fields that DM lacks, because scripts count words in this output.
+        response
+            .sources
+            .iter_mut()
+            .flat_map(|s| &mut s.sub_task_status)
+            .for_each(|s| s.target_profile = None);
     }
-    // DM 1.0's `query-error` comes here for its table.
+    // Only DM 1.0's `query-error` reaches this function with table output.
     if context.prints_tables() {
-        return Ok(table::status(&answer));
+        return Ok(table::status(&response));
     }
-    if short && answer.result && answer.sources.iter().all(|s| s.result) {
-        return jsonpb::plain(&compact::of(&answer));
+    if short && response.result && response.sources.iter().all(|s| s.result) {
+        return jsonpb::plain(&compact::of(&response));
     }
-    jsonpb::print(&answer, "QueryStatusListResponse")
+    jsonpb::print(&response, "QueryStatusListResponse")
 }

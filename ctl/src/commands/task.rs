@@ -15,7 +15,7 @@ use dm_proto::pb::{
 
 use std::io::IsTerminal;
 
-/// A pre-check text with this sentence is printed raw, as DM's dmctl does.
+/// DM's dmctl prints a pre-check report that contains this fixed sentence without JSON escaping.
 const RAW_IF: &str = "fail to check synchronization configuration with type";
 
 pub(super) async fn start(
@@ -29,58 +29,59 @@ pub(super) async fn start(
     let (remove_meta, start_time) = (args.remove_meta, args.start_time);
     let request = StartTaskRequest { task, sources, remove_meta, start_time, ..Default::default() };
     let options = CallOptions { adopt_meta: args.adopt_meta, ..Default::default() };
-    let answer = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
-    print_started(context, answer)
+    let response = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
+    print_started(context, response)
 }
 
-/// The master says what is wrong with the file.
+/// Runs the pre-check for a task file. Unlike `start-task`, it leaves the validation of the YAML to the
+/// master.
 pub(super) async fn check(context: &mut Context, args: CheckTask) -> Result<String, Failure> {
     let task = read_config(&args.config_file)?;
     sharding_keys_agree(&task)?;
     let request =
         CheckTaskRequest { task, err_cnt: args.error, warn_cnt: args.warn, start_time: args.start_time };
     let options = CallOptions::default();
-    let answer = context.masters.call(request, options, async |mut c, r| c.check_task(r).await).await?;
-    print_checked(context, answer)
+    let response = context.masters.call(request, options, async |mut c, r| c.check_task(r).await).await?;
+    print_checked(context, response)
 }
 
-/// Whether a pre-check's text keeps its lines, so that people can read it; the answer is no JSON then. DM's dmctl does so for a failed check.
-/// Anything else is shown like this only at a terminal.
+/// Returns true if a pre-check report is printed without escaping, which is readable but not valid JSON. As
+/// in DM, this applies to a failed check; on a terminal, it applies to any report of several lines.
 fn is_raw(text: &str) -> bool {
     text.contains(RAW_IF) || (text.contains('\n') && std::io::stdout().is_terminal())
 }
 
-fn print_checked(context: &Context, mut answer: CheckTaskResponse) -> Result<String, Failure> {
+fn print_checked(context: &Context, mut response: CheckTaskResponse) -> Result<String, Failure> {
     if context.prints_tables() {
-        return Ok(table::checked(&answer.msg));
+        return Ok(table::checked(&response.msg));
     }
-    if !is_raw(&answer.msg) {
-        return jsonpb::print(&answer, "CheckTaskResponse");
+    if !is_raw(&response.msg) {
+        return jsonpb::print(&response, "CheckTaskResponse");
     }
-    let text = std::mem::take(&mut answer.msg);
-    Ok(with_raw(&jsonpb::print(&answer, "CheckTaskResponse")?, "msg", &text))
+    let text = std::mem::take(&mut response.msg);
+    Ok(with_raw(&jsonpb::print(&response, "CheckTaskResponse")?, "msg", &text))
 }
 
-fn print_started(context: &Context, mut answer: StartTaskResponse) -> Result<String, Failure> {
+fn print_started(context: &Context, mut response: StartTaskResponse) -> Result<String, Failure> {
     if context.prints_tables() {
-        let text = std::mem::take(&mut answer.check_result);
-        let rows = jsonpb::print(&answer, "StartTaskResponse")?;
+        let text = std::mem::take(&mut response.check_result);
+        let rows = jsonpb::print(&response, "StartTaskResponse")?;
         return Ok(format!("{}\n{}", table::checked(&text), table::of(&rows)));
     }
-    if !is_raw(&answer.check_result) {
-        return jsonpb::print(&answer, "StartTaskResponse");
+    if !is_raw(&response.check_result) {
+        return jsonpb::print(&response, "StartTaskResponse");
     }
-    let text = std::mem::take(&mut answer.check_result);
-    Ok(with_raw(&jsonpb::print(&answer, "StartTaskResponse")?, "checkResult", &text))
+    let text = std::mem::take(&mut response.check_result);
+    Ok(with_raw(&jsonpb::print(&response, "StartTaskResponse")?, "checkResult", &text))
 }
 
-/// Puts the text into an empty field of the answer as it is.
+/// Inserts `text` without escaping into the empty string field `field` of `json`.
 fn with_raw(json: &str, field: &str, text: &str) -> String {
     let raw = json.replacen(&format!("\"{field}\": \"\""), &format!("\"{field}\": \"{text}\""), 1);
     raw.replacen("detail: {", "   \tdetail: {", 1)
 }
 
-/// `is-sharding` and `shard-mode` written at the beginning of a line must not contradict each other.
+/// Rejects a task file whose top-level keys `is-sharding` and `shard-mode` contradict each other.
 fn sharding_keys_agree(task: &str) -> Result<(), Failure> {
     let value = |key: &str| {
         let text = task.lines().find_map(|line| line.strip_prefix(key)?.trim_start().strip_prefix(':'))?;
@@ -88,16 +89,17 @@ fn sharding_keys_agree(task: &str) -> Result<(), Failure> {
         Some(text.trim().trim_matches(['"', '\'']).to_owned())
     };
     match (value("is-sharding").as_deref(), value("shard-mode").as_deref()) {
-        (Some("true"), Some("")) => {
-            Err(Failure::message("is-sharding is true, but shard-mode is empty: please keep one of them"))
-        }
+        (Some("true"), Some("")) => Err(Failure::message(
+            "is-sharding is true, but shard-mode is empty: remove one of the two keys from the task file",
+        )),
         (Some("false"), Some(mode)) if !mode.is_empty() => Err(Failure::message(format!(
-            "is-sharding is false, but shard-mode is {mode}: please keep one of them"
+            "is-sharding is false, but shard-mode is {mode}: remove one of the two keys from the task file"
         ))),
         _ => Ok(()),
     }
 }
 
+/// Stops, pauses or resumes the given task, or all tasks of one source if no task is given.
 pub(super) async fn operate(
     context: &mut Context,
     op: TaskOp,
@@ -114,7 +116,7 @@ pub(super) async fn operate(
     };
     let name = task_name(word);
     match context.operate_task(op, name.clone(), sources).await {
-        Ok(answer) => jsonpb::print(&answer, "OperateTaskResponse"),
+        Ok(response) => jsonpb::print(&response, "OperateTaskResponse"),
         Err(failure) => {
             context.progress.clear();
             say(&format!("can not {} task {name}\n", op.as_str_name().to_lowercase()));
@@ -123,22 +125,24 @@ pub(super) async fn operate(
     }
 }
 
+/// Runs `limit-load`, which throttles the full load of a task.
 pub(super) async fn limit_load(
     context: &mut Context,
     args: LimitLoad,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let bytes_per_second = parse_size(&args.bytes)
-        .ok_or_else(|| Failure::message(format!("--bytes `{}` is not a size", args.bytes)))?;
+    let bytes_per_second = parse_size(&args.bytes).ok_or_else(|| {
+        Failure::message(format!("invalid --bytes `{}`: expected a size, such as 10MiB", args.bytes))
+    })?;
     let request = LimitLoadRequest {
         task: task_name(args.task),
         sources,
         rows_per_second: args.rows,
         bytes_per_second,
     };
-    let answer =
+    let response =
         context.masters.call(request, CallOptions::default(), async |mut c, r| c.limit_load(r).await).await?;
-    jsonpb::print(&answer, "LimitLoadResponse")
+    jsonpb::print(&response, "LimitLoadResponse")
 }
 
 #[cfg(test)]
@@ -146,12 +150,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_pre_checks_list_is_printed_raw() {
+    fn failed_pre_check_report_is_printed_unescaped() {
         let text =
             format!("{RAW_IF}: check was failed, please see detail\n detail: {{\n\t\t\"results\": []\n\t}}");
         assert!(is_raw(&text));
-        let answer = StartTaskResponse { result: true, ..Default::default() };
-        let json = jsonpb::print(&answer, "StartTaskResponse").unwrap();
+        let response = StartTaskResponse { result: true, ..Default::default() };
+        let json = jsonpb::print(&response, "StartTaskResponse").unwrap();
         let want = format!(
             "\"{RAW_IF}: check was failed, please see detail\n    \tdetail: {{\n\t\t\"results\": []\n\t}}\"\n}}"
         );
@@ -159,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_sharding_keys_are_refused() {
+    fn contradicting_sharding_keys_are_rejected() {
         assert!(sharding_keys_agree("is-sharding: true\nshard-mode: \"\" # x\n").is_err());
         assert!(sharding_keys_agree("is-sharding: false\nshard-mode: pessimistic\n").is_err());
         assert!(sharding_keys_agree("is-sharding: true\nshard-mode: pessimistic\n").is_ok());

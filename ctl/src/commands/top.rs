@@ -14,24 +14,24 @@ use std::time::{Duration, Instant};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// Between two looks at the keyboard and at the size of the screen.
+/// How often the keyboard and the screen size are polled.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const DRAW_EVERY: Duration = Duration::from_millis(250);
 
-/// What is asked of whom.
+/// Fetches the data of the live view for the selected task and sources.
 struct Question {
     masters: Masters,
     task: String,
     sources: Vec<String>,
 }
 
-/// Runs until it is quit. Where there is no terminal to draw on it gives one picture.
+/// Shows the live view until the user quits. Without a capable terminal, returns the view once as text.
 pub(super) async fn run(context: &Context, args: Top, sources: Vec<String>) -> Result<String, Failure> {
     let task = args.task.map(task_name).unwrap_or_default();
-    let mut question = Question { masters: context.masters.clone(), task, sources };
+    let mut poller = Question { masters: context.masters.clone(), task, sources };
     let live = RefCell::new(Live::default());
-    // What is wrong at the start, such as an unknown task, is an error as with any command.
-    question.ask(&live).await?;
+    // An error in the first request, such as an unknown task, fails the command.
+    poller.ask(&live).await?;
     let screen = Screen::now();
     if !screen.moves_cursor {
         return Ok(live.borrow().text(&Screen { rows: usize::MAX, ..screen }) + "\n");
@@ -39,27 +39,28 @@ pub(super) async fn run(context: &Context, args: Top, sources: Vec<String>) -> R
     let ask = async {
         loop {
             tokio::time::sleep(ASK_EVERY).await;
-            let asked = question.ask(&live).await;
+            let result = poller.ask(&live).await;
             let said = |failure: Failure| failure.texts().1.trim_start_matches("Error: ").to_owned();
-            live.borrow_mut().trouble = asked.err().map(said);
+            live.borrow_mut().trouble = result.err().map(said);
         }
     };
     tokio::select! {
-        shown = show(&live) => shown.map(|()| String::new()).map_err(|e| Failure::message(format!("use the terminal: {e}"))),
+        shown = show(&live) => shown.map(|()| String::new()).map_err(|e| Failure::message(format!("cannot control the terminal: {e}"))),
         never = ask => never,
     }
 }
 
 impl Question {
+    /// Fetches the overview and the cluster events, and stores them in `live`.
     async fn ask(&mut self, live: &RefCell<Live>) -> Result<(), Failure> {
-        let answer = overview::ask(&mut self.masters, &self.task, &self.sources, ANSWER_WITHIN).await?;
-        let answer = answer.ok_or_else(|| unknown_to_masters("top"))?;
-        if !answer.result {
-            return Err(Failure::message(answer.msg));
+        let response = overview::ask(&mut self.masters, &self.task, &self.sources, ANSWER_WITHIN).await?;
+        let response = response.ok_or_else(|| unknown_to_masters("top"))?;
+        if !response.result {
+            return Err(Failure::message(response.msg));
         }
-        // The only master that was named may be the one that dies.
-        self.masters.learn(answer.masters.iter().map(|master| master.address.clone()));
-        live.borrow_mut().seen = Some((answer, Instant::now()));
+        // Learn the other masters' addresses, because the only master that the user specified may fail.
+        self.masters.learn(response.masters.iter().map(|master| master.address.clone()));
+        live.borrow_mut().seen = Some((response, Instant::now()));
         live.borrow_mut().trouble = None;
         let request = GetHistoryRequest { events_only: true, ..Default::default() };
         let options = CallOptions { timeout: Some(ANSWER_WITHIN), ..Default::default() };
@@ -72,7 +73,8 @@ impl Question {
     }
 }
 
-/// Never waits for a master, so keys work and the age grows while none answers.
+/// Redraws the screen and handles keys until the user quits. It never waits for a master, so the view stays
+/// responsive during an outage.
 async fn show(live: &RefCell<Live>) -> std::io::Result<()> {
     let mut terminal = FullScreen::enter()?;
     let mut drawn: Option<(Screen, Instant)> = None;

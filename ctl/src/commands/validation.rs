@@ -13,6 +13,7 @@ use dm_proto::pb::{
     start_validation_request::{Mode, StartTime},
 };
 
+/// Runs a `validation` subcommand and returns the response as JSON.
 pub(super) async fn operate(
     context: &mut Context,
     args: ValidationArgs,
@@ -29,13 +30,15 @@ pub(super) async fn operate(
                 mode: mode.map(|mode| Mode::ModeValue(word(mode).to_owned())),
                 start_time: start_time.map(StartTime::StartTimeValue),
             };
-            let answer = masters.call(request, options, async |mut c, r| c.start_validation(r).await).await?;
-            jsonpb::print(&answer, "StartValidationResponse")
+            let response =
+                masters.call(request, options, async |mut c, r| c.start_validation(r).await).await?;
+            jsonpb::print(&response, "StartValidationResponse")
         }
         ValidationVerb::Stop { tasks } => {
             let request = StopValidationRequest { task_name: chosen(tasks)?, sources };
-            let answer = masters.call(request, options, async |mut c, r| c.stop_validation(r).await).await?;
-            jsonpb::print(&answer, "StopValidationResponse")
+            let response =
+                masters.call(request, options, async |mut c, r| c.stop_validation(r).await).await?;
+            jsonpb::print(&response, "StopValidationResponse")
         }
         ValidationVerb::Status { task, table_stage } => {
             let filter_status = match table_stage {
@@ -47,9 +50,9 @@ pub(super) async fn operate(
                 task_name: task_name(task),
                 filter_status: filter_status.into(),
             };
-            let answer =
+            let response =
                 masters.call(request, options, async |mut c, r| c.get_validation_status(r).await).await?;
-            jsonpb::print(&answer, "GetValidationStatusResponse")
+            jsonpb::print(&response, "GetValidationStatusResponse")
         }
         ValidationVerb::ShowError { task, error } => {
             let state = match error {
@@ -58,9 +61,9 @@ pub(super) async fn operate(
                 ErrorWord::Ignored => ValidateErrorState::IgnoredErr,
             };
             let request = GetValidationErrorRequest { task_name: task_name(task), err_state: state.into() };
-            let answer =
+            let response =
                 masters.call(request, options, async |mut c, r| c.get_validation_error(r).await).await?;
-            jsonpb::print(&answer, "GetValidationErrorResponse")
+            jsonpb::print(&response, "GetValidationErrorResponse")
         }
         ValidationVerb::IgnoreError(rows) => judge(context, ValidationErrOp::IgnoreErrOp, rows).await,
         ValidationVerb::ResolveError(rows) => judge(context, ValidationErrOp::ResolveErrOp, rows).await,
@@ -74,26 +77,28 @@ pub(super) async fn operate(
             };
             if request.binlog_pos.is_empty() == request.binlog_gtid.is_empty() {
                 return Err(Failure::message(
-                    "either --cutover-binlog-pos or --cutover-binlog-gtid is needed",
+                    "specify exactly one of --cutover-binlog-pos and --cutover-binlog-gtid",
                 ));
             }
-            let answer =
+            let response =
                 masters.call(request, options, async |mut c, r| c.update_validation(r).await).await?;
-            jsonpb::print(&answer, "UpdateValidationResponse")
+            jsonpb::print(&response, "UpdateValidationResponse")
         }
     }
 }
 
-/// The task's name. In the request an empty name means all tasks, which a script with an empty variable does not want.
+/// Returns the task name for a request, which is empty for `--all-task`. Rejects an empty argument, so that a
+/// script with an unset variable does not select all tasks.
 fn chosen(tasks: Tasks) -> Result<String, Failure> {
     match tasks.task.map(task_name) {
         Some(name) if name.is_empty() => {
-            Err(Failure::message("the task's name is empty; all tasks are meant by --all-task"))
+            Err(Failure::message("the task name is empty: specify a name, or --all-task for all tasks"))
         }
         name => Ok(name.unwrap_or_default()),
     }
 }
 
+/// Ignores, resolves or clears the selected validation errors.
 async fn judge(context: &mut Context, op: ValidationErrOp, rows: ErrorArgs) -> Result<String, Failure> {
     let request = OperateValidationErrorRequest {
         op: op.into(),
@@ -107,7 +112,8 @@ async fn judge(context: &mut Context, op: ValidationErrOp, rows: ErrorArgs) -> R
     jsonpb::print(&call.await?, "OperateValidationErrorResponse")
 }
 
-/// `(FILE, POSITION)`, with or without the brackets, as in DM.
+/// Parses DM's `(FILE, POSITION)`, whose parentheses are optional, and returns it with parentheses. An empty
+/// text is valid.
 fn place(text: &str) -> Result<String, Failure> {
     let bare = text.trim().trim_start_matches('(').trim_end_matches(')');
     if bare.is_empty() {
@@ -117,7 +123,8 @@ fn place(text: &str) -> Result<String, Failure> {
     match parts {
         Some(_) => Ok(format!("({bare})")),
         None => Err(Failure::message(format!(
-            "invalid --cutover-binlog-pos '{text}': the form is (binlog-file, position), as in (mysql-bin.000001, 2345)"
+            "invalid --cutover-binlog-pos '{text}': expected (binlog-file, position), such as \
+             (mysql-bin.000001, 2345)"
         ))),
     }
 }
@@ -127,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_in_dms_form() {
+    fn parses_positions_in_dms_format() {
         for good in ["(mysql-bin.000001, 2345)", "mysql-bin.000001, 2345"] {
             assert_eq!(place(good).unwrap(), "(mysql-bin.000001, 2345)");
         }

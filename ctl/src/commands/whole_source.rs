@@ -7,7 +7,7 @@ use crate::jsonpb;
 use dm_proto::pb::{CommonWorkerResponse, TaskOp};
 use serde::Serialize;
 
-/// The object that is printed.
+/// The JSON output of the command.
 #[derive(Debug, Default, Serialize)]
 struct Outcome {
     result: bool,
@@ -24,7 +24,7 @@ struct Task {
     sources: Vec<Row>,
 }
 
-/// encoding/json leaves out what is empty in the rows.
+/// The result for one source. Empty fields are omitted, as in DM's output.
 #[derive(Debug, Serialize)]
 struct Row {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -43,6 +43,7 @@ impl From<CommonWorkerResponse> for Row {
     }
 }
 
+/// Stops, pauses or resumes every task of `source`, and returns the result for each task as JSON.
 pub(super) async fn operate(
     context: &mut Context,
     op: TaskOp,
@@ -52,21 +53,21 @@ pub(super) async fn operate(
     if batch_size == 0 {
         return Err(Failure::message("--batch-size must be greater than 0"));
     }
-    let mut answer = status::ask(context, String::new(), vec![source.clone()]).await?;
-    let mut outcome = Outcome { result: answer.result, msg: answer.msg, tasks: Vec::new() };
-    if !answer.result || answer.sources.is_empty() {
+    let mut response = status::ask(context, String::new(), vec![source.clone()]).await?;
+    let mut outcome = Outcome { result: response.result, msg: response.msg, tasks: Vec::new() };
+    if !response.result || response.sources.is_empty() {
         outcome.result = false;
         return jsonpb::plain(&outcome);
     }
-    // The tasks are operated one after another, which fits any --batch-size.
-    let subtasks = answer.sources.swap_remove(0).sub_task_status;
+    // The tasks are handled one at a time, which satisfies any --batch-size.
+    let subtasks = response.sources.swap_remove(0).sub_task_status;
     let steps = subtasks.len();
     for (done, subtask) in subtasks.into_iter().enumerate() {
         let name = subtask.name;
         context.progress.step(done, steps, &format!("task {name}"));
         let (result, msg, sources) = match context.operate_task(op, name.clone(), vec![source.clone()]).await
         {
-            Ok(answer) => (answer.result, answer.msg, answer.sources),
+            Ok(response) => (response.result, response.msg, response.sources),
             Err(Failure::Message(text)) => (false, text, Vec::new()),
             Err(other) => return Err(other),
         };

@@ -1,4 +1,4 @@
-//! Golden texts of the JSON form.
+//! Compares the JSON output with golden files.
 
 use super::*;
 use dm_proto::pb::{self, members, sub_task_status};
@@ -24,7 +24,7 @@ fn status(subtask: pb::SubTaskStatus) -> pb::QueryStatusListResponse {
 }
 
 #[test]
-fn a_running_sync_unit() {
+fn formats_a_running_sync_unit() {
     let sync = pb::SyncStatus {
         total_events: 12,
         total_tps: 1,
@@ -49,7 +49,7 @@ fn a_running_sync_unit() {
 }
 
 #[test]
-fn an_error_and_a_dump_unit() {
+fn formats_an_error_and_a_dump_unit() {
     let error = pb::ProcessError {
         err_code: 10006,
         err_class: "database".into(),
@@ -87,7 +87,7 @@ fn findings_are_printed_only_when_there_are_any() {
 }
 
 #[test]
-fn members_of_all_three_kinds() {
+fn formats_leader_masters_and_workers() {
     let worker = |name: &str, addr: &str, stage: &str, source: &str| pb::WorkerInfo {
         name: name.into(),
         addr: addr.into(),
@@ -113,12 +113,12 @@ fn members_of_all_three_kinds() {
         members::Member::Worker(pb::ListWorkerMember { workers, ..Default::default() }),
     ];
     let members = members.map(|m| pb::Members { member: Some(m) }).to_vec();
-    let answer = pb::ListMemberResponse { result: true, members, ..Default::default() };
-    assert_eq!(print(&answer, "ListMemberResponse").unwrap(), read("list-member"));
+    let response = pb::ListMemberResponse { result: true, members, ..Default::default() };
+    assert_eq!(print(&response, "ListMemberResponse").unwrap(), read("list-member"));
 }
 
 #[test]
-fn lists_maps_and_bytes() {
+fn formats_lists_maps_and_bytes() {
     let mut configs = pb::ListTaskConfigsResponse { result: true, ..Default::default() };
     let empty = "{\n    \"result\": true,\n    \"msg\": \"\",\n    \"taskConfigs\": {\n    }\n}";
     assert_eq!(print(&configs, "ListTaskConfigsResponse").unwrap(), empty);
@@ -129,8 +129,8 @@ fn lists_maps_and_bytes() {
         "{full}"
     );
     for (key, want) in [("", "null"), ("a", "\"YQ==\""), ("ab", "\"YWI=\""), ("abc", "\"YWJj\"")] {
-        let answer = pb::RegisterWorkerResponse { secret_key: key.into(), ..Default::default() };
-        let text = print(&answer, "RegisterWorkerResponse").unwrap();
+        let response = pb::RegisterWorkerResponse { secret_key: key.into(), ..Default::default() };
+        let text = print(&response, "RegisterWorkerResponse").unwrap();
         assert!(text.ends_with(&format!("\"secretKey\": {want}\n}}")), "{text}");
     }
     let locks = print(&pb::ShowDdlLocksResponse::default(), "ShowDDLLocksResponse").unwrap();

@@ -1,9 +1,10 @@
-//! The text of a pre-check as a table.
+//! Formats a pre-check report as a table.
 
 use super::{Table, visible};
 use serde_json::Value;
 
-/// What was found, a line for each; then what else the text says.
+/// Replaces the JSON detail in DM's pre-check report by a table with one row per result, and keeps the
+/// surrounding text.
 pub fn checked(text: &str) -> String {
     let Some((head, rest)) = text.split_once("\n detail: ") else {
         return visible(text).trim_end().to_owned();
@@ -25,7 +26,7 @@ mod tests {
     use super::checked;
 
     #[test]
-    fn a_line_for_each_finding() {
+    fn each_result_becomes_a_row() {
         let text = "pre-check is passed. There are warnings.\n detail: {\n\t\t\"results\": [{\"id\": 1, \"name\": \"keys\", \"desc\": \
                     \"no key\", \"state\": \"warn\", \"errors\": []}]\n\t}\nwarning: x";
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Answers as tables, for people.
+//! Formats responses as plain tables that do not depend on the terminal's width.
 
 mod checked;
 mod status;
@@ -9,7 +9,7 @@ pub use status::status;
 use crate::terminal::{self, visible};
 use serde_json::{Map, Value};
 
-/// Titles, then rows of as many cells.
+/// Column titles, and rows with one cell per column.
 struct Table {
     titles: Vec<String>,
     rows: Vec<Vec<String>>,
@@ -20,12 +20,13 @@ impl Table {
         Self { titles: titles.iter().map(|t| (*t).to_owned()).collect(), rows: Vec::new() }
     }
 
-    /// Adds a row. A name or message from elsewhere must not move the cursor or colour the terminal.
+    /// Adds a row and escapes its control characters, so that untrusted text cannot move the cursor or set
+    /// colours.
     fn push(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().map(|cell| visible(&cell.replace('\n', " "))).collect());
     }
 
-    /// Columns are as wide as their widest cell. Empty columns are left out.
+    /// Returns the table as text. Each column is as wide as its widest cell, and empty columns are omitted.
     fn text(&self) -> String {
         let cells = |column: usize| self.rows.iter().filter_map(move |row| row.get(column));
         let shown: Vec<usize> =
@@ -48,24 +49,26 @@ impl Table {
     }
 }
 
-/// An answer as text: its message, and a table for each list or object in it. Text that is no JSON stays as it is.
-pub fn of(answer: &str) -> String {
-    let Ok(Value::Object(answer)) = serde_json::from_str(answer) else { return visible(answer) };
+/// Formats a JSON response as its message followed by a table for each list or object. Other text is only
+/// escaped.
+pub fn of(response: &str) -> String {
+    let Ok(Value::Object(response)) = serde_json::from_str(response) else { return visible(response) };
     let mut out = String::new();
-    if answer.get("result") == Some(&Value::Bool(false)) {
+    if response.get("result") == Some(&Value::Bool(false)) {
         out.push_str("failed\n");
     }
-    if let Some(message) = answer.get("msg").and_then(Value::as_str).filter(|m| !m.is_empty()) {
+    if let Some(message) = response.get("msg").and_then(Value::as_str).filter(|m| !m.is_empty()) {
         out.push_str(&format!("{}\n", visible(message)));
     }
-    // A configuration file is printed as it is.
-    if let Some(file) = answer.get("cfg").and_then(Value::as_str) {
+    // A configuration file keeps its own layout.
+    if let Some(file) = response.get("cfg").and_then(Value::as_str) {
         out.push_str(&visible(file));
     }
-    lists(&answer, &mut out);
+    lists(&response, &mut out);
     if out.is_empty() { "ok".to_owned() } else { out.trim_end().to_owned() }
 }
 
+/// Appends a table to `out` for each flat object and each list of objects within `object`.
 fn lists(object: &Map<String, Value>, out: &mut String) {
     for value in object.values() {
         match value {
@@ -87,7 +90,7 @@ fn lists(object: &Map<String, Value>, out: &mut String) {
     }
 }
 
-/// A table of objects; the titles are the names in the first one.
+/// Formats JSON objects as the rows of a table. The keys of the first object are the column titles.
 fn rows(objects: &[&Map<String, Value>]) -> String {
     let names: Vec<&String> = objects.iter().take(1).flat_map(|first| first.keys()).collect();
     let mut table = Table { titles: names.iter().map(|n| n.to_uppercase()).collect(), rows: Vec::new() };
@@ -111,10 +114,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_answer_is_a_table_for_each_of_its_lists() {
-        let answer = r#"{"result": true, "msg": "", "members": [{"leader": {"msg": "", "name": "m1"}},
+    fn each_list_of_a_response_becomes_a_table() {
+        let response = r#"{"result": true, "msg": "", "members": [{"leader": {"msg": "", "name": "m1"}},
             {"worker": {"msg": "", "workers": [{"name": "w1", "stage": "bound", "source": ""}, {"name": "worker2", "stage": "free", "source": ""}]}}]}"#;
-        assert_eq!(of(answer), "NAME\nm1\nNAME     STAGE\nw1       bound\nworker2  free");
+        assert_eq!(of(response), "NAME\nm1\nNAME     STAGE\nw1       bound\nworker2  free");
         assert_eq!(of(r#"{"result": false, "msg": "no"}"#), "failed\nno");
         assert_eq!(of(r#"{"result": true, "msg": "", "sources": []}"#), "ok");
         assert_eq!(of(r#"{"result": true, "msg": "", "cfg": "name: t\n"}"#), "name: t");
@@ -122,9 +125,9 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_obeys_no_text_of_an_answer() {
-        let answer = "{\"msg\": \"a\\u001b[2Jb\\nc\", \"sources\": [{\"source\": \"s\\r\\u202ex\"}]}";
-        assert_eq!(of(answer), "a\\u{1b}[2Jb\nc\nSOURCE\ns\\u{d}\\u{202e}x");
+    fn control_characters_in_a_response_are_escaped() {
+        let response = "{\"msg\": \"a\\u001b[2Jb\\nc\", \"sources\": [{\"source\": \"s\\r\\u202ex\"}]}";
+        assert_eq!(of(response), "a\\u{1b}[2Jb\nc\nSOURCE\ns\\u{d}\\u{202e}x");
         assert_eq!(of("\u{9b}31m"), "\\u{9b}31m");
     }
 }

@@ -6,14 +6,14 @@ use dm_proto::pb::{
     sub_task_status::Status,
 };
 
-/// `query-status`: a line for each subtask, then one for each table that is being copied.
-pub fn status(answer: &QueryStatusListResponse) -> String {
+/// Formats the status in DM's columns: one row per subtask, then one per table that is still being loaded.
+pub fn status(response: &QueryStatusListResponse) -> String {
     let mut tasks =
         Table::new(&["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "DONE", "RATE", "LEFT", "BEHIND", "NOTE"]);
     let mut tables = Table::new(&["SOURCE", "TABLE", "ROWS", "OF", "DONE", "RATE", "LEFT"]);
-    for source in &answer.sources {
-        let of = source.source_status.as_ref();
-        let (id, worker) = of.map_or(("", ""), |s| (s.source.as_str(), s.worker.as_str()));
+    for source in &response.sources {
+        let source_status = source.source_status.as_ref();
+        let (id, worker) = source_status.map_or(("", ""), |s| (s.source.as_str(), s.worker.as_str()));
         for subtask in &source.sub_task_status {
             tasks.push(subtask_row(subtask, id, worker, &source.msg));
             if let Some(Status::Load(load)) = &subtask.status {
@@ -30,7 +30,8 @@ pub fn status(answer: &QueryStatusListResponse) -> String {
             tasks.push(row);
         }
     }
-    let mut out = if answer.msg.is_empty() { String::new() } else { format!("{}\n", visible(&answer.msg)) };
+    let mut out =
+        if response.msg.is_empty() { String::new() } else { format!("{}\n", visible(&response.msg)) };
     if !tasks.rows.is_empty() {
         out.push_str(&tasks.text());
     }
@@ -41,6 +42,7 @@ pub fn status(answer: &QueryStatusListResponse) -> String {
     out.trim_end().to_owned()
 }
 
+/// Returns the cells of the status table for one subtask. `message` is the response's message for its source.
 fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &str) -> Vec<String> {
     let (mut done, mut rate, mut left, mut behind) = Default::default();
     match &subtask.status {
@@ -66,25 +68,27 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
     cells.chain([done, rate, left, behind, note]).collect()
 }
 
-/// The first error with its cause, and what to do.
+/// Formats the first error of `result`, or returns an empty string if there is none.
 fn error(result: Option<&ProcessResult>) -> String {
     result.and_then(|result| result.errors.first()).map(describe).unwrap_or_default()
 }
 
+/// Formats the code, message, cause and workaround of an error as one line.
 fn describe(error: &ProcessError) -> String {
     let parts = [&error.message, &error.raw_cause, &error.workaround].map(|part| part.trim_end_matches('.'));
     let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     format!("{}: {}", error.err_code, parts.join(". "))
 }
 
-/// What a subtask that runs without an error waits for.
+/// Describes the shard DDL lock or conflict that blocks a subtask, or returns an empty string if there is
+/// none.
 fn waits(subtask: &SubTaskStatus) -> String {
     let Some(Status::Sync(sync)) = &subtask.status else { return String::new() };
     match subtask.unresolved_ddl_lock_id.as_str() {
         "" => sync.conflict_msg.clone(),
         lock => {
-            let why = if sync.conflict_msg.is_empty() { "other shards" } else { &sync.conflict_msg };
-            format!("waits at lock {lock} with {}: {why}", sync.blocking_dd_ls.join("; "))
+            let reason = if sync.conflict_msg.is_empty() { "other shards" } else { &sync.conflict_msg };
+            format!("waits at lock {lock} with {}: {reason}", sync.blocking_dd_ls.join("; "))
         }
     }
 }
@@ -102,7 +106,7 @@ fn table_row(source: &str, table: &TableLoadStatus) -> Vec<String> {
     ]
 }
 
-/// `75 s`, `12 min`, `5 h 12 min`.
+/// Formats seconds as `75 s`, `12 min` or `5 h 12 min`. Returns an empty string unless they are positive.
 fn time(seconds: i64) -> String {
     match seconds {
         ..=0 => String::new(),
@@ -157,9 +161,9 @@ mod tests {
             ],
             ..Default::default()
         };
-        let answer = QueryStatusListResponse { result: true, sources: vec![source], ..Default::default() };
+        let response = QueryStatusListResponse { result: true, sources: vec![source], ..Default::default() };
         assert_eq!(
-            status(&answer),
+            status(&response),
             "TASK    SOURCE  WORKER  STAGE    UNIT  DONE     RATE       LEFT   BEHIND\n\
              copy    s1      w1      Running  Load  25.00 %  50 rows/s  2 min\n\
              follow  s1      w1      Running  Sync           7 rows/s          2 h 13 min\n\n\
@@ -169,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_note_says_why_a_subtask_does_not_go_on() {
+    fn the_note_explains_why_a_subtask_is_blocked() {
         let error = ProcessError {
             err_code: 10006,
             message: "execute \"x\"".into(),

@@ -1,11 +1,11 @@
-//! The whole terminal for a live view. Dropping it gives the terminal back as it was.
+//! The full-screen mode of the live view.
 
 use super::{Line, Screen};
 use crate::output::say;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use std::io::{self, IsTerminal};
 
-/// The alternate screen, no cursor, no wrapping.
+/// Switches to the alternate screen, hides the cursor and disables line wrapping.
 const ENTER: &str = "\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l";
 const LEAVE: &str = "\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l";
 
@@ -30,29 +30,32 @@ const KEYS: [(Key, &[&str]); 7] = [
     (Key::End, &["G", "\u{1b}[F", "\u{1b}[4~", "\u{1b}OF"]),
 ];
 
+/// A guard that keeps the terminal in full-screen mode and restores it when dropped.
 pub struct FullScreen {
-    /// The keyboard's former mode; `None` where standard input is no terminal.
+    /// The terminal mode to restore, or `None` if standard input is not a terminal.
     former: Option<Termios>,
     drawn: String,
 }
 
 impl FullScreen {
+    /// Switches to the alternate screen, and makes keyboard input unbuffered and non-blocking.
     pub fn enter() -> io::Result<Self> {
         let input = io::stdin();
-        let former = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
-        if let Some(mut mode) = former.clone() {
-            // Without ISIG Ctrl-C is a key, and Ctrl-Z can't leave the shell on this screen.
+        let saved_mode = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
+        if let Some(mut mode) = saved_mode.clone() {
+            // Without ISIG, Ctrl-C is an ordinary key, and Ctrl-Z cannot leave the shell on the alternate
+            // screen.
             mode.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG);
-            // A read never waits: a thread that did would take the next line of the interactive mode.
+            // Reads must not block: a blocked thread would consume the next line of the interactive mode.
             mode.special_codes[SpecialCodeIndex::VMIN] = 0;
             mode.special_codes[SpecialCodeIndex::VTIME] = 0;
             tcsetattr(&input, OptionalActions::Now, &mode)?;
         }
         say(ENTER);
-        Ok(Self { former, drawn: String::new() })
+        Ok(Self { former: saved_mode, drawn: String::new() })
     }
 
-    /// The keys that were pressed since the last call.
+    /// Returns the keys that were pressed since the last call, without blocking.
     pub fn keys(&self) -> io::Result<Vec<Key>> {
         let mut bytes = [0; 256];
         let read = match self.former {
@@ -66,15 +69,16 @@ impl FullScreen {
         Ok((0..read).filter_map(key).collect())
     }
 
-    /// Writes over the former picture, which does not flicker as clearing would. False when the terminal is gone.
+    /// Overwrites the previous frame, because clearing the screen would flicker. Returns false if the
+    /// terminal is closed.
     pub fn draw(&mut self, screen: &Screen, lines: &[Line]) -> bool {
-        let mut picture = String::new();
+        let mut frame = String::new();
         for row in 0..screen.rows {
             let line = screen.fit(lines.get(row).cloned().unwrap_or_default());
-            picture.push_str(&format!("\u{1b}[{};1H\u{1b}[K{}", row + 1, line.text(screen.colour)));
+            frame.push_str(&format!("\u{1b}[{};1H\u{1b}[K{}", row + 1, line.text(screen.colour)));
         }
-        let alive = picture == self.drawn || say(&picture);
-        self.drawn = picture;
+        let alive = frame == self.drawn || say(&frame);
+        self.drawn = frame;
         alive
     }
 }
@@ -82,9 +86,9 @@ impl FullScreen {
 impl Drop for FullScreen {
     fn drop(&mut self) {
         say(LEAVE);
-        if let Some(former) = &self.former {
-            // It fails only where the terminal is gone.
-            let _ = tcsetattr(io::stdin(), OptionalActions::Now, former);
+        if let Some(saved_mode) = &self.former {
+            // This fails only if the terminal is closed.
+            let _ = tcsetattr(io::stdin(), OptionalActions::Now, saved_mode);
         }
     }
 }

@@ -1,32 +1,35 @@
-//! A table that fits the screen: it gives up the columns that matter least, then shortens the widest.
+//! A table that fits the screen by dropping the least important columns and then truncating the widest ones.
 
 use super::{Line, Screen, Tone, width};
 
 const GAP: usize = 2;
-/// Names and messages are shortened to this before a column is given up.
+/// Columns are truncated to this width before any column is dropped.
 const ROOMY: usize = 24;
-/// No column is shortened to less.
 const NARROWEST: usize = 6;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
     title: &'static str,
     right: bool,
-    /// The column with the highest one goes first; 0 never goes.
+    /// The column with the highest value is dropped first. A column with 0 is never dropped.
     spare: u8,
 }
 
 impl Column {
-    pub const fn text(title: &'static str, spare: u8) -> Self {
-        Self { title, right: false, spare }
+    /// Defines a left-aligned column. On a narrow screen, the highest `drop_priority` is dropped first, and 0
+    /// never.
+    pub const fn text(title: &'static str, drop_priority: u8) -> Self {
+        Self { title, right: false, spare: drop_priority }
     }
 
-    pub const fn number(title: &'static str, spare: u8) -> Self {
-        Self { title, right: true, spare }
+    /// Defines a right-aligned column. On a narrow screen, the highest `drop_priority` is dropped first, and
+    /// 0 never.
+    pub const fn number(title: &'static str, drop_priority: u8) -> Self {
+        Self { title, right: true, spare: drop_priority }
     }
 }
 
-/// Columns, and rows of as many cells.
+/// A table of `N` columns that adapts to the width of the screen.
 pub struct Grid<const N: usize> {
     columns: [Column; N],
     rows: Vec<[Line; N]>,
@@ -37,7 +40,8 @@ impl<const N: usize> Grid<N> {
         Self { columns, rows: rows.into_iter().collect() }
     }
 
-    /// Titles and rows; nothing where there are no rows. Empty columns are left out.
+    /// Renders the titles and rows to fit `screen`. Omits empty columns, and returns no lines if there are no
+    /// rows.
     pub fn lines(&self, screen: &Screen) -> Vec<Line> {
         if self.rows.is_empty() {
             return Vec::new();
@@ -58,27 +62,28 @@ impl<const N: usize> Grid<N> {
         std::iter::once(&titles).chain(&self.rows).map(line).collect()
     }
 
-    /// The columns that are shown, each with its width.
-    fn widths(&self, room: usize) -> Vec<(usize, usize)> {
+    /// Chooses the columns that fit into `available` cells, and returns the index and width of each.
+    fn widths(&self, available: usize) -> Vec<(usize, usize)> {
         let widest = |column: usize| self.rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
         let filled = (0..N).map(|column| (column, widest(column))).filter(|(_, cells)| *cells > 0);
         let mut shown: Vec<(usize, usize)> =
             filled.map(|(column, cells)| (column, cells.max(width(self.columns[column].title)))).collect();
-        let needed = |shown: &[(usize, usize)], most: usize| {
-            shown.iter().map(|(_, cells)| most.min(*cells) + GAP).sum::<usize>().saturating_sub(GAP)
+        let needed = |shown: &[(usize, usize)], max_width: usize| {
+            shown.iter().map(|(_, cells)| max_width.min(*cells) + GAP).sum::<usize>().saturating_sub(GAP)
         };
-        while needed(&shown, ROOMY) > room {
-            let spare = shown.iter().map(|(column, _)| self.columns[*column].spare).max().unwrap_or(0);
-            if spare == 0 {
+        while needed(&shown, ROOMY) > available {
+            let drop_priority =
+                shown.iter().map(|(column, _)| self.columns[*column].spare).max().unwrap_or(0);
+            if drop_priority == 0 {
                 break;
             }
-            shown.retain(|(column, _)| self.columns[*column].spare != spare);
+            shown.retain(|(column, _)| self.columns[*column].spare != drop_priority);
         }
-        let mut most = shown.iter().map(|(_, cells)| *cells).max().unwrap_or(0).min(room);
-        while most > NARROWEST && needed(&shown, most) > room {
-            most -= 1;
+        let mut max_width = shown.iter().map(|(_, cells)| *cells).max().unwrap_or(0).min(available);
+        while max_width > NARROWEST && needed(&shown, max_width) > available {
+            max_width -= 1;
         }
-        shown.into_iter().map(|(column, cells)| (column, cells.min(most))).collect()
+        shown.into_iter().map(|(column, cells)| (column, cells.min(max_width))).collect()
     }
 }
 
@@ -94,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_go_before_names_are_cut() {
+    fn columns_are_dropped_before_names_are_truncated() {
         assert_eq!(
             shown(80),
             "TASK          WORKER     LAG\n订单订单订单  w1         5 s\nshop          w2      12 min"

@@ -1,9 +1,10 @@
-//! One line for a terminal. All text enters by [`Line::with`], so none of it can move the cursor or set a colour.
+//! A styled line of terminal output. All text is escaped when it is added, so it cannot move the cursor or
+//! set a colour.
 
 use super::text::{beginning, visible, width};
 use console::Style;
 
-/// How a piece of text looks where there is colour.
+/// The style of a span of text on a colour terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     Plain,
@@ -31,7 +32,7 @@ impl Tone {
     }
 }
 
-/// Pieces of text, each in its tone.
+/// A line that consists of spans of text, each with its own style.
 #[derive(Clone, Debug, Default)]
 pub struct Line(Vec<(Tone, String)>);
 
@@ -48,6 +49,8 @@ impl Line {
         Self::plain(" ".repeat(cells))
     }
 
+    /// Appends `text` in the style `tone`. Escapes control characters, and replaces newlines and tabs by
+    /// spaces.
     #[must_use]
     pub fn with(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
         if !text.as_ref().is_empty() {
@@ -62,17 +65,18 @@ impl Line {
         self
     }
 
-    /// All of it in one tone.
+    /// Applies `tone` to every span of the line.
     #[must_use]
     pub fn toned(self, tone: Tone) -> Self {
         Self(self.0.into_iter().map(|(_, text)| (tone, text)).collect())
     }
 
+    /// Returns the width of the line in terminal cells.
     pub fn width(&self) -> usize {
         self.0.iter().map(|(_, text)| width(text)).sum()
     }
 
-    /// At most so many cells; `mark` shows that something is missing.
+    /// Truncates the line to at most `cells` terminal cells. A truncated line ends with `mark`.
     #[must_use]
     pub fn cut(self, cells: usize, mark: &str) -> Self {
         if self.width() <= cells {
@@ -90,12 +94,12 @@ impl Line {
         out.with(Tone::Faint, beginning(mark, cells))
     }
 
-    /// As it is printed, without blanks at its end.
+    /// Returns the printable text without trailing spaces, with colour sequences if `colour` is set.
     pub fn text(&self, colour: bool) -> String {
-        let pieces = self.0.iter().map(|(tone, text)| match colour {
+        let spans = self.0.iter().map(|(tone, text)| match colour {
             true => tone.style().apply_to(text).to_string(),
             false => text.clone(),
         });
-        pieces.collect::<String>().trim_end().to_owned()
+        spans.collect::<String>().trim_end().to_owned()
     }
 }

@@ -1,4 +1,4 @@
-//! What dmctl knows of terminals: their size and colours, text that fits them, progress, the full screen.
+//! Terminal support: size and colour detection, text layout, progress indicators and the full-screen mode.
 
 mod full_screen;
 mod grid;

@@ -1,10 +1,10 @@
-//! A spinner, or a bar of steps, on standard error while a command takes long.
+//! Shows a spinner or a progress bar on standard error during slow commands.
 
 use super::{Line, screen::is_unicode};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
-/// What ends sooner shows nothing.
+/// A command that finishes within this time shows no progress.
 const AFTER: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(100);
 
@@ -15,7 +15,7 @@ const BAR: &str = "{spinner:.cyan} {elapsed:>3.dim} {bar:20.cyan} {pos}/{len} {w
 #[derive(Clone, Debug)]
 pub struct Progress(ProgressBar);
 
-/// Clears the line also when a signal ends the command.
+/// Clears the progress line even if a signal cancels the command.
 struct Shown<'a>(&'a Progress);
 
 impl Drop for Shown<'_> {
@@ -25,17 +25,18 @@ impl Drop for Shown<'_> {
 }
 
 impl Progress {
-    /// Nothing is drawn yet.
-    pub fn new(doing: &str) -> Self {
+    /// Creates a spinner with `message`, which is hidden at first.
+    pub fn new(message: &str) -> Self {
         let progress = Self(ProgressBar::hidden().with_style(style(SPINNER)));
-        progress.0.set_message(doing.to_owned());
+        progress.0.set_message(message.to_owned());
         progress
     }
 
-    /// Awaits the work; where it is `wanted`, the progress is drawn meanwhile.
-    pub async fn during<T>(&self, wanted: bool, work: impl Future<Output = T>) -> T {
+    /// Awaits `work`. If `visible` is set, draws the progress after a short delay and until the work
+    /// finishes.
+    pub async fn during<T>(&self, visible: bool, work: impl Future<Output = T>) -> T {
         let draw = async {
-            let _shown = Shown(self);
+            let _clear = Shown(self);
             tokio::time::sleep(AFTER).await;
             self.0.set_draw_target(ProgressDrawTarget::stderr());
             loop {
@@ -45,24 +46,25 @@ impl Progress {
         };
         tokio::select! {
             done = work => done,
-            never = draw, if wanted => never,
+            never = draw, if visible => never,
         }
     }
 
-    /// So many of the steps are `done`; the next one begins.
-    pub fn step(&self, done: usize, steps: usize, doing: &str) {
+    /// Shows a bar with `done` of `steps` completed, and `message` as the description of the current step.
+    pub fn step(&self, done: usize, steps: usize, message: &str) {
         self.0.set_style(style(BAR));
         self.0.set_length(steps as u64);
         self.0.set_position(done as u64);
-        self.0.set_message(Line::plain(doing).text(false));
+        self.0.set_message(Line::plain(message).text(false));
     }
 
-    /// Ends it, so that something else can be printed.
+    /// Removes the progress line, so that other output can be printed.
     pub fn clear(&self) {
         self.0.finish_and_clear();
     }
 }
 
+/// Builds the style for `template`, with Unicode or ASCII characters depending on the locale.
 fn style(template: &str) -> ProgressStyle {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
     match is_unicode() {

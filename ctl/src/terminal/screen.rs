@@ -1,26 +1,26 @@
-//! What standard output can show.
+//! Detects the size and capabilities of standard output.
 
 use super::Line;
 use std::io::IsTerminal;
 
-/// Size and abilities of standard output at one moment.
+/// A snapshot of the size and capabilities of standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Screen {
     pub columns: usize,
     pub rows: usize,
     pub colour: bool,
-    /// It is a terminal that obeys escape sequences.
+    /// Standard output is a terminal that supports escape sequences.
     pub moves_cursor: bool,
     /// The locale is UTF-8.
     pub unicode: bool,
 }
 
 impl Screen {
-    /// A pipe or a file: nothing is cut, wrapped or coloured.
+    /// A pipe or a file, in which nothing is truncated, wrapped or coloured.
     pub const PIPE: Self =
         Self { columns: usize::MAX, rows: usize::MAX, colour: false, moves_cursor: false, unicode: false };
 
-    /// Standard output as it is now.
+    /// Detects the current size and capabilities of standard output.
     pub fn now() -> Self {
         if !std::io::stdout().is_terminal() {
             return Self::PIPE;
@@ -31,17 +31,17 @@ impl Screen {
         Self { columns: columns.into(), rows: rows.into(), colour, moves_cursor, unicode: is_unicode() }
     }
 
-    /// What stands for text that is left out.
+    /// Returns the marker for truncated text.
     pub fn ellipsis(&self) -> &'static str {
         if self.unicode { "…" } else { "..." }
     }
 
-    /// The line, cut to the width.
+    /// Truncates `line` to the width of the screen.
     pub fn fit(&self, line: Line) -> Line {
         line.cut(self.columns, self.ellipsis())
     }
 
-    /// The lines as they are printed; the last one has no end.
+    /// Joins the lines into printable text, without a final newline.
     pub fn text(&self, lines: &[Line]) -> String {
         lines.iter().map(|line| line.text(self.colour)).collect::<Vec<_>>().join("\n")
     }
@@ -56,8 +56,10 @@ pub(super) fn is_unicode() -> bool {
     locale.to_ascii_lowercase().replace('-', "").contains("utf8")
 }
 
-/// Whether a person reads standard error: it is a terminal, and an interactive shell has made dmctl its foreground job.
-/// `ssh -t HOST COMMAND` and `docker run -t` start no job, and mix standard error into the output that a script reads.
+/// Returns true if standard error is a terminal and dmctl is the foreground job of an interactive shell.
+///
+/// A terminal alone does not imply a human reader: `ssh -t HOST COMMAND` and `docker run -t` start no job,
+/// and mix standard error into the output that a script reads.
 pub fn is_attended() -> bool {
     let is_foreground_job = || {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;

@@ -1,39 +1,40 @@
-//! Text from elsewhere, made harmless and measured in a terminal's cells.
+//! Escapes, measures and wraps untrusted text for a terminal.
 
-/// Whether a terminal would obey the character. So it does those that change the direction of writing: what follows would look like
-/// something else.
+/// Returns true for control characters other than newline and tab, and for bidirectional marks, which can
+/// disguise the text after them.
 fn is_obeyed(c: char) -> bool {
     let direction = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     direction || (c.is_control() && c != '\n' && c != '\t')
 }
 
-fn replaced(text: &str, by: impl Fn(u32) -> String) -> String {
+/// Replaces each terminal control character by the result of `escape` for its code point.
+fn replaced(text: &str, escape: impl Fn(u32) -> String) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match is_obeyed(c) {
-            true => out.push_str(&by(c.into())),
+            true => out.push_str(&escape(c.into())),
             false => out.push(c),
         }
     }
     out
 }
 
-/// Characters that a terminal would obey are written as their numbers; lines stay lines.
+/// Escapes terminal control characters as `\u{1b}`. Newlines and tabs are kept.
 pub fn visible(text: &str) -> String {
     replaced(text, |c| format!("\\u{{{c:x}}}"))
 }
 
-/// The same in JSON's form, so that JSON keeps its meaning.
+/// Escapes terminal control characters as `\u001b`, which preserves the meaning of JSON text.
 pub fn escaped(text: &str) -> String {
     replaced(text, |c| format!("\\u{c:04x}"))
 }
 
-/// The cells that the text takes.
+/// Returns the width of `text` in terminal cells.
 pub fn width(text: &str) -> usize {
     console::measure_text_width(text)
 }
 
-/// The longest beginning that fits into so many cells.
+/// Returns the longest prefix of `text` that fits into `cells` terminal cells.
 pub(super) fn beginning(text: &str, cells: usize) -> &str {
     let mut taken = 0;
     let beyond = text.char_indices().find(|(_, c)| {
@@ -43,7 +44,8 @@ pub(super) fn beginning(text: &str, cells: usize) -> &str {
     &text[..beyond.map_or(text.len(), |(at, _)| at)]
 }
 
-/// Lines of at most so many cells, broken between words where a word fits.
+/// Escapes `text` and wraps it into lines of at most `cells` terminal cells. A word is split only if it is
+/// longer than a line.
 pub fn wrap(text: &str, cells: usize) -> Vec<String> {
     // The widest character has to fit.
     let cells = cells.max(4);

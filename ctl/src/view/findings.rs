@@ -1,15 +1,15 @@
-//! Findings: what is wrong, since when, and what to type.
+//! Renders findings: the problem, its age and the commands that fix it.
 
 use super::units::{plural, since};
 use crate::terminal::{Line, Screen, Tone, width, wrap};
 use dm_proto::pb::{Finding, Severity};
 
-/// A cause may hold a whole statement; JSON has all of it.
+/// A cause may quote an entire statement. The JSON output has the full text.
 const CAUSE_LINES: usize = 6;
 const BRIEF_LINES: usize = 3;
 const LABEL: usize = "CRITICAL  ".len();
 const NAME: usize = "cause  ".len();
-/// On a screen with fewer columns the details stand below the label, not beside it.
+/// On a narrower screen, the details start below the severity instead of to its right.
 const NARROW: usize = 70;
 
 fn label(severity: Severity) -> (&'static str, Tone) {
@@ -20,7 +20,7 @@ fn label(severity: Severity) -> (&'static str, Tone) {
     }
 }
 
-/// `1 critical, 2 warnings`; empty without findings.
+/// Counts the findings by severity, as in `1 critical, 2 warnings`. The line is empty if there are none.
 pub fn tally(findings: &[Finding]) -> Line {
     let mut line = Line::default();
     for severity in [Severity::Critical, Severity::Warning, Severity::Notice] {
@@ -36,31 +36,34 @@ pub fn tally(findings: &[Finding]) -> Line {
     line
 }
 
-/// All that is known of it. A command is neither cut nor broken, so that it can be copied.
+/// Renders a finding with all its details. Commands are neither truncated nor wrapped, so that they can be
+/// copied.
 pub fn whole(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = summary(finding, now_ms, screen);
     lines.extend(detail("cause", cause(finding), CAUSE_LINES, screen));
-    lines.extend(detail("place", &finding.place, usize::MAX, screen));
-    lines.extend(detail("do", &finding.advice, usize::MAX, screen));
+    lines.extend(detail("at", &finding.place, usize::MAX, screen));
+    lines.extend(detail("fix", &finding.advice, usize::MAX, screen));
     lines.extend(finding.remedies.iter().map(|remedy| command(&remedy.command, screen)));
     lines
 }
 
-/// Its summary, a short form of its cause, and the most likely way out.
+/// Renders the summary of a finding, a shortened cause and the first remedy.
 pub fn brief(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = summary(finding, now_ms, screen);
     lines.extend(detail("cause", cause(finding), BRIEF_LINES, screen));
     if finding.cause.is_empty() || finding.remedies.is_empty() {
-        lines.extend(detail("do", &finding.advice, BRIEF_LINES, screen));
+        lines.extend(detail("fix", &finding.advice, BRIEF_LINES, screen));
     }
     lines.extend(finding.remedies.iter().take(1).flat_map(|remedy| continued(&remedy.command, screen)));
     lines
 }
 
+/// Returns the number of cells by which the details of a finding are indented.
 fn indent(screen: &Screen) -> usize {
     if screen.columns < NARROW { 2 } else { LABEL }
 }
 
+/// Renders the headline of a finding: its severity, summary, error code and age.
 fn summary(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let (word, tone) = label(finding.severity());
     let strength = if finding.severity() == Severity::Notice { Tone::Plain } else { Tone::Strong };
@@ -99,13 +102,14 @@ fn cause(finding: &Finding) -> &str {
     after_positions().unwrap_or(&finding.cause)
 }
 
-/// A text of more than `most` lines loses its middle: a database's own words come last.
-fn detail(name: &str, text: &str, most: usize, screen: &Screen) -> Vec<Line> {
-    let room = screen.columns.saturating_sub(indent(screen) + NAME);
-    let mut parts = wrap(text, room);
-    if parts.len() > most {
-        let (head, left_out) = (most / 2, parts.len() - most);
-        parts.drain(head..head + left_out);
+/// Renders `text` with the label `name`. Text beyond `max_lines` is removed from the middle, because the
+/// database's own error comes last.
+fn detail(name: &str, text: &str, max_lines: usize, screen: &Screen) -> Vec<Line> {
+    let available = screen.columns.saturating_sub(indent(screen) + NAME);
+    let mut parts = wrap(text, available);
+    if parts.len() > max_lines {
+        let (head, omitted) = (max_lines / 2, parts.len() - max_lines);
+        parts.drain(head..head + omitted);
         parts[head - 1].push_str(&format!(" {}", screen.ellipsis()));
     }
     let line = |(n, part): (usize, String)| {
@@ -120,9 +124,9 @@ fn command(text: &str, screen: &Screen) -> Line {
     Line::blanks(indent(screen)).with(Tone::Faint, "$ ").with(Tone::Accent, text)
 }
 
-/// A command for a screen that does not wrap: broken between its words, as a shell continues lines.
+/// Renders a command for a screen that does not wrap, with shell line continuations between its arguments.
 fn continued(text: &str, screen: &Screen) -> Vec<Line> {
-    let room = screen.columns.saturating_sub(indent(screen) + "$  \\".len());
+    let available = screen.columns.saturating_sub(indent(screen) + "$  \\".len());
     let mut quoted = false;
     let words = text.split(|c| {
         quoted ^= c == '\'';
@@ -131,8 +135,9 @@ fn continued(text: &str, screen: &Screen) -> Vec<Line> {
     let mut parts: Vec<String> = Vec::new();
     for word in words {
         match parts.last_mut() {
-            // A quote within a name is written `'\''`, after which blanks can't be told apart by counting.
-            Some(last) if width(last) + 1 + width(word) <= room || text.contains('\\') => {
+            // With backslashes or double quotes, counting single quotes does not find the argument
+            // boundaries, so keep one line.
+            Some(last) if width(last) + 1 + width(word) <= available || text.contains('\\') => {
                 last.push_str(&format!(" {word}"));
             }
             Some(last) => {
@@ -154,14 +159,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_command_is_continued_between_its_words() {
+    fn a_long_command_is_wrapped_between_arguments() {
         let screen = Screen { columns: 28, ..Screen::PIPE };
         let lines = continued("dmctl resume-task 'my own shop' -s s1", &screen);
         assert_eq!(screen.text(&lines), "  $ dmctl resume-task \\\n    'my own shop' -s s1");
     }
 
     #[test]
-    fn a_long_cause_keeps_its_beginning_and_the_words_of_the_database() {
+    fn a_long_cause_keeps_its_start_and_the_database_error() {
         let positions =
             "startLocation: [position: (b.1, 4), gtid-set: ], endLocation: [position: (b.1, 9), gtid-set: ]";
         let cause = format!("{positions}: execute {} Error 1062", "word ".repeat(500));

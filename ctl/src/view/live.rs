@@ -1,4 +1,4 @@
-//! The picture of `dmctl top`.
+//! Renders the screen of `dmctl top`.
 
 use super::pages::{paragraph, stacked, tasks};
 use super::units::{plural, time};
@@ -7,20 +7,18 @@ use crate::terminal::{Key, Line, Screen, Tone};
 use dm_proto::pb::{ClusterEvent, GetOverviewResponse};
 use std::time::{Duration, Instant};
 
-/// An older answer is no longer shown as the present.
+/// The age at which the overview is marked as stale.
 const FRESH: Duration = Duration::from_secs(3);
-/// Tables of one load that are shown.
 const TABLES: usize = 3;
-/// Lines for the reason why there is no answer.
 const REASON_LINES: usize = 2;
 
-/// The last answers, and how far the person has scrolled.
+/// The state of `dmctl top`: the latest responses and the scroll position.
 #[derive(Default)]
 pub struct Live {
-    /// The overview, and when it came.
+    /// The latest overview and the time at which it arrived.
     pub seen: Option<(GetOverviewResponse, Instant)>,
     pub events: Vec<ClusterEvent>,
-    /// Why the last call brought nothing.
+    /// The error of the latest refresh, if it failed.
     pub trouble: Option<String>,
     first_line: usize,
 }
@@ -39,39 +37,40 @@ impl Live {
         };
     }
 
-    /// All of it at once, for a pipe.
+    /// Renders the entire view without scrolling, for a pipe.
     pub fn text(&self, screen: &Screen) -> String {
         screen.text(&stacked([self.head(screen), self.body(screen)]))
     }
 
-    /// As many lines as the screen has: the head, what fits of the body, the keys.
+    /// Renders one screen: the header, the visible part of the body and the key help.
     pub fn picture(&mut self, screen: &Screen) -> Vec<Line> {
         let (mut lines, body) = (self.head(screen), self.body(screen));
         lines.push(Line::default());
-        let room = screen.rows.saturating_sub(lines.len() + 1);
-        self.first_line = self.first_line.min(body.len().saturating_sub(room));
+        let available = screen.rows.saturating_sub(lines.len() + 1);
+        self.first_line = self.first_line.min(body.len().saturating_sub(available));
         let mut keys = "q quit".to_owned();
-        if body.len() > room {
-            let (first, last, all) = (self.first_line + 1, self.first_line + room, body.len());
+        if body.len() > available {
+            let (first, last, all) = (self.first_line + 1, self.first_line + available, body.len());
             keys.push_str(&format!("   lines {first}-{last} of {all}: arrows scroll"));
         }
-        lines.extend(body.into_iter().skip(self.first_line).take(room));
+        lines.extend(body.into_iter().skip(self.first_line).take(available));
         lines.resize(screen.rows.saturating_sub(1).max(1), Line::default());
         lines.push(Line::of(Tone::Faint, keys));
         lines
     }
 
-    /// The age of the overview, where it must not be taken for the present.
+    /// Returns the age of the overview if it is stale or the latest refresh failed.
     fn stale(&self) -> Option<Duration> {
         let age = self.seen.as_ref()?.1.elapsed();
         (age >= FRESH || self.trouble.is_some()).then_some(age)
     }
 
+    /// Renders the cluster summary, or a warning and the error if the data is stale.
     fn head(&self, screen: &Screen) -> Vec<Line> {
         let mut lines = match (&self.seen, self.stale()) {
-            (None, _) => vec![Line::plain("Waiting for the masters' first answer")],
+            (None, _) => vec![Line::plain("Waiting for the first response from the masters")],
             (Some(_), Some(age)) => {
-                let text = format!("NO ANSWER: this is the cluster as it was {} ago", time(age.as_secs()));
+                let text = format!("NO RESPONSE: showing the cluster as it was {} ago", time(age.as_secs()));
                 paragraph(Tone::Bad, &text, screen)
             }
             (Some((overview, _)), None) => {
@@ -94,6 +93,7 @@ impl Live {
         lines
     }
 
+    /// Renders findings, subtasks, loads, members and events, dimmed if the data is stale.
     fn body(&self, screen: &Screen) -> Vec<Line> {
         let Some((overview, _)) = &self.seen else { return Vec::new() };
         let lines = stacked([
@@ -111,7 +111,7 @@ impl Live {
     }
 }
 
-/// The worst findings; they leave more than half of the screen to the rest.
+/// Renders the most severe findings in up to two fifths of the screen, but always the first one.
 fn worst(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let mut lines = Vec::new();
     for (shown, finding) in overview.findings.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! A bar for each load, and for the next of its tables.
+//! Renders the progress of full loads.
 
 use super::units::{bar, count, plural, time};
 use crate::terminal::{Column, Grid, Line, Screen, Tone};
@@ -8,21 +8,22 @@ const COLUMNS: [Column; 5] = [
     Column::text("LOAD", 0),
     Column::text("PROGRESS", 0),
     Column::number("ROWS", 2),
-    Column::number("OF ABOUT", 2),
+    Column::number("EST. TOTAL", 2),
     Column::number("LEFT", 1),
 ];
 
-/// At most `most_tables` of each load are shown.
-pub fn lines(overview: &GetOverviewResponse, most_tables: usize, screen: &Screen) -> Vec<Line> {
+/// Renders a progress bar for each load and for up to `max_tables` of its unfinished tables.
+pub fn lines(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
     let loads = overview.subtasks.iter().filter_map(|subtask| Some((subtask, subtask.load.as_ref()?)));
-    Grid::new(COLUMNS, loads.flat_map(|(subtask, load)| rows(subtask, load, most_tables, screen)))
+    Grid::new(COLUMNS, loads.flat_map(|(subtask, load)| rows(subtask, load, max_tables, screen)))
         .lines(screen)
 }
 
-fn rows(subtask: &SubtaskView, load: &LoadStatus, most_tables: usize, screen: &Screen) -> Vec<[Line; 5]> {
+/// Returns the table rows for one load: its total, then up to `max_tables` unfinished tables.
+fn rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen: &Screen) -> Vec<[Line; 5]> {
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
     let row = |name: Line, percent: f64, (done, total): (i64, i64), left: i64| {
-        // A load that stands has no time left.
+        // A load that is not running has no meaningful time estimate.
         let known = left > 0 && subtask.state() == SubtaskState::Loading;
         [
             name,
@@ -33,23 +34,24 @@ fn rows(subtask: &SubtaskView, load: &LoadStatus, most_tables: usize, screen: &S
         ]
     };
     let percent = load.progress.trim_end_matches([' ', '%']).parse().unwrap_or(0.0);
-    // The tables are not listed yet; or all are copied, and the stream has not reported yet.
+    // Either the tables have not been listed yet, or all are copied and the sync unit has not reported yet.
     if load.tables.iter().all(|table| table.finished) {
         return Vec::new();
     }
     let all = load.tables.iter().fold((0, 0), |(done, total), t| (done + t.rows_done, total + t.rows_total));
     let name = Line::plain(format!("{} on {}", subtask.task, subtask.source));
     let mut rows = vec![row(name, percent, all, load.eta_seconds)];
-    let mut open: Vec<_> = load.tables.iter().filter(|table| !table.finished).collect();
-    open.sort_by_key(|table| table.rows_done == 0);
-    for table in open.iter().take(most_tables) {
+    let mut unfinished: Vec<_> = load.tables.iter().filter(|table| !table.finished).collect();
+    unfinished.sort_by_key(|table| table.rows_done == 0);
+    for table in unfinished.iter().take(max_tables) {
         let percent = table.rows_done as f64 * 100.0 / table.rows_total.max(1) as f64;
         let name = Line::blanks(2).with(Tone::Faint, &table.table);
         rows.push(row(name, percent, (table.rows_done, table.rows_total), table.eta_seconds));
     }
-    if open.len() > most_tables {
+    if unfinished.len() > max_tables {
         let mut more = <[Line; 5]>::default();
-        more[0] = Line::of(Tone::Faint, format!("  and {}", plural(open.len() - most_tables, "more table")));
+        more[0] =
+            Line::of(Tone::Faint, format!("  and {}", plural(unfinished.len() - max_tables, "more table")));
         rows.push(more);
     }
     rows

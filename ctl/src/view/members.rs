@@ -1,4 +1,4 @@
-//! Workers and masters.
+//! Renders the tables of workers and masters.
 
 use super::units::{bytes, since};
 use crate::terminal::{Column, Grid, Line, Screen, Tone};
@@ -40,10 +40,10 @@ pub fn masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     Grid::new(columns, overview.masters.iter().map(row)).lines(screen)
 }
 
-/// `3/3 masters, 1/2 workers`.
+/// Counts the online members, as in `3/3 masters, 1/2 workers`.
 pub fn tally(overview: &GetOverviewResponse) -> Line {
-    let part = |online: usize, all: usize, what: &str| {
-        Line::of(if online == all { Tone::Plain } else { Tone::Warning }, format!("{online}/{all} {what}"))
+    let part = |online: usize, all: usize, noun: &str| {
+        Line::of(if online == all { Tone::Plain } else { Tone::Warning }, format!("{online}/{all} {noun}"))
     };
     let (masters, workers) = (&overview.masters, &overview.workers);
     part(masters.iter().filter(|m| m.online).count(), masters.len(), "masters")

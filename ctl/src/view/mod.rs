@@ -1,4 +1,4 @@
-//! The cluster for people: the masters' overview as lines of a terminal.
+//! Renders the masters' overview of the cluster for a terminal.
 
 mod findings;
 mod live;

@@ -1,4 +1,4 @@
-//! The latest failovers and hand-overs.
+//! Renders the latest failovers, transfers and elections.
 
 use super::units::{since, time};
 use crate::terminal::{Column, Grid, Line, Screen};
@@ -6,19 +6,19 @@ use dm_proto::pb::{ClusterEvent, EventCause};
 
 const LATEST: usize = 5;
 
-/// The newest first.
+/// Renders the latest cluster events as a table, the newest first.
 pub fn lines(events: &[ClusterEvent], now_ms: u64, screen: &Screen) -> Vec<Line> {
     let columns = [
         Column::text("MOVED", 0),
         Column::text("FROM", 3),
         Column::text("TO", 0),
         Column::number("AGO", 0),
-        Column::number("STOOD", 2),
-        Column::text("WHY", 1),
+        Column::number("DOWNTIME", 2),
+        Column::text("CAUSE", 1),
     ];
     let row = |event: &ClusterEvent| {
-        let what = if event.cause() == EventCause::LeaderElected { "leadership" } else { &event.source };
-        [what, &event.from, &event.to, &since(event.at_ms, now_ms), &stood(event), &why(event)]
+        let subject = if event.cause() == EventCause::LeaderElected { "leadership" } else { &event.source };
+        [subject, &event.from, &event.to, &since(event.at_ms, now_ms), &stood(event), &why(event)]
             .map(Line::plain)
     };
     Grid::new(columns, events.iter().rev().take(LATEST).map(row)).lines(screen)
@@ -34,15 +34,15 @@ fn stood(event: &ClusterEvent) -> String {
 }
 
 fn why(event: &ClusterEvent) -> String {
-    let why = match event.cause() {
+    let reason = match event.cause() {
         EventCause::LeaderElected => "election",
         EventCause::WorkerLost => "worker lost",
         EventCause::WorkerRestarted => "worker restarted",
         EventCause::WorkerStopped => "worker stopped",
         EventCause::Transferred => "transferred",
         EventCause::Balanced => "balanced",
-        EventCause::SourceUnreachable => "source not reached",
-        EventCause::Rebound => "bound anew",
+        EventCause::SourceUnreachable => "source unreachable",
+        EventCause::Rebound => "reassigned",
     };
-    if event.who.is_empty() { why.to_owned() } else { format!("{why} by {}", event.who) }
+    if event.who.is_empty() { reason.to_owned() } else { format!("{reason} by {}", event.who) }
 }

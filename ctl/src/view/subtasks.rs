@@ -1,4 +1,4 @@
-//! A line for each subtask, those that need a person first.
+//! Renders the table of subtasks.
 
 use super::units::{count, since, time};
 use crate::terminal::{Column, Grid, Line, Screen, Tone};
@@ -6,7 +6,7 @@ use dm_proto::pb::{GetOverviewResponse, SubtaskState, SubtaskView};
 
 /// Workers report every second; the age of an older report is shown.
 const OLD_REPORT_MS: u64 = 5000;
-/// Lag from which it is coloured.
+/// The lag at which the value is highlighted.
 const LATE_SECONDS: u64 = 60;
 
 const COLUMNS: [Column; 11] = [
@@ -23,7 +23,7 @@ const COLUMNS: [Column; 11] = [
     Column::text("NOTE", 4),
 ];
 
-/// Its place in the list, its words and its colour.
+/// Returns the sort rank and the colour of a state. States that need attention sort first.
 fn state(state: SubtaskState) -> (u8, &'static str, Tone) {
     match state {
         SubtaskState::Failed => (0, "failed", Tone::Bad),
@@ -41,7 +41,8 @@ fn state(state: SubtaskState) -> (u8, &'static str, Tone) {
     }
 }
 
-/// With `more` also each one's target and GTID set.
+/// Renders one row per subtask, starting with those that need attention. `more` adds the target and the GTID
+/// set.
 pub fn lines(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> Vec<Line> {
     let mut subtasks: Vec<&SubtaskView> = overview.subtasks.iter().collect();
     subtasks.sort_by_key(|s| (state(s.state()).0, &s.task, &s.source));
@@ -50,7 +51,7 @@ pub fn lines(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> Vec
 
 fn row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
     let (_, word, tone) = state(subtask.state());
-    let moves = matches!(subtask.state(), SubtaskState::Loading | SubtaskState::Replicating);
+    let is_active = matches!(subtask.state(), SubtaskState::Loading | SubtaskState::Replicating);
     let lag = match subtask.lag_seconds {
         Some(lag) => Line::of(if lag < LATE_SECONDS { Tone::Plain } else { Tone::Warning }, time(lag)),
         None => Line::default(),
@@ -62,7 +63,7 @@ fn row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
         Line::of(tone, word),
         Line::plain(since(subtask.since_ms, now_ms)),
         lag,
-        if moves { Line::plain(count(subtask.rows_per_second)) } else { Line::default() },
+        if is_active { Line::plain(count(subtask.rows_per_second)) } else { Line::default() },
         Line::plain(&subtask.worker),
         Line::of(Tone::Faint, position(&subtask.position)),
         detail(&subtask.target),
@@ -71,11 +72,13 @@ fn row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
     ]
 }
 
-/// `(file, 4)` as commands take it.
+/// Converts `(file, 4)` to `file:4`, the form that commands accept.
 fn position(text: &str) -> String {
     text.trim_start_matches('(').trim_end_matches(')').replace(", ", ":")
 }
 
+/// Returns the NOTE cell: the age of a stale report, differing rows, who paused the subtask, or that its load
+/// is throttled.
 fn note(subtask: &SubtaskView) -> Line {
     if subtask.report_age_ms >= OLD_REPORT_MS {
         Line::of(Tone::Warning, format!("as of {} ago", time(subtask.report_age_ms / 1000)))
@@ -84,7 +87,7 @@ fn note(subtask: &SubtaskView) -> Line {
     } else if subtask.state() == SubtaskState::PausedByUser && !subtask.paused_by.is_empty() {
         Line::plain(format!("by {}", subtask.paused_by))
     } else if subtask.state() == SubtaskState::Loading && subtask.rows_limit + subtask.bytes_limit > 0 {
-        Line::plain("limited")
+        Line::plain("throttled")
     } else {
         Line::default()
     }

@@ -1,8 +1,8 @@
-//! Numbers as people read them.
+//! Formats durations, counts and sizes.
 
 use crate::terminal::{Line, Screen, Tone};
 
-/// `45 s`, `12 min`, `5 h 12 min`, `3 d 4 h`.
+/// Formats seconds as `45 s`, `12 min`, `5 h 12 min` or `3 d 4 h`.
 pub fn time(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -12,27 +12,28 @@ pub fn time(seconds: u64) -> String {
     }
 }
 
-/// The time since a moment, both by the leader's clock; empty where the moment is not known.
+/// Formats the time between two readings of the leader's clock. Returns an empty string if `moment_ms` is 0,
+/// which means unknown.
 pub fn since(moment_ms: u64, now_ms: u64) -> String {
     if moment_ms == 0 { String::new() } else { time(now_ms.saturating_sub(moment_ms) / 1000) }
 }
 
-/// `1,234,567`.
+/// Formats a number as `1,234,567`.
 pub fn count(number: u64) -> String {
     indicatif::HumanCount(number).to_string()
 }
 
-/// `1.50 GiB`.
+/// Formats a size as `1.50 GiB`.
 pub fn bytes(number: u64) -> String {
     indicatif::HumanBytes(number).to_string()
 }
 
-/// `1 task`, `2 tasks`.
-pub fn plural(number: usize, thing: &str) -> String {
-    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
+/// Formats a count with its noun, as in `1 task` or `2 tasks`.
+pub fn plural(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// A bar and its percentage, of work that is not finished.
+/// Renders a progress bar and its percentage for unfinished work, so at most 99.9 %.
 pub fn bar(percent: f64, screen: &Screen) -> Line {
     let percent = percent.clamp(0.0, 99.9);
     let cells = if screen.columns < 80 { 8 } else { 16 };

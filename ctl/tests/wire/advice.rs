@@ -1,4 +1,4 @@
-//! What errors advise can be typed.
+//! Checks that dmctl accepts the commands that error messages recommend.
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -8,17 +8,17 @@ use clap::{CommandFactory, Parser};
 use dm_proto::error::with_task;
 use dmctl::args::{Line, Root};
 
-/// Where the texts of errors are, seen from this crate.
+/// The directories that contain error messages, relative to this crate.
 const SOURCES: [&str; 5] =
     ["../proto/src/error", "../raft-master/src", "../worker/src", "../worker/target/src", "src"];
 
 #[test]
-fn every_command_that_an_error_advises_can_be_typed() {
+fn every_command_recommended_by_an_error_parses() {
     let here = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
     let commands: Vec<String> =
         Root::command().get_subcommands().map(|command| command.get_name().to_owned()).collect();
     let mut files = Vec::new();
-    SOURCES.iter().for_each(|folder| rust_files(&here.join(folder), &mut files));
+    SOURCES.iter().for_each(|dir| rust_files(&here.join(dir), &mut files));
     let (mut tried, mut wrong) = (0, Vec::new());
     for file in files {
         for command in quoted(&fs::read_to_string(&file).unwrap(), &commands) {
@@ -26,8 +26,8 @@ fn every_command_that_an_error_advises_can_be_typed() {
             let complete = with_task(&format!("`{command}`"), "t1");
             let words = words(complete.trim_matches('`').trim_start_matches("dmctl "));
             if let Err(error) = Line::try_parse_from(&words) {
-                let why = error.to_string().lines().next().unwrap_or_default().to_owned();
-                wrong.push(format!("{}: {complete}: {why}", file.display()));
+                let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
+                wrong.push(format!("{}: {complete}: {reason}", file.display()));
             }
         }
     }
@@ -35,8 +35,8 @@ fn every_command_that_an_error_advises_can_be_typed() {
     assert!(tried > 60, "only {tried} were found: the texts have moved");
 }
 
-fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             rust_files(&path, files);
@@ -46,7 +46,8 @@ fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// Texts between back quotes that begin with one of the commands; places for names hold a word.
+/// Returns the dmctl commands that `code` quotes in backticks outside comments, with their placeholders
+/// filled.
 fn quoted(code: &str, commands: &[String]) -> Vec<String> {
     let lines = code.lines().map(str::trim_start).filter(|line| !line.starts_with("//"));
     let text = lines.map(|line| line.strip_suffix('\\').unwrap_or(line)).collect::<String>();
@@ -55,22 +56,22 @@ fn quoted(code: &str, commands: &[String]) -> Vec<String> {
         let Some((command, _)) = text[at + 1..].split_once('`') else { continue };
         let plain = command.strip_prefix("dmctl ").unwrap_or(command);
         let name = plain.split(' ').next().unwrap_or_default();
-        // `config` and `binlog` alone are words like any other, and `man` here is the system's.
-        let whole = name.contains('-') || (plain.contains(' ') && name != "man");
-        if commands.iter().any(|c| c == name) && whole {
+        // `config` and `binlog` alone are ordinary words, and `man` refers to the system's command.
+        let is_command = name.contains('-') || (plain.contains(' ') && name != "man");
+        if commands.iter().any(|c| c == name) && is_command {
             found.push(filled(command));
         }
     }
     found
 }
 
-/// `stop-task {task}` with a name in it.
+/// Replaces each format placeholder, as in `stop-task {task}`, by a sample name.
 fn filled(command: &str) -> String {
-    let mut pieces = command.split('{');
-    let mut text = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
+    let mut parts = command.split('{');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
         text.push_str("x1");
-        text.push_str(piece.split_once('}').map_or(piece, |(_, rest)| rest));
+        text.push_str(part.split_once('}').map_or(part, |(_, rest)| rest));
     }
     text.replace("\\\"", "\"")
 }

@@ -2,7 +2,7 @@
 use crate::{dmctl, dmctl_with, fake::FakeMaster, file};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn binlog_sends_what_was_typed_and_prints_rows() {
+async fn binlog_sends_its_arguments_and_prints_the_response() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let lines = "binlog skip t -b \"b.000001:4\" -s s1,s2\n\
@@ -42,7 +42,7 @@ async fn binlog_sends_what_was_typed_and_prints_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn binlog_and_binlog_schema_refuse_what_makes_no_sense_before_anything_is_sent() {
+async fn invalid_binlog_arguments_are_rejected_before_any_request() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let dir = tempfile::tempdir().unwrap();
@@ -69,7 +69,7 @@ async fn binlog_and_binlog_schema_refuse_what_makes_no_sense_before_anything_is_
         assert_eq!(run.code, 1, "{words:?} {}", run.out);
         assert!(run.err.starts_with("Error: "), "{words:?}: {}", run.err);
     }
-    // Without a verb they print help, as DM does.
+    // Without a subcommand, both commands print their help, as in DM.
     for words in [&["binlog"][..], &["binlog-schema"]] {
         let run = dmctl_with(words, Some(&address), "").await;
         assert_eq!((run.code, run.out.contains("Usage")), (0, true), "{words:?} {} {}", run.out, run.err);

@@ -1,4 +1,4 @@
-//! Configurations in files, and their passwords.
+//! `config`, `encrypt` and `decrypt`.
 use crate::{dmctl, dmctl_with, fake::FakeMaster, file};
 use std::os::unix::fs::PermissionsExt;
 
@@ -20,13 +20,13 @@ async fn configurations_are_exported_and_imported() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let dir = tempfile::tempdir().unwrap();
-    let folder = dir.path().join("kept");
-    let path = folder.to_str().unwrap();
+    let export_dir = dir.path().join("kept");
+    let path = export_dir.to_str().unwrap();
     let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
     assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
-    assert_eq!(std::fs::read_to_string(folder.join("tasks/t1.yaml")).unwrap(), "name: t1\n");
-    // The name is no folder's.
-    assert!(folder.join("tasks/shop%2Feu.yaml").exists());
+    assert_eq!(std::fs::read_to_string(export_dir.join("tasks/t1.yaml")).unwrap(), "name: t1\n");
+    // A slash in a task name must not create a directory.
+    assert!(export_dir.join("tasks/shop%2Feu.yaml").exists());
     *master.without_key.lock() = true;
     let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
     assert!(
@@ -39,22 +39,22 @@ async fn configurations_are_exported_and_imported() {
     let run = dmctl_with(&["config", "export", "-p", path, "--with-passwords"], Some(&address), "").await;
     assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
     *master.without_key.lock() = false;
-    let file = folder.join("sources/s1.yaml");
+    let file = export_dir.join("sources/s1.yaml");
     let mode = |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    assert_eq!((mode(&file), mode(&folder.join("sources"))), (0o600, 0o700));
-    // What was stopped since an earlier export is not started again.
-    let stopped = folder.join("tasks/t0.yaml");
+    assert_eq!((mode(&file), mode(&export_dir.join("sources"))), (0o600, 0o700));
+    // A task that was removed after an earlier export must not be imported.
+    let stopped = export_dir.join("tasks/t0.yaml");
     std::fs::write(&stopped, "name: t0\n").unwrap();
     let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
     assert!(run.code == 0 && run.out.contains("t0.yaml.old"), "{} {}", run.out, run.err);
-    assert!(!stopped.exists() && folder.join("tasks/t0.yaml.old").exists());
+    assert!(!stopped.exists() && export_dir.join("tasks/t0.yaml.old").exists());
     master.calls.lock().clear();
     let run = dmctl_with(&["config", "import", "-p", path], Some(&address), "").await;
     assert!(run.code == 0 && run.out.ends_with("succeed\n"), "{} {}", run.out, run.err);
     let start = "start [] remove=false adopt=false ";
     assert_eq!(master.calls(), ["StartSource 1 [] ", start, start]);
-    // Refused at one source, though the answer as a whole is good.
-    std::fs::write(folder.join("tasks/a-broken.yaml"), "name: broken\n").unwrap();
+    // The task fails for one source although the overall result is true.
+    std::fs::write(export_dir.join("tasks/a-broken.yaml"), "name: broken\n").unwrap();
     let run = dmctl_with(&["config", "import", "-p", path], Some(&address), "").await;
     assert_eq!(run.code, 1, "{}", run.out);
     for part in ["a-broken.yaml: Error: mysql-replica-01: no disk", "t1.yaml: done"] {
@@ -75,7 +75,7 @@ async fn an_export_of_a_later_version_is_neither_imported_nor_overwritten() {
     master.calls.lock().clear();
     for (text, words) in [
         (r#"{"format": 2, "more": []}"#, "written by a later version: run that one"),
-        ("{", "does not name a format"),
+        ("{", "contains no format version"),
     ] {
         std::fs::write(&format, text).unwrap();
         for verb in ["import", "export"] {

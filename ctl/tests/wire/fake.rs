@@ -1,4 +1,4 @@
-//! A master on the wire that answers from a script and remembers what it was asked.
+//! A fake gRPC master that returns canned responses and records the requests.
 
 use dm_proto::pb::master_server::{Master, MasterServer};
 use dm_proto::pb::{self, Stage, UnitType};
@@ -8,24 +8,25 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
-/// One scripted master; it serves until the test's runtime ends.
+/// A fake master, which serves until the test's runtime shuts down.
 #[derive(Clone, Default)]
 pub struct FakeMaster {
-    /// What it was asked, in words.
+    /// A description of each request received.
     pub calls: Arc<Mutex<Vec<String>>>,
-    /// So many of the next calls are refused as unavailable.
+    /// The number of upcoming requests to reject as unavailable.
     pub unavailable: Arc<Mutex<u32>>,
-    /// It hears no leader.
+    /// If set, requests fail because there is no leader.
     pub leaderless: Arc<Mutex<bool>>,
-    /// Answer no call at all from now on; told to whoever watches.
-    pub never: Arc<Mutex<Option<tokio::sync::watch::Sender<bool>>>>,
-    /// It can't encrypt what is exported.
+    /// If set, requests hang, and the channel reports that a request has arrived.
+    pub hang: Arc<Mutex<Option<tokio::sync::watch::Sender<bool>>>>,
+    /// If set, the master has no secret key to encrypt exported passwords.
     pub without_key: Arc<Mutex<bool>>,
-    /// What the last operation was called.
+    /// The request ID of the last `OperateTask` request.
     pub request: Arc<Mutex<String>>,
 }
 
 impl FakeMaster {
+    /// Starts serving on a free local port and returns its address.
     pub async fn serve(&self) -> SocketAddr {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -39,9 +40,10 @@ impl FakeMaster {
         self.calls.lock().clone()
     }
 
-    async fn note(&self, call: String) -> Result<(), Status> {
+    /// Records a request, then hangs or fails if the test has configured a fault.
+    async fn record(&self, call: String) -> Result<(), Status> {
         self.calls.lock().push(call);
-        let hang = self.never.lock().as_ref().map(|freeze| freeze.send_replace(true)).is_some();
+        let hang = self.hang.lock().as_ref().map(|freeze| freeze.send_replace(true)).is_some();
         if hang {
             std::future::pending::<()>().await;
         }
@@ -57,7 +59,7 @@ impl FakeMaster {
     }
 }
 
-fn row(source: &str) -> pb::CommonWorkerResponse {
+fn source_success(source: &str) -> pb::CommonWorkerResponse {
     pb::CommonWorkerResponse {
         result: true,
         msg: String::new(),
@@ -87,9 +89,9 @@ master! {
             let adopt = request.metadata().contains_key("raftdm-adopt-meta");
             let r = request.into_inner();
             let text = format!("start {:?} remove={} adopt={adopt} {}", r.sources, r.remove_meta, r.start_time);
-            self.note(text).await?;
+            self.record(text).await?;
             let check_result = "pre-check is passed. ".to_owned();
-            let mut sources = vec![row("mysql-replica-01")];
+            let mut sources = vec![source_success("mysql-replica-01")];
             if r.task.contains("broken") {
                 (sources[0].result, sources[0].msg) = (false, "no disk".to_owned());
             }
@@ -108,11 +110,11 @@ master! {
                 false => "",
             };
             let r = request.into_inner();
-            self.note(format!("{:?} {} {:?}{repeated}", r.op(), r.name, r.sources)).await?;
+            self.record(format!("{:?} {} {:?}{repeated}", r.op(), r.name, r.sources)).await?;
             if r.name == "boom" {
                 return Err(Status::unknown("[code=38043] no leader"));
             }
-            let sources = vec![row("mysql-replica-01")];
+            let sources = vec![source_success("mysql-replica-01")];
             Ok(Response::new(pb::OperateTaskResponse { op: r.op, result: true, msg: String::new(), sources }))
         }
 
@@ -122,7 +124,7 @@ master! {
         ) -> Result<Response<pb::QueryStatusListResponse>, Status> {
             let deadline = request.metadata().contains_key("grpc-timeout");
             let r = request.into_inner();
-            self.note(format!("query {:?} {:?} deadline={deadline}", r.name, r.sources)).await?;
+            self.record(format!("query {:?} {:?} deadline={deadline}", r.name, r.sources)).await?;
             if r.name == "missing" {
                 let msg = "task missing has no source or not exist".to_owned();
                 return Ok(Response::new(pb::QueryStatusListResponse { msg, ..Default::default() }));
@@ -150,8 +152,8 @@ master! {
         ) -> Result<Response<pb::OperateSourceResponse>, Status> {
             let r = request.into_inner();
             let text = format!("{:?} {} {:?} {}", r.op(), r.config.len(), r.source_id, r.worker_name);
-            self.note(text).await?;
-            let sources = vec![row("mysql-replica-01")];
+            self.record(text).await?;
+            let sources = vec![source_success("mysql-replica-01")];
             Ok(Response::new(pb::OperateSourceResponse { result: true, msg: String::new(), sources }))
         }
 
@@ -160,7 +162,7 @@ master! {
             request: Request<pb::ListMemberRequest>,
         ) -> Result<Response<pb::ListMemberResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("members {} {} {} {:?}", r.leader, r.master, r.worker, r.names)).await?;
+            self.record(format!("members {} {} {} {:?}", r.leader, r.master, r.worker, r.names)).await?;
             Ok(Response::new(pb::ListMemberResponse { result: true, ..Default::default() }))
         }
 
@@ -169,7 +171,7 @@ master! {
             request: Request<pb::OfflineMemberRequest>,
         ) -> Result<Response<pb::OfflineMemberResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("offline {} {}", r.r#type, r.name)).await?;
+            self.record(format!("offline {} {}", r.r#type, r.name)).await?;
             let result = r.name != "busy";
             let msg = if result { String::new() } else { "still online".to_owned() };
             Ok(Response::new(pb::OfflineMemberResponse { result, msg }))
@@ -179,7 +181,7 @@ master! {
             &self,
             request: Request<pb::OperateLeaderRequest>,
         ) -> Result<Response<pb::OperateLeaderResponse>, Status> {
-            self.note(format!("{:?}", request.into_inner().op())).await?;
+            self.record(format!("{:?}", request.into_inner().op())).await?;
             Ok(Response::new(pb::OperateLeaderResponse { result: true, msg: String::new() }))
         }
 
@@ -188,7 +190,7 @@ master! {
             request: Request<pb::GetCfgRequest>,
         ) -> Result<Response<pb::GetCfgResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("{:?} {}", r.r#type(), r.name)).await?;
+            self.record(format!("{:?} {}", r.r#type(), r.name)).await?;
             Ok(Response::new(pb::GetCfgResponse { result: true, msg: String::new(), cfg: "name: t\n".to_owned() }))
         }
 
@@ -197,14 +199,14 @@ master! {
             request: Request<pb::EncryptRequest>,
         ) -> Result<Response<pb::EncryptResponse>, Status> {
             let plaintext = request.into_inner().plaintext;
-            self.note("encrypt".to_owned()).await?;
+            self.record("encrypt".to_owned()).await?;
             let result = plaintext != "no key";
             let msg = if result { String::new() } else { "secret key not initialized".to_owned() };
             Ok(Response::new(pb::EncryptResponse { result, msg, ciphertext: format!("<{plaintext}>") }))
         }
 
         async fn list_task_configs(&self, _: Request<()>) -> Result<Response<pb::ListTaskConfigsResponse>, Status> {
-            self.note("tasks".to_owned()).await?;
+            self.record("tasks".to_owned()).await?;
             let named = |name: &str| (name.to_owned(), format!("name: {name}\n"));
             let task_configs = [named("t1"), named("shop/eu")].into();
             Ok(Response::new(pb::ListTaskConfigsResponse { result: true, msg: String::new(), task_configs }))
@@ -214,7 +216,7 @@ master! {
             &self,
             request: Request<()>,
         ) -> Result<Response<pb::ListSourceConfigsResponse>, Status> {
-            self.note("sources".to_owned()).await?;
+            self.record("sources".to_owned()).await?;
             let hides = *self.without_key.lock() && !request.metadata().contains_key("raftdm-with-passwords");
             let password = if hides { "from: {password: '******'}\n" } else { "" };
             let source_configs = [("s1".to_owned(), format!("source-id: s1\n{password}"))].into();
@@ -226,7 +228,7 @@ master! {
             request: Request<pb::TransferSourceRequest>,
         ) -> Result<Response<pb::TransferSourceResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("transfer {} {}", r.source, r.worker)).await?;
+            self.record(format!("transfer {} {}", r.source, r.worker)).await?;
             Ok(Response::new(pb::TransferSourceResponse { result: true, msg: String::new() }))
         }
 
@@ -235,8 +237,8 @@ master! {
             request: Request<pb::LimitLoadRequest>,
         ) -> Result<Response<pb::LimitLoadResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("limit {} {:?} {} {}", r.task, r.sources, r.rows_per_second, r.bytes_per_second)).await?;
-            let sources = vec![row("mysql-replica-01")];
+            self.record(format!("limit {} {:?} {} {}", r.task, r.sources, r.rows_per_second, r.bytes_per_second)).await?;
+            let sources = vec![source_success("mysql-replica-01")];
             Ok(Response::new(pb::LimitLoadResponse { result: true, msg: String::new(), sources }))
         }
 
@@ -245,7 +247,7 @@ master! {
             request: Request<pb::ShowDdlLocksRequest>,
         ) -> Result<Response<pb::ShowDdlLocksResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("locks {} {:?}", r.task, r.sources)).await?;
+            self.record(format!("locks {} {:?}", r.task, r.sources)).await?;
             Ok(Response::new(pb::ShowDdlLocksResponse { result: true, ..Default::default() }))
         }
 
@@ -256,7 +258,7 @@ master! {
             let r = request.into_inner();
             let (op, force) = (r.op().as_str_name(), r.force_remove);
             let shard = format!("{:?} {}.{}", r.sources, r.database, r.table);
-            self.note(format!("unlock {} {op} owner={} force={force} {shard}", r.id, r.replace_owner)).await?;
+            self.record(format!("unlock {} {op} owner={} force={force} {shard}", r.id, r.replace_owner)).await?;
             Ok(Response::new(pb::UnlockDdlLockResponse { result: true, msg: String::new() }))
         }
 
@@ -264,7 +266,7 @@ master! {
             &self,
             request: Request<pb::ShowAuditRequest>,
         ) -> Result<Response<pb::ShowAuditResponse>, Status> {
-            self.note(format!("audit {}", request.into_inner().limit)).await?;
+            self.record(format!("audit {}", request.into_inner().limit)).await?;
             let command = pb::AuditedCommand {
                 time: "2026-01-02T03:04:05Z".into(),
                 who: "ada".into(),
@@ -279,8 +281,8 @@ master! {
             request: Request<pb::HandleErrorRequest>,
         ) -> Result<Response<pb::HandleErrorResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("{:?} {} {:?} [{}] {:?}", r.op(), r.task, r.sources, r.binlog_pos, r.sqls)).await?;
-            let mut sources = vec![row("mysql-replica-01")];
+            self.record(format!("{:?} {} {:?} [{}] {:?}", r.op(), r.task, r.sources, r.binlog_pos, r.sqls)).await?;
+            let mut sources = vec![source_success("mysql-replica-01")];
             if r.op() == pb::ErrorOp::List {
                 sources[0].msg = "[{\"op\":1,\"task\":\"t\",\"binlogPos\":\"(b.000001, 4)\"}]".to_owned();
             }
@@ -292,7 +294,7 @@ master! {
             request: Request<pb::OperateRelayRequest>,
         ) -> Result<Response<pb::OperateRelayResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("{:?} {} {:?}", r.op(), r.source, r.worker)).await?;
+            self.record(format!("{:?} {} {:?}", r.op(), r.source, r.worker)).await?;
             Ok(Response::new(pb::OperateRelayResponse { result: true, ..Default::default() }))
         }
 
@@ -301,8 +303,8 @@ master! {
             request: Request<pb::OperateWorkerRelayRequest>,
         ) -> Result<Response<pb::OperateWorkerRelayResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("{:?} {:?}", r.op(), r.sources)).await?;
-            let sources = r.sources.iter().map(|s| row(s)).collect();
+            self.record(format!("{:?} {:?}", r.op(), r.sources)).await?;
+            let sources = r.sources.iter().map(|s| source_success(s)).collect();
             Ok(Response::new(pb::OperateWorkerRelayResponse { op: r.op, result: true, msg: String::new(), sources }))
         }
 
@@ -311,7 +313,7 @@ master! {
             request: Request<pb::PurgeWorkerRelayRequest>,
         ) -> Result<Response<pb::PurgeWorkerRelayResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("purge {:?} {} {}", r.sources, r.filename, r.sub_dir)).await?;
+            self.record(format!("purge {:?} {} {}", r.sources, r.filename, r.sub_dir)).await?;
             Ok(Response::new(pb::PurgeWorkerRelayResponse { result: true, ..Default::default() }))
         }
 
@@ -320,12 +322,12 @@ master! {
             request: Request<pb::OperateSchemaRequest>,
         ) -> Result<Response<pb::OperateSchemaResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!(
+            self.record(format!(
                 "{:?} {} {:?} {}.{} [{}] flush={} sync={} from={}{}",
                 r.op(), r.task, r.sources, r.database, r.table, r.schema, r.flush, r.sync, r.from_source, r.from_target
             ))
             .await?;
-            let sources = vec![row("mysql-replica-01")];
+            let sources = vec![source_success("mysql-replica-01")];
             Ok(Response::new(pb::OperateSchemaResponse { result: true, msg: String::new(), sources }))
         }
 
@@ -334,7 +336,7 @@ master! {
             request: Request<pb::StartValidationRequest>,
         ) -> Result<Response<pb::StartValidationResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("validate {:?} {:?} {:?} {:?}", r.task_name, r.sources, r.mode, r.start_time)).await?;
+            self.record(format!("validate {:?} {:?} {:?} {:?}", r.task_name, r.sources, r.mode, r.start_time)).await?;
             Ok(Response::new(pb::StartValidationResponse { result: true, msg: "success".into(), sources: Vec::new() }))
         }
 
@@ -343,7 +345,7 @@ master! {
             request: Request<pb::GetValidationErrorRequest>,
         ) -> Result<Response<pb::GetValidationErrorResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("errors {} {:?}", r.task_name, r.err_state())).await?;
+            self.record(format!("errors {} {:?}", r.task_name, r.err_state())).await?;
             let error = pb::ValidationError {
                 id: "1".into(),
                 source: "mysql-replica-01".into(),
@@ -364,7 +366,7 @@ master! {
             request: Request<pb::OperateValidationErrorRequest>,
         ) -> Result<Response<pb::OperateValidationErrorResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("{:?} {} {} all={}", r.op(), r.task_name, r.err_id, r.is_all_error)).await?;
+            self.record(format!("{:?} {} {} all={}", r.op(), r.task_name, r.err_id, r.is_all_error)).await?;
             Ok(Response::new(pb::OperateValidationErrorResponse { result: true, msg: String::new() }))
         }
 
@@ -373,7 +375,7 @@ master! {
             request: Request<pb::UpdateValidationRequest>,
         ) -> Result<Response<pb::UpdateValidationResponse>, Status> {
             let r = request.into_inner();
-            self.note(format!("cutover {} {:?} [{}] [{}]", r.task_name, r.sources, r.binlog_pos, r.binlog_gtid)).await?;
+            self.record(format!("cutover {} {:?} [{}] [{}]", r.task_name, r.sources, r.binlog_pos, r.binlog_gtid)).await?;
             Ok(Response::new(pb::UpdateValidationResponse { result: true, msg: String::new(), sources: Vec::new() }))
         }
     }

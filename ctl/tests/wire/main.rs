@@ -1,4 +1,4 @@
-//! The real dmctl program against scripted masters on the wire: addresses, exit codes, messages, requests.
+//! Runs the dmctl binary against fake masters, and checks its requests, output and exit codes.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod advice;
@@ -22,6 +22,7 @@ struct Run {
     err: String,
 }
 
+/// Runs dmctl to completion with `env` as `DM_MASTER_ADDR` and `input` on standard input.
 async fn dmctl_with(words: &[&str], env: Option<&str>, input: &str) -> Run {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_dmctl"));
     command.args(words).env_remove("DM_MASTER_ADDR").kill_on_drop(true);
@@ -34,7 +35,7 @@ async fn dmctl_with(words: &[&str], env: Option<&str>, input: &str) -> Run {
     stdin.write_all(input.as_bytes()).await.unwrap();
     drop(stdin);
     let output = tokio::time::timeout(Duration::from_secs(60), child.wait_with_output()).await;
-    let output = output.expect("dmctl ends by itself").unwrap();
+    let output = output.expect("dmctl did not exit").unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Run { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
 }

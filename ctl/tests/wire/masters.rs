@@ -1,28 +1,29 @@
-//! Which master is asked, and how often.
+//! Master selection and retries.
 use crate::{MEMBERS, dmctl, fake::FakeMaster};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 
-/// An address where nobody listens.
+/// Returns a local address on which nothing listens.
 async fn refused() -> String {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_and_silent_masters_are_passed_over_in_a_quarter_of_a_second_each() {
+async fn dead_and_unresponsive_masters_are_skipped_quickly() {
     let master = FakeMaster::default();
-    // The kernel accepts its connections and nobody ever reads them: a frozen process looks like this.
+    // These listeners behave like a frozen process: the kernel accepts connections, but nothing reads from
+    // them.
     let (silent, two) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), refused().await);
     let (three, four) = (TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await);
     let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
     let (one, three, four) = (address(&silent), three.unwrap(), four.unwrap());
     let list = [one, two, address(&three), address(&four), master.serve().await.to_string()].join(",");
-    let begun = Instant::now();
+    let started = Instant::now();
     let run = dmctl(&["-master-addr", &list, "list-member"]).await;
     assert_eq!((run.code, run.out.as_str(), run.err.as_str()), (0, MEMBERS, ""));
-    // One after the other, each given up before the next, they would take three seconds at least.
-    let elapsed = begun.elapsed();
-    println!("one dead and three silent masters passed over in {elapsed:?}");
+    // Dialling sequentially would take at least one connect timeout of three seconds.
+    let elapsed = started.elapsed();
+    println!("skipped one dead and three unresponsive masters in {elapsed:?}");
     assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
     let only = silent.local_addr().unwrap().to_string();
     let run = dmctl(&["--master-addr", &only, "list-member"]).await;
@@ -34,10 +35,10 @@ async fn dead_and_silent_masters_are_passed_over_in_a_quarter_of_a_second_each()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_freezes_under_a_call_is_left_for_the_next() {
+async fn request_fails_over_when_the_master_freezes() {
     let (frozen, good) = (FakeMaster::default(), FakeMaster::default());
     let (freeze, mut is_frozen) = tokio::sync::watch::channel(false);
-    *frozen.never.lock() = Some(freeze);
+    *frozen.hang.lock() = Some(freeze);
     let (behind, proxy) = (frozen.serve().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     let front = proxy.local_addr().unwrap();
     tokio::spawn(async move {
@@ -51,7 +52,7 @@ async fn a_master_that_freezes_under_a_call_is_left_for_the_next() {
                     _ = is_frozen.wait_for(|frozen| *frozen) => {}
                 }
             }
-            held.push((near, far)); // open, and silent
+            held.push((near, far)); // Keep the connections open without forwarding.
         }
     });
     let list = format!("{front},{}", good.serve().await);
@@ -61,7 +62,7 @@ async fn a_master_that_freezes_under_a_call_is_left_for_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unavailable_is_tried_once_more_and_nothing_else_is() {
+async fn only_unavailable_is_retried_and_only_once() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     *master.unavailable.lock() = 1;
@@ -76,11 +77,11 @@ async fn unavailable_is_tried_once_more_and_nothing_else_is() {
     assert_eq!(run.err, "Error: rpc error: code = Unknown desc = [code=38043] no leader\n");
 }
 
-/// Two masters may not hear each other while a third hears both.
+/// Two masters may be partitioned from each other while a third reaches both.
 #[tokio::test(flavor = "multi_thread")]
-async fn when_a_master_hears_no_leader_the_others_are_asked() {
+async fn other_masters_are_tried_when_one_has_no_leader() {
     let first = FakeMaster::default();
-    // They compare notes: it is one request.
+    // The masters share the last request ID, to verify that all attempts carry the same one.
     let other = || FakeMaster { request: first.request.clone(), ..FakeMaster::default() };
     let masters = [first.clone(), other(), other()];
     let mut list = Vec::new();
@@ -92,7 +93,7 @@ async fn when_a_master_hears_no_leader_the_others_are_asked() {
     *masters[1].leaderless.lock() = true;
     let run = dmctl(&["--master-addr", &list, "stop-task", "task1"]).await;
     assert_eq!(run.code, 0, "{}", run.err);
-    // It may have been carried out where its answer came from.
+    // The first attempt may have been executed, so the later ones must be marked as retries.
     let calls = masters.each_ref().map(|m| m.calls().join(";"));
     assert_eq!(calls, ["Delete task1 []", "Delete task1 [] again", "Delete task1 [] again"]);
     *masters[2].leaderless.lock() = true;
@@ -102,9 +103,9 @@ async fn when_a_master_hears_no_leader_the_others_are_asked() {
     assert_eq!(masters.each_ref().map(|m| m.calls().len()), [2, 2, 2]);
 }
 
-/// The masters then know that a task which is not there may have been stopped by the first request.
+/// The mark tells the masters that a missing task may have been stopped by the first attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_is_sent_again_says_so() {
+async fn a_retry_is_marked_as_repeated() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     *master.unavailable.lock() = 1;
@@ -113,12 +114,12 @@ async fn a_request_that_is_sent_again_says_so() {
     assert_eq!(master.calls(), ["Delete task1 []", "Delete task1 [] again"]);
 }
 
-/// Nothing is sent before the files are good.
+/// dmctl validates the certificate files before it connects.
 #[tokio::test(flavor = "multi_thread")]
-async fn unusable_certificates_are_refused_by_name() {
+async fn invalid_certificate_files_are_named_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let empty = crate::file(&dir, "ca.pem", "");
-    for (words, says) in [
+    for (words, expected) in [
         (vec!["--ssl-ca", &empty], "`ssl-cert`, `ssl-key` is missing"),
         (
             vec!["--ssl-ca", &empty, "--ssl-cert", "/no/cert", "--ssl-key", "/no/key"],
@@ -129,6 +130,6 @@ async fn unusable_certificates_are_refused_by_name() {
         let run =
             crate::dmctl(&[&["--master-addr", "127.0.0.1:1"], words.as_slice(), &["list-member"]].concat())
                 .await;
-        assert!(run.code == 1 && run.err.contains("code=48002") && run.err.contains(says), "{}", run.err);
+        assert!(run.code == 1 && run.err.contains("code=48002") && run.err.contains(expected), "{}", run.err);
     }
 }

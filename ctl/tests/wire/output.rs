@@ -1,11 +1,11 @@
-//! What is printed.
+//! Output formats.
 use crate::{dmctl, dmctl_with, fake::FakeMaster};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncBufReadExt;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_printed_in_dms_form() {
+async fn responses_are_printed_in_dms_format() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let run = dmctl(&["--master-addr", &address, "query-status"]).await;
@@ -33,7 +33,7 @@ async fn answers_are_printed_in_dms_form() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_tables_where_a_person_asks_for_them() {
+async fn responses_are_printed_as_tables_on_request() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let run = dmctl_with(&["--output", "table", "pause-task", "t1"], Some(&address), "").await;
@@ -50,7 +50,7 @@ async fn answers_are_tables_where_a_person_asks_for_them() {
     );
 }
 
-/// A master that is away for a moment is shown, and does not end it.
+/// A temporary error is printed and does not end the watch.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_status_is_watched_until_it_is_interrupted() {
     let master = FakeMaster::default();
@@ -61,7 +61,7 @@ async fn a_status_is_watched_until_it_is_interrupted() {
     let mut lines = tokio::io::BufReader::new(child.stdout.take().unwrap()).lines();
     let mut until = async |wanted: &str| loop {
         let line = tokio::time::timeout(Duration::from_secs(60), lines.next_line()).await.expect(wanted);
-        let line = line.unwrap().expect("it goes on");
+        let line = line.unwrap().expect("dmctl exited early");
         assert!(!line.contains('\u{1b}'), "no screen to clear: {line:?}");
         if line.contains(wanted) {
             break;
@@ -76,7 +76,7 @@ async fn a_status_is_watched_until_it_is_interrupted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_went_away_is_no_failure() {
+async fn closed_stdout_is_not_a_failure() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     for words in [&["list-member"][..], &["query-status", "--watch"]] {
@@ -84,7 +84,7 @@ async fn a_reader_that_went_away_is_no_failure() {
         command.args(["--master-addr", &address]).args(words).stderr(Stdio::piped());
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        // Not `output()`, which would read it.
+        // `output()` would replace the closed pipe with one that it reads.
         let running = command.stdout(writer).kill_on_drop(true).spawn().unwrap().wait_with_output();
         let output =
             tokio::time::timeout(Duration::from_secs(60), running).await.expect("dmctl ends").unwrap();
@@ -92,9 +92,9 @@ async fn a_reader_that_went_away_is_no_failure() {
     }
 }
 
-/// The scripted master has no overview, as those of earlier versions.
+/// Like masters of earlier releases, the fake master provides no overview.
 #[tokio::test(flavor = "multi_thread")]
-async fn top_and_doctor_say_that_the_masters_are_too_old() {
+async fn top_and_doctor_report_that_the_masters_are_too_old() {
     let address = FakeMaster::default().serve().await.to_string();
     for command in ["top", "doctor"] {
         let run = dmctl_with(&[command], Some(&address), "").await;

@@ -1,8 +1,8 @@
-//! What is typed, and what a master is asked then.
+//! Checks the request that each command line produces.
 use crate::{MEMBERS, dmctl, dmctl_with, fake::FakeMaster, file};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_carry_what_was_asked() {
+async fn requests_carry_the_arguments() {
     let dir = tempfile::tempdir().unwrap();
     let task = file(&dir, "task.yaml", "name: task1\ntask-mode: all\n");
     let source = file(&dir, "source.yaml", "source-id: s1\n");
@@ -69,7 +69,7 @@ async fn requests_carry_what_was_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_words_end_with_one_and_send_nothing() {
+async fn invalid_arguments_exit_with_1_and_send_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let bad = file(&dir, "bad.yaml", "name: t\nno-such-key: 1\n");
     let master = FakeMaster::default();
@@ -81,10 +81,10 @@ async fn wrong_words_end_with_one_and_send_nothing() {
         (&["query-status", "a", "b"], see),
         (&["list-member", "a"], see),
         (&["transfer-source", "s1"], see),
-        (&["start-relay"], "Error: name exactly one source with -s"),
-        (&["start-relay", "-s", "a,b"], "Error: name exactly one source with -s"),
-        (&["pause-relay"], "Error: name at least one source with -s"),
-        (&["purge-relay", "-s", "a"], "Error: name the first file that stays"),
+        (&["start-relay"], "Error: specify exactly one source with -s"),
+        (&["start-relay", "-s", "a,b"], "Error: specify exactly one source with -s"),
+        (&["pause-relay"], "Error: specify at least one source with -s"),
+        (&["purge-relay", "-s", "a"], "Error: specify the first relay log file to keep"),
         (&["operate-source"], see),
         (
             &["start-task", &bad],
@@ -125,7 +125,7 @@ async fn wrong_words_end_with_one_and_send_nothing() {
             run.out
         );
     }
-    // Which of the two would give up leadership?
+    // With two addresses, it is ambiguous which master to evict.
     let run = dmctl(&["--master-addr", &format!("{address},{address}"), "operate-leader", "evict"]).await;
     assert!(run.code == 1 && run.err.contains("one master"), "{}", run.err);
     assert_eq!(master.calls(), Vec::<String>::new());
@@ -139,7 +139,7 @@ async fn wrong_words_end_with_one_and_send_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_from_a_pipe_until_it_ends() {
+async fn commands_are_read_from_a_pipe_until_eof() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let lines = "\n# a comment\nlist-member -l\nnonsense\nlist-member --master-addr x\nstart-task\npause-task 'a b' -s s";
@@ -160,7 +160,7 @@ async fn commands_from_a_pipe_until_it_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offline_member_names_one_member_and_fails_when_refused() {
+async fn offline_member_requires_one_member_and_fails_when_rejected() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let run = dmctl(&["--master-addr", &address, "offline-member", "--master", "-n", "m3"]).await;
@@ -168,7 +168,7 @@ async fn offline_member_names_one_member_and_fails_when_refused() {
     let run = dmctl(&["--master-addr", &address, "offline-member", "-w", "--name", "busy"]).await;
     assert_eq!((run.code, run.err.as_str()), (1, "Error: offline member failed:still online\n"));
     assert_eq!(master.calls(), ["offline master m3", "offline worker busy"]);
-    // Both kinds, no kind, no name: nothing is sent.
+    // No request is sent with both member kinds, with neither, or without a name.
     for words in [&["-m", "-w", "-n", "a"][..], &["-n", "a"], &["-m"]] {
         let words: Vec<&str> =
             ["--master-addr", &address, "offline-member"].iter().chain(words).copied().collect();
@@ -178,7 +178,7 @@ async fn offline_member_names_one_member_and_fails_when_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_of_dm_1_do_what_they_became_and_say_so() {
+async fn dm_1_commands_run_their_successor_or_explain_their_removal() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let old = ["sql-skip", "-w", "127.0.0.1:8262", "-b", "b.000001:4", "t1"];
@@ -186,11 +186,15 @@ async fn commands_of_dm_1_do_what_they_became_and_say_so() {
     assert_eq!(run.code, 0, "{}", run.err);
     assert_eq!(master.calls().last().unwrap(), "Skip t1 [] [b.000001:4] []");
     assert!(
-        run.err.contains("`sql-skip` is `binlog skip` now") && run.err.contains("-s SOURCE"),
+        run.err.contains("`sql-skip` has been renamed to `binlog skip`") && run.err.contains("-s SOURCE"),
         "{}",
         run.err
     );
     let run = dmctl_with(&["switch-relay-master", "-w", "a:1"], Some(&address), "").await;
     assert_eq!(run.code, 1);
-    assert!(run.err.contains("does not exist any more. Instead: a worker notices by itself"), "{}", run.err);
+    assert!(
+        run.err.contains("has been removed: do nothing, because a worker detects automatically"),
+        "{}",
+        run.err
+    );
 }

@@ -1,8 +1,8 @@
-//! `validation`: what is typed, what a master is asked then, and what is printed.
+//! The requests and the output of `validation`.
 use crate::{dmctl_with, fake::FakeMaster, file};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_carry_only_what_was_typed() {
+async fn requests_carry_only_the_given_flags() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let all: &[(&[&str], &str)] = &[
