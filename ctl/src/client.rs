@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use dm_net::Security;
 use dm_proto::error::Code as ErrorCode;
+use dm_proto::error_text::has_code;
 use dm_proto::metadata::{ADOPT_META, REPEATED, REQUEST_ID, WITH_PASSWORDS};
 use dm_proto::pb::master_client::MasterClient;
 use std::error::Error as _;
@@ -147,8 +148,7 @@ fn is_worth_repeating(status: &Status) -> bool {
 
 /// Returns true if the master could not reach a leader, or if the address does not implement the RPC.
 fn another_may_answer(status: &Status) -> bool {
-    status.code() == Code::Unimplemented
-        || status.message().contains(&format!("code={}", ErrorCode::NotLeader.number()))
+    status.code() == Code::Unimplemented || has_code(status.message(), ErrorCode::NotLeader)
 }
 
 /// Dials the addresses concurrently, with staggered starts, and returns the first that responds with its

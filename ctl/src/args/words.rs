@@ -24,7 +24,7 @@ pub struct Config {
     #[arg(short, long, global = true, hide = true)]
     pub dir: Option<PathBuf>,
     #[command(subcommand)]
-    pub of: ConfigOf,
+    pub verb: ConfigOf,
 }
 
 /// The subcommands of `config`.

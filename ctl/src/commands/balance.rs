@@ -6,6 +6,7 @@ use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
+use dm_proto::WorkerStage;
 use dm_proto::balance::even_moves;
 use dm_proto::pb::{ListMemberRequest, PlannedMove, TransferSourceRequest, WorkerInfo, members::Member};
 use serde::Serialize;
@@ -69,7 +70,7 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
 /// Returns the fewest transfers that distribute the sources evenly over the online workers.
 fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
     let mut sources: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for worker in workers.iter().filter(|w| w.stage != "offline") {
+    for worker in workers.iter().filter(|w| w.stage() != Some(WorkerStage::Offline)) {
         // A worker has one entry per source, but masters of earlier releases list all its sources in one
         // entry.
         let worker_sources = worker.source.split(", ").filter(|source| !source.is_empty());

@@ -23,9 +23,32 @@ struct Task {
     sources: Vec<String>,
 }
 
+/// The combined status of the subtasks of one task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TaskStatus {
+    /// No subtask has an error.
+    InStage(Stage),
+    SubtaskFailed,
+    RelayFailed,
+    /// The relay log of a running subtask is paused or stopped.
+    RelayIdle(Stage),
+}
+
+impl TaskStatus {
+    /// Returns DM's text for the status.
+    fn label(self) -> String {
+        match self {
+            Self::InStage(stage) => stage.as_str_name().to_owned(),
+            Self::SubtaskFailed => "Error - Some error occurred in subtask".to_owned(),
+            Self::RelayFailed => "Error - Relay status is Error".to_owned(),
+            Self::RelayIdle(stage) => format!("Error - Relay status is {}", stage.as_str_name()),
+        }
+    }
+}
+
 /// Combines the subtasks of each task into one entry, in the order of the response.
 pub(super) fn of(response: &QueryStatusListResponse) -> Compact {
-    let mut tasks: Vec<Task> = Vec::new();
+    let mut tasks: Vec<(&str, TaskStatus, Vec<String>)> = Vec::new();
     for source in &response.sources {
         let status = source.source_status.as_ref();
         let relay = status.and_then(|s| s.relay_status.as_ref()).map(|relay| {
@@ -33,47 +56,48 @@ pub(super) fn of(response: &QueryStatusListResponse) -> Compact {
             (relay.stage(), failed)
         });
         for subtask in &source.sub_task_status {
-            let at = tasks.iter().position(|t| t.task_name == subtask.name).unwrap_or_else(|| {
-                let (task_name, task_status) = (subtask.name.clone(), String::new());
-                tasks.push(Task { task_name, task_status, sources: Vec::new() });
-                tasks.len() - 1
-            });
-            let task = &mut tasks[at];
-            task.sources.push(status.map(|s| s.source.clone()).unwrap_or_default());
-            task.task_status = fold(&task.task_status, subtask, relay);
+            let source_id = status.map(|s| s.source.clone()).unwrap_or_default();
+            match tasks.iter_mut().find(|(name, ..)| *name == subtask.name) {
+                Some((_, combined, sources)) => {
+                    *combined = fold(Some(*combined), subtask, relay);
+                    sources.push(source_id);
+                }
+                None => tasks.push((&subtask.name, fold(None, subtask, relay), vec![source_id])),
+            }
         }
     }
-    for task in tasks.iter_mut().filter(|t| t.task_status.starts_with("Error")) {
-        let hint =
-            format!(". Please run `query-status {}` to get more details.", shell_word(&task.task_name));
-        task.task_status.push_str(&hint);
-    }
-    Compact { result: response.result, msg: response.msg.clone(), tasks }
+    let tasks = tasks.into_iter().map(|(name, status, sources)| {
+        let hint = match status {
+            TaskStatus::InStage(_) => String::new(),
+            _ => format!(". Please run `query-status {}` to get more details.", shell_word(name)),
+        };
+        Task { task_name: name.to_owned(), task_status: status.label() + &hint, sources }
+    });
+    Compact { result: response.result, msg: response.msg.clone(), tasks: tasks.collect() }
 }
 
-/// The task's state after one more subtask. The first case that applies counts.
-fn fold(so_far: &str, subtask: &SubTaskStatus, relay: Option<(Stage, bool)>) -> String {
+/// Merges one more subtask into the status of its task. As in DM, the first error wins, then `Paused`, and
+/// mixed stages count as `Running`. `relay` is the stage of the source's relay log and whether it has failed.
+fn fold(so_far: Option<TaskStatus>, subtask: &SubTaskStatus, relay: Option<(Stage, bool)>) -> TaskStatus {
     let stage = subtask.stage();
-    let failed = subtask.result.as_ref().is_some_and(|r| !r.errors.is_empty());
-    if so_far.starts_with("Error") {
-        return so_far.to_owned();
-    }
-    if stage == Stage::Paused && failed {
-        return "Error - Some error occurred in subtask".to_owned();
+    let previous = match so_far {
+        None => stage,
+        Some(TaskStatus::InStage(previous)) => previous,
+        Some(error) => return error,
+    };
+    if stage == Stage::Paused && subtask.result.as_ref().is_some_and(|r| !r.errors.is_empty()) {
+        return TaskStatus::SubtaskFailed;
     }
     if let (UnitType::Sync, Stage::Running, Some((relay @ (Stage::Paused | Stage::Stopped), failed))) =
         (subtask.unit(), stage, relay)
     {
-        let what = if failed { "Error" } else { relay.as_str_name() };
-        return format!("Error - Relay status is {what}");
+        return if failed { TaskStatus::RelayFailed } else { TaskStatus::RelayIdle(relay) };
     }
-    if so_far == Stage::Paused.as_str_name() {
-        return so_far.to_owned();
-    }
-    if so_far.is_empty() || stage == Stage::Paused || so_far == stage.as_str_name() {
-        return stage.as_str_name().to_owned();
-    }
-    Stage::Running.as_str_name().to_owned()
+    TaskStatus::InStage(match (previous, stage) {
+        (Stage::Paused, _) | (_, Stage::Paused) => Stage::Paused,
+        _ if previous == stage => stage,
+        _ => Stage::Running,
+    })
 }
 
 #[cfg(test)]
@@ -156,9 +180,10 @@ mod tests {
         ];
         for (stages, relay, want) in cases {
             let relay = relay.map(|r| (r, false));
-            let fold =
-                |s: String, (stage, failed): &(Stage, bool)| fold(&s, &subtask("t", *stage, *failed), relay);
-            assert_eq!(stages.iter().fold(String::new(), fold), want);
+            let merge = |so_far, (stage, failed): &(Stage, bool)| {
+                Some(fold(so_far, &subtask("t", *stage, *failed), relay))
+            };
+            assert_eq!(stages.iter().fold(None, merge).unwrap().label(), want);
         }
     }
 }

@@ -16,7 +16,7 @@ const FOLDER: &str = "configs";
 pub(super) async fn show(context: &mut Context, args: Config) -> Result<String, Failure> {
     let path = args.path.or(args.dir);
     let export_dir = || path.clone().unwrap_or_else(|| FOLDER.into());
-    let (kind, name) = match args.of {
+    let (kind, name) = match args.verb {
         ConfigOf::Export { with_passwords } => {
             return export::export(context, &export_dir(), with_passwords).await;
         }

@@ -4,6 +4,8 @@ use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::files::{read_config, read_file};
+use dm_proto::error::Code;
+use dm_proto::error_text::has_code;
 use dm_proto::pb::{
     CommonWorkerResponse, OperateRelayRequest, OperateSourceRequest, RelayOpV2, SourceOp, StartTaskRequest,
 };
@@ -182,7 +184,9 @@ fn outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) -> Result
         rows.iter().filter(|r| !r.result).map(|r| format!("{}: {}", r.source, r.msg)).collect();
     match result {
         true if failed.is_empty() => Ok("done".to_owned()),
-        false if message.contains("already exist") => Ok("already exists, left unchanged".to_owned()),
+        false if has_code(message, Code::SourceExists) || has_code(message, Code::SubtaskExists) => {
+            Ok("already exists, left unchanged".to_owned())
+        }
         _ => Err(Failure::message([&[message.to_owned()][..], &failed].concat().join("\n").trim())),
     }
 }

@@ -5,6 +5,7 @@ use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
+use dm_proto::MemberKind;
 use dm_proto::pb::{LeaderOp, ListMemberRequest, OfflineMemberRequest, OperateLeaderRequest};
 
 pub(super) async fn list(context: &mut Context, args: ListMember) -> Result<String, Failure> {
@@ -20,8 +21,8 @@ pub(super) async fn list(context: &mut Context, args: ListMember) -> Result<Stri
 /// Removes a master or worker from the cluster. Unlike most commands, it exits with 1 if the masters reject
 /// it.
 pub(super) async fn offline(context: &mut Context, args: OfflineMember) -> Result<String, Failure> {
-    let kind = if args.master { "master" } else { "worker" };
-    let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
+    let kind = if args.master { MemberKind::Master } else { MemberKind::Worker };
+    let request = OfflineMemberRequest { r#type: kind.into(), name: args.name };
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.offline_member(r).await)

@@ -40,8 +40,10 @@ pub(super) async fn run(context: &Context, args: Top, sources: Vec<String>) -> R
         loop {
             tokio::time::sleep(ASK_EVERY).await;
             let result = poller.ask(&live).await;
-            let said = |failure: Failure| failure.texts().1.trim_start_matches("Error: ").to_owned();
-            live.borrow_mut().trouble = result.err().map(said);
+            live.borrow_mut().trouble = result.err().map(|failure| match failure {
+                Failure::Message(message) => message,
+                other => other.texts().1,
+            });
         }
     };
     tokio::select! {

@@ -2,6 +2,7 @@
 
 use super::units::{plural, since};
 use crate::terminal::{Line, Screen, Tone, width, wrap};
+use dm_proto::error_text::strip_locations;
 use dm_proto::pb::{Finding, Severity};
 
 /// A cause may quote an entire statement. The JSON output has the full text.
@@ -40,7 +41,7 @@ pub fn tally(findings: &[Finding]) -> Line {
 /// copied.
 pub fn whole(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = summary(finding, now_ms, screen);
-    lines.extend(detail("cause", cause(finding), CAUSE_LINES, screen));
+    lines.extend(detail("cause", strip_locations(&finding.cause), CAUSE_LINES, screen));
     lines.extend(detail("at", &finding.place, usize::MAX, screen));
     lines.extend(detail("fix", &finding.advice, usize::MAX, screen));
     lines.extend(finding.remedies.iter().map(|remedy| command(&remedy.command, screen)));
@@ -50,7 +51,7 @@ pub fn whole(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
 /// Renders the summary of a finding, a shortened cause and the first remedy.
 pub fn brief(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = summary(finding, now_ms, screen);
-    lines.extend(detail("cause", cause(finding), BRIEF_LINES, screen));
+    lines.extend(detail("cause", strip_locations(&finding.cause), BRIEF_LINES, screen));
     if finding.cause.is_empty() || finding.remedies.is_empty() {
         lines.extend(detail("fix", &finding.advice, BRIEF_LINES, screen));
     }
@@ -93,15 +94,6 @@ fn summary(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     lines
 }
 
-/// Without the two positions with which DM's errors begin: they would fill the first lines, and `place` says where it is.
-fn cause(finding: &Finding) -> &str {
-    let after_positions = || {
-        let end = finding.cause.strip_prefix("startLocation: [")?.split_once("endLocation: [")?.1;
-        Some(end.split_once(']')?.1.trim_start_matches([',', ':', ' ']))
-    };
-    after_positions().unwrap_or(&finding.cause)
-}
-
 /// Renders `text` with the label `name`. Text beyond `max_lines` is removed from the middle, because the
 /// database's own error comes last.
 fn detail(name: &str, text: &str, max_lines: usize, screen: &Screen) -> Vec<Line> {
@@ -137,7 +129,7 @@ fn continued(text: &str, screen: &Screen) -> Vec<Line> {
         match parts.last_mut() {
             // With backslashes or double quotes, counting single quotes does not find the argument
             // boundaries, so keep one line.
-            Some(last) if width(last) + 1 + width(word) <= available || text.contains('\\') => {
+            Some(last) if width(last) + 1 + width(word) <= available || text.contains(['\\', '"']) => {
                 last.push_str(&format!(" {word}"));
             }
             Some(last) => {
@@ -163,6 +155,8 @@ mod tests {
         let screen = Screen { columns: 28, ..Screen::PIPE };
         let lines = continued("dmctl resume-task 'my own shop' -s s1", &screen);
         assert_eq!(screen.text(&lines), "  $ dmctl resume-task \\\n    'my own shop' -s s1");
+        let lines = continued(r#"dmctl resume-task "the big shop's task" -s s1"#, &screen);
+        assert_eq!(lines.len(), 1, "a continuation must not split a quoted name");
     }
 
     #[test]

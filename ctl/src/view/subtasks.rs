@@ -24,20 +24,20 @@ const COLUMNS: [Column; 11] = [
 ];
 
 /// Returns the sort rank and the colour of a state. States that need attention sort first.
-fn state(state: SubtaskState) -> (u8, &'static str, Tone) {
+fn state(state: SubtaskState) -> (u8, Tone) {
     match state {
-        SubtaskState::Failed => (0, "failed", Tone::Bad),
-        SubtaskState::NoWorker => (0, "no worker", Tone::Bad),
-        SubtaskState::Retrying => (1, "retrying", Tone::Warning),
-        SubtaskState::WaitsAtLock => (1, "waits at lock", Tone::Warning),
-        SubtaskState::StateUnknown => (1, "unknown", Tone::Warning),
-        SubtaskState::PausedByUser => (2, "paused", Tone::Warning),
-        SubtaskState::SourceDisabled => (2, "source disabled", Tone::Warning),
-        SubtaskState::Starting => (3, "starting", Tone::Accent),
-        SubtaskState::Loading => (3, "loading", Tone::Accent),
-        SubtaskState::Replicating => (3, "replicating", Tone::Good),
-        SubtaskState::NotStarted => (4, "not started", Tone::Faint),
-        SubtaskState::Done => (4, "done", Tone::Faint),
+        SubtaskState::Failed => (0, Tone::Bad),
+        SubtaskState::NoWorker => (0, Tone::Bad),
+        SubtaskState::Retrying => (1, Tone::Warning),
+        SubtaskState::WaitsAtLock => (1, Tone::Warning),
+        SubtaskState::StateUnknown => (1, Tone::Warning),
+        SubtaskState::PausedByUser => (2, Tone::Warning),
+        SubtaskState::SourceDisabled => (2, Tone::Warning),
+        SubtaskState::Starting => (3, Tone::Accent),
+        SubtaskState::Loading => (3, Tone::Accent),
+        SubtaskState::Replicating => (3, Tone::Good),
+        SubtaskState::NotStarted => (4, Tone::Faint),
+        SubtaskState::Done => (4, Tone::Faint),
     }
 }
 
@@ -50,7 +50,7 @@ pub fn lines(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> Vec
 }
 
 fn row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
-    let (_, word, tone) = state(subtask.state());
+    let (_, tone) = state(subtask.state());
     let is_active = matches!(subtask.state(), SubtaskState::Loading | SubtaskState::Replicating);
     let lag = match subtask.lag_seconds {
         Some(lag) => Line::of(if lag < LATE_SECONDS { Tone::Plain } else { Tone::Warning }, time(lag)),
@@ -60,7 +60,7 @@ fn row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
     [
         Line::plain(&subtask.task),
         Line::plain(&subtask.source),
-        Line::of(tone, word),
+        Line::of(tone, subtask.state().label()),
         Line::plain(since(subtask.since_ms, now_ms)),
         lag,
         if is_active { Line::plain(count(subtask.rows_per_second)) } else { Line::default() },

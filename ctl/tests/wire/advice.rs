@@ -24,7 +24,11 @@ fn every_command_recommended_by_an_error_parses() {
         for command in quoted(&fs::read_to_string(&file).unwrap(), &commands) {
             tried += 1;
             let complete = with_task(&format!("`{command}`"), "t1");
-            let words = words(complete.trim_matches('`').trim_start_matches("dmctl "));
+            let words = shlex::split(complete.trim_matches('`').trim_start_matches("dmctl "));
+            let Some(words) = words else {
+                wrong.push(format!("{}: {complete}: invalid quoting", file.display()));
+                continue;
+            };
             if let Err(error) = Line::try_parse_from(&words) {
                 let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
                 wrong.push(format!("{}: {complete}: {reason}", file.display()));
@@ -74,26 +78,4 @@ fn filled(command: &str) -> String {
         text.push_str(part.split_once('}').map_or(part, |(_, rest)| rest));
     }
     text.replace("\\\"", "\"")
-}
-
-/// As a shell splits them.
-fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote, mut open) = (Vec::new(), String::new(), None, false);
-    for c in line.chars() {
-        match (quote, c) {
-            (Some(q), c) if c == q => quote = None,
-            (None, '"' | '\'') => (quote, open) = (Some(c), true),
-            (None, ' ') => {
-                if open || !word.is_empty() {
-                    words.push(std::mem::take(&mut word));
-                }
-                open = false;
-            }
-            _ => word.push(c),
-        }
-    }
-    if open || !word.is_empty() {
-        words.push(word);
-    }
-    words
 }

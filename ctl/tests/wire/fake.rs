@@ -8,6 +8,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
+/// The error of a master that cannot reach a leader.
+pub const NO_LEADER: &str = "[code=38043:class=dm-master:scope=internal:level=high], Message: no leader";
+
 /// A fake master, which serves until the test's runtime shuts down.
 #[derive(Clone, Default)]
 pub struct FakeMaster {
@@ -53,7 +56,7 @@ impl FakeMaster {
             return Err(Status::unavailable("going away"));
         }
         if *self.leaderless.lock() {
-            return Err(Status::unknown("[code=38043] no leader"));
+            return Err(Status::unknown(NO_LEADER));
         }
         Ok(())
     }
@@ -112,7 +115,7 @@ master! {
             let r = request.into_inner();
             self.record(format!("{:?} {} {:?}{repeated}", r.op(), r.name, r.sources)).await?;
             if r.name == "boom" {
-                return Err(Status::unknown("[code=38043] no leader"));
+                return Err(Status::unknown(NO_LEADER));
             }
             let sources = vec![source_success("mysql-replica-01")];
             Ok(Response::new(pb::OperateTaskResponse { op: r.op, result: true, msg: String::new(), sources }))

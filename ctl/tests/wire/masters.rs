@@ -1,5 +1,8 @@
 //! Master selection and retries.
-use crate::{MEMBERS, dmctl, fake::FakeMaster};
+use crate::{
+    MEMBERS, dmctl,
+    fake::{FakeMaster, NO_LEADER},
+};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -74,7 +77,7 @@ async fn only_unavailable_is_retried_and_only_once() {
     assert_eq!(run.err, "Error: rpc error: code = Unavailable desc = going away\n");
     let run = dmctl(&["--master-addr", &address, "pause-task", "boom"]).await;
     assert_eq!((run.code, run.out.as_str(), master.calls().len()), (1, "can not pause task boom\n", 5));
-    assert_eq!(run.err, "Error: rpc error: code = Unknown desc = [code=38043] no leader\n");
+    assert_eq!(run.err, format!("Error: rpc error: code = Unknown desc = {NO_LEADER}\n"));
 }
 
 /// Two masters may be partitioned from each other while a third reaches both.
@@ -99,7 +102,7 @@ async fn other_masters_are_tried_when_one_has_no_leader() {
     *masters[2].leaderless.lock() = true;
     let run = dmctl(&["--master-addr", &list, "list-member"]).await;
     assert_eq!((run.code, run.out.as_str()), (1, ""));
-    assert_eq!(run.err, "Error: rpc error: code = Unknown desc = [code=38043] no leader\n");
+    assert_eq!(run.err, format!("Error: rpc error: code = Unknown desc = {NO_LEADER}\n"));
     assert_eq!(masters.each_ref().map(|m| m.calls().len()), [2, 2, 2]);
 }
 
