@@ -1,10 +1,10 @@
-// Calls the master that served this page; it passes them on to the leader.
+// Sends requests to the master that served this page, which forwards them to the leader.
 
-/** The master did not answer, or found no leader. What was asked for may have been done. */
-export class Unanswered extends Error {}
+/** The request timed out or its connection failed. The operation may still have succeeded. */
+export class NoResponseError extends Error {}
 
-/** The answer, also where it says `result: false`. */
-export async function ask(name, request = {}, { headers = {}, seconds = 130 } = {}) {
+/** Calls the API method `name` and returns the response, even if it has `result: false`. */
+export async function callUnchecked(name, request = {}, { headers = {}, seconds = 130 } = {}) {
   let response;
   let text;
   try {
@@ -16,24 +16,24 @@ export async function ask(name, request = {}, { headers = {}, seconds = 130 } = 
     });
     text = await response.text();
   } catch (error) {
-    throw new Unanswered(error.message);
+    throw new NoResponseError(error.message);
   }
   const isJson = response.headers.get("Content-Type") === "application/json";
   if (!response.ok || !isJson) throw new Error(isJson ? JSON.parse(text).message : text);
   return JSON.parse(text);
 }
 
-/** The answer; throws where the call, or its part at some source, was refused. */
+/** Calls the API method `name` and returns the response. Throws if the request was rejected or failed for any source. */
 export async function call(name, request, options) {
-  const answer = await ask(name, request, options);
-  const failed = (answer.sources ?? []).filter((row) => row.result === false);
-  if (answer.result && !failed.length) return answer;
-  const reasons = [answer.msg, ...failed.map((row) => `${row.source}: ${row.msg}`)].filter(Boolean);
-  throw new Error(reasons.join("\n") || answer.checkResult);
+  const response = await callUnchecked(name, request, options);
+  const failed = (response.sources ?? []).filter((row) => row.result === false);
+  if (response.result && !failed.length) return response;
+  const reasons = [response.msg, ...failed.map((row) => `${row.source}: ${row.msg}`)].filter(Boolean);
+  throw new Error(reasons.join("\n") || response.checkResult);
 }
 
-/** A command of dmctl, with each word as a shell has to see it. */
-export function dmctl(...words) {
-  const quoted = (word) => (/^[\p{L}\p{N}_./:@%+=,-]+$/u.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
-  return ["dmctl", ...words.flat().map(String).map(quoted)].join(" ");
+/** Returns a dmctl command line, with each argument quoted for a shell. */
+export function dmctlCommand(...words) {
+  const quote = (word) => (/^[\p{L}\p{N}_./:@%+=,-]+$/u.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  return ["dmctl", ...words.flat().map(String).map(quote)].join(" ");
 }

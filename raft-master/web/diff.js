@@ -1,9 +1,9 @@
-// The lines in which two files differ.
+// Computes a line-based diff of two texts.
 
-/** Cells of the table of common subsequences; beyond it the differing middle is shown as replaced. */
+/** The size limit of the longest-common-subsequence table. Beyond it, the differing part is shown as replaced entirely. */
 const MAX_CELLS = 4_000_000;
 
-/** A list of `[mark, line]`, where the mark is " ", "-" or "+". */
+/** Returns a list of `[mark, line]`, where the mark is " ", "-" or "+". */
 export function diff(before, after) {
   const [a, b] = [before, after].map((text) => (text ? text.replace(/\n$/, "").split("\n") : []));
   let start = 0;
@@ -11,11 +11,11 @@ export function diff(before, after) {
   let end = 0;
   while (end < Math.min(a.length, b.length) - start && a.at(-1 - end) === b.at(-1 - end)) end++;
   const same = (lines) => lines.map((line) => [" ", line]);
-  const middle = align(a.slice(start, a.length - end), b.slice(start, b.length - end));
+  const middle = alignByCommonLines(a.slice(start, a.length - end), b.slice(start, b.length - end));
   return [...same(a.slice(0, start)), ...middle, ...same(a.slice(a.length - end))];
 }
 
-function align(a, b) {
+function alignByCommonLines(a, b) {
   if (a.length * b.length > MAX_CELLS) return [...a.map((line) => ["-", line]), ...b.map((line) => ["+", line])];
   const common = Array.from({ length: a.length + 1 }, () => new Uint32Array(b.length + 1));
   for (let i = a.length - 1; i >= 0; i--) {

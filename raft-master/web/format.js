@@ -1,16 +1,16 @@
-// Numbers and times for people.
+// Formats numbers, times and errors.
 import { language, t } from "./i18n.js";
 import { nowMs } from "./store.js";
 
-export const count = (n) => Math.round(n).toLocaleString(language());
-export const compact = (n) => n.toLocaleString(language(), { notation: "compact", maximumFractionDigits: 1 });
+export const formatCount = (n) => Math.round(n).toLocaleString(language());
+export const formatCompact = (n) => n.toLocaleString(language(), { notation: "compact", maximumFractionDigits: 1 });
 
-export function bytes(n) {
+export function formatBytes(n) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(n, 1)) / 10));
   return `${(n / 1024 ** power).toFixed(power ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
-export function duration(seconds) {
+export function formatDuration(seconds) {
   const n = Math.max(0, Math.round(seconds));
   if (n < 120) return t("{n} s", { n });
   if (n < 7200) return t("{n} min", { n: Math.floor(n / 60) });
@@ -18,18 +18,18 @@ export function duration(seconds) {
   return t("{n} days", { n: Math.floor(n / 86400) });
 }
 
-export const since = (ms) => duration((nowMs() - ms) / 1000);
+export const formatAge = (ms) => formatDuration((nowMs() - ms) / 1000);
 
-export const clock = (ms) => new Date(ms).toLocaleTimeString(language(), { hour12: false });
+export const formatTime = (ms) => new Date(ms).toLocaleTimeString(language(), { hour12: false });
 
-/** With the date, unless it is today. */
-export function moment(ms) {
+/** Formats a timestamp, and omits the date if it is today. */
+export function formatDateTime(ms) {
   const day = (at) => new Date(at).toLocaleDateString(language(), { dateStyle: "medium" });
-  return day(ms) === day(nowMs()) ? clock(ms) : `${day(ms)} ${clock(ms)}`;
+  return day(ms) === day(nowMs()) ? formatTime(ms) : `${day(ms)} ${formatTime(ms)}`;
 }
 
-/** An error of a master without DM's frame around it. */
-export function plainError(text) {
+/** Reduces an error in DM's format to its code, message, cause and workaround. */
+export function formatError(text) {
   return text
     .replace(/\[code=(\d+):[^\]]*\], Message: /g, "[$1] ")
     .replaceAll(", RawCause: ", ": ")

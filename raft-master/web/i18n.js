@@ -1,17 +1,17 @@
-// Texts are written in English, and looked up in `zh.js`.
+// Translation. The English text is the key into `zh.js`.
 import { preference } from "./store.js";
 import { zh } from "./zh.js";
 
-let chosen = preference("language") ?? (navigator.language.startsWith("zh") ? "zh-CN" : "en");
+let currentLanguage = preference("language") ?? (navigator.language.startsWith("zh") ? "zh-CN" : "en");
 
-export const language = () => chosen;
+export const language = () => currentLanguage;
 
 export function setLanguage(name) {
-  chosen = preference("language", name);
+  currentLanguage = preference("language", name);
 }
 
-/** The text in the chosen language, with its `{names}` filled in. */
+/** Translates `text` to the current language and fills its `{placeholders}` from `values`. */
 export function t(text, values = {}) {
-  const translated = chosen === "en" ? text : (zh[text] ?? text);
+  const translated = currentLanguage === "en" ? text : (zh[text] ?? text);
   return translated.replace(/\{(\w+)\}/g, (_, name) => values[name]);
 }

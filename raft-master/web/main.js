@@ -1,33 +1,35 @@
-// Chooses the view by the address, and keeps its data fresh.
+// Selects the view from the URL and refreshes its data periodically.
 import { call } from "./api.js";
 import { patch } from "./dom.js";
 import { language } from "./i18n.js";
-import { showDialog } from "./parts/dialog.js";
-import { shell } from "./parts/shell.js";
+import { syncDialogElement } from "./parts/dialog.js";
+import { pageShell } from "./parts/shell.js";
 import { preference, store } from "./store.js";
-import { activity } from "./views/activity.js";
-import { cluster } from "./views/cluster.js";
-import { editor } from "./views/editor.js";
-import { locks } from "./views/locks.js";
-import { overview } from "./views/overview.js";
-import { sources } from "./views/sources.js";
-import { task } from "./views/task.js";
+import { activityView } from "./views/activity.js";
+import { clusterView } from "./views/cluster.js";
+import { editorView } from "./views/editor.js";
+import { locksView } from "./views/locks.js";
+import { overviewView } from "./views/overview.js";
+import { sourcesView } from "./views/sources.js";
+import { taskView } from "./views/task.js";
 
-const REFRESH_MS = 2000;
-/** A master that takes longer counts as silent. */
-const PATIENCE = { seconds: 6 };
+const REFRESH_INTERVAL_MS = 2000;
+/** The timeout after which a master counts as unresponsive. */
+const REFRESH_OPTIONS = { seconds: 6 };
 
-/** A view has `section`, `title()` and `draw()`; it may have `load(options)` for data of its own, and `unsaved()`. */
-function viewOf(hash) {
-  const [section, name, action] = hash.split("/").slice(1).map(decoded);
-  if (section === "new") return editor(name === "source" ? "source" : "task");
-  if (section === "tasks" && name) return action ? editor("task", name) : task(name);
-  if (section === "sources" && name) return editor("source", name);
-  const plain = new Map(Object.entries({ sources, cluster, locks, activity }));
-  return (plain.get(section) ?? overview)();
+/** Creates the view for a URL hash. A view has `section`, `title()`, `draw()`, and optionally `load(options)` and `unsaved()`. */
+function viewForHash(hash) {
+  const [section, name, action] = hash.split("/").slice(1).map(decodeSegment);
+  if (section === "new") return editorView(name === "source" ? "source" : "task");
+  if (section === "tasks" && name) return action ? editorView("task", name) : taskView(name);
+  if (section === "sources" && name) return editorView("source", name);
+  const simpleViews = new Map(
+    Object.entries({ sources: sourcesView, cluster: clusterView, locks: locksView, activity: activityView }),
+  );
+  return (simpleViews.get(section) ?? overviewView)();
 }
 
-function decoded(part) {
+function decodeSegment(part) {
   try {
     return decodeURIComponent(part);
   } catch {
@@ -35,24 +37,24 @@ function decoded(part) {
   }
 }
 
-let view = viewOf(location.hash);
+let view = viewForHash(location.hash);
 
 store.draw = () => {
   document.documentElement.lang = language();
   document.documentElement.dataset.theme = preference("theme") ?? "auto";
   const critical = store.overview?.findings.filter((finding) => finding.severity === "Critical").length;
   document.title = `${critical ? `(${critical}) ` : ""}${view.title()} · raft-dm`;
-  patch(document.getElementById("app"), shell(view));
-  showDialog();
+  patch(document.getElementById("app"), pageShell(view));
+  syncDialogElement();
 };
 
 store.refresh = async () => {
   try {
-    store.session ??= await call("session", {}, PATIENCE);
-    const askedAt = performance.now();
-    const answer = await call("GetOverview", {}, PATIENCE);
-    if (askedAt > store.receivedAt) Object.assign(store, { overview: answer, receivedAt: askedAt });
-    await view.load?.(PATIENCE);
+    store.session ??= await call("session", {}, REFRESH_OPTIONS);
+    const requestedAt = performance.now();
+    const response = await call("GetOverview", {}, REFRESH_OPTIONS);
+    if (requestedAt > store.receivedAt) Object.assign(store, { overview: response, receivedAt: requestedAt });
+    await view.load?.(REFRESH_OPTIONS);
     store.error = null;
   } catch (error) {
     store.error = error;
@@ -61,7 +63,7 @@ store.refresh = async () => {
 };
 
 addEventListener("hashchange", () => {
-  view = viewOf(location.hash);
+  view = viewForHash(location.hash);
   store.dialog = null;
   store.draw();
   scrollTo(0, 0);
@@ -71,10 +73,10 @@ addEventListener("hashchange", () => {
 addEventListener("beforeunload", (event) => view.unsaved?.() && event.preventDefault());
 document.addEventListener("visibilitychange", () => document.hidden || store.refresh());
 
-// Ages go on while no answer comes.
+// Keep the displayed ages current even if no response arrives.
 setInterval(() => document.hidden || store.draw(), 1000);
 store.draw();
 for (;;) {
   await store.refresh();
-  await new Promise((resolve) => setTimeout(resolve, document.hidden ? 15 * REFRESH_MS : REFRESH_MS));
+  await new Promise((resolve) => setTimeout(resolve, document.hidden ? 15 * REFRESH_INTERVAL_MS : REFRESH_INTERVAL_MS));
 }

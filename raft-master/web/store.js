@@ -1,4 +1,4 @@
-// What the page knows, and how old that is.
+// The shared state of the page.
 
 /** Data that is older than this is shown as out of date. */
 const STALE_MS = 7000;
@@ -6,9 +6,9 @@ const STALE_MS = 7000;
 export const store = {
   session: null,
   overview: null,
-  /** `performance.now()` when the overview came: the browser's clock may differ from the leader's. */
+  /** `performance.now()` when the overview was requested. The browser's wall clock may differ from the leader's. */
   receivedAt: 0,
-  /** Why the last refresh failed. */
+  /** The error of the last refresh, if it failed. */
   error: null,
   dialog: null,
   notice: "",
@@ -19,14 +19,14 @@ export const store = {
 
 export const ageMs = () => performance.now() - store.receivedAt;
 export const isStale = () => Boolean(store.error) || ageMs() > STALE_MS;
-/** The present time by the leader's clock. */
+/** Returns the current time according to the leader's clock. */
 export const nowMs = () => store.overview.nowMs + ageMs();
 
 const ROLES = ["viewer", "operator", "admin", "node"];
-/** Only hides buttons: the masters check each call. */
-export const may = (role) => ROLES.indexOf(store.session.role) >= ROLES.indexOf(role);
+/** Returns true if the user has at least `role`. This only hides controls; the masters authorise every request. */
+export const hasRole = (role) => ROLES.indexOf(store.session.role) >= ROLES.indexOf(role);
 
-/** Says for some seconds that something was done. */
+/** Shows a notification for a few seconds. */
 export function notify(text) {
   store.notice = text;
   setTimeout(() => {
@@ -35,8 +35,9 @@ export function notify(text) {
   store.draw();
 }
 
-/** A preference of this browser. One that stores nothing keeps it until the page is closed. */
+/** The fallback for browsers without local storage. It lasts until the page is closed. */
 const preferences = {};
+/** Returns a browser preference, after setting it if `value` is given. */
 export function preference(name, value) {
   if (value !== undefined) preferences[name] = value;
   try {

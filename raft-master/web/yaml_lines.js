@@ -1,7 +1,7 @@
-// Finds settings in the text of a file. It only points at lines: the masters parse the file.
+// Locates settings in YAML text, for display only. The masters do the real parsing.
 
-/** Index of the line with the last of these nested keys that the file has on a line of its own; -1 for none. */
-export function lineOf(lines, keys) {
+/** Returns the line index of the deepest key of the path `keys` that starts a line, or -1 if there is none. */
+export function findKeyLine(lines, keys) {
   let [found, indent] = [-1, -1];
   for (const key of keys) {
     let next = -1;

@@ -1,30 +1,30 @@
-// Small parts that all views use.
+// Small components that all views use.
 import { h } from "../dom.js";
-import { count, plainError } from "../format.js";
+import { formatCount, formatError } from "../format.js";
 import { t } from "../i18n.js";
-import { may, notify } from "../store.js";
+import { hasRole, notify } from "../store.js";
 
 export const taskHref = (name) => `#/tasks/${encodeURIComponent(name)}`;
 export const taskLink = (name) => h("a", { href: taskHref(name) }, name);
 
-/** `tone`: ok, info, warn, bad or idle. */
+/** Renders a coloured label. `tone` is ok, info, warn, bad or idle. */
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
 
-/** Not shown to who lacks the role. */
+/** Renders a button, or nothing if the user lacks `role`. */
 export function button(text, onclick, { role = "operator", style = "", ...props } = {}) {
-  return may(role) && h("button", { type: "button", class: style, onclick, ...props }, text);
+  return hasRole(role) && h("button", { type: "button", class: style, onclick, ...props }, text);
 }
 
 export const heading = (level, text, ...actions) => h("div.heading", h(level, text), h("div.actions", actions));
 
-export const empty = (text) => h("p.empty", text);
+export const emptyState = (text) => h("p.empty", text);
 
-/** Counts what a list leaves out. */
-export const andMore = (n) => n > 0 && h("p.hint", t("and {n} more", { n: count(n) }));
+/** Renders the number of items that a list omits, if any. */
+export const andMore = (n) => n > 0 && h("p.hint", t("and {n} more", { n: formatCount(n) }));
 
-export const errorBox = (error) => error && h("p.error", { role: "alert" }, plainError(error.message));
+export const errorBox = (error) => error && h("p.error", { role: "alert" }, formatError(error.message));
 
-/** A title that begins with "#" is that of numbers. `rows` are `[key, ...cells]`. On a phone each row becomes a card. */
+/** Renders `rows` of the form `[key, ...cells]`. A title that starts with "#" marks a numeric column. */
 export function table(titles, rows) {
   const columns = titles.map((title) => ({ title: title.replace(/^#/, ""), class: title[0] === "#" && "number" }));
   const cell = (content, at) => h("td", { "data-title": columns[at].title, class: columns[at].class }, h("div", [content]));
@@ -33,15 +33,15 @@ export function table(titles, rows) {
   return h("div.table", h("table", h("thead", h("tr", columns.map(title))), h("tbody", body)));
 }
 
-/** Pairs of a name and a value. */
-export const facts = (...pairs) =>
+/** Renders `[name, value]` pairs, and skips falsy entries. */
+export const definitionList = (...pairs) =>
   h(
     "dl.facts",
     pairs.filter(Boolean).map(([name, value]) => h("div", h("dt", name), h("dd", [value]))),
   );
 
-/** A command with a button that copies it. */
-export function command(text) {
+/** Renders a command with a button that copies it. */
+export function copyableCommand(text) {
   const copy = async (event) => {
     getSelection().selectAllChildren(event.currentTarget.previousSibling);
     // Without TLS a page has no `navigator.clipboard`.
@@ -52,14 +52,15 @@ export function command(text) {
   return h("div.command", h("code", text), h("button.quiet", { type: "button", onclick: copy }, t("Copy")));
 }
 
-/** One of some choices, which are `[value, text]`. */
+/** Renders a tab bar for `choices` of the form `[value, text]`. */
 export function tabs(label, choices, chosen, choose) {
   const tab = ([value, text]) =>
     h("button", { type: "button", "aria-pressed": String(value === chosen), onclick: () => choose(value) }, text);
   return h("div.tabs", { role: "group", "aria-label": label }, choices.map(tab));
 }
 
-export const bar = (label, share, tone = "") => h("progress", { class: tone, max: 1, value: share, "aria-label": label });
+export const progressBar = (label, fraction, tone = "") =>
+  h("progress", { class: tone, max: 1, value: fraction, "aria-label": label });
 
 export const field = (label, control) => h("label.field", h("span", label), control);
 

@@ -1,29 +1,29 @@
-// Lag or speed over time. Where there are no samples there is no line.
+// Graphs of lag and rate over time. Missing samples leave a gap in the line.
 import { h } from "../dom.js";
-import { clock, moment } from "../format.js";
+import { formatDateTime, formatTime } from "../format.js";
 import { t } from "../i18n.js";
 import { store } from "../store.js";
 
 const [WIDTH, HEIGHT] = [600, 100];
-/** The time at which the pointer is; all graphs show their value there. */
-let pointedMs = null;
+/** The time under the pointer, for which all graphs show their value. */
+let hoverMs = null;
 
-/** The next of 1, 2, 5, 10, … */
-function ceiling(n) {
+/** Rounds `n` up to 1, 2 or 5 times a power of ten. */
+function axisMaximum(n) {
   const power = 10 ** Math.floor(Math.log10(Math.max(n, 1)));
   return [1, 2, 5, 10].map((step) => step * power).find((top) => top >= n);
 }
 
-/** Runs of `[time, value]` without a gap. */
-function runs(series, values, fromMs) {
+/** Splits the samples of `metric` since `fromMs` into lists of `[time, value]` without gaps. */
+function contiguousRuns(series, metric, fromMs) {
   const found = [];
-  let beforeMs = -Infinity;
+  let previousMs = -Infinity;
   (series?.atMs ?? []).forEach((atMs, index) => {
-    const value = series[values][index];
+    const value = series[metric][index];
     if (value < 0 || atMs < fromMs) return;
-    if (atMs - beforeMs > 2.5 * series.stepMs) found.push([]);
+    if (atMs - previousMs > 2.5 * series.stepMs) found.push([]);
     found.at(-1).push([atMs, value]);
-    beforeMs = atMs;
+    previousMs = atMs;
   });
   return found;
 }
@@ -40,30 +40,30 @@ function plot(lines, [fromMs, toMs], top) {
 }
 
 const BOX = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" };
-const highest = (lines) => Math.max(0, ...lines.flat().map(([, value]) => value));
+const maxValue = (lines) => Math.max(0, ...lines.flat().map(([, value]) => value));
 
-/** Fills its width with what there is of the span. */
-export function sparkline(series, values, [fromMs, toMs]) {
-  const lines = runs(series, values, fromMs);
+/** Renders a small graph without axes, stretched over the part of the time range that has samples. */
+export function sparkline(series, metric, [fromMs, toMs]) {
+  const lines = contiguousRuns(series, metric, fromMs);
   const span = [Math.min(Math.max(fromMs, series?.atMs[0] ?? fromMs), toMs - 20_000), toMs];
-  const { paths } = plot(lines, span, Math.max(highest(lines), 5));
-  return h(`svg.sparkline.${values}`, { ...BOX, "aria-hidden": "true" }, paths);
+  const { paths } = plot(lines, span, Math.max(maxValue(lines), 5));
+  return h(`svg.sparkline.${metric}`, { ...BOX, "aria-hidden": "true" }, paths);
 }
 
-/** `values` names a list of the series, `text` writes one of them, `span` is `[from, to]`. */
-export function chart(title, series, values, text, span) {
+/** Renders a graph of `series[metric]`. `text` formats a value, and `span` is the time range `[from, to]`. */
+export function chart(title, series, metric, text, span) {
   const [fromMs, toMs] = span;
-  const lines = runs(series, values, fromMs);
-  const peak = highest(lines);
-  const top = ceiling(Math.max(peak, 10));
+  const lines = contiguousRuns(series, metric, fromMs);
+  const peak = maxValue(lines);
+  const top = axisMaximum(Math.max(peak, 10));
   const { x, paths } = plot(lines, span, top);
-  const near = (point) => Math.abs(point[0] - pointedMs);
-  const pointed = lines
+  const distance = (point) => Math.abs(point[0] - hoverMs);
+  const hovered = lines
     .flat()
-    .filter((point) => pointedMs && near(point) <= 2 * series.stepMs + (toMs - fromMs) / 100)
-    .sort((a, b) => near(a) - near(b))[0];
+    .filter((point) => hoverMs && distance(point) <= 2 * series.stepMs + (toMs - fromMs) / 100)
+    .sort((a, b) => distance(a) - distance(b))[0];
   const point = (ms) => {
-    pointedMs = ms;
+    hoverMs = ms;
     store.draw();
   };
   const onpointermove = (event) => {
@@ -73,8 +73,8 @@ export function chart(title, series, values, text, span) {
   const summary = lines.length ? t("highest {value}", { value: text(peak) }) : t("no samples");
   const grid = [0, HEIGHT / 2, HEIGHT].map((y) => `M0,${y}H${WIDTH}`).join("");
   return h(
-    `figure.chart.${values}`,
-    h("figcaption", h("strong", title), h("span.hint", pointed ? `${clock(pointed[0])} · ${text(pointed[1])}` : summary)),
+    `figure.chart.${metric}`,
+    h("figcaption", h("strong", title), h("span.hint", hovered ? `${formatTime(hovered[0])} · ${text(hovered[1])}` : summary)),
     h(
       "div.scale",
       [top, top / 2, 0].map((value) => h("span", text(value))),
@@ -84,8 +84,8 @@ export function chart(title, series, values, text, span) {
       { ...BOX, role: "img", "aria-label": `${title}: ${summary}`, onpointermove, onpointerleave: () => point(null) },
       h("path.grid", { d: grid }),
       paths,
-      pointed && h("path.cursor", { d: `M${x(pointed[0])},0V${HEIGHT}` }),
+      hovered && h("path.cursor", { d: `M${x(hovered[0])},0V${HEIGHT}` }),
     ),
-    h("div.times", h("span", moment(fromMs)), h("span", clock((fromMs + toMs) / 2)), h("span", clock(toMs))),
+    h("div.times", h("span", formatDateTime(fromMs)), h("span", formatTime((fromMs + toMs) / 2)), h("span", formatTime(toMs))),
   );
 }

@@ -1,22 +1,23 @@
-// Asks before something is changed, and shows the command of dmctl that does the same.
-import { Unanswered } from "../api.js";
+// The dialog that confirms a change and shows the equivalent dmctl command.
+import { NoResponseError } from "../api.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { notify, store } from "../store.js";
-import { command, errorBox } from "./basics.js";
+import { copyableCommand, errorBox } from "./basics.js";
 
 /**
- * `title`, `confirm`: texts. `body()`, `commands()`: what is shown. `run()` gives the master's answer.
- * `danger`: it can lose data. `after()` follows a success.
+ * Opens the dialog with a `title`, a `confirm` label, `body()` and `commands()`. On confirmation, `run()` sends the request
+ * and returns the response, and `after()` is called if it succeeds.
+ * Set `danger` if the action can lose data.
  */
-export function confirm(dialog) {
+export function confirmAction(dialog) {
   store.dialog = { ...dialog, busy: false, error: null };
   store.draw();
 }
 
-/** For what needs no question: the dialog is there while it runs, and stays if it fails. */
-export function perform(dialog) {
-  confirm({ ...dialog, confirm: t("Try again") });
+/** Runs an action without confirmation. The dialog is shown while the action runs, and stays open if it fails. */
+export function performAction(dialog) {
+  confirmAction({ ...dialog, confirm: t("Retry") });
   return submit(store.dialog);
 }
 
@@ -25,16 +26,16 @@ async function submit(dialog) {
   Object.assign(dialog, { busy: true, error: null });
   store.draw();
   try {
-    const answer = await dialog.run();
+    const response = await dialog.run();
     await store.refresh();
     if (store.dialog === dialog) store.dialog = null;
-    const remarks = [answer?.msg, ...(answer?.sources ?? []).map((row) => row.msg)];
-    notify([t("Done."), ...new Set(remarks.filter((text) => text && text !== "success"))].join(" "));
+    const messages = [response?.msg, ...(response?.sources ?? []).map((row) => row.msg)];
+    notify([t("Done."), ...new Set(messages.filter((text) => text && text !== "success"))].join(" "));
     dialog.after?.();
   } catch (error) {
-    const unknown = t("The master did not answer. It may have been done all the same: look before you try again.");
-    dialog.error = error instanceof Unanswered ? new Error(unknown) : error;
-    // A person may have closed it meanwhile, and still has to learn of it.
+    const unknown = t("The master did not respond. The operation may still have succeeded: check before you retry.");
+    dialog.error = error instanceof NoResponseError ? new Error(unknown) : error;
+    // Reopen the dialog if the user has closed it, so that the error is not missed.
     store.dialog ??= dialog;
   }
   dialog.busy = false;
@@ -62,7 +63,7 @@ export function dialog() {
       { onsubmit, key: open.title },
       h("h2", { id: "dialog-title" }, open.title),
       h("div.body", [open.body?.()]),
-      h("div", h("p.hint", t("The same with dmctl:")), open.commands().map(command)),
+      h("div", h("p.hint", t("Equivalent dmctl command:")), open.commands().map(copyableCommand)),
       errorBox(open.error),
       h(
         "div.actions",
@@ -77,15 +78,15 @@ export function dialog() {
   return h("dialog", { "aria-labelledby": "dialog-title", oncancel }, open && form());
 }
 
-/** Opens or closes the element; the browser then keeps the focus inside, and gives it back. */
-export function showDialog() {
+/** Opens or closes the `<dialog>` element to match the store. The browser traps and restores the focus. */
+export function syncDialogElement() {
   const element = document.querySelector("dialog");
   if (store.dialog && !element.open) element.showModal();
   if (!store.dialog && element.open) element.close();
 }
 
-/** Radio buttons for `[value, title, explanation]`. */
-export function choices(name, options, chosen, choose) {
+/** Renders radio buttons for `options` of the form `[value, title, explanation]`. */
+export function radioGroup(name, options, chosen, choose) {
   const onchange = (value) => {
     choose(value);
     store.draw();

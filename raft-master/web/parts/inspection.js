@@ -1,12 +1,12 @@
-// What the pre-check has found, and where each table goes.
+// The results of the pre-check, and the target table of each source table.
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
-import { lineOf } from "../yaml_lines.js";
-import { andMore, badge, empty, table } from "./basics.js";
+import { findKeyLine } from "../yaml_lines.js";
+import { andMore, badge, emptyState, table } from "./basics.js";
 
 const MAX_ROWS = 300;
 
-export const problems = (inspection) => (inspection?.lines ?? []).filter((line) => line.state !== "success");
+export const checkProblems = (inspection) => (inspection?.lines ?? []).filter((line) => line.state !== "success");
 
 export function checkLine(line) {
   const failed = line.state === "failure";
@@ -17,28 +17,28 @@ export function checkLine(line) {
   );
 }
 
-/** Each result under the line of the file that it speaks of. `jump(index)` goes there. */
+/** Renders each pre-check problem below the line of `file` that it concerns. Clicking that line calls `jump(index)`. */
 export function checkList(inspection, file, jump) {
   const lines = file.split("\n");
   const entry = (line) => {
-    const at = lineOf(lines, line.setting);
+    const at = findKeyLine(lines, line.setting);
     const setting = () =>
       h("button.setting", { type: "button", onclick: () => jump(at) }, h("span.hint", at + 1), h("code", lines[at].trim()));
     return h("li", at >= 0 && setting(), checkLine(line));
   };
-  const found = problems(inspection);
+  const found = checkProblems(inspection);
   const passed = new Set(inspection.lines.map((line) => line.name));
   for (const line of found) passed.delete(line.name);
   return [
-    h("p.verdict", inspection.result ? badge("ok", t("The task can start")) : badge("bad", t("The task can't start"))),
+    h("p.verdict", inspection.result ? badge("ok", t("The task can start")) : badge("bad", t("The task cannot start"))),
     h("ul.checks", found.map(entry)),
     h("p.hint", t("Passed:"), " ", [...passed].sort().join(", ") || "–"),
   ];
 }
 
-export function preview(inspection, filter, setFilter) {
-  const idle = problems(inspection).filter((line) => line.name === "rules");
-  const name = (schema, of) => h("code", h("span.hint", `${schema}.`), of);
+export function routePreview(inspection, filter, setFilter) {
+  const unusedRules = checkProblems(inspection).filter((line) => line.name === "rules");
+  const name = (schema, tableName) => h("code", h("span.hint", `${schema}.`), tableName);
   const matches = (route) => Object.values(route).join(".").toLowerCase().includes(filter.toLowerCase());
   const routes = inspection.tables.filter(matches);
   const row = (route) => [
@@ -50,11 +50,11 @@ export function preview(inspection, filter, setFilter) {
   const more = Math.max(0, routes.length - MAX_ROWS) + inspection.tablesLeftOut;
   const search = { type: "search", value: filter, placeholder: t("Filter"), "aria-label": t("Filter") };
   return [
-    h("div", idle.length > 0 && [h("h3", t("Rules that match nothing")), idle.map(checkLine)]),
+    h("div", unusedRules.length > 0 && [h("h3", t("Rules that match nothing")), unusedRules.map(checkLine)]),
     h("input", { ...search, oninput: (event) => setFilter(event.target.value) }),
     routes.length
       ? table([t("Source"), t("Source table"), t("Target table")], routes.slice(0, MAX_ROWS).map(row))
-      : empty(t("No table.")),
+      : emptyState(t("No tables.")),
     andMore(more),
   ];
 }

@@ -1,77 +1,79 @@
-// Progress of a full load, and its speed limit.
-import { call, dmctl } from "../api.js";
+// The progress of a full load, and its rate limit.
+import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, count, duration } from "../format.js";
+import { formatBytes, formatCount, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
-import { may, store } from "../store.js";
-import { andMore, bar, facts, table } from "./basics.js";
-import { perform } from "./dialog.js";
+import { hasRole, store } from "../store.js";
+import { andMore, definitionList, progressBar, table } from "./basics.js";
+import { performAction } from "./dialog.js";
 
-/** Rows a second at each stop of the slider; 0 is no limit. */
+/** The rows per second at each step of the slider; 0 means no limit. */
 const LIMITS = [100, 200, 500, 1e3, 2e3, 5e3, 1e4, 2e4, 5e4, 1e5, 2e5, 5e5, 1e6, 0];
 const MAX_TABLES = 50;
-/** Arrow keys pass several stops, and only the last is meant. */
-const SETTLE_MS = 700;
-/** The slider that is being moved. */
-let moved = null;
+/** Arrow keys pass through several steps, and only the last one should be applied. */
+const DEBOUNCE_MS = 700;
+/** The slider value that has not been applied yet. */
+let pendingLimit = null;
 
-export const share = (load) => Number.parseFloat(load.progress) / 100;
+export const loadFraction = (load) => Number.parseFloat(load.progress) / 100;
 export const timeLeft = (subtask) =>
-  subtask.state === "Loading" && subtask.load.etaSeconds ? duration(subtask.load.etaSeconds) : "–";
+  subtask.state === "Loading" && subtask.load.etaSeconds ? formatDuration(subtask.load.etaSeconds) : "–";
 
-function slider({ task, source, rowsLimit, bytesLimit }) {
+function rateLimitSlider({ task, source, rowsLimit, bytesLimit }) {
   const key = JSON.stringify([task, source]);
-  const rows = moved?.key === key ? moved.rows : rowsLimit;
-  const text = rows ? t("{n} rows/s", { n: count(rows) }) : t("no limit");
+  const rows = pendingLimit?.key === key ? pendingLimit.rows : rowsLimit;
+  const text = rows ? t("{n} rows/s", { n: formatCount(rows) }) : t("no limit");
   const stop = LIMITS.findIndex((limit) => !limit || (rows && limit >= rows));
   const oninput = (event) => {
-    clearTimeout(moved?.timer);
-    moved = { key, rows: LIMITS[event.target.value] };
+    clearTimeout(pendingLimit?.timer);
+    pendingLimit = { key, rows: LIMITS[event.target.value] };
     store.draw();
   };
-  const apply = async (move) => {
-    const request = { task, sources: [source], rowsPerSecond: move.rows, bytesPerSecond: bytesLimit };
-    await perform({
-      title: t("Speed limit"),
-      commands: () => [dmctl("limit-load", task, "-s", source, "--rows", move.rows, "--bytes", bytesLimit)],
+  const apply = async (change) => {
+    const request = { task, sources: [source], rowsPerSecond: change.rows, bytesPerSecond: bytesLimit };
+    await performAction({
+      title: t("Rate limit"),
+      commands: () => [dmctlCommand("limit-load", task, "-s", source, "--rows", change.rows, "--bytes", bytesLimit)],
       run: () => call("LimitLoad", request),
     });
-    if (moved === move) moved = null;
+    if (pendingLimit === change) pendingLimit = null;
   };
   const onchange = () => {
-    if (moved) moved.timer = setTimeout(apply, SETTLE_MS, moved);
+    if (pendingLimit) pendingLimit.timer = setTimeout(apply, DEBOUNCE_MS, pendingLimit);
   };
   const range = { type: "range", min: 0, max: LIMITS.length - 1, value: stop, "aria-valuetext": text };
   return h(
     "label.slider",
-    h("span", t("Speed limit")),
-    may("operator") && h("input", { ...range, oninput, onchange }),
-    h("output", text, bytesLimit > 0 && `, ${bytes(bytesLimit)}/s`),
+    h("span", t("Rate limit")),
+    hasRole("operator") && h("input", { ...range, oninput, onchange }),
+    h("output", text, bytesLimit > 0 && `, ${formatBytes(bytesLimit)}/s`),
   );
 }
 
-function tableRow(of) {
-  const done = of.finished ? 1 : Math.min(0.999, of.rowsDone / Math.max(of.rowsTotal, 1));
-  const rows = of.finished ? count(of.rowsDone) : `${count(of.rowsDone)} / ~${count(of.rowsTotal)}`;
-  const left = of.finished ? t("Finished") : of.etaSeconds ? duration(of.etaSeconds) : "–";
-  return [of.table, h("code", of.table), bar(of.table, done, of.finished && "ok"), rows, left];
+function tableRow(status) {
+  const done = status.finished ? 1 : Math.min(0.999, status.rowsDone / Math.max(status.rowsTotal, 1));
+  const rows = status.finished
+    ? formatCount(status.rowsDone)
+    : `${formatCount(status.rowsDone)} / ~${formatCount(status.rowsTotal)}`;
+  const left = status.finished ? t("Finished") : status.etaSeconds ? formatDuration(status.etaSeconds) : "–";
+  return [status.table, h("code", status.table), progressBar(status.table, done, status.finished && "ok"), rows, left];
 }
 
-export function load(subtask) {
+export function loadProgress(subtask) {
   const { tables, progress, finishedBytes } = subtask.load;
-  const rank = (of) => (of.finished ? 2 : of.rowsDone ? 0 : 1);
+  const rank = (status) => (status.finished ? 2 : status.rowsDone ? 0 : 1);
   const shown = [...tables].sort((a, b) => rank(a) - rank(b)).slice(0, MAX_TABLES);
   return h(
     "div.load",
     h("h3", t("Full load")),
-    bar(t("Full load"), share(subtask.load)),
-    facts(
+    progressBar(t("Full load"), loadFraction(subtask.load)),
+    definitionList(
       [t("Progress"), progress],
       [t("Time left"), timeLeft(subtask)],
-      [t("Tables"), `${count(tables.filter((of) => of.finished).length)} / ${count(tables.length)}`],
-      [t("Copied"), bytes(finishedBytes)],
+      [t("Tables"), `${formatCount(tables.filter((status) => status.finished).length)} / ${formatCount(tables.length)}`],
+      [t("Copied"), formatBytes(finishedBytes)],
     ),
-    subtask.state !== "Done" && slider(subtask),
+    subtask.state !== "Done" && rateLimitSlider(subtask),
     table([t("Table"), t("Progress"), `#${t("Rows")}`, `#${t("Time left")}`], shown.map(tableRow)),
     andMore(tables.length - shown.length),
   );

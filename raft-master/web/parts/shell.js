@@ -1,23 +1,23 @@
-// What surrounds every view: navigation, the age of the data, the dialog.
-import { Unanswered } from "../api.js";
+// The layout around every view: navigation, the age of the data and the dialog.
+import { NoResponseError } from "../api.js";
 import { h } from "../dom.js";
-import { duration, plainError } from "../format.js";
+import { formatDuration, formatError } from "../format.js";
 import { language, setLanguage, t } from "../i18n.js";
 import { ageMs, isStale, preference, store } from "../store.js";
-import { empty } from "./basics.js";
+import { emptyState } from "./basics.js";
 import { dialog } from "./dialog.js";
 
-export function shell(view) {
+export function pageShell(view) {
   const skip = (event) => {
     event.preventDefault();
     document.querySelector("main").focus();
   };
   const { overview, session, error } = store;
-  const content = overview ? h("div", { key: location.hash }, view.draw()) : !error && empty(t("Loading…"));
+  const content = overview ? h("div", { key: location.hash }, view.draw()) : !error && emptyState(t("Loading…"));
   return [
-    h("a.skip", { href: "#/", onclick: skip }, t("Skip to the content")),
-    h("header", h("div.inner", brand(), navigation(view), h("div.tools", age(), languages(), themes()))),
-    h("div", { role: "alert" }, (error || (overview && isStale())) && outOfDate()),
+    h("a.skip", { href: "#/", onclick: skip }, t("Skip to content")),
+    h("header", h("div.inner", brand(), navigation(view), h("div.tools", dataAge(), languageToggle(), themeToggle()))),
+    h("div", { role: "alert" }, (error || (overview && isStale())) && staleBanner()),
     h("main", { tabindex: -1, class: overview && isStale() && "stale" }, content),
     h("footer", session && footer(session)),
     h("div.notice", { role: "status" }, store.notice && h("p", store.notice)),
@@ -46,10 +46,11 @@ function navigation(view) {
   );
 }
 
-const age = () =>
-  store.overview && h("span.age", { class: isStale() && "late" }, t("Updated {age} ago", { age: duration(ageMs() / 1000) }));
+const dataAge = () =>
+  store.overview &&
+  h("span.age", { class: isStale() && "late" }, t("Updated {age} ago", { age: formatDuration(ageMs() / 1000) }));
 
-function languages() {
+function languageToggle() {
   const [other, name] = language() === "en" ? ["zh-CN", "中文"] : ["en", "English"];
   const onclick = () => {
     setLanguage(other);
@@ -58,7 +59,7 @@ function languages() {
   return h("button.quiet", { type: "button", lang: other, onclick }, name);
 }
 
-function themes() {
+function themeToggle() {
   const theme = preference("theme");
   const isDark = theme ? theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
   const onclick = () => {
@@ -68,9 +69,9 @@ function themes() {
   return h("button.quiet", { type: "button", onclick }, isDark ? t("Light") : t("Dark"));
 }
 
-function outOfDate() {
+function staleBanner() {
   const { overview, session, error } = store;
-  const silent = !error || error instanceof Unanswered;
+  const unresponsive = !error || error instanceof NoResponseError;
   const others = (overview?.masters ?? []).filter((master) => master.name !== session.master);
   const link = (master) => {
     const isAddress = /^[\w.:[\]-]+$/.test(master.address);
@@ -79,15 +80,15 @@ function outOfDate() {
   };
   return h(
     "div.banner",
-    h("strong", overview ? t("What you see is out of date.") : t("The cluster can't be shown.")),
+    h("strong", overview ? t("The data on this page is out of date.") : t("Cannot load the cluster status.")),
     " ",
-    silent ? t("The master that serves this page does not answer.") : plainError(error.message),
+    unresponsive ? t("The master that serves this page is not responding.") : formatError(error.message),
     others.length > 0 && [" ", t("Other masters:"), others.map(link)],
   );
 }
 
 function footer({ name, role, master, version }) {
   const served = t("Served by {master}, leader {leader}", { master, leader: store.overview?.leader ?? "?" });
-  const who = name ? `${name} (${role})` : t("No TLS: whoever reaches this port may do everything");
-  return [`raft-dm ${version}`, served, who].map((text) => h("span", text));
+  const user = name ? `${name} (${role})` : t("No TLS: anyone who can reach this port has full access");
+  return [`raft-dm ${version}`, served, user].map((text) => h("span", text));
 }

@@ -1,50 +1,50 @@
-// The state of a subtask in words.
+// Displays the state of a subtask. The state names match `SubtaskState::label()` in dm-proto.
 import { h } from "../dom.js";
-import { count, duration, moment, since } from "../format.js";
+import { formatAge, formatCount, formatDateTime, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
 import { store } from "../store.js";
 import { andMore, badge } from "./basics.js";
 
 const STATES = {
-  StateUnknown: ["warn", () => t("No report")],
+  StateUnknown: ["warn", () => t("Unknown")],
   NotStarted: ["idle", () => t("Not started")],
   Starting: ["info", () => t("Starting")],
   Loading: ["info", () => t("Loading")],
   Replicating: ["ok", () => t("Replicating")],
-  WaitsAtLock: ["warn", () => t("Waits at a shard lock")],
+  WaitsAtLock: ["warn", () => t("Waiting for shards")],
   Retrying: ["warn", () => t("Retrying")],
-  Failed: ["bad", () => t("Stopped by an error")],
+  Failed: ["bad", () => t("Failed")],
   PausedByUser: ["idle", () => t("Paused")],
   SourceDisabled: ["idle", () => t("Source disabled")],
   NoWorker: ["bad", () => t("No worker")],
   Done: ["ok", () => t("Finished")],
 };
 
-export function state(subtask) {
+export function stateBadge(subtask) {
   const [tone, text] = STATES[subtask.state] ?? STATES.StateUnknown;
   const detail = subtask.pausedBy
-    ? t("by {who} at {time}", { who: subtask.pausedBy, time: moment(subtask.sinceMs) })
-    : t("for {time}", { time: since(subtask.sinceMs) });
+    ? t("by {who} at {time}", { who: subtask.pausedBy, time: formatDateTime(subtask.sinceMs) })
+    : t("for {time}", { time: formatAge(subtask.sinceMs) });
   return h("span.state", badge(tone, text()), h("span.hint", detail));
 }
 
-export function lag(subtask) {
-  if (subtask.lagSeconds !== undefined) return duration(subtask.lagSeconds);
-  return subtask.load || ["NotStarted", "Done"].includes(subtask.state) ? "–" : t("not known");
+export function formatLag(subtask) {
+  if (subtask.lagSeconds !== undefined) return formatDuration(subtask.lagSeconds);
+  return subtask.load || ["NotStarted", "Done"].includes(subtask.state) ? "–" : t("unknown");
 }
 
-export const rate = (subtask) =>
-  ["StateUnknown", "NoWorker", "NotStarted", "Done"].includes(subtask.state) ? "–" : count(subtask.rowsPerSecond);
+export const formatRate = (subtask) =>
+  ["StateUnknown", "NoWorker", "NotStarted", "Done"].includes(subtask.state) ? "–" : formatCount(subtask.rowsPerSecond);
 
-/** Whether a person wants it to run. */
+/** Returns true if the subtask has been started, is not paused by the operator, and its source is enabled. */
 export const shouldRun = (subtask) => !["NotStarted", "PausedByUser", "SourceDisabled"].includes(subtask.state);
 
 const TONES = ["bad", "warn"];
-/** Troubles first; the others keep their order. */
+/** Returns the sort rank of a subtask: errors first, then warnings, then the rest. */
 const rank = (subtask) => TONES.indexOf(STATES[subtask.state]?.[0]) + 1 || TONES.length + 1;
 
-/** A list of subtasks that may be long: `of(all)` gives at most `most` of them, `search(all)` a filter, `rest(all)` a count of the others. */
-export function subtaskList(most) {
+/** Creates a filtered list: `visible(all)` returns up to `maxItems` subtasks, `search(all)` the filter, `rest(all)` a count. */
+export function subtaskList(maxItems) {
   let filter = "";
   const matching = (all) => all.filter(({ task, source, worker }) => `${task} ${source} ${worker}`.includes(filter));
   const oninput = (event) => {
@@ -52,12 +52,12 @@ export function subtaskList(most) {
     store.draw();
   };
   return {
-    of: (all) =>
+    visible: (all) =>
       matching(all)
         .sort((a, b) => rank(a) - rank(b))
-        .slice(0, most),
+        .slice(0, maxItems),
     search: (all) =>
       all.length > 10 && h("input", { type: "search", placeholder: t("Filter"), "aria-label": t("Filter"), oninput }),
-    rest: (all) => andMore(matching(all).length - most),
+    rest: (all) => andMore(matching(all).length - maxItems),
   };
 }

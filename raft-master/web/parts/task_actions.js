@@ -1,94 +1,98 @@
 // Starting, pausing and deleting a task.
-import { call, dmctl } from "../api.js";
+import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { store } from "../store.js";
 import { field } from "./basics.js";
-import { choices, confirm, perform } from "./dialog.js";
+import { confirmAction, performAction, radioGroup } from "./dialog.js";
 
-export function operate(op, name) {
-  return perform({
+export function pauseOrResumeTask(op, name) {
+  return performAction({
     title: op === "Pause" ? t("Pause") : t("Resume"),
-    commands: () => [dmctl(`${op.toLowerCase()}-task`, name)],
+    commands: () => [dmctlCommand(`${op.toLowerCase()}-task`, name)],
     run: () => call("OperateTask", { op, name }),
   });
 }
 
-function fromBeginning({ mode, task, metaSchema, target }) {
+function describeStartFromScratch({ mode, task, metaSchema, target }) {
   const deleted = t(
-    "Deletes what task {task} has stored in {metaSchema} at {target}: its binlog position, load progress and validation results.",
+    "Deletes the checkpoint, load progress and validation results of task {task} from {metaSchema} on {target}.",
     { task, metaSchema, target },
   );
   const then =
     mode === "incremental"
-      ? t("It then starts at the position in its file, or else at the present end of the binlog.")
-      : t("All tables are copied again. No table is emptied first: rows that the source has deleted since stay.");
+      ? t("The task then starts from the position in its file, or from the current end of the binlog if there is none.")
+      : t(
+          "All tables are copied again, overwriting rows with the same key. Tables are not emptied first, so rows since deleted on the source remain.",
+        );
   return `${deleted} ${then}`;
 }
 
 /**
- * Asks where a task begins. `about` has its `task`, `mode`, `target` and `metaSchema`.
- * `request` names the file or the stored task; `before` are the commands that dmctl needs first.
+ * Opens the dialog with the start options. `taskInfo` has `task`, `mode`, `target` and `metaSchema`.
+ * `request` holds the file or the name of a stored task. `before` lists the dmctl commands that precede `start-task`.
  */
-export function start(about, request, { before = [], after } = {}) {
+export function confirmStartTask(taskInfo, request, { before = [], after } = {}) {
   let [from, time] = ["position", ""];
   const oninput = (event) => {
     time = event.target.value.replace("T", " ").padEnd(19, ":00");
     store.draw();
   };
-  const goOn = t("A task of this name that has run at this target goes on where it stood. A new one starts as its file says.");
+  const resumeText = t("Resumes if the target has a checkpoint for this task name. Otherwise, the task starts as configured.");
   const options = [
-    ["position", t("Where it stands"), goOn],
-    about.mode === "incremental" && [
+    ["position", t("Resume from checkpoint"), resumeText],
+    taskInfo.mode === "incremental" && [
       "time",
-      t("At a point in time"),
-      t("Follows the binlog from then on, whatever position is stored."),
+      t("Start from a point in time"),
+      t("Ignores the checkpoint and replicates the binlog from the given time."),
     ],
-    ["beginning", t("From the beginning"), fromBeginning(about)],
+    ["beginning", t("Start from scratch"), describeStartFromScratch(taskInfo)],
   ];
   const flags = () => ({ position: [], time: ["--start-time", time || "TIME"], beginning: ["--remove-meta"] })[from];
-  confirm({
-    title: t("Start task {task}", about),
+  confirmAction({
+    title: t("Start task {task}", taskInfo),
     body: () => [
-      choices("from", options, from, (value) => {
+      radioGroup("from", options, from, (value) => {
         from = value;
       }),
-      from === "time" && field(t("Time at the source"), h("input", { type: "datetime-local", step: 1, required: true, oninput })),
+      from === "time" && field(t("Time on the source"), h("input", { type: "datetime-local", step: 1, required: true, oninput })),
     ],
-    commands: () => [...before, dmctl("start-task", flags(), `${about.task}.yaml`)],
+    commands: () => [...before, dmctlCommand("start-task", flags(), `${taskInfo.task}.yaml`)],
     confirm: t("Start"),
     run: () => call("StartTask", { ...request, removeMeta: from === "beginning", startTime: from === "time" ? time : "" }),
     after,
   });
 }
 
-export function remove(about) {
-  const { task } = about;
+export function confirmDeleteTask(taskInfo) {
+  const { task } = taskInfo;
   let position = "keep";
   const options = [
     [
       "keep",
-      t("Keep the position"),
-      t("A later task of this name goes on where this one stands, as long as the source has the binlog."),
+      t("Keep the checkpoint"),
+      t("A later task with this name resumes from the checkpoint, provided that the source still has the binlog."),
     ],
-    ["forget", t("Forget the position"), t("A later task of this name removes the position and starts from the beginning.")],
+    ["forget", t("Discard the checkpoint"), t("A later task with this name deletes the checkpoint and starts from scratch.")],
   ];
-  const stays = t(
-    "These stay at {target}: all tables and rows that the task has written, and its own tables in {metaSchema}, whose names begin with {task}_.",
-    about,
+  const retainedText = t(
+    "The following remain on {target}: all tables and rows that the task has written, and its metadata tables in {metaSchema}, whose names start with {task}_.",
+    taskInfo,
   );
-  confirm({
-    title: t("Delete task {task}?", about),
+  confirmAction({
+    title: t("Delete task {task}?", taskInfo),
     danger: true,
     body: () => [
-      h("p", stays),
-      choices("position", options, position, (value) => {
+      h("p", retainedText),
+      radioGroup("position", options, position, (value) => {
         position = value;
       }),
     ],
     commands: () => [
-      dmctl("stop-task", task),
-      ...(position === "forget" ? [`${dmctl("start-task", "--remove-meta", `${task}.yaml`)} # ${t("at the next start")}`] : []),
+      dmctlCommand("stop-task", task),
+      ...(position === "forget"
+        ? [`${dmctlCommand("start-task", "--remove-meta", `${task}.yaml`)} # ${t("at the next start")}`]
+        : []),
     ],
     confirm: t("Delete"),
     run: () => call("OperateTask", { op: "Stop", name: task }, { headers: { "raftdm-forget-meta": position === "forget" } }),

@@ -1,14 +1,14 @@
-// The common settings of a task as a form. It changes single keys of the file, so all others stay.
+// A form for the common settings of a task. It changes individual keys of the file and preserves the others.
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { store } from "../store.js";
 import { button, field, select } from "./basics.js";
 import { checkLine } from "./inspection.js";
 
-const KNOWN = ["name", "task-mode", "shard-mode", "target-database", "mysql-instances", "block-allow-list", "routes"];
+const FORM_KEYS = ["name", "task-mode", "shard-mode", "target-database", "mysql-instances", "block-allow-list", "routes"];
 
-/** `change([path, value], …)` changes the file; without a value a key is removed. `found` are results of the pre-check. */
-export function taskForm(tree, isNew, found, change) {
+/** Renders the form with the pre-check's `problems`. `change([path, value], …)` sets keys, or removes those without a value. */
+export function taskForm(tree, isNew, problems, change) {
   const at = (path) => path.reduce((node, key) => node?.[key], tree);
   const input = (label, path, { parse = (text) => text || undefined, value = at(path) ?? "", ...props } = {}) => {
     const onchange = (event) => change([path, parse(event.target.value)]);
@@ -22,11 +22,12 @@ export function taskForm(tree, isNew, found, change) {
       select(all, value, (chosen) => change([[key], chosen || undefined])),
     );
   };
-  const beside = (...path) => found.filter((line) => path.every((key, index) => line.setting[index] === key)).map(checkLine);
+  const problemsAt = (...path) =>
+    problems.filter((line) => path.every((key, index) => line.setting[index] === key)).map(checkLine);
   const group = (title, ...content) => h("fieldset", h("legend", title), content);
   const instances = Array.isArray(tree["mysql-instances"]) ? tree["mysql-instances"] : [];
   const form = { tree, instances, input, change };
-  const others = Object.keys(tree).filter((key) => !KNOWN.includes(key));
+  const others = Object.keys(tree).filter((key) => !FORM_KEYS.includes(key));
   const modes = [
     ["all", t("Copy + replicate")],
     ["full", t("Copy only")],
@@ -48,7 +49,7 @@ export function taskForm(tree, isNew, found, change) {
         choice(t("Mode"), "task-mode", modes),
         choice(t("Merge shards"), "shard-mode", shardModes),
       ),
-      beside("task-mode"),
+      problemsAt("task-mode"),
     ),
     group(
       t("Target"),
@@ -59,27 +60,29 @@ export function taskForm(tree, isNew, found, change) {
         input(t("User"), target("user")),
         input(t("Password"), target("password"), { type: "password", autocomplete: "new-password", parse: String }),
       ),
-      beside("target-database"),
+      problemsAt("target-database"),
     ),
-    group(t("Sources"), h("div.fields", sources(form)), beside("mysql-instances")),
-    group(t("Databases"), h("div", databases(form)), beside("block-allow-list")),
+    group(t("Sources"), h("div.fields", sourceCheckboxes(form)), problemsAt("mysql-instances")),
+    group(t("Databases"), h("div", databaseInputs(form)), problemsAt("block-allow-list")),
     group(
       t("Routes"),
       h(
         "div",
-        Object.keys(tree.routes ?? {}).map((name) => h("div.route", { key: name }, route(form, name), beside("routes", name))),
+        Object.keys(tree.routes ?? {}).map((name) =>
+          h("div.route", { key: name }, routeInputs(form, name), problemsAt("routes", name)),
+        ),
       ),
       button(t("Add a route"), () => addRoute(form)),
     ),
     h(
       "p.hint",
-      t("Settings that this form does not show stay as they are; comments do not."),
+      t("Settings that this form does not show are preserved. Comments are removed."),
       others.map((key) => [" ", h("code", key)]),
     ),
   );
 }
 
-function sources({ tree, instances, change }) {
+function sourceCheckboxes({ tree, instances, change }) {
   const ids = instances.map((instance) => String(instance?.["source-id"]));
   const toggle = (id) => {
     if (ids.includes(id)) return change([["mysql-instances", ids.indexOf(id)]]);
@@ -94,7 +97,7 @@ function sources({ tree, instances, change }) {
   );
 }
 
-function databases({ tree, input }) {
+function databaseInputs({ tree, input }) {
   const lists = Object.entries(tree["block-allow-list"] ?? {});
   if (!lists.length) return h("p.hint", t("All databases of the sources."));
   const parse = (text) =>
@@ -103,19 +106,19 @@ function databases({ tree, input }) {
       .map((name) => name.trim())
       .filter(Boolean);
   return lists.map(([name, list]) =>
-    input(t("Names or patterns, with commas between them (list “{name}”)", { name }), ["block-allow-list", name, "do-dbs"], {
+    input(t("Names or patterns, comma-separated (list “{name}”)", { name }), ["block-allow-list", name, "do-dbs"], {
       value: [list?.["do-dbs"] ?? []].flat().join(", "),
       parse,
     }),
   );
 }
 
-const rulesOf = (instance) => [instance?.["route-rules"] ?? []].flat();
+const routeRules = (instance) => [instance?.["route-rules"] ?? []].flat();
 
-function route({ instances, input, change }, name) {
+function routeInputs({ instances, input, change }, name) {
   const key = (last) => ["routes", name, last];
   const unused = instances.flatMap((instance, index) => {
-    const at = rulesOf(instance).map(String).indexOf(name);
+    const at = routeRules(instance).map(String).indexOf(name);
     return at < 0 ? [] : [[["mysql-instances", index, "route-rules", at]]];
   });
   return h(
@@ -134,7 +137,7 @@ function addRoute({ tree, instances, change }) {
   const name = `route-${number}`;
   const used = instances.map((instance, index) => [
     ["mysql-instances", index, "route-rules"],
-    [...rulesOf(instance), name],
+    [...routeRules(instance), name],
   ]);
   change([["routes", name], { "schema-pattern": "" }], ...used);
 }

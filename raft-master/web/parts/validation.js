@@ -1,53 +1,53 @@
 // The validation of a task: its progress, and rows that differ.
-import { call, dmctl } from "../api.js";
+import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
-import { count } from "../format.js";
+import { formatCount } from "../format.js";
 import { t } from "../i18n.js";
-import { may } from "../store.js";
-import { badge, button, empty, heading, table } from "./basics.js";
-import { choices, confirm, perform } from "./dialog.js";
+import { hasRole } from "../store.js";
+import { badge, button, emptyState, heading, table } from "./basics.js";
+import { confirmAction, performAction, radioGroup } from "./dialog.js";
 
 const MAX_ROWS = 50;
 const KINDS = {
-  "Deleted rows exist": () => t("Deleted at the source, still at the target"),
-  "Expected rows not exist": () => t("Missing at the target"),
+  "Deleted rows exist": () => t("Deleted on the source, but still on the target"),
+  "Expected rows not exist": () => t("Missing on the target"),
   "Column data not matched": () => t("Values differ"),
 };
 
-function start(task) {
+function confirmStartValidation(task) {
   let mode = "full";
   const options = [
-    ["full", t("All columns"), t("Each row that changes from now on is read at both ends and compared.")],
-    ["fast", t("Keys only"), t("Only checks that each row that changes is there.")],
+    ["full", t("All columns"), t("Compares every row that changes from now on between source and target.")],
+    ["fast", t("Keys only"), t("Only checks that each changed row exists on the target.")],
   ];
-  confirm({
-    title: t("Start the validation"),
+  confirmAction({
+    title: t("Start validation"),
     body: () =>
-      choices("mode", options, mode, (value) => {
+      radioGroup("mode", options, mode, (value) => {
         mode = value;
       }),
-    commands: () => [dmctl("validation", "start", task, "--mode", mode)],
+    commands: () => [dmctlCommand("validation", "start", task, "--mode", mode)],
     confirm: t("Start"),
     run: () => call("StartValidation", { taskName: task, mode_value: mode }),
   });
 }
 
-const stop = (task) =>
-  perform({
-    title: t("Stop the validation"),
-    commands: () => [dmctl("validation", "stop", task)],
+const stopValidation = (task) =>
+  performAction({
+    title: t("Stop validation"),
+    commands: () => [dmctlCommand("validation", "stop", task)],
     run: () => call("StopValidation", { taskName: task }),
   });
 
-const judge = (task, row, word, op, title) => () =>
-  perform({
+const markErrorHandler = (task, row, subcommand, op, title) => () =>
+  performAction({
     title,
-    commands: () => [dmctl("validation", word, task, row.id)],
+    commands: () => [dmctlCommand("validation", subcommand, task, row.id)],
     run: () => call("OperateValidationError", { op, taskName: task, errId: row.id }),
   });
 
-/** A row comes as `[a, b]`, and a value may hold a comma: it is split only where that gives one value for each column. */
-function sideBySide(row, columns) {
+/** Renders both versions of a row. They arrive as `[a, b]` and may contain commas, so they are split only if the count fits. */
+function rowComparison(row, columns) {
   const split = (text) => (text === "[]" ? null : text.slice(1, -1).split(", "));
   let [names, sides] = [columns, [row.srcData, row.dstData].map(split)];
   if (sides.some((values) => values && values.length !== columns.length)) {
@@ -62,43 +62,43 @@ function sideBySide(row, columns) {
       h("th", { scope: "row" }, name),
       sides.map((values) => cell(values, at)),
     );
-  const side = (name, of) => h("th", { scope: "col" }, name, " ", h("code", of));
+  const side = (name, item) => h("th", { scope: "col" }, name, " ", h("code", item));
   const head = h("tr", h("td"), side(t("Source"), row.srcTable), side(t("Target"), row.dstTable));
   return h("table.sides", h("thead", head), h("tbody", names.map(line)));
 }
 
-function difference(task, subtasks, row) {
+function differingRow(task, subtasks, row) {
   const tables = subtasks.find((subtask) => subtask.source === row.source)?.differingTables ?? [];
-  const columns = tables.find((of) => of.table === row.srcTable)?.columns ?? [];
+  const columns = tables.find((item) => item.table === row.srcTable)?.columns ?? [];
   return h(
     "div.difference",
     { key: `${row.source} ${row.id}` },
     heading(
       "h3",
       [KINDS[row.errorType]?.() ?? row.errorType, h("span.hint", ` ${row.source} · #${row.id} · ${row.time}`)],
-      button(t("I have mended it"), judge(task, row, "resolve-error", "ResolveErrOp", t("I have mended it"))),
-      button(t("Ignore"), judge(task, row, "ignore-error", "IgnoreErrOp", t("Ignore"))),
+      button(t("Mark as resolved"), markErrorHandler(task, row, "resolve-error", "ResolveErrOp", t("Mark as resolved"))),
+      button(t("Ignore"), markErrorHandler(task, row, "ignore-error", "IgnoreErrOp", t("Ignore"))),
     ),
-    sideBySide(row, columns),
+    rowComparison(row, columns),
   );
 }
 
-/** `rows` are those that differ. */
-export function validation(task, subtasks, rows) {
+/** Renders the validation status of a task and its differing `rows`. */
+export function validationSection(task, subtasks, rows) {
   const validated = subtasks.filter((subtask) => subtask.validation);
-  const runs = (subtask) => subtask.validation.stage === "Running";
+  const isRunning = (subtask) => subtask.validation.stage === "Running";
   const line = (subtask) => [
     subtask.source,
     subtask.source,
-    runs(subtask) ? badge("ok", t("Running")) : badge("idle", t("Stopped")),
+    isRunning(subtask) ? badge("ok", t("Running")) : badge("idle", t("Stopped")),
     h("code", subtask.validation.validatorBinlog),
-    ...[subtask.rowsValidated, subtask.rowsPending, subtask.rowsDiffering].map(count),
+    ...[subtask.rowsValidated, subtask.rowsPending, subtask.rowsDiffering].map(formatCount),
   ];
   const titles = [
     t("Source"),
     t("State"),
-    t("Compared up to"),
-    `#${t("Changes seen")}`,
+    t("Validated up to"),
+    `#${t("Changes processed")}`,
     `#${t("Pending")}`,
     `#${t("Differing")}`,
   ];
@@ -109,19 +109,23 @@ export function validation(task, subtasks, rows) {
     heading(
       "h2",
       t("Validation"),
-      validated.some(runs)
-        ? button(t("Stop the validation"), () => stop(task))
-        : button(t("Start the validation…"), () => start(task)),
+      validated.some(isRunning)
+        ? button(t("Stop validation"), () => stopValidation(task))
+        : button(t("Start validation…"), () => confirmStartValidation(task)),
     ),
-    validated.length ? table(titles, validated.map(line)) : empty(t("Rows that change are not compared with the source's.")),
+    validated.length
+      ? table(titles, validated.map(line))
+      : emptyState(t("Validation is off: changed rows are not compared with the source.")),
     h(
       "div",
-      shown.map((row) => difference(task, subtasks, row)),
+      shown.map((row) => differingRow(task, subtasks, row)),
     ),
     differing > shown.length &&
       h(
         "p.hint",
-        may("operator") ? t("and {n} more", { n: count(differing - shown.length) }) : t("Seeing rows needs the role operator."),
+        hasRole("operator")
+          ? t("and {n} more", { n: formatCount(differing - shown.length) })
+          : t("Viewing rows requires the operator role."),
       ),
   );
 }

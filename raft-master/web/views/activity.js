@@ -1,63 +1,66 @@
-// What has moved, and who has changed what.
+// The history of failovers, transfers and elections, and the audit log.
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { duration, moment } from "../format.js";
+import { formatDateTime, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
-import { badge, empty, heading, table } from "../parts/basics.js";
+import { badge, emptyState, heading, table } from "../parts/basics.js";
 
 const MAX_ENTRIES = 200;
 const CAUSES = {
-  WorkerLost: ["bad", () => t("Failover"), (event) => t("Worker {from} no longer answered.", event)],
-  WorkerRestarted: ["warn", () => t("Failover"), (event) => t("Worker {from} was started anew.", event)],
-  SourceUnreachable: ["warn", () => t("Failover"), (event) => t("Worker {from} did not reach the source.", event)],
-  WorkerStopped: ["info", () => t("Hand-over"), (event) => t("Worker {from} was shut down.", event)],
-  Transferred: ["info", () => t("Hand-over"), (event) => t("{who} asked for it.", event)],
-  Balanced: ["info", () => t("Hand-over"), (event) => t("Worker {from} had more sources than others.", event)],
-  Rebound: ["idle", () => t("Hand-over"), () => t("The worker got the source under a new epoch.")],
+  WorkerLost: ["bad", () => t("Failover"), (event) => t("Worker {from} stopped responding.", event)],
+  WorkerRestarted: ["warn", () => t("Failover"), (event) => t("Worker {from} restarted.", event)],
+  SourceUnreachable: ["warn", () => t("Failover"), (event) => t("Worker {from} could not reach the source.", event)],
+  WorkerStopped: ["info", () => t("Transfer"), (event) => t("Worker {from} was shut down.", event)],
+  Transferred: ["info", () => t("Transfer"), (event) => t("{who} requested the transfer.", event)],
+  Balanced: ["info", () => t("Transfer"), (event) => t("Worker {from} had more sources than the other workers.", event)],
+  Rebound: ["idle", () => t("Transfer"), () => t("The source was reassigned with a new epoch.")],
 };
 
-function stood({ stoodMs, stoodLonger }) {
-  if (stoodMs === undefined) return t("Its tasks have not been seen running since.");
-  const time = stoodMs < 60_000 ? t("{n} s", { n: (stoodMs / 1000).toFixed(1) }) : duration(stoodMs / 1000);
-  return stoodLonger ? t("It stood still for at least {time}.", { time }) : t("It stood still for {time}.", { time });
+function describeDowntime({ stoodMs, stoodLonger }) {
+  if (stoodMs === undefined) return t("The source's tasks have not been reported as running since.");
+  const time = stoodMs < 60_000 ? t("{n} s", { n: (stoodMs / 1000).toFixed(1) }) : formatDuration(stoodMs / 1000);
+  return stoodLonger ? t("Downtime: at least {time}.", { time }) : t("Downtime: {time}.", { time });
 }
 
-function entry(event) {
-  const item = (tone, kind, what, detail) =>
+function timelineEntry(event) {
+  const item = (tone, kind, title, detail) =>
     h(
       `li.${tone}`,
       { key: `${event.atMs} ${event.source}` },
-      h("time", moment(event.atMs)),
-      h("div", h("p", badge(tone, kind), " ", h("strong", what)), h("p.hint", detail)),
+      h("time", formatDateTime(event.atMs)),
+      h("div", h("p", badge(tone, kind), " ", h("strong", title)), h("p.hint", detail)),
     );
   if (event.cause === "LeaderElected") {
-    const before = event.from && event.from !== event.to && t("Before it, {from} led. Rows go on during an election.", event);
-    return item("idle", t("Election"), t("Master {to} leads", event), before);
+    const before =
+      event.from &&
+      event.from !== event.to &&
+      t("The previous leader was {from}. Replication continues during an election.", event);
+    return item("idle", t("Election"), t("Master {to} became the leader", event), before);
   }
-  const [tone, kind, why] = CAUSES[event.cause] ?? CAUSES.Rebound;
-  return item(tone, kind(), t("{source} moved from {from} to {to}", event), `${why(event)} ${stood(event)}`);
+  const [tone, kind, describeCause] = CAUSES[event.cause] ?? CAUSES.Rebound;
+  return item(tone, kind(), t("{source} moved from {from} to {to}", event), `${describeCause(event)} ${describeDowntime(event)}`);
 }
 
-function audited({ time, who, command, outcome }, at) {
+function auditRow({ time, who, command, outcome }, at) {
   const result =
-    outcome === "done" ? badge("ok", t("Done")) : [badge("bad", t("Refused")), " ", outcome.replace(/^refused /, "")];
-  return [at, moment(Date.parse(time)), who || t("the leader"), h("code", command), result];
+    outcome === "done" ? badge("ok", t("Done")) : [badge("bad", t("Rejected")), " ", outcome.replace(/^refused /, "")];
+  return [at, formatDateTime(Date.parse(time)), who || t("the leader"), h("code", command), result];
 }
 
-export function activity() {
+export function activityView() {
   let [events, commands] = [null, null];
   const draw = () => [
     heading("h1", t("Activity")),
     h(
       "section.card",
-      heading("h2", t("Failovers and hand-overs")),
-      events && h("ol.timeline", events.slice(-MAX_ENTRIES).reverse().map(entry)),
+      heading("h2", t("Failovers and transfers")),
+      events && h("ol.timeline", events.slice(-MAX_ENTRIES).reverse().map(timelineEntry)),
     ),
     h(
       "section.card.audit",
       heading("h2", t("Audit log")),
-      commands?.length === 0 && empty(t("Nobody has changed anything yet.")),
-      commands?.length > 0 && table([t("Time"), t("Who"), t("Command"), t("Outcome")], commands.map(audited).reverse()),
+      commands?.length === 0 && emptyState(t("No changes recorded yet.")),
+      commands?.length > 0 && table([t("Time"), t("Who"), t("Command"), t("Outcome")], commands.map(auditRow).reverse()),
     ),
   ];
   async function load(options) {

@@ -1,65 +1,66 @@
 // Workers with their sources, and masters.
-import { call, dmctl } from "../api.js";
+import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, since } from "../format.js";
+import { formatAge, formatBytes } from "../format.js";
 import { t } from "../i18n.js";
-import { badge, bar, button, empty, facts, heading, table } from "../parts/basics.js";
-import { confirm } from "../parts/dialog.js";
-import { removeMember } from "../parts/findings.js";
+import { badge, button, definitionList, emptyState, heading, progressBar, table } from "../parts/basics.js";
+import { confirmAction } from "../parts/dialog.js";
+import { confirmRemoveMember } from "../parts/findings.js";
 import { store } from "../store.js";
-import { relay, transferButton } from "./sources.js";
+import { relayStatus, transferButton } from "./sources.js";
 
-const online = (member) => (member.online ? badge("ok", t("Online")) : badge("bad", t("Offline")));
-const removal = (type, member) =>
-  !member.online && button(t("Remove…"), () => removeMember(type, member.name), { role: "admin" });
+const onlineBadge = (member) => (member.online ? badge("ok", t("Online")) : badge("bad", t("Offline")));
+const removeButton = (type, member) =>
+  !member.online && button(t("Remove…"), () => confirmRemoveMember(type, member.name), { role: "admin" });
 
-function balance() {
-  const left = [...store.overview.balance];
-  confirm({
-    title: t("Spread the sources evenly?"),
+function confirmBalance() {
+  const remaining = [...store.overview.balance];
+  confirmAction({
+    title: t("Balance the sources across the workers?"),
     body: () => [
       h(
         "ul",
-        left.map((move) => h("li", t("{source} moves from {from} to {to}", move))),
+        remaining.map((move) => h("li", t("{source} moves from {from} to {to}", move))),
       ),
-      h("p.hint", t("Its tasks stand still for a moment, and go on where they stood.")),
+      h("p.hint", t("The affected tasks pause briefly and resume from their checkpoints.")),
     ],
-    commands: () => [dmctl("balance-sources")],
+    commands: () => [dmctlCommand("balance-sources")],
     confirm: t("Balance"),
     async run() {
-      for (; left.length; left.shift()) await call("TransferSource", { source: left[0].source, worker: left[0].to });
+      for (; remaining.length; remaining.shift())
+        await call("TransferSource", { source: remaining[0].source, worker: remaining[0].to });
     },
   });
 }
 
-function disk({ diskBytes, diskFreeBytes }) {
+function diskUsage({ diskBytes, diskFreeBytes }) {
   const used = 1 - diskFreeBytes / diskBytes;
-  const text = t("{free} free of {all}", { free: bytes(diskFreeBytes), all: bytes(diskBytes) });
-  return h("span.trend", bar(t("Disk"), used, used > 0.9 && "bad"), text);
+  const text = t("{free} free of {all}", { free: formatBytes(diskFreeBytes), all: formatBytes(diskBytes) });
+  return h("span.trend", progressBar(t("Disk"), used, used > 0.9 && "bad"), text);
 }
 
-function worker(of) {
-  const sources = store.overview.sources.filter((source) => source.worker === of.name);
-  const row = (source) => [source.source, source.source, relay(source), h("div.actions", transferButton(source))];
+function workerCard(member) {
+  const sources = store.overview.sources.filter((source) => source.worker === member.name);
+  const row = (source) => [source.source, source.source, relayStatus(source), h("div.actions", transferButton(source))];
   return h(
     "section.card.worker",
-    { key: of.name },
-    heading("h3", [of.name, " ", online(of)], removal("worker", of)),
-    facts(
-      [t("Address"), of.address],
-      of.startedMs > 0 && [t("Up for"), since(of.startedMs)],
-      of.diskBytes > 0 && [t("Disk"), disk(of)],
+    { key: member.name },
+    heading("h3", [member.name, " ", onlineBadge(member)], removeButton("worker", member)),
+    definitionList(
+      [t("Address"), member.address],
+      member.startedMs > 0 && [t("Uptime"), formatAge(member.startedMs)],
+      member.diskBytes > 0 && [t("Disk"), diskUsage(member)],
     ),
-    sources.length ? table([t("Source"), t("Relay log"), ""], sources.map(row)) : empty(t("It has no source.")),
+    sources.length ? table([t("Source"), t("Relay log"), ""], sources.map(row)) : emptyState(t("No sources assigned.")),
   );
 }
 
-function master(of) {
-  const role = of.name === store.overview.leader ? badge("info", t("Leader")) : t("Follower");
-  return [of.name, of.name, of.address, online(of), role, h("div.actions", removal("master", of))];
+function masterRow(member) {
+  const role = member.name === store.overview.leader ? badge("info", t("Leader")) : t("Follower");
+  return [member.name, member.name, member.address, onlineBadge(member), role, h("div.actions", removeButton("master", member))];
 }
 
-export function cluster() {
+export function clusterView() {
   const draw = () => {
     const { workers, masters, balance: moves } = store.overview;
     return [
@@ -67,11 +68,11 @@ export function cluster() {
       heading(
         "h2",
         t("Workers"),
-        moves.length ? button(t("Balance…"), balance) : h("span.hint", t("The sources are spread evenly.")),
+        moves.length ? button(t("Balance…"), confirmBalance) : h("span.hint", t("The sources are balanced.")),
       ),
-      workers.length ? h("div.cards", workers.map(worker)) : empty(t("No worker has joined yet.")),
+      workers.length ? h("div.cards", workers.map(workerCard)) : emptyState(t("No worker has joined yet.")),
       heading("h2", t("Masters")),
-      h("section.card", table([t("Name"), t("Address"), t("State"), t("Role"), ""], masters.map(master))),
+      h("section.card", table([t("Name"), t("Address"), t("State"), t("Role"), ""], masters.map(masterRow))),
     ];
   };
   return { section: "cluster", title: () => t("Cluster"), draw };

@@ -1,17 +1,17 @@
 // Edits the file of a task or a source, as text or, for a task, in a form.
-import { ask, call, dmctl } from "../api.js";
+import { call, callUnchecked, dmctlCommand } from "../api.js";
 import { diff } from "../diff.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
-import { button, empty, errorBox, heading, tabs, taskHref } from "../parts/basics.js";
-import { confirm } from "../parts/dialog.js";
-import { checkList, preview, problems } from "../parts/inspection.js";
+import { button, emptyState, errorBox, heading, tabs, taskHref } from "../parts/basics.js";
+import { confirmAction } from "../parts/dialog.js";
+import { checkList, checkProblems, routePreview } from "../parts/inspection.js";
 import { shouldRun } from "../parts/state.js";
-import { start } from "../parts/task_actions.js";
+import { confirmStartTask } from "../parts/task_actions.js";
 import { taskForm } from "../parts/task_form.js";
-import { may, store } from "../store.js";
+import { hasRole, store } from "../store.js";
 
-const NEW = {
+const TEMPLATES = {
   task: `name: ""
 task-mode: all
 target-database:
@@ -34,132 +34,148 @@ from:
 `,
 };
 
-/** Edits that are not saved, while a person looks at other views. They may hold passwords, so they are only in memory. */
+/** Unsaved edits, kept while the user visits other views. They may contain passwords, so they stay in memory only. */
 const drafts = new Map();
 
-/** `kind` is "task" or "source"; without a name it is a new one. */
-export function editor(kind, name) {
+/** Creates the editor for a `kind` of "task" or "source". Without `name`, it edits a new one. */
+export function editorView(kind, name) {
   const draftKey = JSON.stringify([kind, name]);
   const role = kind === "task" ? "operator" : "admin";
-  /** `stored`: the file as the cluster has it. `checked`: the text that `inspection` is about. */
-  const e = drafts.get(draftKey) ?? {
+  /** `stored` is the file in the cluster, and `checked` is the text to which `inspection` applies. */
+  const draft = drafts.get(draftKey) ?? {
     stored: name ? null : "",
-    file: name ? null : NEW[kind],
+    file: name ? null : TEMPLATES[kind],
     tree: null,
     mode: kind === "task" && !name ? "form" : "file",
     panel: "changes",
     filter: "",
     queue: Promise.resolve(),
   };
-  const changed = () => e.file !== null && e.file !== (name ? e.stored : NEW[kind]);
+  const changed = () => draft.file !== null && draft.file !== (name ? draft.stored : TEMPLATES[kind]);
   const set = (values) => {
-    Object.assign(e, values);
-    if (changed() && !e.saved) drafts.set(draftKey, e);
+    Object.assign(draft, values);
+    if (changed() && !draft.saved) drafts.set(draftKey, draft);
     else drafts.delete(draftKey);
     store.draw();
   };
 
-  /** One step after the other: each begins with the file that the last has left. */
-  function step(work) {
-    e.queue = e.queue.then(work).then(
+  /** Runs `work` after all earlier work, so that each step sees the file that the previous one produced. */
+  function enqueue(work) {
+    draft.queue = draft.queue.then(work).then(
       () => set({ busy: false, error: null }),
       (error) => set({ busy: false, error }),
     );
   }
 
-  async function parse(changes = []) {
+  async function applyAndParse(changes = []) {
     const { file, tree } = await call("edit", {
-      file: e.file,
+      file: draft.file,
       changes: changes.map(([path, value]) => ({ path: path.map(String), value })),
     });
     set({ file, tree: tree ?? {} });
   }
 
-  /** True where nothing failed. */
-  async function inspect() {
+  /** Runs the pre-check on the draft, and returns true if it passed. */
+  async function runPreCheck() {
     set({ busy: true });
-    const checked = e.file;
-    const inspection = await ask("InspectTask", { task: checked });
+    const checked = draft.file;
+    const inspection = await callUnchecked("InspectTask", { task: checked });
     if (inspection.msg) throw new Error(inspection.msg);
-    set({ inspection, checked, panel: e.panel === "tables" && inspection.result ? "tables" : "check" });
+    set({ inspection, checked, panel: draft.panel === "tables" && inspection.result ? "tables" : "check" });
     return inspection.result;
   }
 
-  function leave(hash) {
+  function leaveAfterSave(hash) {
     set({ saved: true });
     location.hash = hash;
   }
 
-  async function unchangedMeanwhile() {
+  async function rejectConcurrentEdit() {
     const { file } = await call("file", { [kind]: name });
-    if (file === e.stored) return;
+    if (file === draft.stored) return;
     set({ stored: file });
-    throw new Error(t("Somebody has changed the file meanwhile. Saving would undo that: look at the changes again."));
+    throw new Error(
+      t(
+        "Someone else changed the configuration while you were editing. Saving would overwrite that change: review the changes again.",
+      ),
+    );
   }
 
-  // The start has a pre-check of its own, which knows the start options.
+  // A failed pre-check does not block the dialog: starting runs its own, which takes the start options into account.
   async function startNew() {
-    await inspect();
-    await parse();
-    const { name: task, "task-mode": mode, "meta-schema": metaSchema = "dm_meta", "target-database": to } = e.tree;
-    start({ task, mode, metaSchema, target: `${to.host}:${to.port}` }, { task: e.file }, { after: () => leave(taskHref(task)) });
+    await runPreCheck();
+    await applyAndParse();
+    const { name: task, "task-mode": mode, "meta-schema": metaSchema = "dm_meta", "target-database": to } = draft.tree;
+    confirmStartTask(
+      { task, mode, metaSchema, target: `${to.host}:${to.port}` },
+      { task: draft.file },
+      { after: () => leaveAfterSave(taskHref(task)) },
+    );
   }
 
   async function saveTask() {
-    await parse();
-    if (String(e.tree.name) !== name) throw new Error(t("The name can't be changed here. Create a new task instead."));
-    if (!(await inspect())) return;
+    await applyAndParse();
+    if (String(draft.tree.name) !== name) throw new Error(t("A task cannot be renamed. Create a new task instead."));
+    if (!(await runPreCheck())) return;
     const subtasks = store.overview.subtasks.filter(({ task }) => task === name);
     const running = subtasks.filter(shouldRun).map(({ source }) => source);
     const operate = (op) => running.length && call("OperateTask", { op, name, sources: running });
     const effect = running.length
-      ? t("The task is paused, gets the new file, and goes on where it stood.")
-      : t("The task gets the new file, and waits until you start it.");
+      ? t("Saving pauses the task, applies the new configuration and resumes from the checkpoint.")
+      : t("The new configuration is saved. The task does not run until you start it.");
     async function run() {
-      await unchangedMeanwhile();
+      await rejectConcurrentEdit();
       await operate("Pause");
       try {
-        await call("UpdateTask", { task: e.file });
+        await call("UpdateTask", { task: draft.file });
       } catch (error) {
         await operate("Resume");
         throw error;
       }
       set({ stored: (await call("file", { task: name })).file });
-      // Sources that a person has paused stay so; those that the file adds start with the others.
+      // Paused sources stay paused. Sources that the file adds start together with the running ones.
       const idle = subtasks.filter((subtask) => !shouldRun(subtask)).map(({ source }) => source);
-      const sources = e.tree["mysql-instances"].map((of) => String(of["source-id"])).filter((id) => !idle.includes(id));
+      const sources = draft.tree["mysql-instances"]
+        .map((instance) => String(instance["source-id"]))
+        .filter((id) => !idle.includes(id));
       return running.length && sources.length ? call("StartTask", { stored: name, sources }) : null;
     }
-    confirm({
+    confirmAction({
       title: t("Save task {task}?", { task: name }),
       body: () => [h("p", effect), changes()],
-      commands: () => [dmctl("stop-task", name), dmctl("start-task", `${name}.yaml`)],
+      commands: () => [dmctlCommand("stop-task", name), dmctlCommand("start-task", `${name}.yaml`)],
       confirm: t("Save"),
       run,
-      after: () => leave(taskHref(name)),
+      after: () => leaveAfterSave(taskHref(name)),
     });
   }
 
   async function saveSource() {
-    await parse();
-    const id = String(e.tree["source-id"]);
-    if (name && id !== name) throw new Error(t("The name can't be changed here. Create a new source instead."));
-    confirm({
+    await applyAndParse();
+    const id = String(draft.tree["source-id"]);
+    if (name && id !== name) throw new Error(t("A source cannot be renamed. Create a new source instead."));
+    confirmAction({
       title: t("Save source {source}?", { source: id }),
-      body: () => h("p", name ? t("Its tasks connect anew and go on.") : t("A worker checks the database, and then serves it.")),
-      commands: () => [dmctl("operate-source", name ? "update" : "create", `${id}.yaml`)],
+      body: () =>
+        h(
+          "p",
+          name
+            ? t("The source's tasks reconnect and resume.")
+            : t("The database is checked, and the source is then assigned to a worker."),
+        ),
+      commands: () => [dmctlCommand("operate-source", name ? "update" : "create", `${id}.yaml`)],
       confirm: t("Save"),
       async run() {
-        if (name) await unchangedMeanwhile();
-        return call("OperateSource", { op: name ? "UpdateSource" : "StartSource", config: [e.file] });
+        if (name) await rejectConcurrentEdit();
+        return call("OperateSource", { op: name ? "UpdateSource" : "StartSource", config: [draft.file] });
       },
-      after: () => leave("#/sources"),
+      after: () => leaveAfterSave("#/sources"),
     });
   }
 
   function changes() {
-    if (e.file === e.stored) return empty(t("Nothing is changed."));
-    const lines = diff(e.stored, e.file);
+    if (draft.file === draft.stored) return emptyState(t("No changes."));
+    const lines = diff(draft.stored, draft.file);
     const isNear = (at) => lines.slice(Math.max(0, at - 3), at + 4).some(([mark]) => mark !== " ");
     const line = ([mark, text], at) => {
       if (!isNear(at)) return isNear(at - 1) && at > 0 && h("div.gap", "⋯");
@@ -169,7 +185,7 @@ export function editor(kind, name) {
     return h("div.diff", lines.map(line));
   }
 
-  function jump(at) {
+  function jumpToLine(at) {
     set({ mode: "file" });
     const area = document.querySelector("textarea.file");
     const lines = area.value.split("\n");
@@ -180,30 +196,40 @@ export function editor(kind, name) {
   }
 
   function panel() {
-    if (e.panel === "changes") return changes();
-    if (!e.inspection) return empty(e.busy ? t("Working…") : t("Press Check: the workers look at the sources and the target."));
+    if (draft.panel === "changes") return changes();
+    if (!draft.inspection)
+      return emptyState(draft.busy ? t("Working…") : t("Click Check to run the pre-check on the sources and the target."));
     return [
-      e.checked !== e.file && h("p.outdated", t("The file has changed since this check.")),
-      e.panel === "check" ? checkList(e.inspection, e.file, jump) : preview(e.inspection, e.filter, (filter) => set({ filter })),
+      draft.checked !== draft.file && h("p.outdated", t("The file has changed since this check.")),
+      draft.panel === "check"
+        ? checkList(draft.inspection, draft.file, jumpToLine)
+        : routePreview(draft.inspection, draft.filter, (filter) => set({ filter })),
     ];
   }
 
   function input() {
-    if (e.mode === "form" && e.tree) {
-      return taskForm(e.tree, !name, problems(e.inspection), (...list) => step(() => parse(list)));
+    if (draft.mode === "form" && draft.tree) {
+      return taskForm(draft.tree, !name, checkProblems(draft.inspection), (...list) => enqueue(() => applyAndParse(list)));
     }
     const oninput = (event) => set({ file: event.target.value });
-    const props = { value: e.file, oninput, readonly: !may(role), "aria-label": t("File"), spellcheck: "false", wrap: "off" };
+    const props = {
+      value: draft.file,
+      oninput,
+      readonly: !hasRole(role),
+      "aria-label": t("File"),
+      spellcheck: "false",
+      wrap: "off",
+    };
     return [
       h("textarea.file", props),
-      name && h("p.hint", t("****** stands for the stored password, as long as host, port and user stay.")),
+      name && h("p.hint", t("****** keeps the stored password, provided that host, port and user are unchanged.")),
     ];
   }
 
   function draw() {
-    if (e.file === null) return [heading("h1", title()), errorBox(e.error) || empty(t("Loading…"))];
-    const act = (text, work, props) =>
-      button(text, () => e.busy || step(work), { role, "aria-disabled": String(Boolean(e.busy)), ...props });
+    if (draft.file === null) return [heading("h1", title()), errorBox(draft.error) || emptyState(t("Loading…"))];
+    const actionButton = (text, work, props) =>
+      button(text, () => draft.busy || enqueue(work), { role, "aria-disabled": String(Boolean(draft.busy)), ...props });
     const save = kind === "source" ? saveSource : name ? saveTask : startNew;
     const modes = [
       ["form", t("Form")],
@@ -214,33 +240,33 @@ export function editor(kind, name) {
       ["check", t("Pre-check")],
       ["tables", t("Tables")],
     ];
-    const setMode = (mode) => step(() => (mode === "form" ? parse() : Promise.resolve()).then(() => set({ mode })));
-    const hasTabs = kind === "task" && may(role);
+    const setMode = (mode) => enqueue(() => (mode === "form" ? applyAndParse() : Promise.resolve()).then(() => set({ mode })));
+    const hasTabs = kind === "task" && hasRole(role);
     return [
       heading(
         "h1",
         title(),
-        changed() && button(t("Discard"), () => step(discard), { role }),
-        kind === "task" && act(t("Check"), inspect),
-        (changed() || !name) && act(save === startNew ? t("Start…") : t("Save…"), save, { style: "primary" }),
+        changed() && button(t("Discard"), () => enqueue(discard), { role }),
+        kind === "task" && actionButton(t("Check"), runPreCheck),
+        (changed() || !name) && actionButton(save === startNew ? t("Start…") : t("Save…"), save, { style: "primary" }),
       ),
-      errorBox(e.error),
+      errorBox(draft.error),
       h(
         "div.editor",
-        h("section.card", hasTabs && tabs(t("Editor"), modes, e.mode, setMode), h("div", { key: e.mode }, input())),
-        may(role) &&
+        h("section.card", hasTabs && tabs(t("Editor"), modes, draft.mode, setMode), h("div", { key: draft.mode }, input())),
+        hasRole(role) &&
           h(
             "section.card.panel",
-            hasTabs ? tabs(t("Results"), panels, e.panel, (chosen) => set({ panel: chosen })) : h("h2", t("Changes")),
-            h("div", { key: e.panel }, panel()),
+            hasTabs ? tabs(t("Results"), panels, draft.panel, (chosen) => set({ panel: chosen })) : h("h2", t("Changes")),
+            h("div", { key: draft.panel }, panel()),
           ),
       ),
     ];
   }
 
   function discard() {
-    set({ file: name ? e.stored : NEW[kind] });
-    return parse();
+    set({ file: name ? draft.stored : TEMPLATES[kind] });
+    return applyAndParse();
   }
 
   function title() {
@@ -248,11 +274,11 @@ export function editor(kind, name) {
     return kind === "task" ? t("New task") : t("New source");
   }
 
-  if (e.file === null) {
-    step(async () => {
+  if (draft.file === null) {
+    enqueue(async () => {
       const { file } = await call("file", { [kind]: name });
       set({ file, stored: file });
     });
-  } else if (e.mode === "form") step(() => parse());
+  } else if (draft.mode === "form") enqueue(() => applyAndParse());
   return { section: kind === "task" ? "" : "sources", title, draw, unsaved: () => drafts.size > 0 };
 }

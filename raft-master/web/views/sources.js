@@ -1,12 +1,12 @@
 // The sources, their workers and relay logs.
-import { call, dmctl } from "../api.js";
+import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
-import { badge, button, empty, field, heading, select, table, taskLink } from "../parts/basics.js";
-import { confirm } from "../parts/dialog.js";
-import { may, store } from "../store.js";
+import { badge, button, emptyState, field, heading, select, table, taskLink } from "../parts/basics.js";
+import { confirmAction } from "../parts/dialog.js";
+import { hasRole, store } from "../store.js";
 
-/** Not shown where there is no other worker. */
+/** Renders the button that transfers a source, or nothing if no other worker is online. */
 export function transferButton({ source, worker: from }) {
   const others = store.overview.workers.filter(({ name, online }) => online && name !== from);
   const open = () => {
@@ -16,13 +16,13 @@ export function transferButton({ source, worker: from }) {
       store.draw();
     };
     const options = others.map(({ name, sources }) => [name, t("{name} (sources: {n})", { name, n: sources.length })]);
-    confirm({
+    confirmAction({
       title: t("Transfer source {source}", { source }),
       body: () => [
         field(t("To worker"), select(options, worker, choose)),
-        h("p.hint", t("Its tasks stand still for a moment, and go on where they stood.")),
+        h("p.hint", t("The affected tasks pause briefly and resume from their checkpoints.")),
       ],
-      commands: () => [dmctl("transfer-source", source, worker)],
+      commands: () => [dmctlCommand("transfer-source", source, worker)],
       confirm: t("Transfer"),
       run: () => call("TransferSource", { source, worker }),
     });
@@ -30,42 +30,43 @@ export function transferButton({ source, worker: from }) {
   return others.length > 0 && button(t("Transfer…"), open);
 }
 
-export function relay({ relay }) {
+export function relayStatus({ relay }) {
   if (!relay) return h("span.hint", t("off"));
   const running = relay.relayCatchUpMaster ? badge("ok", t("Up to date")) : badge("info", t("Catching up"));
   const stopped = relay.result?.errors.length ? badge("bad", t("Error")) : badge("idle", t("Paused"));
-  const runs = relay.stage === "Running" && !relay.result;
-  return h("span.state", runs ? running : stopped, h("code.hint", relay.relayBinlog));
+  const isRunning = relay.stage === "Running" && !relay.result;
+  return h("span.state", isRunning ? running : stopped, h("code.hint", relay.relayBinlog));
 }
 
-function switchRelay({ source, relay }) {
-  confirm({
-    title: relay ? t("Stop the relay log of {source}?", { source }) : t("Keep a relay log of {source}?", { source }),
+function confirmToggleRelay({ source, relay }) {
+  confirmAction({
+    title: relay ? t("Stop the relay log of {source}?", { source }) : t("Start the relay log of {source}?", { source }),
     body: () =>
       h(
         "p",
         relay
-          ? t("Its tasks then read from the source, which must still have the binlog that they need.")
-          : t("The worker copies the binlog to its disk, and the tasks read it there."),
+          ? t("Tasks will read directly from the source, which must still have the binlog that they need.")
+          : t("The worker copies the binlog to its disk, and the tasks read that copy."),
       ),
-    commands: () => [dmctl(relay ? "stop-relay" : "start-relay", "-s", source)],
+    commands: () => [dmctlCommand(relay ? "stop-relay" : "start-relay", "-s", source)],
     confirm: relay ? t("Stop") : t("Start"),
     run: () => call("OperateRelay", { op: relay ? "StopRelayV2" : "StartRelayV2", source }),
   });
 }
 
-function remove({ source }) {
-  confirm({
+function confirmRemoveSource({ source }) {
+  confirmAction({
     title: t("Remove {name} from the cluster?", { name: source }),
     danger: true,
-    body: () => h("p", t("The cluster forgets its address and password. The database is not changed.")),
-    commands: () => [dmctl("operate-source", "stop", source)],
+    body: () =>
+      h("p", t("The source's configuration, including its address and password, is deleted. The database is not changed.")),
+    commands: () => [dmctlCommand("operate-source", "stop", source)],
     confirm: t("Remove"),
     run: () => call("OperateSource", { op: "StopSource", sourceID: [source] }),
   });
 }
 
-function row(source) {
+function sourceRow(source) {
   const tasks = store.overview.subtasks.filter((subtask) => subtask.source === source.source);
   const href = `#/sources/${encodeURIComponent(source.source)}`;
   return [
@@ -74,23 +75,23 @@ function row(source) {
     source.address,
     source.worker || badge("bad", t("No worker")),
     h("span.state", tasks.length ? tasks.map(({ task }) => taskLink(task)) : "–"),
-    relay(source),
+    relayStatus(source),
     h(
       "div.actions",
       transferButton(source),
-      source.worker && button(source.relay ? t("Stop relay…") : t("Start relay…"), () => switchRelay(source)),
-      !tasks.length && button(t("Remove…"), () => remove(source), { role: "admin" }),
+      source.worker && button(source.relay ? t("Stop relay…") : t("Start relay…"), () => confirmToggleRelay(source)),
+      !tasks.length && button(t("Remove…"), () => confirmRemoveSource(source), { role: "admin" }),
     ),
   ];
 }
 
-export function sources() {
+export function sourcesView() {
   const draw = () => {
     const titles = [t("Source"), t("Address"), t("Worker"), t("Tasks"), t("Relay log"), ""];
     const all = store.overview.sources;
     return [
-      heading("h1", t("Sources"), may("admin") && h("a.button.primary", { href: "#/new/source" }, t("New source"))),
-      h("section.card", all.length ? table(titles, all.map(row)) : empty(t("There is no source yet."))),
+      heading("h1", t("Sources"), hasRole("admin") && h("a.button.primary", { href: "#/new/source" }, t("New source"))),
+      h("section.card", all.length ? table(titles, all.map(sourceRow)) : emptyState(t("No sources yet."))),
     ];
   };
   return { section: "sources", title: () => t("Sources"), draw };
