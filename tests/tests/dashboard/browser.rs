@@ -1,4 +1,4 @@
-//! Chromium, driven through the WebDriver protocol as a person would: by the texts on the page.
+//! Drives Chromium through the WebDriver protocol, and locates elements by their visible text.
 
 use std::{os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio::{
 };
 
 pub const LONG: Duration = Duration::from_secs(90);
-/// The only name that the browser finds: at this machine.
+/// The only host name that the browser resolves. It maps to 127.0.0.1 to simulate DNS rebinding.
 pub const REBOUND: &str = "rebound.test";
 pub const TAB: &str = "\u{e004}";
 pub const ENTER: &str = "\u{e007}";
@@ -22,7 +22,7 @@ const SELECT_ALL: &str = "\u{e009}a\u{e000}";
 const DESKTOP: (u32, u32) = (1280, 800);
 const PHONE: (u32, u32) = (375, 720);
 
-/// One browser with an empty profile; it ends when dropped.
+/// A headless browser with a fresh profile. Dropping it stops the browser.
 pub struct Browser {
     driver: String,
     session: String,
@@ -35,7 +35,7 @@ impl Browser {
         Self::start_with(Scratch::new("browser")?).await
     }
 
-    /// In a home folder that may hold certificates.
+    /// Starts a browser with `home` as its home directory, which may contain certificates.
     pub async fn start_with(home: Scratch) -> Result<Self> {
         let (debugger, port) = (free_port(), free_port());
         let is_root = std::fs::metadata(home.path())?.uid() == 0;
@@ -62,12 +62,12 @@ impl Browser {
         let driver = Program::new("chromedriver").arg(format!("--port={port}"));
         let driver = driver.output_to(home.path().join("chromedriver.log")).start()?;
         let address = format!("127.0.0.1:{port}");
-        let wanted = json!({"capabilities": {"alwaysMatch": {
+        let capabilities = json!({"capabilities": {"alwaysMatch": {
             "goog:chromeOptions": {"debuggerAddress": format!("127.0.0.1:{debugger}")},
             "goog:loggingPrefs": {"browser": "SEVERE"},
         }}});
         let session = wait_until_value(LONG, "the browser", async || {
-            Ok(post(&address, "/session", &wanted).await?["sessionId"].as_str().map(str::to_owned))
+            Ok(post(&address, "/session", &capabilities).await?["sessionId"].as_str().map(str::to_owned))
         })
         .await?;
         let browser = Self { driver: address, session, _processes: [driver, browser], _profile: home };
@@ -75,10 +75,12 @@ impl Browser {
         Ok(browser)
     }
 
+    /// Sends a WebDriver command to this session and returns its value.
     async fn command(&self, name: &str, body: Json) -> Result<Json> {
         post(&self.driver, &format!("/session/{}/{name}", self.session), &body).await
     }
 
+    /// Sends a Chrome DevTools Protocol command and returns its result.
     async fn devtools(&self, cmd: &str, params: Json) -> Result<Json> {
         self.command("goog/cdp/execute", json!({"cmd": cmd, "params": params})).await
     }
@@ -92,19 +94,19 @@ impl Browser {
         self.command("url", json!({"url": url})).await.map(drop)
     }
 
-    /// The value of a script, which gets `arguments`.
+    /// Runs JavaScript in the page with `arguments`, and returns its result.
     pub async fn script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
         self.command("execute/sync", json!({"script": script, "args": arguments})).await
     }
 
-    /// What all elements of a selector show, with single blanks.
+    /// Returns the visible text of all elements that match `selector`, with whitespace collapsed.
     pub async fn text(&self, selector: &str) -> Result<String> {
         let script = "return [...document.querySelectorAll(arguments[0])].map(e => e.innerText).join(' ')";
         let text = self.script(script, &[selector]).await?;
         Ok(text.as_str().context("no text")?.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
-    /// Waits until the elements show all of these texts, and gives all that they show.
+    /// Waits until the elements that match `selector` show all `texts`, and returns their text.
     pub async fn sees(&self, selector: &str, texts: &[&str]) -> Result<String> {
         wait_until_value(LONG, format!("{texts:?} in `{selector}`"), async || {
             let text = self.text(selector).await?;
@@ -118,7 +120,7 @@ impl Browser {
         .await
     }
 
-    /// Waits until a script says `true`.
+    /// Waits until `script` returns `true`.
     pub async fn until(&self, script: &str) -> Result<()> {
         wait_until_value(LONG, script, async || {
             ensure!(self.script(script, &[]).await? == true, "the page shows: {}", self.text("body").await?);
@@ -127,7 +129,7 @@ impl Browser {
         .await
     }
 
-    /// Does something with the first element that a script finds, once it can be done.
+    /// Performs the WebDriver `action` on the element that `script` returns, and retries until it succeeds.
     async fn with(&self, script: &str, arguments: &[&str], action: &str, body: Json) -> Result<()> {
         wait_until_value(LONG, format!("{action} at {arguments:?}"), async || {
             let found = self.script(script, arguments).await?;
@@ -140,14 +142,14 @@ impl Browser {
         .map(drop)
     }
 
-    /// Clicks the button, link or choice that begins with this text, inside a selector.
+    /// Clicks the button, link or option inside the selector `within` whose label starts with `text`.
     pub async fn click(&self, within: &str, text: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll(`${arguments[0]} :is(button, a, label.choice):not([aria-disabled=true])`)]
             .find(e => e.innerText.trim().startsWith(arguments[1]))";
         self.with(script, &[within, text], "click", json!({})).await
     }
 
-    /// Presses a button of the dialog, and waits until that has closed.
+    /// Clicks a button of the dialog and waits until the dialog has closed.
     pub async fn confirm(&self, text: &str) -> Result<()> {
         self.click("dialog .actions", text).await?;
         self.dialog_closes().await
@@ -157,7 +159,7 @@ impl Browser {
         self.until("return !document.querySelector('dialog').open").await
     }
 
-    /// Types over what the field with this label holds, and leaves it.
+    /// Replaces the content of the field with this label, and moves the focus out of the field.
     pub async fn fill(&self, label: &str, text: &str) -> Result<()> {
         self.keys(label, &format!("{SELECT_ALL}{text}{TAB}")).await
     }
@@ -169,7 +171,7 @@ impl Browser {
         self.with(script, &[label], "value", json!({"text": keys})).await
     }
 
-    /// Presses a key, wherever the focus is.
+    /// Presses a key in the focused element.
     pub async fn press(&self, key: &str) -> Result<()> {
         let strokes = json!([{"type": "keyDown", "value": key}, {"type": "keyUp", "value": key}]);
         self.command("actions", json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}))
@@ -188,7 +190,8 @@ impl Browser {
         bail!("the keyboard does not reach `{text}`")
     }
 
-    /// Keeps pictures of the page on a desktop and on a phone, and checks what holds for every page.
+    /// Saves screenshots at desktop and phone size. Also verifies that the page fits the width, shows no
+    /// undefined values, loads nothing from other hosts and has logged no errors.
     pub async fn screenshot(&self, name: &str) -> Result<()> {
         for (size, suffix) in [(PHONE, "-phone"), (DESKTOP, "")] {
             self.resize(size).await?;
@@ -199,10 +202,10 @@ impl Browser {
             let picture = self
                 .devtools("Page.captureScreenshot", json!({"captureBeyondViewport": true, "clip": clip}))
                 .await?;
-            let folder = cache_dir().join("screenshots");
-            std::fs::create_dir_all(&folder)?;
+            let dir = cache_dir().join("screenshots");
+            std::fs::create_dir_all(&dir)?;
             let bytes = BASE64_STANDARD.decode(picture["data"].as_str().context("no picture")?)?;
-            std::fs::write(folder.join(format!("{name}{suffix}.png")), bytes)?;
+            std::fs::write(dir.join(format!("{name}{suffix}.png")), bytes)?;
             ensure!(page[0] == size.0, "{name} is {} pixels wide on a screen of {}", page[0], size.0);
         }
         let text = self.text("body").await?;
@@ -212,16 +215,16 @@ impl Browser {
         );
         let foreign = "return performance.getEntriesByType('resource').map(e => e.name).filter(url => !url.startsWith(location.origin))";
         let foreign = self.script(foreign, &[]).await?;
-        ensure!(foreign == json!([]), "the page has asked other hosts for {foreign}");
-        // A master that a test has killed is no fault of the page.
+        ensure!(foreign == json!([]), "the page requested {foreign} from other hosts");
+        // Network errors are expected, because tests kill masters.
         let log = self.command("se/log", json!({"type": "browser"})).await?;
-        let faults: Vec<&Json> =
+        let errors: Vec<&Json> =
             log.as_array().context("no log")?.iter().filter(|line| line["source"] != "network").collect();
-        ensure!(faults.is_empty(), "the page has logged {faults:?}");
+        ensure!(errors.is_empty(), "the page has logged {errors:?}");
         Ok(())
     }
 
-    /// Keeps a picture of what the page showed when a test has failed.
+    /// Returns `outcome`, after saving a screenshot if it is an error.
     pub async fn finish(&self, name: &str, outcome: Result<()>) -> Result<()> {
         match outcome {
             Ok(()) => Ok(()),
@@ -233,8 +236,9 @@ impl Browser {
     }
 }
 
-/// A home folder whose browser trusts `ca.pem` of a folder, and shows a person's certificate from there without asking.
-pub fn home_with_certificate(certificates: &Path, person: &str) -> Result<Scratch> {
+/// Creates a home directory in which the browser trusts `ca.pem` from `certificates` and presents the
+/// certificate of `user` without a prompt.
+pub fn home_with_certificate(certificates: &Path, user: &str) -> Result<Scratch> {
     let home = Scratch::new("browser")?;
     let script = r#"set -e; mkdir -p .pki/nssdb profile/Default; db=sql:.pki/nssdb
         certutil -N -d $db --empty-password
@@ -243,7 +247,7 @@ pub fn home_with_certificate(certificates: &Path, person: &str) -> Result<Scratc
         pk12util -d $db -i person.p12 -W ''"#;
     let mut shell = std::process::Command::new("sh");
     let output =
-        shell.args(["-c", script, "sh"]).arg(certificates).arg(person).current_dir(home.path()).output()?;
+        shell.args(["-c", script, "sh"]).arg(certificates).arg(user).current_dir(home.path()).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let rule = json!({"auto_select_certificate": {"https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}}});
     let preferences = json!({"profile": {"content_settings": {"exceptions": rule}}});
@@ -251,7 +255,8 @@ pub fn home_with_certificate(certificates: &Path, person: &str) -> Result<Scratc
     Ok(home)
 }
 
-/// The driver keeps a connection open after its answer, so the answer is read by its length.
+/// Sends a WebDriver request and returns its value. The response is read by `Content-Length`, because the
+/// driver keeps the connection open.
 async fn post(driver: &str, path: &str, body: &Json) -> Result<Json> {
     let exchange = async {
         let mut stream = BufReader::new(TcpStream::connect(driver).await?);
@@ -261,16 +266,16 @@ async fn post(driver: &str, path: &str, body: &Json) -> Result<Json> {
         stream.write_all(request.as_bytes()).await?;
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            ensure!(stream.read_line(&mut head).await? > 0, "the driver's answer ends early: {head}");
+            ensure!(stream.read_line(&mut head).await? > 0, "the driver's response is truncated: {head}");
         }
         let length = head
             .lines()
             .find_map(|line| line.to_lowercase().strip_prefix("content-length:")?.trim().parse().ok());
-        let mut answer = vec![0; length.context("the driver's answer has no length")?];
-        stream.read_exact(&mut answer).await?;
-        let value = serde_json::from_slice::<Json>(&answer)?["value"].take();
+        let mut response = vec![0; length.context("the driver's response has no Content-Length")?];
+        stream.read_exact(&mut response).await?;
+        let value = serde_json::from_slice::<Json>(&response)?["value"].take();
         ensure!(head.starts_with("HTTP/1.1 200"), "{path}: {}", value["message"]);
         Ok(value)
     };
-    tokio::time::timeout(LONG, exchange).await.context("the driver does not answer")?
+    tokio::time::timeout(LONG, exchange).await.context("the request to the driver timed out")?
 }

@@ -1,11 +1,11 @@
-//! The sources of the page.
+//! Checks the Chinese translation against the page's source files.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
 use regex::Regex;
 
-fn scripts(folder: &Path, found: &mut Vec<(String, String)>) {
-    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+fn scripts(dir: &Path, found: &mut Vec<(String, String)>) {
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() {
             scripts(&path, found);
@@ -16,7 +16,7 @@ fn scripts(folder: &Path, found: &mut Vec<(String, String)>) {
 }
 
 #[test]
-fn every_text_has_its_chinese_one_with_the_same_values() {
+fn every_text_has_a_chinese_translation_with_the_same_placeholders() {
     let mut files = Vec::new();
     scripts(&Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../raft-master/web"), &mut files);
     let (used, pair) = (
@@ -34,7 +34,7 @@ fn every_text_has_its_chinese_one_with_the_same_values() {
         assert_eq!(values(english), values(&found[3]), "{english}");
         translated.insert(english.to_owned());
     }
-    assert!(used.len() > 200, "the texts are not found");
-    let apart: Vec<&String> = used.symmetric_difference(&translated).collect();
-    assert!(apart.is_empty(), "not translated, or not used: {apart:?}");
+    assert!(used.len() > 200, "too few calls of t() were found");
+    let mismatched: Vec<&String> = used.symmetric_difference(&translated).collect();
+    assert!(mismatched.is_empty(), "not translated, or not used: {mismatched:?}");
 }

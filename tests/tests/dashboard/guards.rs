@@ -1,4 +1,4 @@
-//! Roles, TLS, and pages of other hosts.
+//! Roles, TLS and cross-origin requests.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::browser::{Browser, LONG, home_with_certificate};
 
 #[tokio::test]
-async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
+async fn client_certificate_determines_the_permitted_actions() -> Result<()> {
     let (ca, certificates) = (Authority::new("dashboard")?, Scratch::new("certificates")?);
     let dir = certificates.path();
     replace(&dir.join("ca.pem"), &ca.pem)?;
@@ -60,9 +60,9 @@ async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
     operator.open(&page).await?;
     operator.click("main", "Pause").await?;
     operator.sees("main", &["Paused by on-call at"]).await?;
-    // The task has begun at the end of the binlog; from an earlier time on it brings the row.
-    operator.click("main", "Start again").await?;
-    operator.click("dialog", "At a point in time").await?;
+    // The task started at the end of the binlog, so only a restart from an earlier time replicates the row.
+    operator.click("main", "Restart").await?;
+    operator.click("dialog", "Start from a point in time").await?;
     let pick = "const e = document.querySelector('[type=datetime-local]'); e.value = arguments[0]; e.dispatchEvent(new Event('input'))";
     operator.script(pick, &[&before.replace(' ', "T")]).await?;
     operator.sees("dialog", &[&format!("dmctl start-task --start-time '{before}' shop.yaml")]).await?;
@@ -84,16 +84,16 @@ async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
         body: JSON.stringify({op: 'Resume', name: 'shop'})}).then(async answer => [answer.status, (await answer.json()).message])";
     let answer = viewer.script(resume, &[]).await?;
     ensure!(answer[0] == 403 && answer[1].to_string().contains("51056"), "{answer}");
-    viewer.click("main", "Show the file").await?;
+    viewer.click("main", "View configuration").await?;
     viewer.until("const file = document.querySelector('textarea[readonly]'); return file?.value.includes(\"password: '******'\")").await?;
     viewer.screenshot("viewer").await
 }
 
 #[tokio::test]
-async fn pages_of_other_hosts_get_nothing() -> Result<()> {
+async fn cross_origin_requests_are_rejected() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
     let master = cluster.member("m1")?.addr();
-    for (headers, wanted) in [
+    for (headers, expected) in [
         (format!("Host: {master}\r\nOrigin: http://{master}"), 200),
         (format!("Host: {master}\r\nOrigin: http://other.example"), 403),
         (format!("Host: {master}\r\nSec-Fetch-Site: cross-site"), 403),
@@ -103,7 +103,7 @@ async fn pages_of_other_hosts_get_nothing() -> Result<()> {
     ] {
         let (status, body) =
             send_http(&master, "POST", "/dashboard/api/GetOverview", &headers, &json!({})).await?;
-        ensure!(status == wanted, "{headers}: {status} {body}");
+        ensure!(status == expected, "{headers}: {status} {body}");
     }
     Ok(())
 }

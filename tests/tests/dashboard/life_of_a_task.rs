@@ -1,4 +1,4 @@
-//! From an empty cluster to a task that is loaded, validated, changed and deleted, all on the page.
+//! Creates, loads, validates, edits and deletes a task through the page, starting from an empty cluster.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, compare_databases, wait_until};
@@ -6,11 +6,11 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::browser::{Browser, END, LONG};
 
-/// As a name or value it has to stay text.
+/// HTML that the page must display as text when it occurs in a name or a value.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 #[tokio::test]
-async fn a_task_from_its_form_to_its_deletion() -> Result<()> {
+async fn task_is_managed_from_creation_to_deletion() -> Result<()> {
     let (source, target, cluster, browser) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
@@ -27,7 +27,7 @@ async fn a_task_from_its_form_to_its_deletion() -> Result<()> {
             "INSERT INTO shop.orders SELECT seq, seq % 100 FROM shop.seq_1_to_60000",
         ])
         .await?;
-    let journey = async {
+    let scenario = async {
         browser.open(&format!("http://{}/", cluster.member("m1")?.addr())).await?;
         add_source(&browser, &source).await?;
         fill_form(&browser, &target).await?;
@@ -39,11 +39,11 @@ async fn a_task_from_its_form_to_its_deletion() -> Result<()> {
         edit(&browser, &cluster).await?;
         pause_and_delete(&browser, &cluster, &target).await
     };
-    browser.finish("task", journey.await).await.inspect_err(|_| cluster.keep())
+    browser.finish("task", scenario.await).await.inspect_err(|_| cluster.keep())
 }
 
 async fn add_source(browser: &Browser, source: &Database) -> Result<()> {
-    browser.sees("main", &["Nothing needs a person now", "Add a source first"]).await?;
+    browser.sees("main", &["Nothing needs attention", "Add a source first"]).await?;
     browser.click("main", "New source").await?;
     browser.fill("File", &SourceFile::new("shop-1", source).yaml()).await?;
     let shown = browser.sees(".diff", &["+ source-id: \"shop-1\""]).await?;
@@ -68,7 +68,7 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
     browser.click("main", "Check").await?;
     browser.sees(".checks li", &["target-database:", "Failed", "Access denied"]).await?;
     browser.sees("fieldset:has([type=password])", &["Access denied"]).await?;
-    browser.screenshot("form-refused").await?;
+    browser.screenshot("form-rejected").await?;
 
     browser.fill("Password", target.password()).await?;
     browser.click("main", "Add a route").await?;
@@ -83,7 +83,7 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
     browser.screenshot("form-tables").await?;
     browser.click(".route", "Remove").await?;
 
-    // Settings that the form does not have.
+    // Add the settings that the form does not offer.
     browser.click(".editor", "File").await?;
     browser.until("return document.querySelector('textarea')?.value.includes('route-1') === false").await?;
     let file = browser.script("return document.querySelector('textarea').value", &[]).await?;
@@ -103,23 +103,23 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
 async fn start_and_load(browser: &Browser) -> Result<()> {
     browser.click("main", "Start").await?;
     let options = browser
-        .sees("dialog", &["From the beginning", "Deletes what task shop has stored in dm_meta"])
+        .sees("dialog", &["Start from scratch", "validation results of task shop from dm_meta"])
         .await?;
-    ensure!(!options.contains("point in time"), "a task that copies can't start at a time: {options}");
+    ensure!(!options.contains("point in time"), "a full load cannot start from a time: {options}");
     browser.screenshot("start").await?;
     browser.confirm("Start").await?;
     browser.sees(".load", &["`shop`.`orders`", "Time left", "200 rows/s"]).await?;
-    // The time left goes by the limit, also where the first piece had most of the rows.
+    // The estimate must follow the rate limit, even if the first batch contained most of the rows.
     browser.until("return /\\d min$/.test(document.querySelectorAll('.load dd')[1].innerText)").await?;
     browser.screenshot("load").await?;
-    // At 200 rows a second the load would outlast every deadline here.
-    browser.keys("Speed limit", END).await?;
+    // At 200 rows per second, the load would exceed the timeouts of this test.
+    browser.keys("Rate limit", END).await?;
     browser.sees("main", &["Replicating"]).await.map(drop)
 }
 
-/// One transaction of many rows counts as its rows.
+/// Verifies that the rate counts rows rather than transactions, and that both graphs are drawn.
 async fn graphs(browser: &Browser, source: &Database) -> Result<()> {
-    wait_until(LONG, "rows a second, not transactions", async || {
+    wait_until(LONG, "a rate in rows per second", async || {
         source.run(&["UPDATE shop.orders SET amount = amount + 1 WHERE id <= 500"]).await?;
         let script =
             "return Number(document.querySelectorAll('.card dd')[2].innerText.replace(',', '')) >= 200";
@@ -129,8 +129,10 @@ async fn graphs(browser: &Browser, source: &Database) -> Result<()> {
     browser.until("return [...document.querySelectorAll('.chart .line')].filter(e => e.getAttribute('d').includes('L')).length == 2").await
 }
 
+/// Starts validation, corrupts a row on the target, and verifies that the page shows the difference and can
+/// ignore it.
 async fn validate(browser: &Browser, source: &Database, target: &Database) -> Result<()> {
-    browser.click(".validation", "Start the validation").await?;
+    browser.click(".validation", "Start validation").await?;
     browser.confirm("Start").await?;
     browser.sees(".validation table", &["Running", ".0000"]).await?;
     target
@@ -158,7 +160,7 @@ async fn edit(browser: &Browser, cluster: &Cluster) -> Result<()> {
     ensure!(changes == "+ - later", "the form has changed more: {changes}");
     browser.screenshot("edit").await?;
     browser.click("main", "Save").await?;
-    browser.sees("dialog", &["The task is paused, gets the new file"]).await?;
+    browser.sees("dialog", &["Saving pauses the task, applies the new configuration"]).await?;
     browser.confirm("Save").await?;
     browser.sees("main", &["Replicating"]).await?;
     let file = cluster.dmctl(&["config", "task", "shop"]).await?.success()?["cfg"].to_string();
@@ -174,15 +176,20 @@ async fn pause_and_delete(browser: &Browser, cluster: &Cluster, target: &Databas
     browser
         .sees(
             "dialog",
-            &[&format!("These stay at 127.0.0.1:{}", target.port()), "dm_meta", "Keep the position"],
+            &[
+                &format!("The following remain on 127.0.0.1:{}", target.port()),
+                "dm_meta",
+                "Keep the checkpoint",
+            ],
         )
         .await?;
-    browser.click("dialog", "Forget the position").await?;
+    browser.click("dialog", "Discard the checkpoint").await?;
     browser.screenshot("delete").await?;
     browser.confirm("Delete").await?;
-    browser.sees("main", &["There is no task yet"]).await?;
+    browser.sees("main", &["No tasks yet"]).await?;
 
-    // The position is forgotten: the next task of this name copies again, and so mends the row.
+    // The checkpoint was discarded, so the next task with this name reloads the tables, which repairs the
+    // row.
     target.run(&["DROP TRIGGER shop.spoil"]).await?;
     cluster.start_task(&dm_tests::TaskFile::new("shop", "shop-1", target, &["shop"])).await?;
     wait_until(LONG, "the row to be copied again", async || {

@@ -1,4 +1,5 @@
-//! The web page, in a real Chromium and on real clusters. Screenshots are kept in `$RAFT_DM_CACHE/screenshots`.
+//! Tests the web page in Chromium against real clusters. Screenshots are saved in
+//! `$RAFT_DM_CACHE/screenshots`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod browser;

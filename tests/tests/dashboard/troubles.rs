@@ -1,4 +1,5 @@
-//! Errors, shard locks and lost processes, as a page at a follower shows them and as its buttons mend them.
+//! Checks that a page served by a follower shows task errors, shard locks and lost members, and that its
+//! buttons resolve them.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
@@ -9,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 use crate::browser::{Browser, ENTER, ESCAPE, LONG};
 
 #[tokio::test]
-async fn what_needs_a_person_is_shown_and_mended() -> Result<()> {
+async fn incidents_are_shown_and_resolved_on_the_page() -> Result<()> {
     // Source `east` is the first source server, and `west` is the extra one.
     let options = FixtureOptions {
         extra_sources: vec![(Server::MariaDb, DatabaseOptions::default())],
@@ -20,15 +21,15 @@ async fn what_needs_a_person_is_shown_and_mended() -> Result<()> {
     // This master serves the page.
     let follower =
         fixture.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
-    let journey = async {
+    let scenario = async {
         start(&fixture, &browser, &follower).await?;
         errors(&fixture, &browser).await?;
         lock(&fixture, &browser).await?;
         moves(&mut fixture, &browser).await?;
         lost_masters(&mut fixture, &browser, follower).await
     };
-    let outcome = journey.await;
-    browser.finish("troubles", outcome).await.inspect_err(|_| fixture.cluster.keep())
+    let outcome = scenario.await;
+    browser.finish("incidents", outcome).await.inspect_err(|_| fixture.cluster.keep())
 }
 
 async fn start(fixture: &Fixture, browser: &Browser, follower: &str) -> Result<()> {
@@ -70,7 +71,8 @@ async fn has_columns(target: &Database, table: &str, columns: &str) -> Result<()
     .await
 }
 
-/// A statement that the target refuses, for rows of its own.
+/// Adds a unique `column` on the source that conflicts with extra rows on the target, and waits until the
+/// page shows the error.
 async fn refused(fixture: &Fixture, browser: &Browser, column: &str) -> Result<()> {
     let own_rows = if column == "a" { "(id) VALUES (1), (2)" } else { "(id, a) VALUES (1, 1), (2, 2)" };
     fixture.target.run(&[&format!("INSERT IGNORE INTO crm.people {own_rows}")]).await?;
@@ -89,7 +91,7 @@ async fn errors(fixture: &Fixture, browser: &Browser) -> Result<()> {
     fixture.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
     refused(fixture, browser, "a").await?;
     let order = browser.text(".finding .badge").await?;
-    ensure!(order == "Critical Notice", "the worst is first, although it is the newer one: {order}");
+    ensure!(order == "Critical Notice", "findings must be sorted by severity, not by age: {order}");
     browser.screenshot("overview").await?;
     browser.click("header", "Dark").await?;
     browser.click("header", "中文").await?;
@@ -98,7 +100,7 @@ async fn errors(fixture: &Fixture, browser: &Browser) -> Result<()> {
     browser.click("header", "English").await?;
     browser.click("header", "Light").await?;
 
-    // The command beside a button works as it is written.
+    // The command shown next to a button must work verbatim.
     let command = browser.text(".finding.idle .command code").await?;
     let words = shlex::split(&command).context("the command has invalid quoting")?;
     fixture.cluster.dmctl(&words[1..]).await?.success()?;
@@ -122,7 +124,7 @@ async fn errors(fixture: &Fixture, browser: &Browser) -> Result<()> {
     has_columns(&fixture.target, "people", "id,a,b").await?;
     all_replicate(browser).await?;
 
-    // With the keyboard alone. The focus is back where it was when a dialog has closed.
+    // Use only the keyboard. Closing a dialog must restore the focus.
     refused(fixture, browser, "c").await?;
     browser.tab_to("Skip…").await?;
     browser.press(ENTER).await?;
@@ -139,19 +141,16 @@ async fn errors(fixture: &Fixture, browser: &Browser) -> Result<()> {
 async fn lock(fixture: &Fixture, browser: &Browser) -> Result<()> {
     let rename = "ALTER TABLE shop.orders_1 CHANGE amount total INT";
     fixture.source.run(&[rename]).await?;
-    browser.sees(".tasks", &["Waits at a shard lock"]).await?;
+    browser.sees(".tasks", &["Waiting for shards"]).await?;
     browser.click(".finding", "Execute").await?;
     browser
-        .sees(
-            ".shards",
-            &["Stand at the statement · 1 east shop.orders_1", "Have not come to it · 1 west shop.orders_1"],
-        )
+        .sees(".shards", &["Waiting · 1 east shop.orders_1", "Not reached · 1 west shop.orders_1"])
         .await?;
     browser
         .sees(
-            ".way",
+            ".resolution",
             &[
-                "`shop`.`orders` stays as it is",
+                "`shop`.`orders` is not altered",
                 "--action skip",
                 "runs on `shop`.`orders` now",
                 "--action exec",
@@ -177,11 +176,11 @@ async fn moves(fixture: &mut Fixture, browser: &Browser) -> Result<()> {
     browser.sees("tbody tr:first-child", &["Up to date"]).await?;
     browser.screenshot("sources").await?;
     browser.click("nav", "Cluster").await?;
-    browser.sees(".worker", &["It has no source", "free of", "Up to date"]).await?;
+    browser.sees(".worker", &["No sources assigned", "free of", "Up to date"]).await?;
     browser.click("main", "Balance").await?;
     browser.sees("dialog", &["west moves from", "dmctl balance-sources"]).await?;
     browser.confirm("Balance").await?;
-    browser.sees("main", &["The sources are spread evenly"]).await?;
+    browser.sees("main", &["The sources are balanced"]).await?;
 
     let lost = fixture.cluster.bound_worker("west").await?.context("no worker")?;
     let other = fixture.cluster.bound_worker("east").await?.context("no worker")?;
@@ -189,11 +188,10 @@ async fn moves(fixture: &mut Fixture, browser: &Browser) -> Result<()> {
     browser.sees(".worker", &[&format!("{lost} Offline")]).await?;
     browser.screenshot("cluster").await?;
     browser.click("nav", "Activity").await?;
-    let failover = format!(
-        "Failover west moved from {lost} to {other} Worker {lost} no longer answered. It stood still for"
-    );
+    let failover =
+        format!("Failover west moved from {lost} to {other} Worker {lost} stopped responding. Downtime:");
     browser
-        .sees(".timeline", &[&failover, "Hand-over east moved", "asked for it. It stood still for"])
+        .sees(".timeline", &[&failover, "Transfer east moved", "requested the transfer. Downtime:"])
         .await?;
     browser
         .sees(".audit", &["binlog skip crm on east", "shard-ddl-lock unlock", "transfer-source east"])
@@ -230,10 +228,13 @@ async fn lost_masters(fixture: &mut Fixture, browser: &Browser, mut follower: St
     }
     fixture.cluster.kill9(&leader)?;
     browser.sees(".finding", &[&format!("Master {leader} is offline")]).await?;
-    // The next leader has what the former one has seen.
+    // The new leader must have the history of the previous leader.
     browser.click("nav", "Activity").await?;
     browser
-        .sees(".timeline", &[&format!("Before it, {leader} led"), "Hand-over east moved", "was shut down"])
+        .sees(
+            ".timeline",
+            &[&format!("The previous leader was {leader}"), "Transfer east moved", "was shut down"],
+        )
         .await?;
     browser.screenshot("activity").await?;
     let copied = "return fetch('api/GetHistory', {method: 'POST', headers: {'Content-Type': 'application/json'}})
@@ -241,7 +242,7 @@ async fn lost_masters(fixture: &mut Fixture, browser: &Browser, mut follower: St
     browser.until(copied).await?;
 
     fixture.cluster.kill9(&follower)?;
-    browser.sees(".banner", &["out of date", "does not answer", &leader]).await?;
+    browser.sees(".banner", &["out of date", "is not responding", &leader]).await?;
     browser.until("return Number(document.querySelector('.age.late').innerText.match(/\\d+/)) >= 3").await?;
     browser.screenshot("out-of-date").await?;
     fixture.cluster.restart(&follower)?;

@@ -1,4 +1,4 @@
-//! What a real browser sends to a port without TLS.
+//! Access control for a real browser on a port without TLS.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, ClusterOptions, Scratch};
@@ -8,7 +8,7 @@ use crate::browser::{Browser, REBOUND};
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_name_reads_nothing_and_the_token_is_a_password() -> Result<()> {
+async fn dns_rebinding_is_rejected_and_the_join_token_logs_in() -> Result<()> {
     let scratch = Scratch::new("token")?;
     let file = scratch.path().join("join.token");
     std::fs::write(&file, TOKEN)?;
@@ -17,7 +17,7 @@ async fn a_foreign_name_reads_nothing_and_the_token_is_a_password() -> Result<()
     let (cluster, browser) = tokio::try_join!(Cluster::start_with(options), Browser::start())?;
     let address = cluster.member("m1")?.addr();
 
-    // A page that hides all that it can.
+    // The script tries to hide every header that identifies a browser.
     let read = "const headers = {'Accept-Language': '', 'User-Agent': 'curl/8', 'Sec-Fetch-Mode': 'cors'};
         return fetch('/apis/v1alpha1/members', {headers, referrerPolicy: 'no-referrer'}).then(answer => answer.status)";
     for (host, status) in [(address.replace("127.0.0.1", REBOUND), 403), (address.clone(), 200)] {
@@ -33,7 +33,7 @@ async fn a_foreign_name_reads_nothing_and_the_token_is_a_password() -> Result<()
         browser.script(ask, &[]).await
     };
     ensure!(role().await? == "viewer");
-    // As if typed into the browser's question.
+    // Credentials in the URL are equivalent to the browser's login prompt.
     browser.open(&format!("http://ada:{TOKEN}@{address}/dashboard/login")).await?;
     ensure!(role().await? == "node");
     Ok(())

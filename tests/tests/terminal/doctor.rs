@@ -22,50 +22,55 @@ use crate::{
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const PASSWORD: &str = "pw-of-dm";
 
-/// Severity, kind and a part of the summary.
+/// The severity, the kind and a fragment of the summary of a finding.
 type Wanted<'a> = (&'a str, &'a str, &'a str);
 
-/// Runs the doctor until it has found these; checks order and exit code.
-async fn finds(cluster: &Cluster, wanted: &[Wanted<'_>]) -> Result<Json> {
-    wait_until_value(LONG, format!("{wanted:?}"), || async {
+/// Runs `doctor` until it reports each expected finding exactly once, checks the order and the exit code, and
+/// returns the report.
+async fn finds(cluster: &Cluster, expected: &[Wanted<'_>]) -> Result<Json> {
+    wait_until_value(LONG, format!("{expected:?}"), || async {
         let run = cluster.dmctl(&["doctor"]).await?;
-        let answer = run.json()?;
-        let found = answer["findings"].as_array().context("findings")?;
-        for (severity, kind, words) in wanted {
+        let report = run.json()?;
+        let found = report["findings"].as_array().context("findings")?;
+        for (severity, kind, words) in expected {
             let is = |f: &Json| {
                 f["severity"] == *severity
                     && f["kind"] == *kind
                     && f["summary"].as_str().is_some_and(|s| s.contains(words))
             };
-            ensure!(found.iter().filter(|f| is(f)).count() == 1, "not one {kind} in {}", run.stdout);
+            ensure!(
+                found.iter().filter(|f| is(f)).count() == 1,
+                "expected exactly one {kind} in {}",
+                run.stdout
+            );
         }
         let rank = |f: &Json| ["Critical", "Warning", "Notice"].iter().position(|s| f["severity"] == *s);
         assert!(found.is_sorted_by_key(rank), "{}", run.stdout);
         assert_eq!(run.code, if found.first().and_then(rank) == Some(0) { 2 } else { 0 }, "{run:?}");
         assert!(found.iter().all(|f| f["advice"] != "" || f["remedies"][0].is_object()), "{}", run.stdout);
         assert!(!run.stdout.contains(PASSWORD), "{}", run.stdout);
-        Ok(Some(answer))
+        Ok(Some(report))
     })
     .await
 }
 
-/// Runs it until it finds nothing but these kinds; on a busy machine a report may be late.
-async fn finds_only(cluster: &Cluster, wanted: &[&str]) -> Result<Json> {
-    wait_until_value(LONG, format!("only {wanted:?}"), || async {
-        let answer = finds(cluster, &[]).await?;
-        ensure!(kinds(&answer) == wanted, "{answer:#}");
-        Ok(Some(answer))
+/// Runs `doctor` until it reports only the expected kinds. On a busy machine, a worker's report may be late.
+async fn finds_only(cluster: &Cluster, expected: &[&str]) -> Result<Json> {
+    wait_until_value(LONG, format!("only {expected:?}"), || async {
+        let report = finds(cluster, &[]).await?;
+        ensure!(kinds(&report) == expected, "{report:#}");
+        Ok(Some(report))
     })
     .await
 }
 
-/// Without the disk of the machine that runs the test.
-fn kinds(answer: &Json) -> Vec<&str> {
-    let found = answer["findings"].as_array().into_iter().flatten();
+/// Returns the kinds of the findings, except `disk-low`, which depends on the test machine.
+fn kinds(report: &Json) -> Vec<&str> {
+    let found = report["findings"].as_array().into_iter().flatten();
     found.filter_map(|f| f["kind"].as_str()).filter(|kind| *kind != "disk-low").collect()
 }
 
-/// Makes the members' certificate, which they read again by themselves.
+/// A CA for the members' shared certificate, which they reload automatically.
 struct Authority(Issuer<'static, KeyPair>);
 
 impl Authority {
@@ -77,6 +82,7 @@ impl Authority {
         Ok(Self(Issuer::new(params, key)))
     }
 
+    /// Replaces `node.pem` in `dir` by a certificate that expires after `valid_for`.
     fn issue(&self, dir: &Path, valid_for: Duration) -> Result<()> {
         let key = KeyPair::from_pem(&std::fs::read_to_string(dir.join("node.key"))?)?;
         let mut params = CertificateParams::new(["localhost".to_owned()])?;
@@ -87,7 +93,7 @@ impl Authority {
 }
 
 #[tokio::test]
-async fn a_sound_cluster_has_no_finding_and_each_fault_has_its_own() -> Result<()> {
+async fn healthy_cluster_has_no_findings_and_each_fault_is_reported() -> Result<()> {
     let files = Scratch::new("doctor")?;
     let authority = Authority::new(files.path())?;
     authority.issue(files.path(), 365 * DAY)?;
@@ -120,8 +126,8 @@ async fn a_sound_cluster_has_no_finding_and_each_fault_has_its_own() -> Result<(
     fixture.start_task("shop", "s1", &["shop"]).await?;
     fixture.wait_replicating(LONG, "shop", "s1").await?;
 
-    let sound = finds_only(&fixture.cluster, &[]).await?;
-    let examined = sound["examined"].to_string();
+    let healthy = finds_only(&fixture.cluster, &[]).await?;
+    let examined = healthy["examined"].to_string();
     ensure!(
         ["m1, m2, m3", "w1, w2", "source s1 at", "target 127.0.0.1"].iter().all(|it| examined.contains(it)),
         "{examined}"
@@ -132,6 +138,7 @@ async fn a_sound_cluster_has_no_finding_and_each_fault_has_its_own() -> Result<(
     members(&mut fixture.cluster, &authority, files.path()).await
 }
 
+/// Verifies that `doctor` reports settings, privileges and tables that changed after the task started.
 async fn changed_since_the_start(fixture: &Fixture) -> Result<()> {
     let Fixture { cluster, source, target, .. } = fixture;
     source
@@ -146,7 +153,7 @@ async fn changed_since_the_start(fixture: &Fixture) -> Result<()> {
         ])
         .await?;
     target.run(&["SET GLOBAL innodb_flush_log_at_trx_commit = 2, max_connections = 30"]).await?;
-    let answer = finds(
+    let report = finds(
         cluster,
         &[
             ("Critical", "binlog-format", "source s1: binlog_format is MIXED"),
@@ -157,9 +164,10 @@ async fn changed_since_the_start(fixture: &Fixture) -> Result<()> {
             ("Warning", "table-keys", "`shop`.`log`"),
         ],
     );
-    let answer = answer.await?.to_string();
-    ensure!(!answer.contains("`named`") && !answer.contains("`other`"), "{answer}");
-    // Not together with the others: the task stops on a read-only target, and closes its connections.
+    let report = report.await?.to_string();
+    ensure!(!report.contains("`named`") && !report.contains("`other`"), "{report}");
+    // This fault is tested separately, because a read-only target makes the task fail and close its
+    // connections.
     target.run(&["SET GLOBAL read_only = 1"]).await?;
     finds(cluster, &[("Warning", "target-read-only", "read_only")]).await?;
     source
@@ -175,12 +183,13 @@ async fn changed_since_the_start(fixture: &Fixture) -> Result<()> {
     finds_only(cluster, &["table-keys"]).await.map(drop)
 }
 
+/// Verifies that `doctor` reports a binlog that a task needs and that expires soon or has been purged.
 async fn retention(fixture: &mut Fixture) -> Result<()> {
     let Fixture { cluster, source, target, .. } = fixture;
     let keep = |seconds: u64| format!("SET GLOBAL binlog_expire_logs_seconds = {seconds}");
     source.run(&[&keep(5 * 3600 + 1800)]).await?;
     let running = finds(cluster, &[("Warning", "binlog-expiry", "only 5 h")]).await?;
-    ensure!(!kinds(&running).contains(&"binlog-retention"), "it has caught up: {running:#}");
+    ensure!(!kinds(&running).contains(&"binlog-retention"), "the task has caught up: {running:#}");
     let left = ("Warning", "binlog-retention", "task shop on source s1: binlog retention left: 5 h");
     let mut holder = target.conn().await?;
     holder.query_drop("LOCK TABLES shop.t WRITE").await?;
@@ -195,8 +204,8 @@ async fn retention(fixture: &mut Fixture) -> Result<()> {
     let worker = cluster.bound_worker("s1").await?.context("a worker")?;
     cluster.stop(&worker).await?;
     source.run(&[&keep(1800)]).await?;
-    let wanted = [("Critical", "binlog-retention", " min"), ("Warning", "no-spare-worker", "only worker")];
-    finds(cluster, &wanted).await?;
+    let expected = [("Critical", "binlog-retention", " min"), ("Warning", "no-spare-worker", "only worker")];
+    finds(cluster, &expected).await?;
 
     wait_until_value(LONG, "a purge", || async {
         let mut conn = source.conn().await?;
@@ -211,6 +220,7 @@ async fn retention(fixture: &mut Fixture) -> Result<()> {
     cluster.wait_ready().await
 }
 
+/// Verifies that `doctor` reports expiring and invalid certificates, clock skew and an offline master.
 async fn members(cluster: &mut Cluster, authority: &Authority, dir: &Path) -> Result<()> {
     authority.issue(dir, 10 * DAY + DAY / 2)?;
     let expires = |of: &'static str| ("Warning", "certificate-expires", of);
@@ -222,8 +232,8 @@ async fn members(cluster: &mut Cluster, authority: &Authority, dir: &Path) -> Re
     if clocks_can_move() {
         let worker = cluster.bound_worker("s1").await?.context("a worker")?;
         cluster.move_clock(&worker, 600)?;
-        let of_worker = format!("the clock of worker {worker}");
-        finds(cluster, &[&of_worker, "source s1", "target "].map(|words| ("Warning", "clock", words)))
+        let worker_clock = format!("the clock of worker {worker}");
+        finds(cluster, &[&worker_clock, "source s1", "target "].map(|words| ("Warning", "clock", words)))
             .await?;
     }
     let leader = cluster.leader().await?;
@@ -235,15 +245,15 @@ async fn members(cluster: &mut Cluster, authority: &Authority, dir: &Path) -> Re
         std::fs::copy(dir.join("node").with_extension(suffix), dir.join("own").with_extension(suffix))?;
     }
     replace(&dir.join("node.pem"), "half a file")?;
-    wait_until_value(LONG, "certificate files that can't be used", || async {
-        let answer = cluster.dmctl_as("own", &["doctor"]).await?.json()?;
-        Ok(kinds(&answer).contains(&"certificate-files").then_some(()))
+    wait_until_value(LONG, "a finding about invalid certificate files", || async {
+        let report = cluster.dmctl_as("own", &["doctor"]).await?.json()?;
+        Ok(kinds(&report).contains(&"certificate-files").then_some(()))
     })
     .await
 }
 
 #[tokio::test]
-async fn a_first_cluster_is_told_what_it_lacks_and_a_hung_database_hides_nothing() -> Result<()> {
+async fn minimal_cluster_gets_warnings_and_a_hung_database_hides_no_findings() -> Result<()> {
     let without_gtids = DatabaseOptions { gtid: false, ..Default::default() };
     let (mut fixture, mysql) =
         tokio::try_join!(Fixture::start(1, 1), Database::start(Flavor::MySql, without_gtids))?;
@@ -258,18 +268,18 @@ async fn a_first_cluster_is_told_what_it_lacks_and_a_hung_database_hides_nothing
     fixture.cluster.create_source(&SourceFile { gtid: false, ..SourceFile::new("s2", &mysql) }).await?;
     fixture.start_task("old", "s2", &["old"]).await?;
     fixture.wait_replicating(LONG, "old", "s2").await?;
-    let of_s2 = [
+    let s2_findings = [
         ("Warning", "source-durability", "source s2"),
         ("Warning", "gtid-off", "source s2"),
         ("Warning", "table-keys", "a key: `old`.`log`"),
     ];
     let shared = ("Warning", "target-durability", "target");
     let alone = [("Warning", "no-spare-master", "one master"), ("Warning", "no-secret-key", "m1"), shared];
-    finds(&fixture.cluster, &[&of_s2[..], &alone].concat()).await?;
+    finds(&fixture.cluster, &[&s2_findings[..], &alone].concat()).await?;
 
     fixture.source.freeze()?;
     let hung = ("Critical", "source-connection", "source s1");
-    finds(&fixture.cluster, &[&of_s2[..], &[hung, shared]].concat()).await?;
+    finds(&fixture.cluster, &[&s2_findings[..], &[hung, shared]].concat()).await?;
     let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 24).await?;
     terminal.begin("dmctl doctor").await?;
     let (text, code) = terminal.end().await?;

@@ -1,4 +1,4 @@
-//! dmctl as a person sees it: on a real terminal (tmux), against a real cluster with real faults.
+//! Tests dmctl on a real terminal (tmux), against a cluster with injected faults.
 
 mod doctor;
 mod status;

@@ -1,4 +1,4 @@
-//! `query-status`, and progress on long waits.
+//! `query-status`, and the progress indicators of slow commands.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Fixture, SourceFile};
@@ -13,7 +13,7 @@ const TABLE: &str = "dmctl --output table query-status";
 const HINT: &str = "DMCTL_OUTPUT=auto";
 
 #[tokio::test]
-async fn a_person_sees_what_is_wrong_and_scripts_see_what_they_know() -> Result<()> {
+async fn terminal_shows_problems_and_pipes_keep_dms_format() -> Result<()> {
     let mut fixture = Fixture::start(1, 1).await?;
     let terminal = Terminal::open(&fixture.cluster.master_addrs(), 100, 40).await?;
     line(&terminal.run(TABLE).await?, &["No sources", "dmctl operate-source create"])?;
@@ -44,7 +44,7 @@ async fn json_stays(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
         "dmctl query-status | cat",
         "DMCTL_OUTPUT=auto dmctl query-status | cat",
         "DMCTL_OUTPUT=auto dmctl --output json query-status",
-        // As `ssh -t` and `docker run -t` do it: a terminal of its own, whose output a script reads.
+        // Like `ssh -t` and `docker run -t`, this creates a pseudo-terminal whose output a script reads.
         "script -qec 'dmctl query-status' /dev/null | cat",
     ] {
         let text = terminal.run(command).await?;
@@ -79,9 +79,10 @@ async fn loads_and_widths(terminal: &Terminal) -> Result<()> {
     line(&terminal.run(&format!("LANG=C {TABLE}")).await?, &["`big`.`t`", "....", "%"]).map(drop)
 }
 
+/// Makes a task fail, checks escaping, colours and layout of the finding, and runs the suggested command.
 async fn an_error(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
-    // Obeyed, this would give the window another title. The server's message quotes a DDL as it is.
-    let sql = "ALTER TABLE shop.t ADD c INT COMMENT '\u{1b}]2;obeyed\u{7}'";
+    // Unescaped, this comment would change the window title. The error message quotes the DDL verbatim.
+    let sql = "ALTER TABLE shop.t ADD c INT COMMENT '\u{1b}]2;injected\u{7}'";
     fixture.target.run(&["ALTER TABLE shop.t ADD c TEXT"]).await?;
     fixture.source.run(&[sql]).await?;
     let text = terminal.run_until(TABLE, &["shop", "s1", "failed"]).await?;
@@ -89,13 +90,13 @@ async fn an_error(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
         text.lines().next().unwrap_or_default(),
         &["CRITICAL", "task shop on source s1", "(error 10006, for "],
     )?;
-    ensure!(text.contains(r"\u{1b}]2;obeyed\u{7}"), "{text}");
+    ensure!(text.contains(r"\u{1b}]2;injected\u{7}"), "{text}");
     line(&terminal.coloured().await?, &["\u{1b}[31m", "CRITICAL"])?;
     terminal.run("dmctl query-status shop").await?;
-    terminal.begin(r"dmctl top $'\e]2;obeyed\a'").await?;
-    let (refused, code) = terminal.end().await?;
-    ensure!(code == 1 && refused.contains("obeyed"), "{refused}");
-    ensure!(terminal.says("#{pane_title}").await? != "obeyed");
+    terminal.begin(r"dmctl top $'\e]2;injected\a'").await?;
+    let (rejection, code) = terminal.end().await?;
+    ensure!(code == 1 && rejection.contains("injected"), "{rejection}");
+    ensure!(terminal.says("#{pane_title}").await? != "injected");
     for plain in [format!("NO_COLOR=1 {TABLE}"), format!("TERM=dumb {TABLE}"), format!("{TABLE} | cat")] {
         line(&terminal.run(&plain).await?, &["CRITICAL"])?;
         let screen = terminal.coloured().await?;
@@ -109,7 +110,7 @@ async fn an_error(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
     terminal.resize(44, 40).await?;
     let text = terminal.run(TABLE).await?;
     line(&text, &["shop", "s1", "failed"])?;
-    // Commands stay whole, so that they can be copied.
+    // Commands are never truncated, so that they can be copied.
     ensure!(text.lines().all(|line| cells(line) <= 44 || line.contains("$ dmctl")), "{text}");
     terminal.resize(100, 40).await?;
     fixture.target.run(&["ALTER TABLE shop.t MODIFY c INT"]).await?;
@@ -119,7 +120,8 @@ async fn an_error(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
     Ok(())
 }
 
-/// A database that does not answer holds the commands up.
+/// Freezes a database to delay commands, and verifies that they show and then clear a spinner or a progress
+/// bar.
 async fn long_waits(fixture: &mut Fixture, terminal: &Terminal) -> Result<()> {
     let spins = |screen: &str, words: &[&str]| {
         line(screen, words).is_ok_and(|line| line.contains(|c| "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏".contains(c)))

@@ -16,7 +16,7 @@ pub async fn start_shop(fixture: &Fixture) -> Result<()> {
     fixture.wait_replicating(LONG, "shop", "s1").await
 }
 
-/// A load of `big`.`t` that goes on for longer than a test.
+/// Starts a load of `big`.`t` that is throttled so that it outlasts the test.
 pub async fn start_slow_load(fixture: &Fixture, task: &str) -> Result<()> {
     fixture
         .source
@@ -31,7 +31,7 @@ pub async fn start_slow_load(fixture: &Fixture, task: &str) -> Result<()> {
     fixture.cluster.start_task(&file).await
 }
 
-/// Stops `shop` with an error that holds this text.
+/// Makes task `shop` fail with a duplicate-key error that contains `text`.
 pub async fn break_shop(fixture: &Fixture, text: &str) -> Result<()> {
     fixture
         .target

@@ -1,4 +1,4 @@
-//! A terminal with an interactive shell.
+//! Drives an interactive shell in tmux.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -6,16 +6,16 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Program, Running, Scratch, wait_until_value};
 
 pub const LONG: Duration = Duration::from_secs(120);
-/// Begins the line with which the shell says that a command has ended.
+/// The text that the shell prints before the exit code of each command.
 const ENDED: &str = "ended with ";
 
-/// A tmux server on a socket of its own, with one window; it ends when this is dropped.
+/// A private tmux server with one window. Dropping it stops the server.
 pub struct Terminal {
     _server: Running,
     scratch: Scratch,
 }
 
-/// Where dmctl is: beside the masters that the test starts.
+/// Returns the directory that contains dmctl and the other binaries under test.
 pub fn programs() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("DM_BIN_DIR") {
         return Ok(dir.into());
@@ -25,7 +25,7 @@ pub fn programs() -> Result<PathBuf> {
 }
 
 impl Terminal {
-    /// A shell in which `dmctl` talks to these masters.
+    /// Starts a shell of the given size in which `dmctl` connects to `masters`.
     pub async fn open(masters: &str, columns: usize, rows: usize) -> Result<Self> {
         let scratch = Scratch::new("terminal")?;
         let server =
@@ -43,6 +43,7 @@ impl Terminal {
         Ok(terminal)
     }
 
+    /// Runs a tmux command on this server and returns its output.
     pub async fn tmux(&self, words: &[&str]) -> Result<String> {
         let mut command = tokio::process::Command::new("tmux");
         command.args(["-N", "-u", "-S"]).arg(self.scratch.path().join("socket")).args(words);
@@ -51,18 +52,19 @@ impl Terminal {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// What tmux says of the window, such as `#{alternate_on}`.
+    /// Returns the value of a tmux format string, such as `#{alternate_on}`.
     pub async fn says(&self, format: &str) -> Result<String> {
         Ok(self.tmux(&["display-message", "-p", format]).await?.trim().to_owned())
     }
 
+    /// Resizes the window and waits until the terminal device reports the new size.
     pub async fn resize(&self, columns: usize, rows: usize) -> Result<()> {
         self.tmux(&["resize-window", "-x", &columns.to_string(), "-y", &rows.to_string()]).await?;
-        // tmux tells the shell a little later.
+        // tmux resizes the terminal device asynchronously.
         let (device, size) = (self.says("#{pane_tty}").await?, format!("{rows} {columns}\n"));
         wait_until_value(LONG, "the new size", || async {
-            let said = tokio::process::Command::new("stty").args(["-F", &device, "size"]).output().await?;
-            Ok((said.stdout == size.as_bytes()).then_some(()))
+            let output = tokio::process::Command::new("stty").args(["-F", &device, "size"]).output().await?;
+            Ok((output.stdout == size.as_bytes()).then_some(()))
         })
         .await
     }
@@ -71,58 +73,59 @@ impl Terminal {
         self.tmux(&["send-keys", key]).await.map(drop)
     }
 
-    /// The text since the command began; a line that the terminal has wrapped is one line.
+    /// Returns the output since the last command started, with wrapped lines joined.
     pub async fn screen(&self) -> Result<String> {
         Ok(self.tmux(&["capture-pane", "-p", "-J", "-S", "-"]).await?.trim_end().to_owned())
     }
 
-    /// The same with the sequences that set colours.
+    /// Returns the output since the last command started, including its colour sequences.
     pub async fn coloured(&self) -> Result<String> {
         self.tmux(&["capture-pane", "-p", "-e", "-J", "-S", "-"]).await
     }
 
-    pub async fn until(&self, what: &str, holds: impl Fn(&str) -> bool) -> Result<String> {
-        let screen = wait_until_value(LONG, what, || async {
+    /// Waits until the screen satisfies `condition`, and returns its text.
+    pub async fn until(&self, description: &str, condition: impl Fn(&str) -> bool) -> Result<String> {
+        let screen = wait_until_value(LONG, description, || async {
             let screen = self.screen().await?;
-            ensure!(holds(&screen), "the screen is:\n{screen}");
+            ensure!(condition(&screen), "the screen is:\n{screen}");
             Ok(Some(screen))
         });
         let screen = screen.await?;
-        println!("--- {what}\n{screen}");
+        println!("--- {description}\n{screen}");
         Ok(screen)
     }
 
-    /// Waits for a line with all these words.
+    /// Waits for a line that contains all `words`, and returns the text of the screen.
     pub async fn until_line(&self, words: &[&str]) -> Result<String> {
         self.until(&format!("a line with {words:?}"), |screen| line(screen, words).is_ok()).await
     }
 
-    /// Types a command on an empty screen.
+    /// Clears the screen and starts `command` without waiting for it.
     pub async fn begin(&self, command: &str) -> Result<()> {
         self.tmux(&["send-keys", "-R", ";", "clear-history"]).await?;
         let typed = format!(r"printf '\033[H\033[2J\033[3J'; {command}; echo {ENDED}$?");
         self.tmux(&["send-keys", "-l", &typed, ";", "send-keys", "Enter"]).await.map(drop)
     }
 
-    /// Waits for its end; gives what it has left on the screen, and its exit code.
+    /// Waits for the running command to exit, and returns its output and exit code.
     pub async fn end(&self) -> Result<(String, u8)> {
         let parts = |screen: &str| {
             let (text, rest) = screen.rsplit_once(ENDED)?;
             Some((text.trim_end().to_owned(), rest.split_once("\n>")?.0.trim().parse().ok()?))
         };
-        parts(&self.until("the command's end", |screen| parts(screen).is_some()).await?)
-            .context("it has ended")
+        parts(&self.until("the command to exit", |screen| parts(screen).is_some()).await?)
+            .context("no exit code on the screen")
     }
 
-    /// Runs a command that succeeds.
+    /// Runs `command` and returns its output. Fails unless the exit code is 0.
     pub async fn run(&self, command: &str) -> Result<String> {
         self.begin(command).await?;
         let (text, code) = self.end().await?;
-        ensure!(code == 0, "`{command}` ended with {code}:\n{text}");
+        ensure!(code == 0, "`{command}` exited with {code}:\n{text}");
         Ok(text)
     }
 
-    /// Runs it until it prints a line with all these words.
+    /// Repeats `command` until it prints a line that contains all `words`, and returns that output.
     pub async fn run_until(&self, command: &str, words: &[&str]) -> Result<String> {
         wait_until_value(LONG, command, || async {
             let text = self.run(command).await?;
@@ -133,13 +136,13 @@ impl Terminal {
     }
 }
 
-/// The first line with all these words.
+/// Returns the first line of `text` that contains all `words`.
 pub fn line<'a>(text: &'a str, words: &[&str]) -> Result<&'a str> {
     let found = text.lines().find(|line| words.iter().all(|word| line.contains(word)));
     found.with_context(|| format!("no line with {words:?} in:\n{text}"))
 }
 
-/// The cells of a terminal that the text takes; the wide characters of these tests are Chinese.
+/// Returns the width of `text` in terminal cells. The only wide characters in these tests are Chinese.
 pub fn cells(text: &str) -> usize {
     text.trim_end().chars().map(|c| if ('\u{4e00}'..='\u{9fff}').contains(&c) { 2 } else { 1 }).sum()
 }

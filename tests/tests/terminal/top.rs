@@ -9,12 +9,12 @@ use crate::{
 };
 
 #[tokio::test]
-async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()> {
+async fn top_shows_faults_live_and_restores_the_terminal() -> Result<()> {
     let mut fixture = Fixture::start(3, 2).await?;
     start_shop(&fixture).await?;
     start_slow_load(&fixture, "copy").await?;
     let leader = fixture.cluster.leader().await?;
-    // It is told of no other master.
+    // dmctl gets only the leader's address and must discover the other masters.
     let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 110, 40).await?;
     the_terminal_comes_back(&terminal).await?;
 
@@ -40,17 +40,20 @@ async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()
     terminal.until_line(&["2/3 masters"]).await?;
     follows_the_size(&terminal).await?;
 
-    // The last master has no majority.
+    // The remaining master has no quorum.
     let second = fixture.cluster.leader().await?;
     fixture.cluster.freeze(&second)?;
     let age = |screen: &str| {
-        let said = line(screen, &["NO ANSWER"]).ok()?.strip_suffix(" s ago")?;
-        said.rsplit(' ').next()?.parse::<u64>().ok()
+        let header = line(screen, &["NO RESPONSE"]).ok()?.strip_suffix(" s ago")?;
+        header.rsplit(' ').next()?.parse::<u64>().ok()
     };
     let first = age(&terminal.until("the age", |screen| age(screen).is_some()).await?);
     let screen = terminal.until("a greater age", |screen| age(screen) > first).await?;
-    ensure!(screen.contains("TASK") && screen.contains("MASTER"), "the last picture stays:\n{screen}");
-    ensure!(!terminal.coloured().await?.contains("\u{1b}[32m"), "nothing old looks well");
+    ensure!(
+        screen.contains("TASK") && screen.contains("MASTER"),
+        "the last data must remain visible:\n{screen}"
+    );
+    ensure!(!terminal.coloured().await?.contains("\u{1b}[32m"), "stale data must not be green");
     fixture.cluster.thaw(&second)?;
     terminal.until_line(&["2/3 masters"]).await?;
     terminal.press("q").await?;
@@ -63,19 +66,22 @@ async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()
 
 async fn the_terminal_comes_back(terminal: &Terminal) -> Result<()> {
     let modes = terminal.run("stty -g").await?;
-    for way in ["q", "C-c", "SIGTERM"] {
+    for exit_method in ["q", "C-c", "SIGTERM"] {
         terminal.begin("echo before; dmctl top && stty -g").await?;
         terminal.until_line(&["q quit"]).await?;
         ensure!(terminal.says("#{alternate_on} #{cursor_flag} #{wrap_flag}").await? == "1 0 0");
-        match way {
+        match exit_method {
             "SIGTERM" => terminate_child_of(&terminal.says("#{pane_pid}").await?)?,
             key => terminal.press(key).await?,
         }
         let ended = terminal.end().await?;
-        ensure!(ended == (format!("before\n{modes}"), 0), "{way}: {ended:?}");
-        ensure!(terminal.says("#{alternate_on} #{cursor_flag} #{wrap_flag}").await? == "0 1 1", "{way}");
+        ensure!(ended == (format!("before\n{modes}"), 0), "{exit_method}: {ended:?}");
+        ensure!(
+            terminal.says("#{alternate_on} #{cursor_flag} #{wrap_flag}").await? == "0 1 1",
+            "{exit_method}"
+        );
     }
-    // In the interactive mode the next line is not lost.
+    // In the interactive mode, `top` must not consume the next input line.
     terminal.begin("dmctl").await?;
     terminal.until_line(&["»"]).await?;
     terminal.tmux(&["send-keys", "top", "Enter"]).await?;
@@ -86,6 +92,7 @@ async fn the_terminal_comes_back(terminal: &Terminal) -> Result<()> {
     terminal.end().await.map(drop)
 }
 
+/// Sends SIGTERM to the dmctl process whose parent has the process ID `shell`.
 fn terminate_child_of(shell: &str) -> Result<()> {
     let stats = std::fs::read_dir("/proc")?
         .flatten()
@@ -106,7 +113,7 @@ async fn follows_the_size(terminal: &Terminal) -> Result<()> {
     terminal.until_line(&["MOVED"]).await?;
     terminal.resize(110, 40).await?;
     terminal
-        .until("all of it", |screen| {
+        .until("all sections", |screen| {
             screen.contains("CRITICAL") && screen.contains("POSITION") && screen.contains("MOVED")
         })
         .await
