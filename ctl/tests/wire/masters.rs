@@ -126,7 +126,7 @@ async fn invalid_certificate_files_are_named_in_the_error() {
         (vec!["--ssl-ca", &empty], "`ssl-cert`, `ssl-key` is missing"),
         (
             vec!["--ssl-ca", &empty, "--ssl-cert", "/no/cert", "--ssl-key", "/no/key"],
-            "`ssl-cert` /no/cert: can't be read",
+            "`ssl-cert` /no/cert: cannot be read",
         ),
         (vec!["--ssl-ca", &empty, "--ssl-cert", &empty, "--ssl-key", &empty], "ca.pem: has no certificate"),
     ] {
