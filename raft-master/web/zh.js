@@ -19,7 +19,7 @@ export const zh = {
   Critical: "严重",
   Warning: "警告",
   Notice: "提示",
-  "Task {task} on source {source} has stopped": "任务 {task} 在数据源 {source} 上已停止",
+  "Task {task} on source {source} has failed": "任务 {task} 在数据源 {source} 上已失败",
   "Task {task} on source {source} is retrying after an error": "任务 {task} 在数据源 {source} 上出错，正在重试",
   "Worker {member} has stopped reporting on task {task}": "Worker {member} 未上报任务 {task} 的状态",
   "Task {task} on source {source} is paused": "任务 {task} 在数据源 {source} 上已暂停",

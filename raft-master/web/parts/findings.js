@@ -16,7 +16,7 @@ const SEVERITIES = {
 
 /** Generic summaries for other languages. English uses the leader's own summary, which has more detail. */
 const SUMMARIES = {
-  "task-error": (f) => t("Task {task} on source {source} has stopped", f),
+  "task-error": (f) => t("Task {task} on source {source} has failed", f),
   "task-retrying": (f) => t("Task {task} on source {source} is retrying after an error", f),
   "no-report": (f) => t("Worker {member} has stopped reporting on task {task}", f),
   paused: (f) => t("Task {task} on source {source} is paused", f),

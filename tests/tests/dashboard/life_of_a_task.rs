@@ -79,7 +79,7 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
     browser
         .sees(".panel", &["Rules that match nothing", "route `route-1`", "shop.orders shop.orders", MARKUP])
         .await?;
-    browser.sees(".route", &["names no replicated table"]).await?;
+    browser.sees(".route", &["matches no replicated table"]).await?;
     browser.screenshot("form-tables").await?;
     browser.click(".route", "Remove").await?;
 

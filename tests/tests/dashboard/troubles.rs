@@ -82,7 +82,7 @@ async fn refused(fixture: &Fixture, browser: &Browser, column: &str) -> Result<(
         .await?;
     let cause = format!("Duplicate entry '0' for key '{column}'");
     browser
-        .sees(".finding", &["Task crm on source east has stopped", &cause, "Binlog position"])
+        .sees(".finding", &["Task crm on source east has failed", &cause, "Binlog position"])
         .await
         .map(drop)
 }
@@ -95,7 +95,7 @@ async fn errors(fixture: &Fixture, browser: &Browser) -> Result<()> {
     browser.screenshot("overview").await?;
     browser.click("header", "Dark").await?;
     browser.click("header", "中文").await?;
-    browser.sees("main", &["需要处理", "任务 crm 在数据源 east 上已停止"]).await?;
+    browser.sees("main", &["需要处理", "任务 crm 在数据源 east 上已失败"]).await?;
     browser.screenshot("overview-dark-chinese").await?;
     browser.click("header", "English").await?;
     browser.click("header", "Light").await?;
