@@ -4,7 +4,7 @@
 //! statement in that string have a fixed syntax on which DM's users rely. Only this module parses them, and nothing depends on
 //! the wording around them.
 use crate::{
-    error::{Code, shell_word},
+    error::{Code, shell_word, with_task},
     worker::StopPoint,
 };
 
@@ -39,11 +39,13 @@ pub fn has_origin_sql(message: &str) -> bool {
 impl StopPoint {
     /// Creates the stop point for the transaction at `file:pos`. `gtid` is empty if the source has no GTIDs.
     pub fn new(file: String, pos: u64, gtid: String) -> Self {
-        Self { file, pos, gtid }
+        Self { file, pos, gtid, advice: String::new() }
     }
 
-    /// Returns `workaround` followed by the commands that skip or replace the transaction.
+    /// Returns `workaround` followed by the commands that skip or replace the transaction, and stores the
+    /// workaround without them in `advice`.
     pub fn append_commands(&mut self, workaround: &str, task: &str, source: &str) -> String {
+        self.advice = with_task(workaround, task);
         let (task, source) = (shell_word(task), shell_word(source));
         let arguments = format!("{task} --binlog-pos {}:{} -s {source}", self.file, self.pos);
         let separator = if workaround.is_empty() { "" } else { " " };
@@ -54,7 +56,11 @@ impl StopPoint {
     }
 
     /// Returns `workaround` without the commands that [`Self::append_commands`] added.
-    pub fn strip_commands<'a>(&self, workaround: &'a str) -> &'a str {
+    pub fn strip_commands<'a>(&'a self, workaround: &'a str) -> &'a str {
+        if !self.advice.is_empty() {
+            return &self.advice;
+        }
+        // Workers of earlier versions send only the combined text.
         workaround.split_once(&format!(" {SKIP_COMMAND_PREFIX}")).map_or(workaround, |(advice, _)| advice)
     }
 }
@@ -76,5 +82,10 @@ mod tests {
         let workaround = stop.append_commands("Create the table.", "shop", "s1");
         assert!(workaround.contains("`dmctl binlog skip shop --binlog-pos bin.000001:4 -s s1`"));
         assert_eq!(stop.strip_commands(&workaround), "Create the table.");
+        assert_eq!(
+            StopPoint::default().strip_commands(&workaround),
+            "Create the table.",
+            "an earlier version"
+        );
     }
 }
