@@ -63,6 +63,7 @@ async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leade
         return step_down(node).await;
     }
     node.metrics.start_leader.inc();
+    // dm-chaos reconstructs the leader terms from this log line and the one at the end of the function.
     info!(term, %cluster_id, "the duties of the leader begin");
     let timing = &node.settings.timing;
     let leader =
@@ -88,7 +89,7 @@ async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leade
         warn!(term, "timed out waiting for the leader duties to stop, aborting them");
         duties.shutdown().await;
     }
-    info!(term, "stopped the leader duties");
+    info!(term, "the duties of the leader have ended");
 }
 
 /// Gives up leadership until this process is started again.
