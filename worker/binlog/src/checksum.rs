@@ -6,7 +6,7 @@ use crate::header::{EventHeader, HEADER_LEN, header_flags};
 /// Size of a checksum in bytes.
 pub(crate) const CHECKSUM_LEN: usize = 4;
 
-/// How events are protected, as the format description event says.
+/// The checksum algorithm of a binlog file, as recorded in its format description event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChecksumAlgorithm {
     /// No checksum bytes.
@@ -16,7 +16,7 @@ pub enum ChecksumAlgorithm {
 }
 
 impl ChecksumAlgorithm {
-    /// Bytes that it takes at the end of an event.
+    /// Returns the size of the checksum at the end of an event, in bytes.
     pub fn size(self) -> usize {
         match self {
             Self::None => 0,
@@ -24,6 +24,7 @@ impl ChecksumAlgorithm {
         }
     }
 
+    /// Parses the algorithm code of a format description event. `offset` is used in the error.
     pub(crate) fn from_code(code: u8, offset: usize) -> Result<Self, DecodeError> {
         match code {
             0 => Ok(Self::None),
@@ -33,6 +34,7 @@ impl ChecksumAlgorithm {
     }
 }
 
+/// Splits an event into its contents and its trailing CRC32. Returns `None` if the event is too short.
 fn stored(event: &[u8]) -> Option<(&[u8], u32)> {
     let (rest, tail) = event.split_last_chunk::<CHECKSUM_LEN>()?;
     (rest.len() >= HEADER_LEN).then_some((rest, u32::from_le_bytes(*tail)))
@@ -51,7 +53,7 @@ pub(crate) fn verify<'a>(event: &'a [u8], header: &EventHeader) -> Result<&'a [u
         && header.type_code == crate::header::type_code::FORMAT_DESCRIPTION
         && header.flags & header_flags::BINLOG_IN_USE != 0
     {
-        // The server sets the in-use flag in place and leaves the checksum as it was without it.
+        // The server sets the in-use flag without updating the checksum.
         let mut hasher = crc32fast::Hasher::new();
         let flags = header.flags & !header_flags::BINLOG_IN_USE;
         hasher.update(&rest[..HEADER_LEN - 2]);
@@ -66,8 +68,8 @@ pub(crate) fn verify<'a>(event: &'a [u8], header: &EventHeader) -> Result<&'a [u
     }
 }
 
-/// Before the first format description nothing says whether events end with a checksum: cut it off
-/// when the last four bytes are the CRC32 of the others.
+/// Strips the last four bytes of an event if they are the CRC32 of the rest. This is needed where the
+/// checksum algorithm is unknown, such as before the first format description.
 pub(crate) fn strip_if_present(event: &[u8]) -> &[u8] {
     match stored(event) {
         Some((rest, stored)) if crc32fast::hash(rest) == stored => rest,

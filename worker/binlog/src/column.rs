@@ -1,10 +1,10 @@
-//! Column types as a table map states them.
+//! The column types of a TABLE_MAP event.
 
 use crate::error::DecodeError;
 use crate::flavor::Flavor;
 use crate::reader::Reader;
 
-/// A column's storage type with the parameters its values are read by.
+/// A column's storage type, with the parameters that are needed to decode its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ColumnType {
     /// NULL only.
@@ -25,21 +25,21 @@ pub enum ColumnType {
     Double,
     /// DECIMAL.
     Decimal {
-        /// All digits.
+        /// The total number of digits.
         precision: u8,
-        /// Digits behind the point.
+        /// The number of digits after the decimal point.
         scale: u8,
     },
     /// YEAR.
     Year,
     /// DATE.
     Date,
-    /// TIME before MySQL 5.6; MariaDB with `mysql56_temporal_format=OFF`. The fraction digits are
-    /// told by the table's definition only.
+    /// TIME in the format of MySQL before 5.6, or of MariaDB with `mysql56_temporal_format=OFF`. Only the
+    /// table definition has the fractional seconds precision.
     OldTime,
-    /// DATETIME before MySQL 5.6, likewise.
+    /// DATETIME in the old format; see [`Self::OldTime`].
     OldDateTime,
-    /// TIMESTAMP before MySQL 5.6, likewise.
+    /// TIMESTAMP in the old format; see [`Self::OldTime`].
     OldTimestamp,
     /// TIME with `fsp` fraction digits.
     Time {
@@ -76,7 +76,7 @@ pub enum ColumnType {
         /// Bytes of the length prefix.
         length_bytes: u8,
     },
-    /// GEOMETRY and its kinds: SRID and WKB.
+    /// GEOMETRY and its subtypes, stored as SRID and WKB.
     Geometry {
         /// Bytes of the length prefix.
         length_bytes: u8,
@@ -114,20 +114,20 @@ pub enum ColumnType {
 }
 
 impl ColumnType {
-    /// Reads a type's metadata from the table map; returns the raw metadata too.
+    /// Reads the metadata of one column from a table map. Returns the column type and the raw metadata.
     pub(crate) fn read(type_code: u8, meta: &mut Reader<'_>) -> Result<(Self, u16), DecodeError> {
         let at = meta.offset();
         let invalid = |what| Err(DecodeError::invalid(at, what));
         let length_bytes = |m: &mut Reader<'_>| -> Result<u8, DecodeError> {
             match m.u8()? {
                 n @ 1..=4 => Ok(n),
-                _ => Err(DecodeError::invalid(at, "length of a blob's length")),
+                _ => Err(DecodeError::invalid(at, "length prefix size of a BLOB column")),
             }
         };
         let fsp = |m: &mut Reader<'_>| -> Result<u8, DecodeError> {
             match m.u8()? {
                 n @ 0..=6 => Ok(n),
-                _ => Err(DecodeError::invalid(at, "fraction digits")),
+                _ => Err(DecodeError::invalid(at, "fractional seconds precision")),
             }
         };
         let kind = match type_code {
@@ -202,7 +202,7 @@ impl ColumnType {
         Ok((kind, 0))
     }
 
-    /// Whether the type takes part in the SIGNEDNESS field of the table map.
+    /// Returns whether the type has a bit in the SIGNEDNESS field of the table map.
     pub(crate) fn is_numeric(self) -> bool {
         matches!(
             self,
@@ -218,8 +218,8 @@ impl ColumnType {
         )
     }
 
-    /// Whether the type takes part in the charset fields of the table map: strings, VECTOR at MySQL (MariaDB's is a
-    /// VARBINARY), spatial types at MariaDB.
+    /// Returns whether the type has an entry in the charset fields of the table map. This holds for strings,
+    /// for VECTOR on MySQL (MariaDB logs it as VARBINARY) and for spatial types on MariaDB.
     pub(crate) fn is_character(self, flavor: Flavor) -> bool {
         match self {
             Self::VarChar { .. }
@@ -233,42 +233,42 @@ impl ColumnType {
         }
     }
 
-    /// Whether the type is ENUM or SET.
     pub(crate) fn is_enum_or_set(self) -> bool {
         matches!(self, Self::Enum { .. } | Self::Set { .. })
     }
 }
 
-/// One column of a table map. What the server did not send is `None`.
+/// One column of a table map. Metadata that the server did not log is `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnMeta {
-    /// The type code as sent (ENUM, SET and CHAR all come as 254: see `kind`).
+    /// The logged type code. ENUM, SET and CHAR all have code 254; `kind` distinguishes them.
     pub type_code: u8,
-    /// The type's metadata as sent; two-byte metadata is VARCHAR's little-endian number, otherwise
-    /// first byte high, second low.
+    /// The raw type metadata. Two-byte metadata is read as little-endian for VARCHAR, and as big-endian
+    /// otherwise.
     pub meta: u16,
     /// The real type and its parameters.
     pub kind: ColumnType,
     /// Whether NULL is allowed.
     pub nullable: bool,
-    /// UNSIGNED, of numeric columns (MySQL always; MariaDB from `binlog_row_metadata=MINIMAL`).
+    /// Whether a numeric column is UNSIGNED. MySQL always logs this; MariaDB needs at least
+    /// `binlog_row_metadata=MINIMAL`.
     pub unsigned: Option<bool>,
-    /// Collation id of character, ENUM and SET columns (likewise).
+    /// The collation id of a character, ENUM or SET column, logged under the same conditions as `unsigned`.
     pub charset: Option<u16>,
     /// Name (with `binlog_row_metadata=FULL`).
     pub name: Option<Box<[u8]>>,
-    /// Labels of ENUM and SET, in the column's charset (FULL).
+    /// Labels of ENUM and SET, in the column's charset (`binlog_row_metadata=FULL`).
     pub labels: Option<Box<[Box<[u8]>]>>,
-    /// Geometry kind: 0 GEOMETRY, 1 POINT, 2 LINESTRING, ... (MINIMAL on MySQL).
+    /// Geometry kind: 0 GEOMETRY, 1 POINT, 2 LINESTRING, ... (`binlog_row_metadata=MINIMAL` on MySQL).
     pub geometry_type: Option<u16>,
-    /// Whether the column is visible (FULL, MySQL).
+    /// Whether the column is visible (`binlog_row_metadata=FULL`, MySQL).
     pub visible: Option<bool>,
-    /// Dimensions of a VECTOR (FULL, MySQL 9).
+    /// Dimensions of a VECTOR (`binlog_row_metadata=FULL`, MySQL 9).
     pub vector_dimensions: Option<u32>,
 }
 
 impl ColumnMeta {
-    /// A column of which the source logs no more than its type.
+    /// Creates a column without optional metadata.
     pub(crate) fn new(type_code: u8, meta: u16, kind: ColumnType, nullable: bool) -> Self {
         Self {
             type_code,

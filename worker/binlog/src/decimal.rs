@@ -5,15 +5,16 @@ use std::fmt;
 use crate::error::DecodeError;
 use crate::reader::Reader;
 
-/// Bytes that hold 0 to 9 digits.
+/// The number of bytes that store 0 to 9 digits.
 const DIGIT_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 const POWERS: [u32; 10] =
     [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000, 1_000_000_000];
 
-/// A DECIMAL value: the server's bytes, checked, printed without loss by [`Decimal::write_text`].
+/// A validated DECIMAL value in the server's binary format. [`Decimal::write_text`] prints it without loss.
 ///
-/// The form (`decimal2bin`): groups of nine digits in four bytes, big-endian, the odd digits of both
-/// ends in fewer bytes; the sign is the first bit, inverted; all bytes of negative values inverted.
+/// The format (`decimal2bin`) stores each group of nine digits in four big-endian bytes, and the leftover
+/// digits at both ends in fewer bytes. The first bit is the inverted sign, and all bytes of a negative value
+/// are inverted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Decimal<'a> {
     raw: &'a [u8],
@@ -46,7 +47,6 @@ impl<'a> Decimal<'a> {
         self.precision
     }
 
-    /// Whether the sign is minus.
     pub fn is_negative(&self) -> bool {
         self.raw.first().is_some_and(|b| b & 0x80 == 0)
     }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_small_and_whole() {
+    fn prints_zeros_fractions_and_integers() {
         assert_eq!(text(&[0x80, 0, 0], 5, 2), "0.00");
         assert_eq!(text(&[0x80, 0, 5], 5, 2), "0.05");
         assert_eq!(text(&[0x80, 7], 3, 0), "7");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn overlarge_group_is_refused() {
+    fn invalid_or_truncated_group_is_rejected() {
         assert!(Decimal::read(&mut Reader::new(&[0xFF, 0xFF, 0xFF, 0xFF]), 9, 0).is_err());
         assert!(Decimal::read(&mut Reader::new(&[0x80]), 9, 0).is_err());
     }

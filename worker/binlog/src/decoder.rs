@@ -1,4 +1,4 @@
-//! From the bytes of one event to the event.
+//! Decodes the bytes of a binlog event into an [`Event`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use crate::reader::Reader;
 use crate::rows::{self, RowsEvent};
 use crate::table_map::TableMap;
 
-/// Table maps remembered across statements; the oldest knowledge is dropped whole beyond this.
+/// The maximum number of table maps in one statement, and in the cache. A full cache is cleared.
 const MAX_REMEMBERED: usize = 4096;
 
-/// Bytes of EXECUTE_LOAD_QUERY between its fixed part and what QUERY has too: which file, where in the text it stands, what
-/// becomes of duplicates.
+/// The size of the post-header fields that EXECUTE_LOAD_QUERY adds to those of QUERY: the file id, the
+/// position of the file name in the statement, and the handling of duplicates.
 const LOAD_FIELDS: usize = 13;
 
-/// A row event with this number and no rows only ends a statement.
+/// A row event with this table id has no rows and only marks the end of a statement.
 const DUMMY_TABLE_ID: u64 = 0xFF_FFFF;
 
 /// Decodes the events of one stream or file, in order.
@@ -38,38 +38,39 @@ pub struct Decoder {
     flavor: Flavor,
     /// `None` before the first format description.
     checksum: Option<ChecksumAlgorithm>,
-    /// Table maps of the running statement.
+    /// The table maps of the current statement.
     active: HashMap<u64, Arc<TableMap>>,
-    /// Table maps seen, with their bytes: an equal event gives the same `Arc`.
+    /// Earlier table maps with their raw bytes, so that an identical event yields the same `Arc`.
     remembered: HashMap<u64, (Box<[u8]>, Arc<TableMap>)>,
 }
 
 impl Decoder {
-    /// A decoder for a new stream.
+    /// Creates a decoder for a new stream.
     pub fn new(flavor: Flavor) -> Self {
         Self { flavor, checksum: None, active: HashMap::new(), remembered: HashMap::new() }
     }
 
-    /// The flavor it was made for.
+    /// Returns the server flavor whose events this decoder reads.
     pub fn flavor(&self) -> Flavor {
         self.flavor
     }
 
-    /// The algorithm of the last format description.
+    /// Returns the checksum algorithm of the last format description, or `None` before the first.
     pub fn checksum(&self) -> Option<ChecksumAlgorithm> {
         self.checksum
     }
 
-    /// Takes the events that follow as ones with this checksum, though no format description was read.
+    /// Sets the checksum algorithm of the following events without reading a format description.
     pub fn set_checksum(&mut self, checksum: Option<ChecksumAlgorithm>) {
         self.checksum = checksum;
     }
 
-    /// Decodes one whole event: header, body and, where the stream has them, checksum, which is
-    /// verified first. Equal table maps of one table come as the same `Arc`.
+    /// Verifies the checksum of one complete event, if the stream has checksums, and decodes the event.
+    /// Identical table maps are returned as the same `Arc`.
     ///
     /// # Errors
-    /// The event is damaged or of an unsupported form. The stream must not be read on.
+    /// Fails if the event is corrupt or has an unsupported format. The caller must then stop reading the
+    /// stream.
     pub fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<(EventHeader, Event<'a>), DecodeError> {
         let header = sized(bytes)?;
         if header.type_code == code::FORMAT_DESCRIPTION {
@@ -80,10 +81,11 @@ impl Decoder {
         self.body(&header, &mut reader).map(|event| (header, event))
     }
 
-    /// Looks only at the size and the checksum of one whole event, for whoever passes its bytes on.
+    /// Verifies the size and the checksum of an event without decoding its body, for callers that only copy
+    /// the bytes. For a format description, only the size is verified.
     ///
     /// # Errors
-    /// The event is damaged.
+    /// Fails if the event is corrupt.
     pub fn verify(&self, bytes: &[u8]) -> Result<EventHeader, DecodeError> {
         let header = sized(bytes)?;
         if header.type_code != code::FORMAT_DESCRIPTION {
@@ -92,17 +94,18 @@ impl Decoder {
         Ok(header)
     }
 
-    /// Takes up how the events after this one are protected, if it is a format description.
+    /// If `bytes` is a valid format description event, adopts its checksum algorithm and returns the event.
+    /// Returns `None` otherwise.
     pub fn format<'a>(&mut self, bytes: &'a [u8]) -> Option<Event<'a>> {
         let header = sized(bytes).ok().filter(|h| h.type_code == code::FORMAT_DESCRIPTION)?;
         self.describe(bytes, header).ok()
     }
 
-    /// The event without its checksum.
+    /// Verifies the checksum, if there is one, and returns the event without it.
     fn intact<'a>(&self, bytes: &'a [u8], header: &EventHeader) -> Result<&'a [u8], DecodeError> {
-        // A made-up rotation stands between two files, whose checksums may differ.
-        let made_up = header.type_code == code::ROTATE && header.next_position().is_none();
-        let known = if made_up { None } else { self.checksum };
+        // An artificial ROTATE event is between two files, whose checksum algorithms may differ.
+        let artificial = header.type_code == code::ROTATE && header.next_position().is_none();
+        let known = if artificial { None } else { self.checksum };
         Ok(match known {
             Some(ChecksumAlgorithm::Crc32) => checksum::verify(bytes, header)?,
             Some(ChecksumAlgorithm::None) => bytes,
@@ -110,6 +113,7 @@ impl Decoder {
         })
     }
 
+    /// Decodes a format description event and adopts its checksum algorithm for the following events.
     fn describe<'a>(&mut self, bytes: &'a [u8], header: EventHeader) -> Result<Event<'a>, DecodeError> {
         let mut reader = Reader::with_base(&bytes[HEADER_LEN..], HEADER_LEN);
         let format = FormatDescription::decode(&mut reader)?;
@@ -122,6 +126,7 @@ impl Decoder {
         Ok(Event::Format(format))
     }
 
+    /// Decodes the body of an event according to the type code in `header`.
     fn body<'a>(&mut self, header: &EventHeader, r: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
         let mariadb = self.flavor == Flavor::MariaDb;
         Ok(match header.type_code {
@@ -172,7 +177,7 @@ impl Decoder {
         })
     }
 
-    /// An event from inside a payload: its body, which has no checksum.
+    /// Decodes an event from inside a transaction payload. Such events have no checksum.
     pub(crate) fn decode_inner<'a>(
         &mut self,
         header: &EventHeader,
@@ -181,6 +186,7 @@ impl Decoder {
         self.body(header, &mut Reader::with_base(body, HEADER_LEN))
     }
 
+    /// Decodes a TABLE_MAP event, or finds it in the cache, and registers it for the current statement.
     fn table_map(&mut self, r: &mut Reader<'_>) -> Result<Arc<TableMap>, DecodeError> {
         let start = r.offset();
         let raw = r.rest();
@@ -197,12 +203,14 @@ impl Decoder {
             }
         };
         if self.active.len() >= MAX_REMEMBERED {
-            return Err(DecodeError::invalid(start, "statement: it maps too many tables"));
+            return Err(DecodeError::invalid(start, "statement: it has table maps for too many tables"));
         }
         self.active.insert(id, Arc::clone(&map));
         Ok(map)
     }
 
+    /// Decodes a row event with its table map. Forgets the statement's table maps if the event ends the
+    /// statement.
     fn rows<'a>(&mut self, type_code: u8, r: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
         let at = r.offset();
         let head = RowsEvent::decode_head(r)?;
@@ -218,11 +226,14 @@ impl Decoder {
     }
 }
 
-/// The header, where it says how many bytes there are.
+/// Parses the event header and verifies that its event size equals the length of `bytes`.
 fn sized(bytes: &[u8]) -> Result<EventHeader, DecodeError> {
     let header = EventHeader::parse(bytes)?;
     if header.event_size as usize != bytes.len() || bytes.len() < HEADER_LEN {
-        return Err(DecodeError::invalid(9, "event size: it differs from the bytes at hand"));
+        return Err(DecodeError::invalid(
+            9,
+            "event size: the size in the header differs from the number of bytes received",
+        ));
     }
     Ok(header)
 }
@@ -245,43 +256,43 @@ mod tests {
         event(code::TABLE_MAP, &body)
     }
 
-    /// A source that opens tables for months without a new file.
+    /// A source can open new tables for months without rotating its binlog.
     #[test]
-    fn what_is_remembered_of_tables_has_a_bound() {
+    fn table_map_cache_is_bounded() {
         let mut decoder = Decoder::new(Flavor::MySql);
         for id in 0..3 * MAX_REMEMBERED as u32 {
             decoder.decode(&map(id)).unwrap();
-            // An event of no rows that ends its statement.
+            // A row event without rows ends the statement.
             let id = id.to_le_bytes();
             let end = [&id[..], &[0, 0, 1, 0, 2, 0, 1, 1]].concat();
             decoder.decode(&event(code::WRITE_ROWS, &end)).unwrap();
             assert!(decoder.active.is_empty());
             assert!(decoder.remembered.len() <= MAX_REMEMBERED);
         }
-        // One statement with that many tables does not exist.
+        // No real statement uses this many tables.
         let refused = (0..2 * MAX_REMEMBERED as u32).find_map(|id| decoder.decode(&map(id)).err());
         assert!(refused.unwrap().to_string().contains("too many tables"));
     }
 
-    /// A type of tomorrow's servers: it concerns only those who want the table's rows.
+    /// A column type of a future server affects only callers that need the rows of that table.
     #[test]
-    fn a_table_that_can_t_be_read_does_not_end_the_stream() {
+    fn unknown_column_type_does_not_end_the_stream() {
         let mut decoder = Decoder::new(Flavor::MySql);
         let id = 7_u32.to_le_bytes();
         let body = [&id[..], &[0, 0, 1, 0, 1, b's', 0, 1, b't', 0, 1, 239, 0, 1]].concat();
         let mapped = event(code::TABLE_MAP, &body);
-        let (_, told) = decoder.decode(&mapped).unwrap();
-        let Event::TableMap(map) = told else { panic!("{told:?}") };
+        let (_, decoded) = decoder.decode(&mapped).unwrap();
+        let Event::TableMap(map) = decoded else { panic!("{decoded:?}") };
         assert!(map.unreadable.as_ref().unwrap().to_string().contains("unsupported column type 239"));
         let body = [&id[..], &[0, 0, 1, 0, 2, 0, 1, 1, 0, 5, 5]].concat();
         let written = event(code::WRITE_ROWS, &body);
-        let (_, told) = decoder.decode(&written).unwrap();
-        let Event::Rows(rows) = told else { panic!("{told:?}") };
+        let (_, decoded) = decoder.decode(&written).unwrap();
+        let Event::Rows(rows) = decoded else { panic!("{decoded:?}") };
         assert!(rows.ends_statement() && rows.count() == 1);
         assert!(rows.cursor(&[]).advance().unwrap_err().to_string().contains("239"));
     }
 
-    /// It comes only when it is asked for; if it does come, it is no change.
+    /// A server sends HEARTBEAT_V2 only on request, but an unexpected one must not count as a data change.
     #[test]
     fn the_newer_heartbeat_carries_no_data() {
         let mut decoder = Decoder::new(Flavor::MySql);

@@ -1,21 +1,20 @@
-//! Why an event cannot be decoded.
+//! Errors of decoding a binlog event.
 
 /// An event that cannot be decoded, with the byte offset from the event's first byte (or from the
 /// first byte of the decoded part, for JSON and uncompressed bodies).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {offset} of the binlog event: {kind}")]
 pub struct DecodeError {
-    /// Byte offset of the piece that could not be read.
+    /// The byte offset of the field that could not be decoded.
     pub offset: usize,
-    /// What is wrong.
     pub kind: DecodeErrorKind,
 }
 
-/// What is wrong with an event.
+/// The reason why an event cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeErrorKind {
     /// The event ends before a field does.
-    #[error("truncated: {wanted} bytes wanted, {left} left")]
+    #[error("truncated data: expected {wanted} bytes, but only {left} remain")]
     Truncated {
         /// Bytes the field needs.
         wanted: u64,
@@ -26,7 +25,7 @@ pub enum DecodeErrorKind {
     #[error("invalid {0}")]
     Invalid(&'static str),
     /// The CRC32 at the end does not match the bytes.
-    #[error("checksum mismatch: the event says {stored:08x}, its bytes give {computed:08x}")]
+    #[error("checksum mismatch: stored {stored:08x}, computed {computed:08x}")]
     Checksum {
         /// As written in the event.
         stored: u32,
@@ -34,31 +33,31 @@ pub enum DecodeErrorKind {
         computed: u32,
     },
     /// A row event refers to a table map that was not sent.
-    #[error("no table map for table id {0}")]
+    #[error("the row event for table id {0} has no table map event before it")]
     NoTableMap(u64),
-    /// The server uses something this decoder does not know.
+    /// The event uses a type or format that this decoder does not support.
     #[error("unsupported {what} {code}")]
     Unsupported {
-        /// Which kind of thing.
+        /// The name of the field, such as "column type".
         what: &'static str,
-        /// Its code.
+        /// The unsupported value.
         code: u64,
     },
-    /// More than the reader of a payload asked for at most.
-    #[error("an event of {size} bytes, where {limit} are the most")]
+    /// An event inside a transaction payload exceeds the caller's size limit.
+    #[error("an event of {size} bytes in a compressed transaction exceeds the limit of {limit} bytes")]
     TooLarge {
         /// Size of the event.
         size: u64,
-        /// The most that was asked for.
+        /// The caller's limit in bytes.
         limit: u64,
     },
-    /// A part of a JSON value was changed, and the whole of it is not known.
+    /// A partial JSON update cannot be applied, because the before image lacks the column with this index.
     #[error(
-        "a partial JSON update without the column's value before it (column {0} of the table, from 0); it takes \
-         binlog_row_image=FULL beside binlog_row_value_options=PARTIAL_JSON"
+        "cannot apply a partial JSON update: the before image has no value for column {0} (counted from \
+         0); binlog_row_value_options=PARTIAL_JSON requires binlog_row_image=FULL on the source"
     )]
     PartialWithoutBefore(usize),
-    /// A compressed part cannot be expanded.
+    /// Compressed data cannot be decompressed.
     #[error("decompression failed: {0}")]
     Decompress(String),
 }
@@ -68,10 +67,12 @@ impl DecodeError {
         Self { offset, kind }
     }
 
+    /// Creates the error for an invalid value of the field `what` at `offset`.
     pub(crate) fn invalid(offset: usize, what: &'static str) -> Self {
         Self::new(offset, DecodeErrorKind::Invalid(what))
     }
 
+    /// Creates the error for the unsupported value `code` of the field `what` at `offset`.
     pub(crate) fn unsupported(offset: usize, what: &'static str, code: u64) -> Self {
         Self::new(offset, DecodeErrorKind::Unsupported { what, code })
     }

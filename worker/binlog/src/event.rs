@@ -1,4 +1,4 @@
-//! What an event can be.
+//! The types of decoded binlog events.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::header::type_code as code;
 use crate::rows::RowsEvent;
 use crate::table_map::TableMap;
 
-/// One decoded event; byte strings are borrowed from it.
+/// A decoded event. Its byte strings are borrowed from the raw event.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event<'a> {
     /// First event of a file: version, checksums.
     Format(FormatDescription),
-    /// Where the stream goes on.
+    /// The file and position at which the stream continues.
     Rotate(RotateEvent<'a>),
     /// MySQL: a transaction with this id begins.
     Gtid(MySqlGtidEvent),
     /// MySQL without GTIDs: a transaction begins.
     AnonymousGtid(MySqlGtidEvent),
-    /// MySQL: all ids in earlier files.
+    /// MySQL: the GTIDs of all earlier files.
     PreviousGtids(MySqlGtidSet),
     /// MariaDB: a transaction, or one statement on its own, begins.
     MariaGtid(MariaGtidEvent),
@@ -37,19 +37,19 @@ pub enum Event<'a> {
     Query(QueryEvent<'a>),
     /// LOAD DATA as a statement.
     LoadQuery(QueryEvent<'a>),
-    /// A part of the file that a [`Event::LoadQuery`] behind it loads, or the word that none will.
+    /// A block of the file that a later [`Event::LoadQuery`] loads, or the notice that the file is discarded.
     LoadFile(&'a [u8]),
     /// Commit of a transaction of a transactional engine.
     Xid(u64),
     /// XA PREPARE: ends its group.
     XaPrepare(XaPrepare<'a>),
-    /// Meaning of a table number; the decoder keeps it for the row events.
+    /// Maps a table id to a table. The decoder keeps the map for the following row events.
     TableMap(Arc<TableMap>),
     /// Row images.
     Rows(RowsEvent<'a>),
-    /// MariaDB: a piece of a row event; [`crate::Fragments`] puts them together.
+    /// MariaDB: a fragment of a row event, which [`crate::FragmentAssembler`] reassembles.
     Fragment(Fragment<'a>),
-    /// Sign of life; its header says how far the source is.
+    /// A heartbeat with the current file name. The header has the source's position.
     Heartbeat(&'a [u8]),
     /// Auto-increment value for a statement.
     IntVar(IntVar),
@@ -59,9 +59,9 @@ pub enum Event<'a> {
     UserVar(UserVar<'a>),
     /// MySQL: text of the statement whose rows follow.
     RowsQuery(&'a [u8]),
-    /// MariaDB: the same.
+    /// MariaDB: text of the statement whose rows follow.
     Annotate(&'a [u8]),
-    /// MySQL: a whole compressed transaction; [`PayloadEvent::reader`] walks it.
+    /// MySQL: a compressed transaction, whose events [`PayloadEvent::reader`] reads.
     Payload(PayloadEvent<'a>),
     /// The source lost events.
     Incident(IncidentEvent<'a>),
@@ -79,7 +79,7 @@ pub enum Event<'a> {
 }
 
 impl Event<'_> {
-    /// Whether skipping this event could lose a change of data. A consumer that does not handle an
+    /// Returns whether skipping this event could lose a change of data. A consumer that does not handle an
     /// event for which this is true must stop, never skip it.
     pub fn carries_data(&self) -> bool {
         match self {
@@ -128,7 +128,7 @@ pub struct FormatDescription {
     pub server_version: String,
     /// When the file was created; 0 when it is not the first file since the server's start.
     pub created: u32,
-    /// How the events of the file are protected.
+    /// The checksum algorithm of the file's events.
     pub checksum: ChecksumAlgorithm,
 }
 
@@ -188,7 +188,7 @@ pub struct PayloadEvent<'a> {
     pub compression: u64,
     /// Size of the events before compression.
     pub uncompressed_size: u64,
-    /// Of the stream; the events inside have none.
+    /// The checksum algorithm of the enclosing stream. The events inside have no checksums.
     pub checksum: ChecksumAlgorithm,
     /// The compressed events.
     pub data: &'a [u8],
@@ -199,6 +199,6 @@ pub struct PayloadEvent<'a> {
 pub struct IncidentEvent<'a> {
     /// 1: lost events.
     pub code: u16,
-    /// What the server says.
+    /// The server's description of the incident.
     pub message: Cow<'a, str>,
 }

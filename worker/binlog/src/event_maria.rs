@@ -7,7 +7,7 @@ use crate::reader::Reader;
 /// Bits of [`MariaGtidEvent::flags`] and [`MariaGtidEvent::flags_extra`].
 #[allow(missing_docs)]
 pub mod maria_flags {
-    /// One event group without BEGIN and COMMIT: the next event is the whole of it.
+    /// The event group is a single event without BEGIN and COMMIT.
     pub const STANDALONE: u8 = 1;
     pub const GROUP_COMMIT_ID: u8 = 2;
     pub const TRANSACTIONAL: u8 = 4;
@@ -18,13 +18,13 @@ pub mod maria_flags {
     pub const PREPARED_XA: u8 = 64;
     /// The group is XA COMMIT or XA ROLLBACK of an earlier one.
     pub const COMPLETED_XA: u8 = 128;
-    /// Of `flags_extra`: a transaction of several engines.
+    /// In `flags_extra`: the transaction uses several storage engines.
     pub const EXTRA_MULTI_ENGINE: u8 = 1;
-    /// Of `flags_extra`: the first half of a two-phase ALTER.
+    /// In `flags_extra`: the start of a two-phase ALTER.
     pub const EXTRA_START_ALTER: u8 = 2;
-    /// Of `flags_extra`: the second half.
+    /// In `flags_extra`: the commit of a two-phase ALTER.
     pub const EXTRA_COMMIT_ALTER: u8 = 4;
-    /// Of `flags_extra`: the first half was given up.
+    /// In `flags_extra`: the rollback of a two-phase ALTER.
     pub const EXTRA_ROLLBACK_ALTER: u8 = 8;
 }
 
@@ -46,22 +46,23 @@ pub struct MariaGtidEvent {
     pub gtid: Gtid,
     /// Bits of [`maria_flags`].
     pub flags: u8,
-    /// Bits of [`maria_flags`], those named extra.
+    /// The `EXTRA_*` bits of [`maria_flags`].
     pub flags_extra: u8,
-    /// Groups committed together share it.
+    /// The id that all transactions of one group commit share.
     pub commit_id: Option<u64>,
     /// The xid, with PREPARED_XA or COMPLETED_XA.
     pub xid: Option<MariaXid>,
-    /// Sequence number of the first half, with COMMIT_ALTER or ROLLBACK_ALTER.
+    /// The sequence number of the matching START_ALTER, with COMMIT_ALTER or ROLLBACK_ALTER.
     pub start_alter_seq: Option<u64>,
 }
 
 impl MariaGtidEvent {
-    /// Whether the next event is the whole group: there is no BEGIN and no commit event.
+    /// Returns whether the event group is a single event, without BEGIN and COMMIT.
     pub fn is_standalone(&self) -> bool {
         self.flags & maria_flags::STANDALONE != 0
     }
 
+    /// Decodes the event body. `server` is the server id from the event header.
     pub(crate) fn decode(r: &mut Reader<'_>, server: u32) -> Result<Self, DecodeError> {
         let seq = r.u64()?;
         let domain = r.u32()?;
@@ -91,12 +92,12 @@ impl MariaGtidEvent {
 pub struct MariaGtidList {
     /// Bits of the list's header.
     pub flags: u8,
-    /// Every last (domain, server, sequence), as listed.
+    /// The last GTID of each domain and server, in the logged order.
     pub gtids: Vec<Gtid>,
 }
 
 impl MariaGtidList {
-    /// The position the list stands for.
+    /// Returns the GTID position of the list: the highest sequence number of each domain.
     pub fn position(&self) -> MariaDbGtidPos {
         let mut pos = MariaDbGtidPos::default();
         for gtid in &self.gtids {

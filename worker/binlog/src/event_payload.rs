@@ -1,6 +1,6 @@
-//! The events inside a TRANSACTION_PAYLOAD event, one after the other.
+//! Reads the events inside a TRANSACTION_PAYLOAD event.
 //!
-//! Nothing is expanded ahead: each event is expanded when it is asked for, into one buffer that is used again.
+//! Each event is decompressed on demand into a reused buffer.
 
 use std::io::{self, Read};
 
@@ -17,44 +17,46 @@ use crate::header::{EventHeader, HEADER_LEN, type_code as code};
 const ZSTD: u64 = 0;
 const NONE: u64 = 255;
 
-/// One event that was inside.
+/// An event from a transaction payload, in the form that it would have outside the payload.
 #[derive(Debug)]
 pub struct PayloadItem<'r> {
-    /// Its header, as if it stood in the stream by itself: it ends where the payload ends.
+    /// The event header, with the end position of the payload.
     pub header: EventHeader,
     /// The event.
     pub event: Event<'r>,
-    /// Its bytes as if it stood in the stream by itself: with the stream's checksum.
+    /// The raw event, with a checksum if the stream has checksums.
     pub raw: &'r [u8],
 }
 
-/// Walks the events inside of a payload.
+/// Decompresses and decodes the events of a transaction payload one at a time.
 #[derive(Debug)]
 pub struct PayloadReader<'a> {
     source: Source<'a>,
     decoder: Decoder,
     outer: EventHeader,
     checksum: ChecksumAlgorithm,
-    /// Bytes that are still to come, as the payload says.
+    /// The number of uncompressed bytes that remain, according to the payload header.
     left: u64,
     limit: u64,
     buffer: Vec<u8>,
 }
 
 impl<'a> PayloadEvent<'a> {
-    /// Begins to walk the events inside. `outer` is the payload's own header; an event of more than `limit` bytes is
-    /// refused before it is expanded.
+    /// Creates a reader of the events in the payload. `outer` is the header of the payload event. The reader
+    /// rejects an event larger than `limit` bytes before decompressing it.
     ///
     /// # Errors
-    /// The compression is not known, or the compressed data do not begin as they must.
+    /// Fails if the compression algorithm is unknown or the zstd frame header is invalid.
     pub fn reader(&self, outer: &EventHeader, limit: u64) -> Result<PayloadReader<'a>, DecodeError> {
         let source = match self.compression {
             ZSTD => Source::Zstd(Box::new(StreamingDecoder::new(self.data).map_err(|e| failed(&e))?)),
             NONE => Source::Plain(self.data),
-            other => return Err(DecodeError::unsupported(HEADER_LEN, "payload compression", other)),
+            other => {
+                return Err(DecodeError::unsupported(HEADER_LEN, "transaction compression algorithm", other));
+            }
         };
         let left = match (self.compression, self.uncompressed_size) {
-            // The size is left out where nothing is compressed.
+            // An uncompressed payload omits the size.
             (NONE, 0) => self.data.len() as u64,
             (_, size) => size,
         };
@@ -71,17 +73,21 @@ impl<'a> PayloadEvent<'a> {
 }
 
 impl PayloadReader<'_> {
-    /// The next event; `None` after the last, when all bytes were used up.
+    /// Returns the next event, or `None` once the whole payload has been read.
     ///
     /// # Errors
-    /// The data are damaged, or hold more or less than the payload says. The transaction must not be applied then.
+    /// Fails if the data is corrupt or differs from its declared size. The transaction must then not be
+    /// applied.
     pub fn advance(&mut self) -> Result<Option<PayloadItem<'_>>, DecodeError> {
         self.buffer.clear();
         if self.left == 0 {
             self.fill(1)?;
             return match self.buffer.len() {
                 0 => Ok(None),
-                _ => Err(DecodeError::invalid(0, "payload: it expands to more than it says")),
+                _ => Err(DecodeError::invalid(
+                    0,
+                    "compressed transaction: it is larger than its declared size",
+                )),
             };
         }
         self.fill(HEADER_LEN as u64)?;
@@ -93,7 +99,7 @@ impl PayloadReader<'_> {
         let body = size.checked_sub(HEADER_LEN as u64);
         let body = body
             .filter(|_| size <= self.left)
-            .ok_or_else(|| DecodeError::invalid(9, "size of an event in a payload"))?;
+            .ok_or_else(|| DecodeError::invalid(9, "size of an event in a compressed transaction"))?;
         self.fill(body)?;
         if (self.buffer.len() as u64) < size {
             let left = self.buffer.len();
@@ -102,7 +108,7 @@ impl PayloadReader<'_> {
         self.left -= size;
         if !may_be_inside(header.type_code) {
             let kind = u64::from(header.type_code);
-            return Err(DecodeError::unsupported(4, "event in a payload", kind));
+            return Err(DecodeError::unsupported(4, "event in a compressed transaction: type", kind));
         }
         header.log_pos = self.outer.log_pos;
         self.frame(&mut header)?;
@@ -111,18 +117,20 @@ impl PayloadReader<'_> {
         Ok(Some(PayloadItem { header, event, raw: &self.buffer }))
     }
 
-    /// Appends up to `len` bytes; memory grows with what really comes, whatever `len` says.
+    /// Decompresses up to `len` more bytes into the buffer. The buffer grows only with the actual data, so a
+    /// corrupt length cannot cause a large allocation.
     fn fill(&mut self, len: u64) -> Result<(), DecodeError> {
         let read = Read::by_ref(&mut self.source).take(len).read_to_end(&mut self.buffer);
         read.map(|_| ()).map_err(|e| failed(&e))
     }
 
-    /// Makes the bytes those of an event of the stream.
+    /// Rewrites the buffered event as an event of the enclosing stream: sets its size and position, and
+    /// appends a checksum if the stream has checksums.
     fn frame(&mut self, header: &mut EventHeader) -> Result<(), DecodeError> {
         if self.checksum == ChecksumAlgorithm::Crc32 {
             let size = header.event_size.checked_add(4);
             header.event_size =
-                size.ok_or_else(|| DecodeError::invalid(9, "size of an event in a payload"))?;
+                size.ok_or_else(|| DecodeError::invalid(9, "size of an event in a compressed transaction"))?;
         }
         self.buffer[9..13].copy_from_slice(&header.event_size.to_le_bytes());
         self.buffer[13..17].copy_from_slice(&header.log_pos.to_le_bytes());
@@ -134,7 +142,8 @@ impl PayloadReader<'_> {
     }
 }
 
-/// What makes sense only in the stream itself must not come out of a payload.
+/// Returns whether an event type may occur in a transaction payload. GTID events and events that control the
+/// stream may not.
 fn may_be_inside(type_code: u8) -> bool {
     !matches!(
         type_code,
@@ -155,7 +164,7 @@ fn failed(error: &dyn std::fmt::Display) -> DecodeError {
     DecodeError::new(0, DecodeErrorKind::Decompress(error.to_string()))
 }
 
-/// The bytes of the events, expanded as they are read.
+/// The bytes of the payload's events, decompressed as they are read.
 enum Source<'a> {
     Plain(&'a [u8]),
     Zstd(Box<StreamingDecoder<&'a [u8], FrameDecoder>>),

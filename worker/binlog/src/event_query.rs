@@ -9,11 +9,11 @@ use crate::value::inflate;
 /// A statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryEvent<'a> {
-    /// Connection that ran it.
+    /// The id of the connection that ran the statement.
     pub thread_id: u32,
-    /// Seconds it took.
+    /// The execution time in seconds.
     pub exec_secs: u32,
-    /// Error it ended with on the source; 0 mostly.
+    /// The statement's error number on the source, or 0 on success.
     pub error_code: u16,
     /// The session's default schema, empty for none.
     pub schema: &'a [u8],
@@ -23,7 +23,7 @@ pub struct QueryEvent<'a> {
     pub vars: StatusVars<'a>,
 }
 
-/// Session state sent with a statement; what was not sent is `None`.
+/// The session state that is logged with a statement. Variables that were not logged are `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StatusVars<'a> {
     /// Session option bits: sql_auto_is_null 14, foreign_key_checks off 26, unique_checks off 27.
@@ -48,13 +48,13 @@ pub struct StatusVars<'a> {
     pub microseconds: Option<u32>,
     /// `explicit_defaults_for_timestamp`.
     pub explicit_defaults_for_timestamp: Option<bool>,
-    /// Collation that utf8mb4 means alone (MySQL from 8.0 on, MariaDB from 11.2 on).
+    /// The collation of `utf8mb4` without a COLLATE clause (MySQL 8.0 and later, MariaDB 11.2 and later).
     pub default_collation_for_utf8mb4: Option<u16>,
     /// `sql_require_primary_key` (MySQL 8).
     pub sql_require_primary_key: Option<bool>,
     /// Transaction number of an atomic DDL (MySQL 8; MariaDB's `Q_XID`).
     pub ddl_xid: Option<u64>,
-    /// Code of the first variable that is not known: those behind it could not be read.
+    /// The code of the first unknown variable. The variables after it could not be read.
     pub unknown: Option<u8>,
 }
 
@@ -63,23 +63,24 @@ const UTF8MB4: u16 = 45;
 
 /// Bit of [`StatusVars::flags2`]: `foreign_key_checks=0`.
 const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
-/// The same, on MariaDB: `check_constraint_checks=0`.
+/// Bit of [`StatusVars::flags2`] on MariaDB: `check_constraint_checks=0`.
 const NO_CHECK_CONSTRAINT_CHECKS: u32 = 1 << 15;
-/// The same, on MariaDB: `explicit_defaults_for_timestamp=1`.
+/// Bit of [`StatusVars::flags2`] on MariaDB: `explicit_defaults_for_timestamp=1`.
 const EXPLICIT_TIMESTAMPS: u32 = 1 << 24;
 
 impl StatusVars<'_> {
-    /// Whether the session had `foreign_key_checks=0`.
+    /// Returns whether the session had `foreign_key_checks=0`.
     pub fn foreign_key_checks_off(&self) -> bool {
         self.flags2.is_some_and(|f| f & NO_FOREIGN_KEY_CHECKS != 0)
     }
 
-    /// Whether a MariaDB session had `check_constraint_checks=0`.
+    /// Returns whether a MariaDB session had `check_constraint_checks=0`.
     pub fn check_constraint_checks_off(&self) -> bool {
         self.flags2.is_some_and(|f| f & NO_CHECK_CONSTRAINT_CHECKS != 0)
     }
 
-    /// The session's `explicit_defaults_for_timestamp`; `None` where the event does not say it. MariaDB says it only where it is on.
+    /// Returns the session's `explicit_defaults_for_timestamp`, or `None` if it was not logged. MariaDB logs
+    /// it only when it is on.
     pub fn explicit_timestamps(&self) -> Option<bool> {
         let on = self.flags2.is_some_and(|f| f & EXPLICIT_TIMESTAMPS != 0);
         self.explicit_defaults_for_timestamp.or(on.then_some(true))
@@ -87,20 +88,25 @@ impl StatusVars<'_> {
 }
 
 impl<'a> QueryEvent<'a> {
-    /// Decodes the body; `more` bytes follow the fixed part, `compressed` for MariaDB's QUERY_COMPRESSED_EVENT.
-    pub(crate) fn decode(r: &mut Reader<'a>, more: usize, compressed: bool) -> Result<Self, DecodeError> {
+    /// Decodes the body of a QUERY event, skipping `extra_len` bytes after the post-header. `compressed`
+    /// selects MariaDB's QUERY_COMPRESSED_EVENT.
+    pub(crate) fn decode(
+        r: &mut Reader<'a>,
+        extra_len: usize,
+        compressed: bool,
+    ) -> Result<Self, DecodeError> {
         let thread_id = r.u32()?;
         let exec_secs = r.u32()?;
         let schema_len = usize::from(r.u8()?);
         let error_code = r.u16()?;
         let vars_len = usize::from(r.u16()?);
-        r.take(more)?;
+        r.take(extra_len)?;
         let vars_at = r.offset();
         let vars = StatusVars::decode(&mut Reader::with_base(r.take(vars_len)?, vars_at))?;
         let schema = r.take(schema_len)?;
         let at = r.offset();
         if r.u8()? != 0 {
-            return Err(DecodeError::invalid(at, "end of the schema name"));
+            return Err(DecodeError::invalid(at, "terminator of the database name"));
         }
         let at = r.offset();
         let text = r.rest();
@@ -109,7 +115,7 @@ impl<'a> QueryEvent<'a> {
     }
 }
 
-/// Expands the compressed part of MariaDB's `*_COMPRESSED` events: a byte (0x80, method in bits 4 to
+/// Decompresses the compressed part of MariaDB's `*_COMPRESSED` events: a byte (0x80, method in bits 4 to
 /// 6, size of the length in bits 0 to 2), the length big-endian, a zlib stream.
 pub(crate) fn inflate_body(data: &[u8], base: usize) -> Result<Vec<u8>, DecodeError> {
     let mut r = Reader::with_base(data, base);
@@ -125,8 +131,8 @@ pub(crate) fn inflate_body(data: &[u8], base: usize) -> Result<Vec<u8>, DecodeEr
 }
 
 impl<'a> StatusVars<'a> {
-    /// A variable's code fixes its size: the first unknown
-    /// code ends what can be read, as on a replica of the server itself.
+    /// Decodes the status variables of a QUERY event. A variable's code determines its size, so decoding
+    /// stops at the first unknown code, as it does on a native replica.
     fn decode(r: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let mut vars = Self::default();
         while !r.is_empty() {
@@ -177,14 +183,16 @@ impl<'a> StatusVars<'a> {
                     r.u8()?;
                 }
                 130 => {
-                    // MariaDB Q_GTID_FLAGS3: flags, and for the second half of an ALTER its number.
+                    // MariaDB's Q_GTID_FLAGS3 has flags and, when a two-phase ALTER ends, the sequence number
+                    // of its start.
                     let flags = r.u8()?;
                     if flags & 0x0C != 0 {
                         r.u64()?;
                     }
                 }
                 131 => {
-                    // MariaDB's character_set_collations: a character set, by its first default, and its default now.
+                    // MariaDB's `character_set_collations` pairs a character set, identified by its built-in
+                    // default collation, with its current default collation.
                     for _ in 0..r.u8()? {
                         let (charset, collation) = (r.u16()?, r.u16()?);
                         if charset == UTF8MB4 {
@@ -202,6 +210,7 @@ impl<'a> StatusVars<'a> {
     }
 }
 
+/// Reads a string with a one-byte length prefix.
 fn short<'a>(r: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
     let len = usize::from(r.u8()?);
     r.take(len)

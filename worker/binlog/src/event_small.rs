@@ -9,8 +9,8 @@ use crate::header::HEADER_LEN;
 use crate::reader::Reader;
 
 impl FormatDescription {
-    /// The body with the checksum still on it: its last five bytes are the algorithm and, whatever
-    /// that says, room for a checksum.
+    /// Decodes a format description from a body that still includes the checksum. The last five bytes are the
+    /// algorithm and a checksum field, which is present even if checksums are off.
     pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let at = r.offset();
         let binlog_version = r.u16()?;
@@ -27,7 +27,8 @@ impl FormatDescription {
         }
         let lengths = r.remaining().checked_sub(1 + CHECKSUM_LEN);
         let post_header = r.take(lengths.ok_or_else(|| DecodeError::invalid(at, "format description"))?)?;
-        // Entry 18 is TABLE_MAP: 8 since MySQL 5.1.4, when table numbers got six bytes.
+        // Entry 18 is the post-header length of TABLE_MAP. It is 8 since MySQL 5.1.4 introduced six-byte
+        // table ids.
         if post_header.get(18).is_some_and(|n| *n != 8) {
             return Err(DecodeError::invalid(at, "table map header length"));
         }
@@ -84,7 +85,8 @@ impl<'a> UserVar<'a> {
 }
 
 impl<'a> PayloadEvent<'a> {
-    /// Fields of type, length and value, up to type 0; the payload is what follows.
+    /// Decodes a TRANSACTION_PAYLOAD event without decompressing it. The data follows a list of
+    /// type-length-value fields that ends with type 0.
     pub(crate) fn decode(
         r: &mut Reader<'a>,
         checksum: Option<ChecksumAlgorithm>,
@@ -104,11 +106,14 @@ impl<'a> PayloadEvent<'a> {
                 1 => size = Some(value.lenenc()?),
                 2 => compression = value.lenenc()?,
                 3 => uncompressed_size = value.lenenc()?,
-                other => return Err(DecodeError::unsupported(at, "payload field", other)),
+                other => {
+                    return Err(DecodeError::unsupported(at, "compressed transaction header field", other));
+                }
             }
         }
         let at = r.offset();
-        let size = size.ok_or_else(|| DecodeError::invalid(at, "payload without a size"))?;
+        let size =
+            size.ok_or_else(|| DecodeError::invalid(at, "compressed transaction: the size is missing"))?;
         Ok(Self { compression, uncompressed_size, checksum, data: r.take_u64(size)? })
     }
 }

@@ -6,14 +6,14 @@ use std::str::FromStr;
 /// The family of the server that wrote the binlog; the two differ in GTIDs and in some events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Flavor {
-    /// MySQL and what follows its formats (Percona, TiDB's downstream view).
+    /// MySQL and servers that use its formats, such as Percona Server, or TiDB as a target.
     MySql,
     /// MariaDB.
     MariaDb,
 }
 
 impl Flavor {
-    /// The flavor told by a server's `@@version` text or by a format description event.
+    /// Detects the flavor from a version string, as found in `@@version` or a format description event.
     pub fn from_version(version: &str) -> Self {
         if version.to_ascii_lowercase().contains("mariadb") { Self::MariaDb } else { Self::MySql }
     }

@@ -1,25 +1,25 @@
-//! Row events that MariaDB 12.3 and later write in pieces (`PARTIAL_ROW_DATA_EVENT`).
+//! Reassembles the row events that MariaDB 12.3 and later split into fragments (`PARTIAL_ROW_DATA_EVENT`).
 
 use crate::checksum::{CHECKSUM_LEN, ChecksumAlgorithm};
 use crate::error::DecodeError;
 use crate::header::{EventHeader, HEADER_LEN};
 use crate::reader::Reader;
 
-/// The first fragment says how long the whole event is.
+/// The flag of the first fragment, which has the size of the complete event.
 const HAS_SIZE: u8 = 1;
-/// Where an event's header has its size.
+/// The bytes of an event header that hold the event size.
 const SIZE: std::ops::Range<usize> = 9..13;
 
-/// One piece of a row event.
+/// One fragment of a row event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fragment<'a> {
-    /// How many there are.
+    /// The number of fragments of the event.
     pub total: u32,
-    /// Which one this is, from 1 on.
+    /// The number of this fragment, starting at 1.
     pub number: u32,
-    /// Bytes of the whole event, in the first one.
+    /// The size of the complete event. Only the first fragment has it.
     pub size: Option<u64>,
-    /// Its part of the event, whose header comes first.
+    /// This fragment's part of the event. The first part starts with the event header.
     pub bytes: &'a [u8],
 }
 
@@ -31,10 +31,10 @@ impl<'a> Fragment<'a> {
     }
 }
 
-/// Puts them together again.
+/// Reassembles a row event from its fragments.
 #[derive(Debug, Default)]
 pub struct Fragments {
-    /// Number of the next one; 0: none is open.
+    /// The number of the next expected fragment, or 0 between events.
     next: u32,
     total: u32,
     size: u64,
@@ -42,46 +42,50 @@ pub struct Fragments {
 }
 
 impl Fragments {
-    /// Some have come, and not all.
+    /// Returns whether some, but not all, fragments of an event have arrived.
     pub fn is_open(&self) -> bool {
         self.next != 0
     }
 
-    /// Takes the next one; gives the whole event with the last, as it would have come, protected by `checksum`. No event may have more
-    /// than `most` bytes.
+    /// Adds the next fragment. After the last fragment, returns the complete raw event, with a checksum if
+    /// `checksum` requires one.
     ///
     /// # Errors
-    /// They are not of one event, or it is too large.
+    /// Fails if a fragment is missing or out of sequence, or the event exceeds `max_bytes`. The partial event
+    /// is then discarded.
     pub fn push(
         &mut self,
         fragment: &Fragment<'_>,
         checksum: Option<ChecksumAlgorithm>,
-        most: u64,
+        max_bytes: u64,
     ) -> Result<Option<Vec<u8>>, DecodeError> {
-        let added = self.add(fragment, checksum, most);
+        let added = self.add(fragment, checksum, max_bytes);
         if added.is_err() {
             *self = Self::default();
         }
         added
     }
 
+    /// Adds a fragment like [`Self::push`], but does not reset the state after an error.
     fn add(
         &mut self,
         fragment: &Fragment<'_>,
         checksum: Option<ChecksumAlgorithm>,
-        most: u64,
+        max_bytes: u64,
     ) -> Result<Option<Vec<u8>>, DecodeError> {
         let invalid = |what| Err(DecodeError::invalid(HEADER_LEN, what));
         if let Some(size) = fragment.size.filter(|_| fragment.number == 1 && self.next == 0) {
-            if size > most {
-                return invalid("row event in fragments: it is larger than any packet may be");
+            if size > max_bytes {
+                return invalid("fragmented row event: it exceeds the maximum event size");
             }
             *self = Self { next: 1, total: fragment.total, size, bytes: Vec::new() };
         }
-        let whole = self.bytes.len() as u64 + fragment.bytes.len() as u64;
-        if self.next == 0 || (fragment.number, fragment.total) != (self.next, self.total) || whole > self.size
+        let received = self.bytes.len() as u64 + fragment.bytes.len() as u64;
+        if self.next == 0
+            || (fragment.number, fragment.total) != (self.next, self.total)
+            || received > self.size
         {
-            return invalid("fragment of a row event: it does not follow the one before it");
+            return invalid("fragmented row event: a fragment does not continue the previous fragment");
         }
         self.bytes.extend_from_slice(fragment.bytes);
         if self.next < self.total {
@@ -89,21 +93,21 @@ impl Fragments {
             return Ok(None);
         }
         let Self { size, mut bytes, .. } = std::mem::take(self);
-        if whole != size {
-            return invalid("row event in fragments: a part of it is missing");
+        if received != size {
+            return invalid("fragmented row event: part of the event is missing");
         }
         let header = EventHeader::parse(&bytes)?;
-        // Its own checksum may have been left out, for each fragment has one.
-        let protected = checksum == Some(ChecksumAlgorithm::Crc32);
-        if protected && u64::from(header.event_size) == size && ends_with_checksum(&bytes) {
+        // The event's own checksum may have been omitted, because each fragment has one.
+        let has_checksum = checksum == Some(ChecksumAlgorithm::Crc32);
+        if has_checksum && u64::from(header.event_size) == size && ends_with_checksum(&bytes) {
             return Ok(Some(bytes));
         }
-        let length = size + if protected { CHECKSUM_LEN as u64 } else { 0 };
-        let (Ok(length), Some(place)) = (u32::try_from(length), bytes.get_mut(SIZE)) else {
-            return invalid("row event in fragments: its size");
+        let length = size + if has_checksum { CHECKSUM_LEN as u64 } else { 0 };
+        let (Ok(length), Some(size_field)) = (u32::try_from(length), bytes.get_mut(SIZE)) else {
+            return invalid("size of a fragmented row event");
         };
-        place.copy_from_slice(&length.to_le_bytes());
-        if protected {
+        size_field.copy_from_slice(&length.to_le_bytes());
+        if has_checksum {
             let sum = crc32fast::hash(&bytes);
             bytes.extend_from_slice(&sum.to_le_bytes());
         }
@@ -111,6 +115,7 @@ impl Fragments {
     }
 }
 
+/// Returns whether the last four bytes of `event` are the CRC32 of the rest.
 fn ends_with_checksum(event: &[u8]) -> bool {
     event
         .split_last_chunk::<CHECKSUM_LEN>()
@@ -156,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_comes_out_as_it_was() {
+    fn reassembly_restores_the_original_event() {
         let (plain, protected) = (event(false), event(true));
         assert_eq!(join(&cut(&plain), ChecksumAlgorithm::None).unwrap().unwrap(), plain);
         // With its checksum, and without.
@@ -166,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_belong_together_is_refused() {
+    fn inconsistent_fragments_are_rejected() {
         let event = event(false);
         let fragments = cut(&event);
         let none = ChecksumAlgorithm::None;
@@ -177,6 +182,6 @@ mod tests {
         let shorter = Fragment { bytes: &fragments[1].bytes[1..], ..fragments[1] };
         assert!(join(&[fragments[0], shorter, fragments[2]], none).is_err());
         let large = Fragment { size: Some(MOST + 1), ..fragments[0] };
-        assert!(join(&[large], none).unwrap_err().to_string().contains("larger than any packet"));
+        assert!(join(&[large], none).unwrap_err().to_string().contains("exceeds the maximum event size"));
     }
 }

@@ -61,7 +61,8 @@ pub mod type_code {
 pub mod header_flags {
     /// The file was not closed properly, or is still being written.
     pub const BINLOG_IN_USE: u16 = 0x1;
-    /// Made up by the sending server; not in its file, never to be counted into a position.
+    /// The server generated the event for this stream. It is not in the binlog file and must not advance the
+    /// position.
     pub const ARTIFICIAL: u16 = 0x20;
     /// A replica that does not know the type may skip the event.
     pub const IGNORABLE: u16 = 0x80;
@@ -70,7 +71,7 @@ pub mod header_flags {
 /// The first 19 bytes of every event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EventHeader {
-    /// When the statement began on the first server, in seconds since 1970; 0 in artificial events.
+    /// The start time of the statement on the originating server, in Unix seconds; 0 in artificial events.
     pub timestamp: u32,
     /// One of [`type_code`], or something newer.
     pub type_code: u8,
@@ -85,7 +86,7 @@ pub struct EventHeader {
 }
 
 impl EventHeader {
-    /// Reads the header at the start of an event; looks at no byte behind it.
+    /// Parses the header in the first 19 bytes of an event.
     pub fn parse(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         Ok(Self {
@@ -98,25 +99,30 @@ impl EventHeader {
         })
     }
 
-    /// Whether the server made the event up for this stream.
+    /// Returns whether the server generated the event for this stream instead of reading it from a binlog
+    /// file.
     pub fn is_artificial(&self) -> bool {
         self.flags & header_flags::ARTIFICIAL != 0
     }
 
-    /// Where the next event begins, when this event says so: artificial ones do not.
+    /// Returns the lower 32 bits of the next event's position, or `None` if this event is artificial or has
+    /// no position.
     pub fn next_position(&self) -> Option<u32> {
         (self.log_pos != 0 && !self.is_artificial()).then_some(self.log_pos)
     }
 
-    /// Lower bits of where the event ends in its file, when the one before it ended `here`; `None` where it is not in the file.
+    /// Returns the lower 32 bits of the event's end position, or `None` if the event does not advance the
+    /// position in the file.
     ///
-    /// Inside transactions MariaDB does not say so (`binlog_legacy_event_pos=OFF`, the default of 11.4 and later), and at a multiple
-    /// of 4 GiB nobody does: there the event begins `here`.
-    pub fn end_bits(&self, here: u64) -> Option<u32> {
-        // A file begins with its format description, and an encrypted one goes on with how: both are sent again later on.
-        let again = here <= 4 || self.type_code == type_code::MARIA_START_ENCRYPTION;
-        let follows = || (here as u32).wrapping_add(self.event_size);
-        self.next_position().or_else(|| (!again && !self.is_artificial()).then(follows))
+    /// `log_pos` is 0 at a multiple of 4 GiB, and inside MariaDB transactions with
+    /// `binlog_legacy_event_pos=OFF` (the default since 11.4). The end is then computed from `previous_end`,
+    /// the end position of the previous event.
+    pub fn end_bits(&self, previous_end: u64) -> Option<u32> {
+        // The format description and START_ENCRYPTION events at the start of a file are also sent when a
+        // stream starts later in the file.
+        let resent = previous_end <= 4 || self.type_code == type_code::MARIA_START_ENCRYPTION;
+        let computed = || (previous_end as u32).wrapping_add(self.event_size);
+        self.next_position().or_else(|| (!resent && !self.is_artificial()).then(computed))
     }
 }
 
@@ -125,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_that_does_not_say_where_it_ends_follows_on_the_one_before() {
+    fn missing_end_position_is_computed_from_the_previous_event() {
         const G4: u64 = 1 << 32;
         let header = |type_code, log_pos, flags| EventHeader {
             timestamp: 1,

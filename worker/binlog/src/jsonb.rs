@@ -15,11 +15,11 @@ use crate::reader::Reader;
 /// Deepest nesting the server accepts.
 pub(crate) const MAX_DEPTH: u32 = 100;
 
-/// Appends the JSON text of a binary document. No bytes at all are the JSON null.
+/// Appends the JSON text of a binary JSON document. Empty input is the JSON `null`.
 ///
 /// # Errors
-/// When the document is damaged. Offsets that share bytes, which the server never writes, are refused
-/// once the text grows beyond what an honest document could print.
+/// Fails if the document is corrupt. Overlapping values, which the server never writes, are rejected once the
+/// text is longer than any valid document of this size could produce.
 pub fn jsonb_to_text(data: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let Some((kind, body)) = data.split_first() else {
         out.extend_from_slice(b"null");
@@ -28,32 +28,32 @@ pub fn jsonb_to_text(data: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> 
     Printer::new(out, data.len()).value(Stored { kind: *kind, body, base: 1 }, 0)
 }
 
-/// As [`jsonb_to_text`], into a new text.
+/// Returns the JSON text of a binary JSON document; see [`jsonb_to_text`].
 pub fn jsonb_to_string(data: &[u8]) -> Result<String, DecodeError> {
     let mut out = Vec::with_capacity(data.len() + data.len() / 2);
     jsonb_to_text(data, &mut out)?;
     String::from_utf8(out).map_err(|e| DecodeError::invalid(e.utf8_error().valid_up_to(), "UTF-8 in JSON"))
 }
 
-/// Prints values, no more than an honest document could hold.
+/// Prints binary JSON as text, and limits the output to what a valid document could produce.
 pub(crate) struct Printer<'o> {
     out: &'o mut Vec<u8>,
     limit: usize,
 }
 
 impl<'o> Printer<'o> {
-    /// For a document of `len` bytes.
+    /// Creates a printer whose output limit suits a binary document of `len` bytes.
     pub(crate) fn new(out: &'o mut Vec<u8>, len: usize) -> Self {
         let limit = out.len().saturating_add(len.saturating_mul(32)).saturating_add(256);
         Self { out, limit }
     }
 
-    /// Prints one value.
+    /// Prints a binary JSON value that is nested `depth` levels deep.
     pub(crate) fn value(&mut self, stored: Stored<'_>, depth: u32) -> Result<(), DecodeError> {
         let Stored { kind, body, base } = stored;
         let mut r = Reader::with_base(body, base);
         if self.out.len() > self.limit {
-            return Err(DecodeError::invalid(base, "JSON: values share bytes"));
+            return Err(DecodeError::invalid(base, "JSON document: its values overlap"));
         }
         match kind {
             0x00..=0x03 => self.container(stored, depth),
@@ -81,9 +81,10 @@ impl<'o> Printer<'o> {
         }
     }
 
+    /// Prints a JSON object or array with its elements.
     fn container(&mut self, stored: Stored<'_>, depth: u32) -> Result<(), DecodeError> {
         if depth >= MAX_DEPTH {
-            return Err(DecodeError::invalid(stored.base, "JSON: nested too deep"));
+            return Err(DecodeError::invalid(stored.base, "JSON document: it is nested too deeply"));
         }
         let mut elements = Elements::open(stored)?;
         let object = elements.is_object();
@@ -101,7 +102,7 @@ impl<'o> Printer<'o> {
         self.out.push(if object { b'{' } else { b'[' });
     }
 
-    /// What stands before an element.
+    /// Prints the comma before an element, unless it is the first, and then its key, if it has one.
     pub(crate) fn separate(&mut self, first: &mut bool, key: Option<&[u8]>) {
         if !std::mem::take(first) {
             self.out.extend_from_slice(b", ");
@@ -116,6 +117,7 @@ impl<'o> Printer<'o> {
         self.out.push(if object { b'}' } else { b']' });
     }
 
+    /// Prints `null`, `true` or `false`. `base` is the offset to report for an invalid `code`.
     fn literal(&mut self, code: u8, base: usize) -> Result<(), DecodeError> {
         self.out.extend_from_slice(match code {
             0 => b"null",
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn self_reference_ends() {
+    fn self_referencing_document_is_rejected() {
         // An array whose elements all point at its own start or at each other.
         let mut doc = vec![0x02, 4, 0, 16, 0];
         for _ in 0..4 {

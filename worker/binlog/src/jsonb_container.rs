@@ -1,20 +1,21 @@
-//! Objects and arrays of binary JSON, one element after the other.
+//! Iterates over the elements of objects and arrays in binary JSON.
 
 use crate::error::DecodeError;
 use crate::reader::Reader;
 
-/// One value where it is stored.
+/// An undecoded value inside a binary JSON document.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stored<'a> {
-    /// Its type byte.
+    /// The type byte.
     pub kind: u8,
-    /// Its bytes, and whatever follows them.
+    /// The bytes of the value, possibly followed by other data.
     pub body: &'a [u8],
     /// Offset of `body` in the document.
     pub base: usize,
 }
 
 impl Stored<'_> {
+    /// Returns whether the value is an object or an array.
     pub(crate) fn is_container(&self) -> bool {
         self.kind <= 0x03
     }
@@ -33,6 +34,7 @@ pub(crate) struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
+    /// Reads the header of a JSON object or array, and positions the iterator at the first element.
     pub(crate) fn open(stored: Stored<'a>) -> Result<Self, DecodeError> {
         let Stored { kind, body, base } = stored;
         let (object, width) = match kind {
@@ -63,7 +65,7 @@ impl<'a> Elements<'a> {
         self.object
     }
 
-    /// The next element, with its key in an object.
+    /// Returns the next element, with its key if the container is an object, or `None` at the end.
     #[allow(clippy::type_complexity)]
     pub(crate) fn advance(&mut self) -> Result<Option<(Option<&'a [u8]>, Stored<'a>)>, DecodeError> {
         if self.left == 0 {
@@ -74,6 +76,7 @@ impl<'a> Elements<'a> {
         Ok(Some((key, self.element()?)))
     }
 
+    /// Reads the next key entry of an object and returns the key to which it points.
     fn key(&mut self) -> Result<&'a [u8], DecodeError> {
         let at = self.keys.offset();
         let offset = self.keys.uint_le(self.width)?;
@@ -83,7 +86,7 @@ impl<'a> Elements<'a> {
             .ok_or_else(|| DecodeError::invalid(at, "JSON key"))
     }
 
-    /// One value entry: the value itself when it fits, its offset otherwise.
+    /// Reads the next value entry, which holds either a small value inline or the offset of the value.
     fn element(&mut self) -> Result<Stored<'a>, DecodeError> {
         let kind = self.values.u8()?;
         let at = self.values.offset();
@@ -101,6 +104,7 @@ impl<'a> Elements<'a> {
     }
 }
 
+/// Returns `body[offset..]`, or `None` if the offset is out of bounds.
 fn slice_from(body: &[u8], offset: u64) -> Option<&[u8]> {
     usize::try_from(offset).ok().and_then(|o| body.get(o..))
 }

@@ -1,7 +1,7 @@
-//! Partial updates of JSON values: the value before, changed step by step, printed.
+//! Applies partial JSON updates to the previous value and prints the result.
 //!
-//! Form (`sql/json_diff.h`): for each step an operation, a path and, unless something is removed, a value in binary
-//! JSON. Only containers on a path are taken apart; everything else stays where it is stored.
+//! Each diff (`sql/json_diff.h`) has an operation, a path and, except for a removal, a value in binary JSON.
+//! Only the containers on a path are parsed; all other values stay in their binary form.
 
 use std::borrow::Cow;
 
@@ -15,16 +15,17 @@ const REPLACE: u8 = 0;
 const INSERT: u8 = 1;
 const REMOVE: u8 = 2;
 
-/// Appends the JSON text of `before` after the steps of `diffs`.
+/// Applies the partial update `diffs` to the binary JSON document `before`, and appends the result as JSON
+/// text.
 ///
 /// # Errors
-/// The bytes are damaged, or a step does not fit the value: the row before was another one.
+/// Fails if the input is corrupt, or if a diff does not apply to `before`.
 pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let total = before.len().saturating_add(diffs.len());
-    // No bytes at all are the JSON null.
+    // Empty input is the JSON `null`.
     let (kind, body) = before.split_first().unwrap_or((&0x04, &[0]));
     let mut root = Node::Stored(Stored { kind: *kind, body, base: 1 });
-    // Each stored element takes bytes of its own, unless values share bytes, which the server never writes.
+    // A document has fewer elements than bytes, unless its values overlap, which the server never writes.
     let mut budget = total;
     let mut r = Reader::new(diffs);
     while !r.is_empty() {
@@ -33,8 +34,9 @@ pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> R
         let len = r.lenenc()?;
         let path_at = r.offset();
         let path = jsonb_path::parse(r.take_u64(len)?, path_at)?;
-        let (last, parents) =
-            path.split_last().ok_or_else(|| DecodeError::invalid(path_at, "path of a JSON diff"))?;
+        let (last, parents) = path
+            .split_last()
+            .ok_or_else(|| DecodeError::invalid(path_at, "path in a partial JSON update"))?;
         let mut parent = &mut root;
         for leg in parents {
             parent = parent.child(leg, &mut budget, path_at)?;
@@ -46,24 +48,26 @@ pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> R
                 parent.insert(last, value, &mut budget, path_at)?;
             }
             REMOVE => parent.remove(last, &mut budget, path_at)?,
-            other => return Err(DecodeError::unsupported(at, "operation on JSON", u64::from(other))),
+            other => {
+                return Err(DecodeError::unsupported(at, "partial JSON update operation", u64::from(other)));
+            }
         }
     }
     root.print(&mut Printer::new(out, total), 0)
 }
 
-/// A value with its type, behind its length.
+/// Reads the value of a diff: a length, a type byte and the binary JSON data.
 fn value<'a>(r: &mut Reader<'a>) -> Result<Node<'a>, DecodeError> {
     let len = r.lenenc()?;
     let at = r.offset();
     let (kind, body) = r
         .take_u64(len)?
         .split_first()
-        .ok_or_else(|| DecodeError::invalid(at, "JSON diff: it has no value"))?;
+        .ok_or_else(|| DecodeError::invalid(at, "partial JSON update: the new value is missing"))?;
     Ok(Node::Stored(Stored { kind: *kind, body, base: at + 1 }))
 }
 
-/// A value, taken apart as far as it was needed.
+/// A JSON value that is parsed only as deeply as the diffs require.
 #[derive(Debug)]
 enum Node<'a> {
     Stored(Stored<'a>),
@@ -73,7 +77,8 @@ enum Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Takes a stored container apart.
+    /// Parses one level of a binary object or array into child nodes. Each element consumes one unit of
+    /// `budget`, which bounds the work for corrupt input.
     fn open(&mut self, budget: &mut usize) -> Result<(), DecodeError> {
         let Self::Stored(stored) = self else { return Ok(()) };
         if !stored.is_container() {
@@ -86,7 +91,7 @@ impl<'a> Node<'a> {
         while let Some((key, element)) = elements.advance()? {
             *budget = budget
                 .checked_sub(1)
-                .ok_or_else(|| DecodeError::invalid(base, "JSON: values share bytes"))?;
+                .ok_or_else(|| DecodeError::invalid(base, "JSON document: its values overlap"))?;
             match key {
                 Some(key) => members.push((Cow::Borrowed(key), Self::Stored(element))),
                 None => cells.push(Self::Stored(element)),
@@ -96,6 +101,7 @@ impl<'a> Node<'a> {
         Ok(())
     }
 
+    /// Returns the member or array cell that `leg` selects. Fails with offset `at` if there is none.
     fn child(&mut self, leg: &Leg<'_>, budget: &mut usize, at: usize) -> Result<&mut Self, DecodeError> {
         self.open(budget)?;
         let found = match (self, leg) {
@@ -110,6 +116,8 @@ impl<'a> Node<'a> {
         found.ok_or_else(|| misfit(at))
     }
 
+    /// Inserts `value` as the member or array cell that `leg` selects. An array index is clamped to the
+    /// array, and an existing member is an error.
     fn insert(
         &mut self,
         leg: &Leg<'a>,
@@ -123,37 +131,39 @@ impl<'a> Node<'a> {
                 let order = |key: &Cow<'_, [u8]>| key.len().cmp(&name.len()).then_with(|| key.cmp(name));
                 match members.binary_search_by(|(key, _)| order(key)) {
                     Ok(_) => return Err(misfit(at)),
-                    Err(place) => members.insert(place, (name.clone(), value)),
+                    Err(index) => members.insert(index, (name.clone(), value)),
                 }
             }
             (Self::Array(cells), Leg::Cell(_) | Leg::FromLast(_)) => {
-                let place = leg.index(cells.len()).unwrap_or(0).min(cells.len());
-                cells.insert(place, value);
+                let index = leg.index(cells.len()).unwrap_or(0).min(cells.len());
+                cells.insert(index, value);
             }
             _ => return Err(misfit(at)),
         }
         Ok(())
     }
 
+    /// Removes the member or array cell that `leg` selects. Fails with offset `at` if there is none.
     fn remove(&mut self, leg: &Leg<'_>, budget: &mut usize, at: usize) -> Result<(), DecodeError> {
         self.open(budget)?;
         match (self, leg) {
             (Self::Object(members), Leg::Member(name)) => {
-                let place = members.iter().position(|(key, _)| key == name).ok_or_else(|| misfit(at))?;
-                members.remove(place);
+                let index = members.iter().position(|(key, _)| key == name).ok_or_else(|| misfit(at))?;
+                members.remove(index);
             }
             (Self::Array(cells), Leg::Cell(_) | Leg::FromLast(_)) => {
-                let place = leg.index(cells.len()).filter(|i| *i < cells.len()).ok_or_else(|| misfit(at))?;
-                cells.remove(place);
+                let index = leg.index(cells.len()).filter(|i| *i < cells.len()).ok_or_else(|| misfit(at))?;
+                cells.remove(index);
             }
             _ => return Err(misfit(at)),
         }
         Ok(())
     }
 
+    /// Prints the node as JSON text. `depth` is its nesting level.
     fn print(&self, printer: &mut Printer<'_>, depth: u32) -> Result<(), DecodeError> {
         if depth > MAX_DEPTH {
-            return Err(DecodeError::invalid(0, "JSON: nested too deep"));
+            return Err(DecodeError::invalid(0, "JSON document: it is nested too deeply"));
         }
         let mut first = true;
         match self {
@@ -180,7 +190,7 @@ impl<'a> Node<'a> {
 }
 
 fn misfit(at: usize) -> DecodeError {
-    DecodeError::invalid(at, "JSON diff: it does not fit the value before it")
+    DecodeError::invalid(at, "partial JSON update: it does not apply to the value in the before image")
 }
 
 #[cfg(test)]
@@ -212,12 +222,12 @@ mod tests {
     const SEVEN: &[u8] = &[0x05, 7, 0];
 
     #[test]
-    fn no_step_changes_nothing() {
+    fn empty_diff_changes_nothing() {
         assert_eq!(changed(&[]).unwrap(), r#"{"a": 1, "b": [true]}"#);
     }
 
     #[test]
-    fn each_step_sees_what_the_one_before_left() {
+    fn diffs_are_applied_in_order() {
         let steps = [
             step(REPLACE, "$.a", Some(SEVEN)),
             step(INSERT, "$.b[0]", Some(b"\x0C\x01x")),
@@ -233,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_an_error() {
+    fn inapplicable_diffs_are_rejected() {
         for wrong in [
             step(REPLACE, "$.c", Some(SEVEN)),
             step(REPLACE, "$", Some(SEVEN)),

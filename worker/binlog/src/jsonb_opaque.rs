@@ -48,7 +48,8 @@ pub(crate) fn write_opaque(
     Ok(())
 }
 
-/// Base64 with a line break after each 76 characters but not at the end, as the server's encoder.
+/// Appends `data` in Base64. Like the server, it breaks the line after every 76 characters, but not at the
+/// end.
 fn push_base64(out: &mut Vec<u8>, data: &[u8]) {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     for (i, chunk) in data.chunks(3).enumerate() {

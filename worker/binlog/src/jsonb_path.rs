@@ -11,12 +11,13 @@ pub(crate) enum Leg<'a> {
     Member(Cow<'a, [u8]>),
     /// A cell of an array, counted from its start.
     Cell(usize),
-    /// A cell of an array, counted from its last.
+    /// A cell of an array, counted backwards from the last cell.
     FromLast(usize),
 }
 
 impl Leg<'_> {
-    /// Index of the cell in an array of `len`; `None` before its start.
+    /// Returns the index that this leg selects in an array of length `len`, or `None` for an object member or
+    /// a cell before the start.
     pub(crate) fn index(&self, len: usize) -> Option<usize> {
         match *self {
             Self::Member(_) => None,
@@ -26,9 +27,9 @@ impl Leg<'_> {
     }
 }
 
-/// Reads a whole path.
+/// Parses a JSON path without wildcards into its legs. `base` is the offset to report in an error.
 pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<Leg<'_>>, DecodeError> {
-    let wrong = || DecodeError::invalid(base, "path of a JSON diff");
+    let wrong = || DecodeError::invalid(base, "path in a partial JSON update");
     let mut rest = path.strip_prefix(b"$").ok_or_else(wrong)?;
     let mut legs = Vec::new();
     while let Some((head, tail)) = rest.split_first() {
@@ -59,6 +60,7 @@ pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<Leg<'_>>, DecodeErro
     Ok(legs)
 }
 
+/// Parses the text between the brackets of a JSON path: `N`, `last` or `last-N`.
 fn cell<'a>(text: &[u8]) -> Option<Leg<'a>> {
     let number = |digits: &[u8]| {
         let plain = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
@@ -71,7 +73,8 @@ fn cell<'a>(text: &[u8]) -> Option<Leg<'a>> {
     }
 }
 
-/// A JSON string after its first quote, and what follows its last.
+/// Unescapes a JSON string whose opening quote has been consumed. Returns the string and the text after the
+/// closing quote, or `None` if it is malformed.
 fn unquote(text: &[u8]) -> Option<(Cow<'_, [u8]>, &[u8])> {
     let plain = text.iter().position(|b| matches!(b, b'"' | b'\\'))?;
     if text[plain] == b'"' {
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_step() {
+    fn parses_every_kind_of_leg() {
         assert_eq!(parse(b"$", 0).unwrap(), []);
         let path = br#"$.a."b c\"\\\u0001"[12][last][last-3].d"#;
         assert_eq!(
@@ -137,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_one_path_is_refused() {
+    fn invalid_and_wildcard_paths_are_rejected() {
         let wrong =
             ["", "a", "$.", "$a", "$[", "$[]", "$[-1]", "$[*]", "$.*", "$**.a", "$.\"a", "$[1]x", "$[+1]"];
         for path in wrong {

@@ -1,6 +1,6 @@
 //! Temporal types as stored before MySQL 5.6 and by MariaDB with `mysql56_temporal_format=OFF`.
 //!
-//! The event does not tell the fraction digits: `decimals` comes from the table's definition. With
+//! The event does not record the fractional digits: `decimals` comes from the table's definition. With
 //! digits, MariaDB stores one big-endian number ("hires" fields of `sql/field.cc`).
 
 use crate::error::DecodeError;
@@ -8,12 +8,13 @@ use crate::reader::Reader;
 use crate::temporal::checked_micros;
 use crate::value::Value;
 
-/// One unit of the last fraction digit, in microseconds.
+/// Returns the value of the last of `decimals` fractional digits, in microseconds.
 fn unit(decimals: u8) -> u64 {
     10u64.pow(6 - u32::from(decimals.min(6)))
 }
 
-/// TIME: a signed 3-byte number hhmmss; hires: microseconds from -838:59:59.999999 - 1 up.
+/// Reads a TIME value in the old format. Without fractional digits it is the signed 3-byte number `hhmmss`.
+/// Otherwise it counts fractional units, offset by 839 hours to make it positive.
 pub(crate) fn time<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
     let at = r.offset();
     let fsp = decimals.min(6);
@@ -49,7 +50,8 @@ pub(crate) fn time<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, De
     })
 }
 
-/// DATETIME: a number YYYYMMDDhhmmss of 8 bytes; hires: the parts packed in mixed radix.
+/// Reads a DATETIME value in the old format. Without fractional digits it is the 8-byte number
+/// `YYYYMMDDhhmmss`. Otherwise its parts are packed in mixed radix.
 pub(crate) fn datetime<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
     let at = r.offset();
     let fsp = decimals.min(6);
@@ -89,7 +91,8 @@ pub(crate) fn datetime<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>
     })
 }
 
-/// TIMESTAMP: 4 bytes little-endian; hires: 4 bytes big-endian and the fraction.
+/// Reads a TIMESTAMP value in the old format: 4 little-endian bytes or, with fractional digits, 4 big-endian
+/// bytes and the fraction.
 pub(crate) fn timestamp<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
     let fsp = decimals.min(6);
     if fsp == 0 {

@@ -3,35 +3,36 @@ use std::{cmp::Ordering, fmt};
 
 use serde::{Deserialize, Serialize};
 
-/// A file of a server's binlog and an offset in it. The field names are part of stored formats.
+/// A binlog file name and an offset in the file. The field names are part of stored formats.
 ///
-/// Positions of one server are ordered as they were written: by the number in the file's name (`bin.999999` comes before
-/// `bin.1000000`), then by offset. The empty file name, which stands for no position, comes before all others. Positions of two
-/// servers can't be compared: whoever may have both looks at the servers first.
+/// Positions of one server are ordered by the file's sequence number (`bin.999999` precedes `bin.1000000`),
+/// and then by offset. An empty file name means "no position" and sorts first. Positions of different servers
+/// are not comparable, so the caller must compare the servers first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BinlogPosition {
     pub file: String,
     pub pos: u64,
 }
 
-/// A position and the transactions before it.
+/// A binlog position and the GTID set of the transactions before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BinlogLocation {
     #[serde(flatten)]
     pub position: BinlogPosition,
-    /// In the server's own text form; empty where it writes no GTIDs, or they are not known.
+    /// The GTID set in the server's text format. It is empty if GTIDs are off or unknown.
     #[serde(default)]
     pub gtids: String,
 }
 
-/// Base and number of a binlog file's name.
+/// Splits a binlog file name such as `bin.000003` into its base name and sequence number. Returns `None` if
+/// there is no numeric suffix.
 pub fn split_file_name(file: &str) -> Option<(&str, u64)> {
     let (base, number) = file.rsplit_once('.')?;
     let digits = number.bytes().all(|b| b.is_ascii_digit());
     if digits { Some((base, number.parse().ok()?)) } else { None }
 }
 
-/// Number of a binlog file; 0 for a name without one.
+/// Returns the sequence number in a binlog file name, or 0 if it has none.
 pub fn file_number(file: &str) -> u64 {
     split_file_name(file).map_or(0, |(_, number)| number)
 }
@@ -41,17 +42,17 @@ impl BinlogPosition {
         Self { file: file.into(), pos }
     }
 
-    /// Whether it stands for no position.
+    /// Returns whether the file name is empty, which means "no position".
     pub fn is_none(&self) -> bool {
         self.file.is_empty()
     }
 
-    /// For people, in DM's form: `(file, pos)`. Empty where there is no position.
+    /// Formats the position for users as DM does: `(file, pos)`. Returns an empty string for "no position".
     pub fn text(&self) -> String {
         if self.is_none() { String::new() } else { format!("({}, {})", self.file, self.pos) }
     }
 
-    /// Number of the binlog file, 0 when there is none.
+    /// Returns the sequence number of the binlog file, or 0 if it has none.
     pub fn file_number(&self) -> u64 {
         file_number(&self.file)
     }
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_read_back() {
+    fn text_round_trips() {
         let position = BinlogPosition::new("my:bin.000003", 4711);
         assert_eq!(position.text(), "(my:bin.000003, 4711)");
         assert_eq!(BinlogPosition::parse(&position.text()).as_ref(), Some(&position));

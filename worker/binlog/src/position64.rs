@@ -1,14 +1,16 @@
-//! 64-bit positions: events tell only the lower 32 bits of where they end, and one large transaction can make a file of any size.
+//! Reconstructs 64-bit binlog positions. An event has only the lower 32 bits of its end position, but a large
+//! transaction can grow a file beyond 4 GiB.
 
-/// The last position that 32 bits can tell. A server can't be asked for a later one.
+/// The largest position that fits in 32 bits. A dump command cannot request a later position.
 pub const LAST_32_BIT_POSITION: u64 = u32::MAX as u64;
 
-/// The first position from `from` on that ends in these 32 bits.
+/// Returns the first position at or after `from` whose lower 32 bits are `bits`.
 pub fn position_after(from: u64, bits: u32) -> u64 {
     from + u64::from(bits.wrapping_sub(from as u32))
 }
 
-/// The last position up to `end` that ends in these 32 bits: of an event in a transaction that ends there and is less than 4 GiB long.
+/// Returns the last position at or before `end` whose lower 32 bits are `bits`. This locates an event in a
+/// transaction that ends at `end` and is smaller than 4 GiB.
 pub fn position_before(end: u64, bits: u32) -> u64 {
     end.saturating_sub(u64::from((end as u32).wrapping_sub(bits)))
 }
@@ -18,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_go_on_behind_4_gib() {
+    fn positions_continue_beyond_4_gib() {
         const G4: u64 = 1 << 32;
         for (from, bits, end) in [
             (4, 100, 100),

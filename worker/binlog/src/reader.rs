@@ -15,12 +15,13 @@ impl<'a> Reader<'a> {
         Self { data, pos: 0, base: 0 }
     }
 
-    /// A reader whose offsets are counted from `base` bytes before `data`.
+    /// Creates a reader for `data`, which starts at offset `base` of the event. Errors report offsets in the
+    /// event.
     pub(crate) fn with_base(data: &'a [u8], base: usize) -> Self {
         Self { data, pos: 0, base }
     }
 
-    /// Offset for error messages.
+    /// Returns the current offset in the event, for error messages.
     pub(crate) fn offset(&self) -> usize {
         self.base + self.pos
     }
@@ -33,6 +34,7 @@ impl<'a> Reader<'a> {
         self.remaining() == 0
     }
 
+    /// Consumes and returns the next `len` bytes. Fails if fewer remain.
     #[inline]
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         match self.data.get(self.pos..).and_then(|rest| rest.get(..len)) {
@@ -44,11 +46,13 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Creates the error for a read of `wanted` bytes beyond the end of the data.
     #[cold]
     fn truncated(&self, wanted: u64) -> DecodeError {
         DecodeError::new(self.offset(), DecodeErrorKind::Truncated { wanted, left: self.remaining() })
     }
 
+    /// Consumes and returns the next `len` bytes, like [`Self::take`] but for a 64-bit length.
     pub(crate) fn take_u64(&mut self, len: u64) -> Result<&'a [u8], DecodeError> {
         match usize::try_from(len) {
             Ok(len) => self.take(len),
@@ -56,13 +60,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Everything that is left.
+    /// Consumes and returns all remaining bytes.
     pub(crate) fn rest(&mut self) -> &'a [u8] {
         let slice = &self.data[self.pos..];
         self.pos = self.data.len();
         slice
     }
 
+    /// Reads the next `N` bytes into an array.
     #[inline]
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let mut out = [0u8; N];
@@ -96,21 +101,21 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A little-endian number of `len` bytes, `len <= 8`.
+    /// Reads a little-endian number of `len` bytes, `len <= 8`.
     #[inline]
     pub(crate) fn uint_le(&mut self, len: usize) -> Result<u64, DecodeError> {
         let bytes = self.take(len)?;
         Ok(bytes.iter().rev().fold(0u64, |n, b| (n << 8) | u64::from(*b)))
     }
 
-    /// A big-endian number of `len` bytes, `len <= 8`.
+    /// Reads a big-endian number of `len` bytes, `len <= 8`.
     #[inline]
     pub(crate) fn uint_be(&mut self, len: usize) -> Result<u64, DecodeError> {
         let bytes = self.take(len)?;
         Ok(bytes.iter().fold(0u64, |n, b| (n << 8) | u64::from(*b)))
     }
 
-    /// A length-encoded integer of the client protocol.
+    /// Reads a length-encoded integer of the client protocol.
     pub(crate) fn lenenc(&mut self) -> Result<u64, DecodeError> {
         let at = self.offset();
         match self.u8()? {
@@ -122,8 +127,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A variable-length integer of MySQL's serialization library: the trailing ones of the first
-    /// byte count the bytes that follow.
+    /// Reads a variable-length integer of MySQL's serialisation library. The number of trailing 1 bits in the
+    /// first byte is the number of bytes that follow.
     pub(crate) fn varlen(&mut self) -> Result<u64, DecodeError> {
         let first = self.data.get(self.pos).copied().ok_or_else(|| self.truncated(1))?;
         let ones = first.trailing_ones() as usize;
@@ -135,14 +140,14 @@ impl<'a> Reader<'a> {
         Ok(raw >> (ones + 1))
     }
 
-    /// As [`Reader::varlen`], signed: the lowest bit is the sign.
+    /// Reads a signed variable-length integer, whose lowest bit is the sign; see [`Reader::varlen`].
     pub(crate) fn varlen_signed(&mut self) -> Result<i64, DecodeError> {
         let raw = self.varlen()?;
         let magnitude = (raw >> 1) as i64;
         Ok(if raw & 1 == 0 { magnitude } else { -magnitude - 1 })
     }
 
-    /// The bytes before the next NUL, which is consumed.
+    /// Reads a NUL-terminated string and returns it without the NUL.
     pub(crate) fn nul_terminated(&mut self) -> Result<&'a [u8], DecodeError> {
         let rest = &self.data[self.pos..];
         let len = rest.iter().position(|b| *b == 0).ok_or_else(|| self.truncated(rest.len() as u64 + 1))?;

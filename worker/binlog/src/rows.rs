@@ -10,7 +10,7 @@ use crate::rows_cursor::{ColumnHint, Row, RowCursor};
 use crate::rows_image::ColumnSet;
 use crate::table_map::TableMap;
 
-/// Flag of a row event: the statement ends with it and the table numbers lose their meaning.
+/// The flag of a statement's last row event, after which the table ids are no longer valid.
 const STMT_END: u16 = 1;
 
 /// What a row event does.
@@ -24,12 +24,12 @@ pub enum RowsKind {
     Delete,
 }
 
-/// A row event. Values are decoded only when its rows are walked.
+/// A row event. Its values are decoded only when the caller iterates over the rows.
 #[derive(Debug, Clone)]
 pub struct RowsEvent<'a> {
     /// What happened to the rows.
     pub kind: RowsKind,
-    /// Number of the table.
+    /// The table id from the TABLE_MAP event.
     pub table_id: u64,
     /// Flags as sent: 1 the statement's end, 2 no foreign key checks, 4 no unique checks.
     pub flags: u16,
@@ -39,22 +39,23 @@ pub struct RowsEvent<'a> {
     pub columns_before: Option<ColumnSet>,
     /// Columns of the after images, of WRITE and UPDATE.
     pub columns_after: Option<ColumnSet>,
-    /// JSON values of the after images may be changes of the value before (PARTIAL_UPDATE_ROWS).
+    /// Whether JSON values in the after images may be diffs against the before image (PARTIAL_UPDATE_ROWS).
     partial: bool,
     data: &'a [u8],
     data_offset: usize,
-    /// Of compressed row images, once somebody has walked them.
+    /// The row images of a compressed event, decompressed on first use. `None` if the event is not
+    /// compressed.
     expanded: Option<OnceLock<Result<Vec<u8>, DecodeError>>>,
-    /// Why it has no rows to walk.
+    /// The error that prevents reading the rows, deferred until a caller requests them.
     unreadable: Option<DecodeError>,
 }
 
 impl<'a> RowsEvent<'a> {
-    /// Reads an event that a [`crate::Decoder`] has given before, from its bytes without their checksum. Its table was found then, by what the
-    /// statement's events said before it.
+    /// Decodes a row event again from its raw bytes without the checksum. `table` is the table map that a
+    /// [`crate::Decoder`] found for the event the first time.
     ///
     /// # Errors
-    /// The bytes are not those of a row event.
+    /// Fails if the bytes are not a row event.
     pub fn of_table(event: &'a [u8], table: Arc<TableMap>) -> Result<Self, DecodeError> {
         let header = EventHeader::parse(event)?;
         let mut body = Reader::with_base(event.get(HEADER_LEN..).unwrap_or_default(), HEADER_LEN);
@@ -62,12 +63,13 @@ impl<'a> RowsEvent<'a> {
         Self::decode(&mut body, header.type_code, head, table)
     }
 
-    /// Reads number and flags at the start of the body.
+    /// Reads the table id and the flags at the start of a row event's body.
     pub(crate) fn decode_head(r: &mut Reader<'a>) -> Result<(u64, u16), DecodeError> {
         Ok((r.uint_le(6)?, r.u16()?))
     }
 
-    /// Reads the rest of the body. Who walks the rows is told what can't be read: nobody may want them.
+    /// Decodes the body of a row event after `head`, the table id and flags. Errors in the row data are
+    /// deferred until the rows are read, because the caller may not need this table.
     pub(crate) fn decode(
         r: &mut Reader<'a>,
         type_code: u8,
@@ -93,6 +95,7 @@ impl<'a> RowsEvent<'a> {
         Ok(event)
     }
 
+    /// Reads the column bitmaps and records where the row images start, without decoding them.
     fn images(&mut self, r: &mut Reader<'a>, version2: bool, compressed: bool) -> Result<(), DecodeError> {
         if let Some(error) = &self.table.unreadable {
             return Err(error.clone());
@@ -105,7 +108,7 @@ impl<'a> RowsEvent<'a> {
         let at = r.offset();
         let columns = self.table.columns.len();
         if r.lenenc()? != columns as u64 {
-            return Err(DecodeError::invalid(at, "count of columns: it differs from the table map's"));
+            return Err(DecodeError::invalid(at, "column count: the row event and its table map differ"));
         }
         let first = ColumnSet::read(r, columns)?;
         let (before, after) = match self.kind {
@@ -119,7 +122,7 @@ impl<'a> RowsEvent<'a> {
         Ok(())
     }
 
-    /// How many rows there are, for who wants nothing else of them; what can't be read counts as one.
+    /// Returns the number of rows in the event. An undecodable remainder counts as one row.
     pub fn count(&self) -> u64 {
         let mut cursor = self.cursor(&[]);
         let mut count = 0;
@@ -132,13 +135,13 @@ impl<'a> RowsEvent<'a> {
         }
     }
 
-    /// Whether the statement ends with this event.
+    /// Returns whether the statement ends with this event.
     pub fn ends_statement(&self) -> bool {
         self.flags & STMT_END != 0
     }
 
-    /// Walks the rows with reused buffers. `hints` holds, by column, what the table's definition knows
-    /// and the event may not; it may be empty or shorter than the table.
+    /// Returns a cursor over the rows that reuses its buffers. `hints` supplies, by column, facts from the
+    /// table definition that the event may lack. It may be empty or shorter than the table.
     pub fn cursor<'r>(&'r self, hints: &[ColumnHint]) -> RowCursor<'r> {
         let (reader, error) = match &self.expanded {
             None => (Reader::with_base(self.data, self.data_offset), None),
@@ -152,7 +155,7 @@ impl<'a> RowsEvent<'a> {
         RowCursor::new(reader, &self.table, (before, after), self.partial, hints, error)
     }
 
-    /// Walks the rows, each in buffers of its own. Ends after the first error.
+    /// Returns an iterator that allocates each row separately. It ends after the first error.
     pub fn rows<'r>(
         &'r self,
         hints: &[ColumnHint],
@@ -168,7 +171,8 @@ impl<'a> RowsEvent<'a> {
     }
 }
 
-/// Kind, whether it has version 2's extra data, whether it is compressed.
+/// Returns, for a row event type, its kind, whether it has the extra data of version 2, and whether it is
+/// compressed. Returns `None` for other event types.
 pub(crate) fn classify(type_code: u8) -> Option<(RowsKind, bool, bool)> {
     Some(match type_code {
         code::WRITE_ROWS_V1 => (RowsKind::Write, false, false),
@@ -187,7 +191,7 @@ pub(crate) fn classify(type_code: u8) -> Option<(RowsKind, bool, bool)> {
     })
 }
 
-/// Whether a row event with these flags ends its statement.
+/// Returns whether a row event with these flags ends its statement.
 pub(crate) fn ends_statement(flags: u16) -> bool {
     flags & STMT_END != 0
 }

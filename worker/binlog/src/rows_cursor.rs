@@ -1,4 +1,4 @@
-//! Walking the rows of a row event.
+//! Iterates over the rows of a row event.
 
 use crate::error::DecodeError;
 use crate::reader::Reader;
@@ -7,7 +7,7 @@ use crate::rows_partial::read_partial_image;
 use crate::table_map::TableMap;
 use crate::value::Value;
 
-/// What a table's definition knows of a column and its events may not tell.
+/// Facts about a column that come from the table definition, because the binlog may lack them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ColumnHint {
     /// UNSIGNED; used when the table map has no signedness (MariaDB's default).
@@ -27,7 +27,7 @@ pub struct Row<'r> {
     pub after: Option<Vec<Option<Value<'r>>>>,
 }
 
-/// Walks the rows of one event, reusing its buffers.
+/// A cursor over the rows of one event, which reuses its buffers.
 #[derive(Debug)]
 pub struct RowCursor<'r> {
     reader: Reader<'r>,
@@ -36,16 +36,18 @@ pub struct RowCursor<'r> {
     visible: usize,
     before: Option<&'r ColumnSet>,
     after: Option<&'r ColumnSet>,
-    /// After images may hold parts of values only.
+    /// Whether the after images may contain partial JSON updates.
     partial: bool,
     /// The event holds one row that takes no bytes, and it has not been returned yet.
     empty_row: bool,
     row: Row<'r>,
-    /// There is nothing to walk.
+    /// The event's deferred error, which is returned instead of any row.
     error: Option<DecodeError>,
 }
 
 impl<'r> RowCursor<'r> {
+    /// Creates a cursor over the row images in `reader`. `before` and `after` are the columns present in each
+    /// image. If `error` is set, the cursor returns only that error.
     pub(crate) fn new(
         reader: Reader<'r>,
         table: &'r TableMap,
@@ -77,7 +79,7 @@ impl<'r> RowCursor<'r> {
         Self { reader, plan, visible, before, after, partial, empty_row, row, error }
     }
 
-    /// The next row; `None` after the last. After an error the cursor is of no more use.
+    /// Decodes and returns the next row, or `None` after the last row. The cursor is unusable after an error.
     pub fn advance(&mut self) -> Result<Option<&Row<'r>>, DecodeError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
@@ -102,8 +104,8 @@ impl<'r> RowCursor<'r> {
             }
         }
         if self.reader.offset() == at {
-            // No column in any image: the row takes no bytes, so what is left cannot be rows.
-            return Err(DecodeError::invalid(at, "row image: bytes behind rows without columns"));
+            // A row without columns takes no bytes, so the remaining bytes cannot be rows.
+            return Err(DecodeError::invalid(at, "row event: it has row data but no columns"));
         }
         for image in [&mut self.row.before, &mut self.row.after].into_iter().flatten() {
             image.truncate(self.visible);

@@ -15,6 +15,7 @@ pub struct ColumnSet {
 }
 
 impl ColumnSet {
+    /// Reads the bitmap of present columns for a table with `columns` columns.
     pub(crate) fn read(r: &mut Reader<'_>, columns: usize) -> Result<Self, DecodeError> {
         let bits: Box<[u8]> = r.take(columns.div_ceil(8))?.into();
         let mut set = Self { bits, columns, present: 0 };
@@ -22,24 +23,24 @@ impl ColumnSet {
         Ok(set)
     }
 
-    /// Whether the column is in the image.
+    /// Returns whether the column is in the image.
     #[inline]
     pub fn contains(&self, column: usize) -> bool {
         self.bits.get(column / 8).is_some_and(|b| b & (1 << (column % 8)) != 0)
     }
 
-    /// How many columns are in the image.
+    /// Returns the number of columns in the image.
     pub fn present(&self) -> usize {
         self.present
     }
 
-    /// Whether all columns are in the image (`binlog_row_image=FULL`).
+    /// Returns whether all columns are in the image (`binlog_row_image=FULL`).
     pub fn is_full(&self) -> bool {
         self.present == self.columns
     }
 }
 
-/// How one column is read.
+/// The parameters for decoding the values of one column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ColumnPlan {
     pub kind: ColumnType,
@@ -47,7 +48,8 @@ pub(crate) struct ColumnPlan {
     pub old_decimals: u8,
 }
 
-/// A bitmap of NULLs over the columns present, then their values.
+/// Decodes one row image into `values`, with `None` for each column that is not in `set`. The image consists
+/// of a NULL bitmap for the present columns and their values.
 #[inline]
 pub(crate) fn read_image<'r>(
     r: &mut Reader<'r>,

@@ -1,4 +1,5 @@
-//! After images of PARTIAL_UPDATE_ROWS events: JSON values may come as changes of the value before.
+//! Decodes the after images of PARTIAL_UPDATE_ROWS events, in which a JSON value may be a diff against the
+//! before image.
 
 use crate::column::ColumnType;
 use crate::error::{DecodeError, DecodeErrorKind};
@@ -10,7 +11,9 @@ use crate::value_decode::read_value;
 /// Bit of a row's options: a bitmap of the table's JSON columns follows.
 const PARTIAL_JSON: u64 = 1;
 
-/// Options, bitmap of partial columns, bitmap of NULLs over the columns present, then their values.
+/// Decodes the after image of a partial update into `values`, pairing each JSON diff with its value in
+/// `before`. The image consists of the row options, a bitmap of partial columns, a NULL bitmap and the
+/// values.
 pub(crate) fn read_partial_image<'r>(
     r: &mut Reader<'r>,
     plan: &[ColumnPlan],
@@ -27,7 +30,7 @@ pub(crate) fn read_partial_image<'r>(
     let is_json = |column: &ColumnPlan| matches!(column.kind, ColumnType::Json { .. });
     let bits = match options {
         0 => &[][..],
-        // One for each JSON column of the table, present or not.
+        // The bitmap has one bit for each JSON column of the table, even if the column is not in the image.
         _ => r.take(plan.iter().filter(|c| is_json(c)).count().div_ceil(8))?,
     };
     let bit = |bits: &[u8], i: usize| bits.get(i / 8).is_some_and(|b| b & (1 << (i % 8)) != 0);

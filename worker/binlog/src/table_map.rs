@@ -1,4 +1,4 @@
-//! TABLE_MAP events: which table a number stands for, and how its rows are read.
+//! TABLE_MAP events, which map a table id to a table name and column types.
 
 use crate::column::{ColumnMeta, ColumnType};
 use crate::error::DecodeError;
@@ -6,13 +6,13 @@ use crate::flavor::Flavor;
 use crate::reader::Reader;
 use crate::table_metadata::{self, KeyPart};
 
-/// Most columns a table can have on either server.
+/// The maximum number of columns in a MySQL or MariaDB table.
 const MAX_COLUMNS: u64 = 4096;
 
-/// A table as one statement's events know it.
+/// The name and the columns of a table, as logged for one statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableMap {
-    /// Number used by the row events of the statement.
+    /// The id by which the statement's row events refer to the table.
     pub table_id: u64,
     /// Flags as sent.
     pub flags: u16,
@@ -24,24 +24,26 @@ pub struct TableMap {
     pub columns: Box<[ColumnMeta]>,
     /// Primary key in key order (with `binlog_row_metadata=FULL` and a primary key).
     pub primary_key: Option<Box<[KeyPart]>>,
-    /// Why the columns can't be read, which are none then. It concerns only those who want the table's rows.
+    /// The error if the column types could not be decoded, in which case `columns` is empty. It affects only
+    /// callers that need the table's rows.
     pub unreadable: Option<DecodeError>,
-    /// Why nothing is taken from what the source logs beside the columns' types.
+    /// The error if the optional metadata could not be decoded, in which case all of it is ignored.
     pub unread_metadata: Option<DecodeError>,
 }
 
 impl TableMap {
-    /// Schema name for messages.
+    /// Returns the schema name for messages, replacing invalid UTF-8.
     pub fn schema_lossy(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.schema)
     }
 
-    /// Table name for messages.
+    /// Returns the table name for messages, replacing invalid UTF-8.
     pub fn table_lossy(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.table)
     }
 
-    /// Decodes an event's body, as a server of this flavor writes it.
+    /// Decodes the body of a TABLE_MAP event. Errors in the columns or the optional metadata are stored in
+    /// the result instead of being returned.
     pub(crate) fn decode(r: &mut Reader<'_>, flavor: Flavor) -> Result<Self, DecodeError> {
         let mut map = Self {
             table_id: r.uint_le(6)?,
@@ -71,11 +73,12 @@ impl TableMap {
     }
 }
 
+/// Reads the type, the type metadata and the nullability of each column in a table map.
 fn columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
     let at = r.offset();
     let count = r.lenenc()?;
     if count > MAX_COLUMNS {
-        return Err(DecodeError::invalid(at, "count of columns"));
+        return Err(DecodeError::invalid(at, "column count in the table map"));
     }
     let types = r.take_u64(count)?;
     let meta_len = r.lenenc()?;
@@ -91,14 +94,14 @@ fn columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
     Ok(columns.into_boxed_slice())
 }
 
-/// A name: one byte of length, the bytes, a zero.
+/// Reads a database or table name, which has a one-byte length and a terminating NUL.
 fn name(r: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
     let len = usize::from(r.u8()?);
     let bytes = r.take(len)?;
     let at = r.offset();
     match r.u8()? {
         0 => Ok(bytes.into()),
-        _ => Err(DecodeError::invalid(at, "end of a name")),
+        _ => Err(DecodeError::invalid(at, "terminator of a database or table name")),
     }
 }
 

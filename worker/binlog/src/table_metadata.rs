@@ -14,8 +14,8 @@ pub struct KeyPart {
     pub prefix: u32,
 }
 
-/// Reads what the fields say of the columns into them, and returns the primary key. Unknown field types are skipped:
-/// newer servers add some.
+/// Reads the optional metadata of a table map into `columns`, and returns the primary key if it was logged.
+/// Skips unknown field types, which newer servers may add.
 pub(crate) fn read(
     r: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
@@ -62,7 +62,7 @@ pub(crate) fn read(
                     let at = field.offset();
                     let n = field.lenenc()?;
                     column.vector_dimensions =
-                        Some(u32::try_from(n).map_err(|_| DecodeError::invalid(at, "dimensions"))?);
+                        Some(u32::try_from(n).map_err(|_| DecodeError::invalid(at, "VECTOR dimensions"))?);
                 }
             }
             _ => {}
@@ -71,12 +71,13 @@ pub(crate) fn read(
     Ok(key)
 }
 
-/// Bit `i`, the highest bit of a byte first; `None` behind the end.
+/// Returns bit `i` of a bitmap whose most significant bits come first, or `None` if `i` is out of range.
 fn msb_bit(bits: &[u8], i: usize) -> Option<bool> {
     bits.get(i / 8).map(|b| b & (0x80 >> (i % 8)) != 0)
 }
 
-/// One bit per numeric column, YEAR among them; 1 is UNSIGNED.
+/// Reads the SIGNEDNESS field into `columns`. It has one bit per numeric or YEAR column, and 1 means
+/// UNSIGNED.
 fn signedness(field: &mut Reader<'_>, columns: &mut [ColumnMeta]) -> Result<(), DecodeError> {
     let at = field.offset();
     let bits = field.rest();
@@ -87,14 +88,15 @@ fn signedness(field: &mut Reader<'_>, columns: &mut [ColumnMeta]) -> Result<(), 
     Ok(())
 }
 
-/// The most frequent collation, then (index among the columns concerned, collation) of the others.
+/// Reads a DEFAULT_CHARSET field into the columns that `applies_to` selects. The field has the most frequent
+/// collation, followed by exceptions as pairs of an index among these columns and a collation.
 fn default_charset(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
-    concerned: impl Fn(ColumnType) -> bool,
+    applies_to: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
     let default = narrow(field)?;
-    let mut chosen: Vec<&mut ColumnMeta> = columns.iter_mut().filter(|c| concerned(c.kind)).collect();
+    let mut chosen: Vec<&mut ColumnMeta> = columns.iter_mut().filter(|c| applies_to(c.kind)).collect();
     for column in &mut chosen {
         column.charset = Some(default);
     }
@@ -105,35 +107,38 @@ fn default_charset(
         let column = usize::try_from(index)
             .ok()
             .and_then(|i| chosen.get_mut(i))
-            .ok_or_else(|| DecodeError::invalid(at, "column of a charset"))?;
+            .ok_or_else(|| DecodeError::invalid(at, "column index in the character set metadata"))?;
         column.charset = Some(charset);
     }
     Ok(())
 }
 
-/// One collation per column concerned.
+/// Reads a COLUMN_CHARSET field, which has one collation for each column that `applies_to` selects.
 fn column_charset(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
-    concerned: impl Fn(ColumnType) -> bool,
+    applies_to: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
-    for column in columns.iter_mut().filter(|c| concerned(c.kind)) {
+    for column in columns.iter_mut().filter(|c| applies_to(c.kind)) {
         column.charset = Some(narrow(field)?);
     }
-    // They may all be of other columns then.
+    // If entries are left over, any collation may have been assigned to the wrong column.
     match field.is_empty() {
         true => Ok(()),
-        false => Err(DecodeError::invalid(field.offset(), "charsets: more than columns that have one")),
+        false => Err(DecodeError::invalid(
+            field.offset(),
+            "character set metadata: it has more entries than there are character columns",
+        )),
     }
 }
 
-/// Per column concerned: the count of labels, then each as a string.
+/// Reads the ENUM or SET labels of each column that `applies_to` selects.
 fn labels(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
-    concerned: impl Fn(ColumnType) -> bool,
+    applies_to: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
-    for column in columns.iter_mut().filter(|c| concerned(c.kind)) {
+    for column in columns.iter_mut().filter(|c| applies_to(c.kind)) {
         let count = field.lenenc()?;
         let mut list = Vec::new();
         for _ in 0..count {
@@ -144,6 +149,8 @@ fn labels(
     Ok(())
 }
 
+/// Reads the primary key field of a table map with `columns` columns. With `prefixes`, each key part has a
+/// prefix length.
 fn primary_key(
     field: &mut Reader<'_>,
     columns: usize,

@@ -4,20 +4,21 @@ use crate::error::DecodeError;
 use crate::reader::Reader;
 use crate::value::Value;
 
-/// Microseconds of the unit in which 0, 1, 2 or 3 fraction bytes count.
+/// The unit of a fraction that is stored in 0, 1, 2 or 3 bytes, in microseconds.
 const UNITS: [u32; 4] = [0, 10_000, 100, 1];
 
+/// Returns the number of bytes that store `fsp` fractional digits.
 fn fraction_bytes(fsp: u8) -> usize {
     usize::from(fsp.min(6)).div_ceil(2)
 }
 
-/// Hours, minutes, seconds of the packed 10+6+6 bits.
+/// Unpacks hours (10 bits), minutes (6 bits) and seconds (6 bits).
 fn hms(packed: u64) -> (u16, u8, u8) {
     (((packed >> 12) & 0x3FF) as u16, ((packed >> 6) & 0x3F) as u8, (packed & 0x3F) as u8)
 }
 
-/// TIME: one signed number of 24 bits and the fraction behind it, offset to be positive. Reading the
-/// number whole gives negative fractions their right borrow.
+/// Reads a TIME value: a signed 24-bit number followed by the fraction, offset to be positive. Both are read
+/// as one number, so that a negative fraction borrows correctly.
 #[inline]
 pub(crate) fn time<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let n = fraction_bytes(fsp);
@@ -28,7 +29,8 @@ pub(crate) fn time<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeE
     Ok(Value::Time { negative: raw < 0, h, m, s, micros: checked_micros(r, micros)?, fsp })
 }
 
-/// DATETIME: 1 bit sign, 17 bits year*13+month, 5 day, 5 hour, 6 minute, 6 second, the fraction.
+/// Reads a DATETIME value: the sign (1 bit), `year * 13 + month` (17), day (5), hour (5), minute (6), second
+/// (6) and the fraction.
 #[inline]
 pub(crate) fn datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let at = r.offset();
@@ -54,7 +56,7 @@ pub(crate) fn datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, Dec
     })
 }
 
-/// TIMESTAMP: seconds big-endian, the fraction.
+/// Reads a TIMESTAMP value: big-endian Unix seconds, followed by the fraction.
 #[inline]
 pub(crate) fn timestamp<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let n = fraction_bytes(fsp);
@@ -63,6 +65,7 @@ pub(crate) fn timestamp<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, De
     Ok(Value::Timestamp { secs, micros: checked_micros(r, micros)?, fsp })
 }
 
+/// Returns `micros` if it is less than one second, and otherwise an error at the reader's offset.
 #[inline]
 pub(crate) fn checked_micros(r: &Reader<'_>, micros: u32) -> Result<u32, DecodeError> {
     if micros < 1_000_000 {
@@ -72,7 +75,7 @@ pub(crate) fn checked_micros(r: &Reader<'_>, micros: u32) -> Result<u32, DecodeE
     }
 }
 
-/// DATE: 3 bytes little-endian, 15 bits year, 4 month, 5 day.
+/// Reads a DATE value from 3 little-endian bytes: year (15 bits), month (4) and day (5).
 #[inline]
 pub(crate) fn date<'a>(r: &mut Reader<'a>) -> Result<Value<'a>, DecodeError> {
     let raw = r.uint_le(3)?;
@@ -83,7 +86,7 @@ pub(crate) fn date<'a>(r: &mut Reader<'a>) -> Result<Value<'a>, DecodeError> {
 mod tests {
     use super::*;
 
-    /// As the server stores it (`my_time_packed_to_binary`).
+    /// Encodes a TIME value as the server does in `my_time_packed_to_binary`.
     fn stored(negative: bool, h: i64, m: i64, s: i64, micros: i64, fsp: u8) -> Vec<u8> {
         let mut nr = (((h << 12) | (m << 6) | s) << 24) + micros;
         if negative {

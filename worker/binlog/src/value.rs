@@ -11,7 +11,7 @@ use crate::reader::Reader;
 pub enum Value<'a> {
     /// NULL.
     Null,
-    /// A signed integer, or YEAR-less small integers of any width.
+    /// A signed integer of any width.
     Int(i64),
     /// An unsigned integer.
     UInt(u64),
@@ -24,7 +24,7 @@ pub enum Value<'a> {
     /// Character and binary strings, TEXT and BLOB: the stored bytes. BINARY(n) comes without its
     /// trailing zero bytes.
     Bytes(&'a [u8]),
-    /// A value of a MariaDB COMPRESSED column that is compressed: expand with [`inflate_column`].
+    /// A compressed value of a MariaDB COMPRESSED column, which [`inflate_column`] decompresses.
     CompressedBytes(&'a [u8]),
     /// BIT.
     Bit(u64),
@@ -88,8 +88,8 @@ pub enum Value<'a> {
     },
     /// MySQL's binary JSON: print with [`crate::jsonb_to_text`].
     Json(&'a [u8]),
-    /// A JSON value of a partial update: the value before and what was changed in it; print with
-    /// [`crate::changed_json_to_text`].
+    /// A partial JSON update: the previous value and its diffs. [`crate::changed_json_to_text`] prints the
+    /// new value.
     ChangedJson {
         /// MySQL's binary JSON.
         before: &'a [u8],
@@ -102,10 +102,10 @@ pub enum Value<'a> {
     Vector(&'a [u8]),
 }
 
-/// Longest value or body that is expanded, in bytes: the greatest `max_allowed_packet`.
+/// The size limit of a decompressed value or event body, which is the largest `max_allowed_packet`.
 pub(crate) const MAX_INFLATED: u64 = 1 << 30;
 
-/// Expands [`Value::CompressedBytes`]: a byte (method, raw-deflate flag, size of the length), the
+/// Decompresses [`Value::CompressedBytes`]: a byte (method, raw-deflate flag, size of the length), the
 /// length big-endian, the compressed data (MariaDB `field_comp.cc`).
 pub fn inflate_column(bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let mut r = Reader::new(bytes);
@@ -123,8 +123,8 @@ pub fn inflate_column(bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
     }
 }
 
-/// Expands to exactly `len` bytes. `compressed` bounds what may be reserved ahead: deflate expands
-/// at most 1032 times, so a lying length cannot make us reserve much.
+/// Decompresses exactly `len` bytes from an input of `compressed` bytes at offset `at`. Deflate expands data
+/// at most 1032 times, so an implausible `len` is rejected before memory is allocated.
 pub(crate) fn inflate(
     mut decoder: impl Read,
     len: u64,
@@ -133,12 +133,14 @@ pub(crate) fn inflate(
 ) -> Result<Vec<u8>, DecodeError> {
     let fail = |what: String| DecodeError::new(at, DecodeErrorKind::Decompress(what));
     if len > MAX_INFLATED || len > (compressed as u64).saturating_mul(1100) {
-        return Err(fail(format!("{compressed} bytes cannot expand to {len}")));
+        return Err(fail(format!(
+            "the declared size of {len} bytes is too large for {compressed} compressed bytes"
+        )));
     }
     let mut out = Vec::with_capacity(len as usize);
     decoder.by_ref().take(len + 1).read_to_end(&mut out).map_err(|e| fail(e.to_string()))?;
     if out.len() as u64 != len {
-        return Err(fail(format!("expanded to {} bytes instead of {len}", out.len())));
+        return Err(fail(format!("the result has {} bytes instead of the declared {len}", out.len())));
     }
     Ok(out)
 }

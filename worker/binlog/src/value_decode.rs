@@ -1,4 +1,4 @@
-//! One value from a row image.
+//! Decodes a single column value of a row image.
 
 use crate::column::ColumnType;
 use crate::decimal::Decimal;
@@ -7,26 +7,29 @@ use crate::reader::Reader;
 use crate::value::Value;
 use crate::{old_temporal, temporal};
 
-/// Widens a number of `bits` bits.
+/// Converts an integer of `bits` bits to a 64-bit value, with sign extension unless it is `unsigned`.
 #[inline]
 fn integer<'a>(raw: u64, bits: u32, unsigned: bool) -> Value<'a> {
     if unsigned { Value::UInt(raw) } else { Value::Int(((raw << (64 - bits)) as i64) >> (64 - bits)) }
 }
 
-/// A string with a length of one byte, or two when the column may hold more than 255 bytes.
+/// Reads a CHAR or VARCHAR value. Its length prefix has two bytes if the column can hold more than 255 bytes,
+/// and one byte otherwise.
 #[inline]
 fn short_string<'a>(r: &mut Reader<'a>, max_bytes: u16) -> Result<&'a [u8], DecodeError> {
     let len = if max_bytes < 256 { usize::from(r.u8()?) } else { usize::from(r.u16()?) };
     r.take(len)
 }
 
+/// Reads a value whose length prefix has `length_bytes` bytes.
 #[inline]
 fn long_string<'a>(r: &mut Reader<'a>, length_bytes: u8) -> Result<&'a [u8], DecodeError> {
     let len = r.uint_le(usize::from(length_bytes))?;
     r.take_u64(len)
 }
 
-/// A value of a COMPRESSED column: the method 0 means that the bytes behind are plain.
+/// Wraps the stored bytes of a MariaDB COMPRESSED column as a value. Method 0 in the first byte means that
+/// the rest is not compressed.
 fn maybe_compressed(bytes: &[u8]) -> Value<'_> {
     match bytes.split_first() {
         None => Value::Bytes(bytes),
@@ -35,7 +38,8 @@ fn maybe_compressed(bytes: &[u8]) -> Value<'_> {
     }
 }
 
-/// Reads one value that is not NULL.
+/// Reads a non-NULL column value from a row image. `old_decimals` is the fractional seconds precision of a
+/// temporal column in the format before MySQL 5.6.
 #[inline]
 pub(crate) fn read_value<'a>(
     r: &mut Reader<'a>,

@@ -1,4 +1,4 @@
-//! Values as the server's SELECT prints them.
+//! Formats values as `SELECT` prints them.
 
 use std::io::Write;
 
@@ -7,7 +7,7 @@ use crate::jsonb::jsonb_to_text;
 use crate::jsonb_diff::changed_json_to_text;
 use crate::value::{Value, inflate_column};
 
-/// Appends `value` with at least `width` digits.
+/// Appends `value` in decimal, padded with leading zeros to at least `width` digits.
 pub(crate) fn push_padded(out: &mut Vec<u8>, value: u32, width: usize) {
     let mut digits = [b'0'; 10];
     let mut rest = value;
@@ -20,6 +20,7 @@ pub(crate) fn push_padded(out: &mut Vec<u8>, value: u32, width: usize) {
     out.extend_from_slice(&digits[10 - len..]);
 }
 
+/// Appends a decimal point and the first `fsp` digits of `micros`, or nothing if `fsp` is 0.
 fn push_fraction(out: &mut Vec<u8>, micros: u32, fsp: u8) {
     let fsp = usize::from(fsp.min(6));
     if fsp > 0 {
@@ -28,6 +29,7 @@ fn push_fraction(out: &mut Vec<u8>, micros: u32, fsp: u8) {
     }
 }
 
+/// Appends a date as `YYYY-MM-DD`.
 fn push_date(out: &mut Vec<u8>, y: u32, m: u32, d: u32) {
     push_padded(out, y, 4);
     out.push(b'-');
@@ -36,6 +38,7 @@ fn push_date(out: &mut Vec<u8>, y: u32, m: u32, d: u32) {
     push_padded(out, d, 2);
 }
 
+/// Appends a time as `hh:mm:ss`.
 fn push_clock(out: &mut Vec<u8>, h: u32, m: u32, s: u32) {
     push_padded(out, h, 2);
     out.push(b':');
@@ -104,7 +107,7 @@ impl Value<'_> {
     }
 }
 
-/// Writing to memory cannot fail.
+/// Appends the `Display` form of `value`. Writing to memory cannot fail.
 fn write_display(out: &mut Vec<u8>, value: impl std::fmt::Display) {
     let written = write!(out, "{value}");
     debug_assert!(written.is_ok());

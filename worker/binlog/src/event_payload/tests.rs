@@ -9,7 +9,7 @@ fn event(type_code: u8, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A table of one INT, two rows of it, a commit.
+/// Returns the events of a transaction that inserts two rows into a table with one INT column.
 fn transaction() -> Vec<Vec<u8>> {
     let map = [&[7, 0, 0, 0, 0, 0, 1, 0, 1, b's', 0, 1, b't', 0, 1, 3, 0, 1][..]].concat();
     let rows = [&[7, 0, 0, 0, 0, 0, 1, 0, 2, 0, 1, 1][..], &[0, 1, 0, 0, 0, 0, 2, 0, 0, 0]].concat();
@@ -31,7 +31,7 @@ fn outer() -> EventHeader {
     header
 }
 
-/// Types of the events inside, and their bytes.
+/// Returns the type codes and the raw bytes of the events in a payload.
 fn walk(payload: &PayloadEvent<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), DecodeError> {
     let mut reader = payload.reader(&outer(), 1 << 20)?;
     let (mut types, mut raws) = (Vec::new(), Vec::new());
@@ -46,9 +46,9 @@ fn walk(payload: &PayloadEvent<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), DecodeErr
     Ok((types, raws))
 }
 
-/// The crates append four bytes of nothing as a checksum and leave the position 0.
+/// Other binlog crates append four zero bytes as the checksum and leave the position at 0.
 #[test]
-fn events_inside_are_what_the_stream_would_have_sent() {
+fn payload_events_are_valid_stream_events() {
     let plain = transaction().concat();
     let packed = zstd(&plain);
     let expected = [code::TABLE_MAP, code::WRITE_ROWS, code::XID];
@@ -60,7 +60,7 @@ fn events_inside_are_what_the_stream_would_have_sent() {
     ] {
         let (types, raws) = walk(&payload).unwrap();
         assert_eq!(types, expected);
-        // A decoder of the stream reads them as they are: the checksum fits, or there is none.
+        // A decoder of the enclosing stream accepts the raw events, with or without checksums.
         let mut stream = Decoder::new(Flavor::MySql);
         stream.decode(&format(payload.checksum)).unwrap();
         for raw in &raws {
@@ -92,9 +92,9 @@ fn several_frames_are_one_payload() {
     assert_eq!(types.len(), 3);
 }
 
-/// The crates drop the whole transaction without a word.
+/// Other binlog crates silently drop the whole transaction.
 #[test]
-fn no_error_inside_is_lost() {
+fn errors_inside_a_payload_are_reported() {
     let plain = transaction().concat();
     let packed = zstd(&plain);
     for cut in 0..packed.len() {
@@ -119,7 +119,7 @@ fn no_error_inside_is_lost() {
 }
 
 #[test]
-fn a_bomb_stays_small() {
+fn decompression_bomb_allocates_little() {
     // 64 MiB of zeros in a few KiB, as one event larger than the limit, and as an event that ends early.
     let mut bomb = event(code::WRITE_ROWS, &[]);
     bomb.resize(64 << 20, 0);
@@ -132,16 +132,16 @@ fn a_bomb_stays_small() {
     let error = reader.advance().unwrap_err();
     assert!(matches!(error.kind, DecodeErrorKind::TooLarge { .. }), "{error}");
     assert!(reader.buffer.capacity() < 1 << 16, "{}", reader.buffer.capacity());
-    // It says less than it holds.
+    // The payload declares fewer bytes than it contains.
     let mut bomb = transaction().concat();
-    let said = bomb.len();
+    let declared = bomb.len();
     bomb.resize(64 << 20, 0);
     let packed = zstd(&bomb);
-    let lying = payload(ZSTD, said, &packed);
+    let lying = payload(ZSTD, declared, &packed);
     let mut reader = lying.reader(&outer(), 1 << 20).unwrap();
     for _ in 0..3 {
         reader.advance().unwrap();
     }
-    assert!(reader.advance().unwrap_err().to_string().contains("more than it says"));
+    assert!(reader.advance().unwrap_err().to_string().contains("larger than its declared size"));
     assert!(reader.buffer.capacity() < 1 << 16);
 }

@@ -12,9 +12,9 @@ use crate::Flavor;
 pub enum Gtid {
     /// `uuid:gno` or `uuid:tag:gno`.
     MySql {
-        /// `server_uuid` of the first server.
+        /// `server_uuid` of the originating server.
         sid: Sid,
-        /// Tag, mostly empty.
+        /// The tag, which is empty for an untagged GTID.
         tag: Tag,
         /// Sequence number, from 1.
         gno: u64,
@@ -23,7 +23,7 @@ pub enum Gtid {
     MariaDb {
         /// Replication domain: an independent stream of transactions.
         domain: u32,
-        /// `server_id` of the first server.
+        /// `server_id` of the originating server.
         server: u32,
         /// Sequence number in the domain.
         seq: u64,
@@ -31,7 +31,7 @@ pub enum Gtid {
 }
 
 impl Gtid {
-    /// The flavor of this id.
+    /// Returns the server flavor that uses this form of GTID.
     pub fn flavor(&self) -> Flavor {
         match self {
             Self::MySql { .. } => Flavor::MySql,
@@ -39,7 +39,7 @@ impl Gtid {
         }
     }
 
-    /// Parses the server's text of one id.
+    /// Parses a single GTID in the server's text format.
     pub fn parse(flavor: Flavor, text: &str) -> Result<Self, GtidParseError> {
         let text = text.trim();
         match flavor {
@@ -54,7 +54,10 @@ impl Gtid {
                     None => (Tag::NONE, number(second)?),
                 };
                 if parts.next().is_some() || gno == 0 {
-                    return Err(GtidParseError::new(text, "one transaction id was expected"));
+                    return Err(GtidParseError::new(
+                        text,
+                        "expected a single GTID of the form uuid[:tag]:number, with a number of at least 1",
+                    ));
                 }
                 Ok(Self::MySql { sid, tag, gno })
             }
@@ -63,7 +66,7 @@ impl Gtid {
                 let (Some(domain), Some(server), Some(seq), None) =
                     (parts.next(), parts.next(), parts.next(), parts.next())
                 else {
-                    return Err(GtidParseError::new(text, "the form is domain-server-sequence"));
+                    return Err(GtidParseError::new(text, "expected the form domain-server-sequence"));
                 };
                 Ok(Self::MariaDb {
                     domain: number_u32(domain)?,

@@ -6,7 +6,8 @@ use std::fmt;
 use super::{Gtid, GtidParseError};
 use crate::Flavor;
 
-/// A MariaDB GTID position: per domain the last transaction, which stands for everything up to it.
+/// A MariaDB GTID position: the last transaction of each domain, which implies all earlier transactions of
+/// that domain.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct MariaDbGtidPos {
     domains: BTreeMap<u32, (u32, u64)>,
@@ -25,17 +26,17 @@ impl MariaDbGtidPos {
         Ok(pos)
     }
 
-    /// Whether no domain has a position.
+    /// Returns whether no domain has a position.
     pub fn is_empty(&self) -> bool {
         self.domains.is_empty()
     }
 
-    /// Whether the position has reached this sequence number of the domain.
+    /// Returns whether the position has reached this sequence number of the domain.
     pub fn contains(&self, domain: u32, seq: u64) -> bool {
         self.domains.get(&domain).is_some_and(|(_, last)| *last >= seq)
     }
 
-    /// Moves the domain forward to this transaction; never back.
+    /// Advances the domain to the given transaction, unless it is already further ahead.
     pub fn add(&mut self, domain: u32, server: u32, seq: u64) {
         let slot = self.domains.entry(domain).or_insert((server, seq));
         if slot.1 <= seq {
@@ -43,29 +44,29 @@ impl MariaDbGtidPos {
         }
     }
 
-    /// Takes the further position of each domain.
+    /// Advances each domain to its position in `other`, if that is further ahead.
     pub fn union(&mut self, other: &Self) {
         for (domain, (server, seq)) in &other.domains {
             self.add(*domain, *server, *seq);
         }
     }
 
-    /// Drops the domains in which `other` has got as far or further.
+    /// Removes the domains in which `other` is at the same position or ahead.
     pub fn subtract(&mut self, other: &Self) {
         self.domains.retain(|domain, (_, seq)| !other.contains(*domain, *seq));
     }
 
-    /// Whether `other` has got as far or further in every domain.
+    /// Returns whether `other` is at the same position or ahead in every domain.
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.domains.iter().all(|(domain, (_, seq))| other.contains(*domain, *seq))
     }
 
-    /// The last transaction of a domain.
+    /// Returns the last transaction of a domain.
     pub fn last_of(&self, domain: u32) -> Option<Gtid> {
         self.domains.get(&domain).map(|(server, seq)| Gtid::MariaDb { domain, server: *server, seq: *seq })
     }
 
-    /// The last transaction of every domain.
+    /// Returns the last transaction of every domain.
     pub fn iter(&self) -> impl Iterator<Item = Gtid> + '_ {
         self.domains.iter().map(|(d, (s, n))| Gtid::MariaDb { domain: *d, server: *s, seq: *n })
     }

@@ -7,7 +7,7 @@ use super::parse::number;
 use super::sid::{parse_uuid, write_uuid};
 use super::{GtidParseError, Sid, Tag};
 
-/// Largest sequence number MySQL gives out (`GNO_END - 1`).
+/// The largest sequence number that MySQL assigns (`GNO_END - 1`).
 const MAX_GNO: u64 = i64::MAX as u64 - 1;
 
 /// A set of MySQL GTIDs: per (source id, tag) a sorted list of disjoint, non-adjacent intervals.
@@ -16,11 +16,12 @@ pub struct MySqlGtidSet {
     pub(super) sources: BTreeMap<(Sid, Tag), Vec<Interval>>,
 }
 
-/// First and last sequence number, both inside.
+/// An inclusive range of sequence numbers.
 pub(super) type Interval = (u64, u64);
 
 impl MySqlGtidSet {
-    /// Parses the server's text, e.g. `uuid:1-5:7:tag:1-3,\nuuid:9`. Blanks and newlines are free.
+    /// Parses the server's text format, e.g. `uuid:1-5:7:tag:1-3,\nuuid:9`. Whitespace around separators is
+    /// ignored.
     pub fn parse(text: &str) -> Result<Self, GtidParseError> {
         let mut set = Self::default();
         for block in text.split(',').map(str::trim).filter(|b| !b.is_empty()) {
@@ -55,12 +56,12 @@ impl MySqlGtidSet {
         Ok(set)
     }
 
-    /// Whether no id is in the set.
+    /// Returns whether no id is in the set.
     pub fn is_empty(&self) -> bool {
         self.sources.is_empty()
     }
 
-    /// Whether the id is in the set.
+    /// Returns whether the id is in the set.
     pub fn contains(&self, sid: &Sid, tag: &Tag, gno: u64) -> bool {
         self.sources.get(&(*sid, tag.clone())).is_some_and(|list| {
             let after = list.partition_point(|i| i.0 <= gno);
@@ -68,7 +69,7 @@ impl MySqlGtidSet {
         })
     }
 
-    /// Adds all ids from `first` to `last`, both inside; nothing when `first > last`.
+    /// Adds the GTIDs from `first` to `last` inclusive. Does nothing if `first` is 0 or greater than `last`.
     pub fn add_interval(&mut self, sid: Sid, tag: Tag, first: u64, last: u64) {
         if first > last || first == 0 {
             return;
@@ -124,7 +125,7 @@ impl MySqlGtidSet {
         });
     }
 
-    /// Whether every id of this set is in `other`.
+    /// Returns whether every id of this set is in `other`.
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.sources.iter().all(|(key, list)| {
             let Some(theirs) = other.sources.get(key) else { return false };
@@ -135,12 +136,12 @@ impl MySqlGtidSet {
         })
     }
 
-    /// How many ids the set holds; saturates.
+    /// Returns the number of GTIDs in the set, saturating at `u64::MAX`.
     pub fn count(&self) -> u64 {
         self.sources.values().flatten().fold(0u64, |n, i| n.saturating_add(i.1 - i.0 + 1))
     }
 
-    /// Every source with its intervals, first and last inside.
+    /// Returns each server UUID and tag with its inclusive intervals.
     pub fn sources(&self) -> impl Iterator<Item = (&Sid, &Tag, &[(u64, u64)])> {
         self.sources.iter().map(|((sid, tag), list)| (sid, tag, list.as_slice()))
     }
@@ -151,7 +152,7 @@ impl MySqlGtidSet {
     }
 }
 
-/// The server's text, with `,` between sources (the server writes `,\n`; both parse alike).
+/// Formats the set like the server, but with `,` instead of `,\n` between UUIDs. The server accepts both.
 impl fmt::Display for MySqlGtidSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut previous: Option<&Sid> = None;

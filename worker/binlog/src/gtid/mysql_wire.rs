@@ -10,7 +10,8 @@ use crate::error::DecodeError;
 use crate::reader::Reader;
 
 impl MySqlGtidSet {
-    /// Encodes the set; the tagged format only when a tag is present, as older servers know no other.
+    /// Appends the set in MySQL's binary format. Uses the tagged format only if the set has a tag, because
+    /// older servers do not support it.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let tagged = self.sources.keys().any(|(_, tag)| !tag.is_empty());
         let count = self.sources.len() as u64;
@@ -31,7 +32,7 @@ impl MySqlGtidSet {
         }
     }
 
-    /// Decodes a set.
+    /// Decodes a GTID set from MySQL's binary format, tagged or untagged.
     pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let header = r.u64()?;
         let tagged = (header >> 56) != 0;

@@ -1,12 +1,12 @@
-//! Pieces shared by the text parsers of GTIDs.
+//! Helpers for parsing GTID text.
 
-/// A text that is no GTID or GTID set.
+/// The error for text that is not a valid GTID or GTID set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid GTID text {text:?}: {reason}")]
 pub struct GtidParseError {
-    /// The offending piece, cut to 80 characters.
+    /// The invalid part of the text, truncated to 80 characters.
     pub text: String,
-    /// What is wrong with it.
+    /// The reason why the text is invalid.
     pub reason: &'static str,
 }
 
@@ -16,7 +16,7 @@ impl GtidParseError {
     }
 }
 
-/// Parses a decimal number without sign or blanks.
+/// Parses a decimal number without a sign or spaces.
 pub(crate) fn number(text: &str) -> Result<u64, GtidParseError> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(GtidParseError::new(text, "a number was expected"));

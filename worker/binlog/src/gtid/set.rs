@@ -5,8 +5,8 @@ use std::fmt;
 use super::{Gtid, GtidParseError, MariaDbGtidPos, MySqlGtidSet};
 use crate::Flavor;
 
-/// A set of GTIDs of one flavor. Operations on two sets or a set and an id of different flavors
-/// never happen in one stream: they answer "not contained" and change nothing (asserted in debug).
+/// A set of GTIDs of one flavor. A stream never mixes flavors. Given the other flavor, a membership test
+/// returns `false`, and a modification does nothing (or panics in a debug build).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum GtidSet {
     /// MySQL: intervals per source.
@@ -16,7 +16,7 @@ pub enum GtidSet {
 }
 
 impl GtidSet {
-    /// The empty set.
+    /// Creates an empty set.
     pub fn new(flavor: Flavor) -> Self {
         match flavor {
             Flavor::MySql => Self::MySql(MySqlGtidSet::default()),
@@ -32,7 +32,7 @@ impl GtidSet {
         })
     }
 
-    /// The flavor of the set.
+    /// Returns the server flavor of the set.
     pub fn flavor(&self) -> Flavor {
         match self {
             Self::MySql(_) => Flavor::MySql,
@@ -40,7 +40,7 @@ impl GtidSet {
         }
     }
 
-    /// Whether no id is in the set.
+    /// Returns whether no id is in the set.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::MySql(set) => set.is_empty(),
@@ -48,7 +48,7 @@ impl GtidSet {
         }
     }
 
-    /// Whether the id is in the set.
+    /// Returns whether the id is in the set.
     pub fn contains(&self, gtid: &Gtid) -> bool {
         match (self, gtid) {
             (Self::MySql(set), Gtid::MySql { sid, tag, gno }) => set.contains(sid, tag, *gno),
@@ -57,7 +57,7 @@ impl GtidSet {
         }
     }
 
-    /// Adds one id (on MariaDB: everything up to it in its domain).
+    /// Adds one GTID. On MariaDB, this implies all earlier GTIDs of its domain.
     pub fn add(&mut self, gtid: &Gtid) {
         match (self, gtid) {
             (Self::MySql(set), Gtid::MySql { sid, tag, gno }) => {
@@ -77,7 +77,8 @@ impl GtidSet {
         }
     }
 
-    /// Removes all ids of `other`. On MariaDB: drops the domains where `other` is as far.
+    /// Removes all GTIDs of `other`. On MariaDB, removes the domains in which `other` is at the same position
+    /// or ahead.
     pub fn subtract(&mut self, other: &Self) {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.subtract(b),
@@ -86,7 +87,7 @@ impl GtidSet {
         }
     }
 
-    /// Whether every id of this set is in `other`.
+    /// Returns whether every id of this set is in `other`.
     pub fn is_subset_of(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.is_subset_of(b),

@@ -18,7 +18,7 @@ impl Tag {
     /// The empty tag.
     pub const NONE: Tag = Tag(None);
 
-    /// Checks and folds `text`; the empty text gives the empty tag.
+    /// Validates `text` as a GTID tag and converts it to lower case. An empty string yields the empty tag.
     pub fn new(text: &str) -> Result<Self, GtidParseError> {
         if text.is_empty() {
             return Ok(Self(None));
@@ -27,17 +27,20 @@ impl Tag {
         let first_ok = chars.next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
         let rest_ok = chars.all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !first_ok || !rest_ok || text.len() > Self::MAX_LEN {
-            return Err(GtidParseError::new(text, "a tag is at most 32 letters, digits and underscores"));
+            return Err(GtidParseError::new(
+                text,
+                "a tag must have at most 32 letters, digits and underscores, and must not start with a digit",
+            ));
         }
         Ok(Self(Some(text.to_ascii_lowercase().into_boxed_str())))
     }
 
-    /// Whether this is the empty tag.
+    /// Returns whether this is the empty tag.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The text, empty for the empty tag.
+    /// Returns the tag as text, which is empty for an untagged GTID.
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or("")
     }

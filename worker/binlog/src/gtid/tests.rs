@@ -21,7 +21,7 @@ fn mysql_text_is_normalised_like_the_servers() {
 }
 
 #[test]
-fn mysql_bad_texts_are_refused() {
+fn invalid_mysql_text_is_rejected() {
     for bad in ["x:1", A, &format!("{A}:0"), &format!("{A}:1-"), &format!("{A}:tag"), &format!("{A}:-1")] {
         assert!(MySqlGtidSet::parse(bad).is_err(), "{bad}");
     }
@@ -31,7 +31,7 @@ fn mysql_bad_texts_are_refused() {
 }
 
 #[test]
-fn one_id_both_ways() {
+fn single_gtid_round_trips() {
     for text in [format!("{A}:7"), format!("{A}:tag_1:7")] {
         assert_eq!(Gtid::parse(Flavor::MySql, &text).unwrap().to_string(), text);
     }
@@ -52,7 +52,7 @@ fn tags_are_separate_sources() {
 }
 
 #[test]
-fn wire_form_both_ways() {
+fn wire_format_round_trips() {
     for text in [String::new(), format!("{A}:1-5:7,{B}:3"), format!("{A}:1:abc:2-4,{B}:x:9")] {
         let s = set(&text);
         let mut bytes = Vec::new();
@@ -80,7 +80,7 @@ fn mariadb_position() {
 }
 
 proptest! {
-    /// Against a plain set of numbers.
+    /// Compares the set operations with those of a `BTreeSet`.
     #[test]
     fn mysql_set_algebra(a in prop::collection::vec((1u64..60, 0u64..6), 0..12),
                          b in prop::collection::vec((1u64..60, 0u64..6), 0..12)) {

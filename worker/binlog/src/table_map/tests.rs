@@ -1,6 +1,6 @@
 use super::*;
 
-/// TABLE_MAP bodies as the servers wrote them, with `binlog_row_metadata=FULL`.
+/// Decodes the hexadecimal body of a TABLE_MAP event that a server wrote with `binlog_row_metadata=FULL`.
 fn map(flavor: Flavor, hex: &str) -> TableMap {
     let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
     let body: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
@@ -16,7 +16,7 @@ const BINARY: Option<u16> = Some(63);
 
 /// `id INT, g POINT, a VARCHAR(20) CHARACTER SET latin1, b VARCHAR(20) CHARACTER SET utf8mb4`, and `id, name, city, pos POINT`.
 #[test]
-fn spatial_columns_have_a_character_set_at_mariadb_only() {
+fn spatial_columns_have_a_character_set_only_on_mariadb() {
     let first = "4000000000000100026373000170000403ff0f0f0504140050000e01010003033f082d0701010409026964016701610162080100";
     let last = "41000000000001000263730001710004030f0fff0514001400040f010100020308023f0701010411026964046e616d65046369747903706f73";
     assert_eq!(charsets(&map(Flavor::MariaDb, first)), [None, BINARY, LATIN1, Some(45)]);
@@ -38,15 +38,18 @@ fn vectors_have_a_character_set() {
     assert_eq!(charsets(&map(Flavor::MariaDb, mariadb)), [None, BINARY, LATIN1, Some(2304), LATIN1]);
 }
 
-/// A server that counts other columns than we know of: its columns are read by their definition.
+/// A server may log character sets for other column types than expected. The table definition is then used
+/// instead.
 #[test]
-fn metadata_that_do_not_fit_the_columns_say_nothing() {
-    for (charsets_field, why) in [("020308023f", "column of a charset"), ("0303080808", "charsets")] {
+fn inconsistent_metadata_is_ignored() {
+    for (charsets_field, fragment) in
+        [("020308023f", "column index in the character set metadata"), ("0303080808", "more entries than")]
+    {
         let body = format!("41000000000001000263730001710003030f0f041400140007010100{charsets_field}");
         let map = map(Flavor::MySql, &body);
         assert_eq!(map.columns.len(), 3);
         let error = map.unread_metadata.as_ref().unwrap().to_string();
-        assert!(error.contains(why), "{error}");
+        assert!(error.contains(fragment), "{error}");
         assert!(map.unreadable.is_none() && charsets(&map) == [None; 3]);
     }
 }

@@ -1,12 +1,12 @@
-//! Captured binlog files, and what is done with their events.
+//! Captured binlog files, and helpers that decode their events completely.
 
 use dm_binlog::{Decoder, Event, EventHeader, Flavor, Value};
 
 pub struct Captured {
     pub flavor: Flavor,
-    /// The first is the format description.
+    /// The raw events, starting with the format description.
     pub events: Vec<Vec<u8>>,
-    /// Contents of the payloads, expanded.
+    /// The decompressed contents of the transaction payloads.
     pub inside: Vec<Vec<u8>>,
     /// Documents of binary JSON.
     pub json: Vec<Vec<u8>>,
@@ -40,6 +40,7 @@ impl Captured {
         captured
     }
 
+    /// Collects the JSON documents, partial updates and payload contents of an event as inputs for fuzzing.
     fn collect(&mut self, header: &EventHeader, event: &Event<'_>) {
         match event {
             Event::Rows(rows) => {
@@ -60,7 +61,7 @@ impl Captured {
                 let mut reader = payload.reader(header, 1 << 20).unwrap();
                 let mut inside = Vec::new();
                 while let Some(item) = reader.advance().unwrap() {
-                    // Without the checksum that was put behind.
+                    // Remove the checksum that the payload reader appended.
                     let start = inside.len();
                     inside.extend_from_slice(&item.raw[..item.raw.len() - 4]);
                     let len = (inside.len() - start) as u32;
@@ -74,7 +75,7 @@ impl Captured {
     }
 }
 
-/// Puts size and checksum right.
+/// Corrects the size in the header of an event and appends a valid checksum.
 pub fn framed(mut bytes: Vec<u8>) -> Vec<u8> {
     let len = (bytes.len() + 4) as u32;
     if let Some(size) = bytes.get_mut(9..13) {
@@ -85,7 +86,7 @@ pub fn framed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Looks at everything that an event holds; gives the number of errors.
+/// Decodes and prints every value in an event, and returns the number of errors.
 pub fn walk(header: &EventHeader, event: &Event<'_>) -> usize {
     let mut errors = 0;
     match event {
@@ -121,7 +122,7 @@ pub fn walk(header: &EventHeader, event: &Event<'_>) -> usize {
             Err(_) => errors += 1,
         },
         other => {
-            // Nothing of it is decoded later.
+            // Other events have no lazily decoded parts.
             let _ = other.carries_data();
         }
     }

@@ -12,8 +12,9 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 const DEFAULT_SEEDS: Range<u64> = 0..50_000;
 const STEP: u64 = 1000;
 
-/// Runs `case` with one seed after the other; `target` is the name of the test, `package` where it is. No case may have
-/// more than `bound` bytes at once; what is allocated is counted for its own thread, whatever runs beside it.
+/// Runs `case` once for each seed, and fails if it panics or its peak allocation exceeds `bound` bytes. Only
+/// the current thread's allocations count. `package` and `target` name the test in the command that
+/// reproduces a failure.
 pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut StdRng)) {
     let seeds = std::env::var("RAFT_DM_FUZZ_SEED").map_or(DEFAULT_SEEDS, |text| range(&text));
     let print_each = seeds.end - seeds.start <= STEP;
@@ -40,7 +41,7 @@ pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut
         if let Err(panic) = outcome {
             resume_unwind(panic);
         }
-        assert!(used <= bound, "seed {seed} allocated {used} bytes, {bound} are the most");
+        assert!(used <= bound, "seed {seed} allocated {used} bytes, which exceeds the limit of {bound}");
     }
     eprintln!("{target}: {ran} cases, at most {highest} bytes at once");
 }
@@ -55,10 +56,11 @@ fn range(text: &str) -> Range<u64> {
     }
 }
 
-/// Bytes that sit at the edges of lengths, counts and signs.
+/// Boundary values for lengths, counts and signs.
 const EDGES: [u8; 14] = [0, 1, 2, 0x7F, 0x80, 0x81, 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF, 0x27, 0x5C];
 
-/// Changes `bytes` from `from` on in a few places; `others` is where foreign pieces come from.
+/// Applies a few random mutations to `bytes`, starting at offset `from`. Some mutations splice in bytes from
+/// `others`.
 pub fn mutate(rng: &mut StdRng, bytes: &mut Vec<u8>, from: usize, others: &[u8]) {
     for _ in 0..rng.random_range(1..5) {
         if bytes.len() <= from {
