@@ -1,27 +1,30 @@
-//! Why there is no TLS connection.
+//! Errors of establishing a TLS connection.
 
 use std::io;
 
 use rustls::{CertificateError, Error as Tls};
 
-/// Said so that a person knows what to change. Never holds a key.
+/// The reason why a TLS connection could not be established. The message tells the operator what to change,
+/// and never contains a private key.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The server greets without the flag for it.
+    /// The server's handshake packet lacks the `CLIENT_SSL` capability.
     #[error(
-        "the server offers no TLS, for which `security` asks: give it a certificate (`ssl_cert`, `ssl_key` in its own configuration), \
-         or take the `security` block out to connect in clear"
+        "the server offers no TLS, but the `security` block requires it; configure `ssl_cert` and \
+         `ssl_key` on the server, or remove the `security` block to connect in plaintext"
     )]
     NotOffered,
-    /// One side does not take what the other one shows. The same again will fail the same way.
+    /// One side rejected the certificate or the TLS parameters of the other. A retry would fail in the same
+    /// way.
     #[error("{0}")]
     Refused(String),
-    /// The connection could not be made or broke: it may work the next time.
-    #[error("the TLS connection broke while it was made: {0}")]
+    /// The connection could not be opened or was lost. A retry may succeed.
+    #[error("the connection was lost during the TLS handshake or the login: {0}")]
     Lost(#[source] io::Error),
 }
 
-/// Until the server has let us in: with TLS 1.3 what it has against our certificate comes with the first read after the handshake.
+/// This conversion applies until authentication is complete: with TLS 1.3, the server's rejection of the
+/// client certificate arrives with the first read after the handshake.
 impl From<io::Error> for DialError {
     fn from(error: io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
@@ -31,24 +34,33 @@ impl From<io::Error> for DialError {
     }
 }
 
+/// Returns a message for the operator that names the failure and the settings to check.
 fn explain(error: &Tls) -> String {
     match error {
         Tls::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "the server's certificate was not issued by a certificate of `ssl-ca`: put the one there that signed it".to_owned()
+            "the server's certificate was not issued by a CA in `ssl-ca`; add the certificate of the \
+             issuing CA to `ssl-ca`"
+                .to_owned()
         }
         Tls::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
-        Tls::InvalidCertificate(reason) => format!("the server's certificate can't be accepted: {reason}"),
+        Tls::InvalidCertificate(reason) => format!("the server's certificate is invalid: {reason}"),
         Tls::AlertReceived(alert) => {
-            format!("the server ended the TLS handshake ({alert:?}): check `ssl-cert` and `ssl-key`, and what the server demands")
+            format!(
+                "the server aborted the TLS handshake ({alert:?}); check `ssl-cert` and `ssl-key` against the \
+             server's requirements"
+            )
         }
         Tls::PeerIncompatible(reason) => {
-            format!("the server has no TLS 1.2 or later in common with us ({reason:?}): see its `tls_version` and `ssl_cipher`")
+            format!(
+                "cannot negotiate TLS 1.2 or later with the server ({reason:?}); check `tls_version` and \
+             `ssl_cipher` on the server"
+            )
         }
         other => format!("the TLS handshake failed: {other}"),
     }
 }
 
-/// What the driver's callers classify: a broken connection is one, the rest needs a person.
+/// A lost connection becomes an I/O error, which callers retry. The other errors need action by the operator.
 impl From<DialError> for mysql_async::Error {
     fn from(error: DialError) -> Self {
         match error {

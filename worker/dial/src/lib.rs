@@ -1,6 +1,7 @@
-//! Connections to databases: TLS in MySQL's protocol, for the replication client and for the SQL driver.
+//! Opens database connections, and implements the TLS upgrade of the MySQL protocol for the replication
+//! client and the SQL driver.
 //!
-//! Who asks for TLS gets it or an error, never a connection in clear.
+//! A caller that requests TLS gets a TLS connection or an error, never a plaintext connection.
 
 mod error;
 mod outcome;

@@ -1,20 +1,22 @@
-//! What a server's error number says of the statement that it answers: the one table for MySQL, MariaDB and TiDB, for sources and
-//! targets.
+//! Classifies server error numbers. One table covers MySQL, MariaDB and TiDB, as sources and as targets.
 
-/// What became of a statement that was refused, and what helps.
+/// What a server error implies: whether the statement took effect, and whether a retry can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing happened, and others were in the way at that moment: the same transaction can be sent again at once, on the same connection.
+    /// The statement had no effect because of concurrent activity. The transaction can be retried at once on
+    /// the same connection.
     Conflict,
-    /// Nothing happened, and nothing will until the server is ready, writable or has room again. That passes by itself.
+    /// The statement had no effect, and will fail until the server is ready, is writable or has free
+    /// resources again. The condition is temporary.
     Later,
-    /// The connection ends, or the server gave up in the middle: what was sent last may have been carried out.
+    /// The connection is closing, or the server aborted midway. The last statement may or may not have taken
+    /// effect.
     Unknown,
-    /// The same again will be refused in the same way.
+    /// A retry would fail in the same way.
     Final,
 }
 
-/// By numbers, each with its name. What is not here is final.
+/// The error numbers of each class. An error that is not listed is permanent.
 const TABLE: &[(Outcome, &[u16])] = &[
     (
         Outcome::Conflict,
@@ -25,8 +27,8 @@ const TABLE: &[(Outcome, &[u16])] = &[
             1412, // TABLE_DEF_CHANGED
             3101, // TRANSACTION_ROLLBACK_DURING_COMMIT: group replication
             8002, 8005, 8022, 9007, // TiDB: write conflicts at COMMIT
-            8027, 8028, 8245, // TiDB: a definition that changes
-            8147, // TiDB: late check of unique keys
+            8027, 8028, 8245, // TiDB: concurrent schema change
+            8147, // TiDB: deferred check of unique keys
         ],
     ),
     (
@@ -53,38 +55,40 @@ const TABLE: &[(Outcome, &[u16])] = &[
             3019, // INNODB_UNDO_LOG_FULL
             3032, // SERVER_OFFLINE_MODE
             3100, // RUN_HOOK_ERROR: a member of a replication group without a majority
-            3168, // SERVER_ISNT_AVAILABLE: it starts
+            3168, // SERVER_ISNT_AVAILABLE: the server is starting
             8055, 8229, 9006, // TiDB: a snapshot or transaction that is too old
             8176, 8252, // TiDB: the server's memory, a resource group's limit
-            9001, 9003, 9004, 9008, 9012, 9013, // TiDB: its parts are busy or not ready
+            9001, 9003, 9004, 9008, 9012, 9013, // TiDB: a component is busy or not ready
         ],
     ),
     (
         Outcome::Unknown,
         &[
             1053, // SERVER_SHUTDOWN
-            1077, 1079, 1080, // it ends
-            1152, 1154, 1155, 1156, 1157, 1158, 1159, 1160, 1161, 1184, // the connection broke
+            1077, 1079, 1080, // the server is shutting down
+            1152, 1154, 1155, 1156, 1157, 1158, 1159, 1160, 1161, 1184, // network errors
             1180, 1181, // ERROR_DURING_COMMIT, ERROR_DURING_ROLLBACK
             1317, // QUERY_INTERRUPTED
             1598, // BINLOG_LOGGING_IMPOSSIBLE
-            1927, 3169, // the connection, the session was killed
+            1927, 3169, // the connection or the session was killed
             2006, 2013, // gone away, lost
             4031, // CLIENT_INTERACTION_TIMEOUT
-            9002, 9005, 9010, 9011, // TiDB: a part of its storage is away
+            9002, 9005, 9010, 9011, // TiDB: a storage node or region is unavailable
         ],
     ),
 ];
 
-/// TiDB's number for what has none of its own.
+/// `ER_UNKNOWN_ERROR`, which TiDB returns for errors that have no number of their own.
 const UNKNOWN_ERROR: u16 = 1105;
 
-/// Nothing happened, for the transaction was too large: smaller ones may pass.
+/// Returns whether TiDB rejected a transaction because of its size or memory use. The transaction had no
+/// effect, and smaller transactions may succeed.
 pub fn is_too_large(code: u16, message: &str) -> bool {
     matches!(code, 8004 | 8175) || (code == UNKNOWN_ERROR && message.contains("Out Of Memory Quota"))
 }
 
-/// What the number says, or the text of an error without one.
+/// Classifies a server error by its number. The server's `message` is used only for TiDB's generic error
+/// 1105.
 pub fn outcome(code: u16, message: &str) -> Outcome {
     if code == UNKNOWN_ERROR && message.contains("Information schema is") {
         return Outcome::Conflict;
@@ -92,7 +96,8 @@ pub fn outcome(code: u16, message: &str) -> Outcome {
     TABLE.iter().find(|(_, codes)| codes.contains(&code)).map_or(Outcome::Final, |(outcome, _)| *outcome)
 }
 
-/// `max_statement_time` and `max_execution_time`: nothing happened, and the same statement may be as slow every time.
+/// Returns whether a statement exceeded `max_statement_time` or `max_execution_time`. The statement had no
+/// effect, and may be as slow on every retry.
 pub fn is_time_limit(code: u16) -> bool {
     matches!(code, 1969 | 3024)
 }
@@ -102,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_number_has_one_outcome() {
+    fn each_error_number_has_one_class() {
         let mut all: Vec<u16> = TABLE.iter().flat_map(|(_, codes)| codes.iter().copied()).collect();
         let count = all.len();
         all.sort_unstable();
@@ -111,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_passes_is_told_from_what_stays() {
+    fn temporary_errors_are_distinguished_from_permanent_errors() {
         for (codes, expected) in [
             (&[1213, 1205, 8002][..], Outcome::Conflict),
             (&[1290, 1836, 3032, 1040, 1114, 1047, 1203, 3168], Outcome::Later),

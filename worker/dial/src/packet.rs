@@ -1,13 +1,13 @@
-//! Packets of the time before a server lets a client in, with their headers.
+//! Reads and writes the packets of the connection phase, which ends with authentication.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// Far above what either side says before the client is let in.
+/// A limit far above the size of any packet of the connection phase.
 const MAX_PACKET: usize = 1 << 20;
 
-/// First byte of the server's packets until then.
+/// The first payload byte of the server's packets during the connection phase.
 pub(crate) mod answer {
     pub const OK: u8 = 0x00;
     pub const MORE: u8 = 0x01;
@@ -15,25 +15,34 @@ pub(crate) mod answer {
     pub const ERR: u8 = 0xFF;
 }
 
+/// Reads one packet and returns it with its 4-byte header.
 pub(crate) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut packet = vec![0; 4];
     from.read_exact(&mut packet).await?;
     let len = usize::from(packet[0]) | usize::from(packet[1]) << 8 | usize::from(packet[2]) << 16;
     if len > MAX_PACKET {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "this is no MySQL server"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the server does not use the MySQL protocol: its handshake message is too large",
+        ));
     }
     packet.resize(4 + len, 0);
     from.read_exact(&mut packet[4..]).await?;
     Ok(packet)
 }
 
-/// One that has its header.
+/// Sends and flushes a packet that already has its header.
 pub(crate) async fn send(to: &mut (impl AsyncWrite + Unpin), packet: &[u8]) -> io::Result<()> {
     to.write_all(packet).await?;
     to.flush().await
 }
 
-pub(crate) async fn write(to: &mut (impl AsyncWrite + Unpin), number: u8, text: &[u8]) -> io::Result<()> {
-    let len = u32::try_from(text.len()).map_err(io::Error::other)?.to_le_bytes();
-    send(to, &[&[len[0], len[1], len[2], number], text].concat()).await
+/// Sends `payload` as one packet with the given sequence id.
+pub(crate) async fn write(
+    to: &mut (impl AsyncWrite + Unpin),
+    sequence_id: u8,
+    payload: &[u8],
+) -> io::Result<()> {
+    let len = u32::try_from(payload.len()).map_err(io::Error::other)?.to_le_bytes();
+    send(to, &[&[len[0], len[1], len[2], sequence_id], payload].concat()).await
 }

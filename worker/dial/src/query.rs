@@ -77,13 +77,14 @@ impl Query for Conn {
     }
 }
 
-/// The error names the columns and not their values, which may be user data.
+/// Converts a result row to `T`. The error names the columns and not their values, which may be user data.
 fn convert<T: FromRow>(row: Row) -> Result<T> {
     let columns = row.columns();
     T::from_row_opt(row).map_err(|_| {
         let names: Vec<_> = columns.iter().map(|column| column.name_str()).collect();
         let message = format!(
-            "the server returned a NULL, a number or a non-UTF-8 text that is not expected in the columns ({})",
+            "the server returned an unexpected NULL, an out-of-range number or non-UTF-8 text in one of \
+             the columns ({})",
             names.join(", ")
         );
         Error::Other(message.into())

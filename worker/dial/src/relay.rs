@@ -1,4 +1,4 @@
-//! Bytes between the driver and a server.
+//! Forwards bytes between the driver's local socket and the server.
 
 use std::io;
 use std::pin::pin;
@@ -11,26 +11,28 @@ use tokio::net::{UnixStream, unix::ReadHalf};
 use tokio::time::timeout;
 
 const BUFFER: usize = 64 << 10;
-/// What is under way when the driver hangs up, its good-bye above all, may take this long.
+/// The time allowed for sending pending data, especially `COM_QUIT`, after the driver has closed its socket.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// Runs until either side is closed, and closes the other one.
+/// Forwards bytes in both directions until the driver (`client`) or the server closes its connection, and
+/// then closes the other connection.
 pub async fn relay(mut client: UnixStream, server: impl AsyncRead + AsyncWrite + Unpin) {
     let (from_client, mut to_client) = client.split();
     let (from_server, mut to_server) = split(server);
     let mut from_server = BufReader::with_capacity(BUFFER, from_server);
-    // How it ended is the driver's to say: it sees its socket closed.
+    // The driver reports the failure to its caller when it finds its socket closed.
     let ended = tokio::select! {
         ended = up(from_client, &mut to_server) => ended,
         ended = copy_buf(&mut from_server, &mut to_client) => ended.map(drop),
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection to a database broke");
+        tracing::debug!(%error, "lost a database connection");
     }
     let _ = timeout(LAST_WORDS, to_server.shutdown()).await;
 }
 
-/// A server that takes nothing must not hold a connection that the driver has given up.
+/// Forwards the driver's bytes to the server. A blocked write times out once the driver has closed its
+/// socket, so that a server that has stopped reading cannot keep the connection open.
 async fn up(mut client: ReadHalf<'_>, server: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER];
     loop {
@@ -45,7 +47,7 @@ async fn up(mut client: ReadHalf<'_>, server: &mut (impl AsyncWrite + Unpin)) ->
         tokio::select! {
             biased;
             sent = &mut sending => sent?,
-            // No socket of this kind has urgent data: it only means that the other side is closed.
+            // This socket never carries urgent data, so readiness means that the driver has closed it.
             _ = client.ready(Interest::PRIORITY) => timeout(LAST_WORDS, sending).await??,
         }
     }

@@ -1,6 +1,7 @@
 //! Identifies a server by what it reports, because one server can have many addresses.
 
-/// Tells one server from all others. It is the same whether the server was reached as a source or as a target.
+/// A value that distinguishes a server from all others. It is the same whether the server was reached as a
+/// source or as a target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct ServerIdentity {
     /// The values of the identifying variables.
@@ -10,7 +11,7 @@ pub struct ServerIdentity {
 }
 
 impl ServerIdentity {
-    /// The variables that [`Self::of`] needs, as a list for `SHOW VARIABLES WHERE Variable_name IN (...)`.
+    /// The variables that [`Self::from_variables`] needs, as a list for `SHOW VARIABLES WHERE Variable_name IN (...)`.
     pub const VARIABLES: &str =
         "'server_uuid', 'server_uid', 'server_id', 'hostname', 'port', 'lower_case_table_names'";
 

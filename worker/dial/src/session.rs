@@ -83,6 +83,7 @@ const PINNED: &[(&str, Suitable)] = &[
 ];
 
 impl Suitable {
+    /// Returns whether a variable can keep `value`, as printed by `SHOW VARIABLES`.
     fn accepts(self, value: &str) -> bool {
         match self {
             OneOf(values) => values.iter().any(|suitable| suitable.eq_ignore_ascii_case(value)),
@@ -90,6 +91,7 @@ impl Suitable {
         }
     }
 
+    /// Returns the SQL literal that replaces an unsuitable value.
     fn literal(self) -> String {
         match self {
             AtLeast(minimum) => minimum.to_string(),
@@ -101,7 +103,8 @@ impl Suitable {
     }
 }
 
-/// The SQL literal of the value that [`open`] gives a variable, if it is one of the pinned variables.
+/// Returns the SQL literal that [`open`] assigns to a session variable with an unsuitable value, or `None` if
+/// the variable is not pinned.
 pub fn pinned_value(variable: &str) -> Option<String> {
     PINNED.iter().find(|(name, _)| *name == variable).map(|(_, suitable)| suitable.literal())
 }
@@ -119,10 +122,9 @@ pub struct Unpinned {
     pub error: ServerError,
 }
 
-/// A new session.
+/// A new connection and the results of its initialisation.
 #[derive(Debug)]
 pub struct Session {
-    /// Its connection.
     pub conn: Conn,
     /// The rows of each of the caller's statements.
     pub results: Vec<Vec<Row>>,
@@ -134,7 +136,7 @@ pub struct Session {
 /// safe to repeat: they share the first request, and run again if a variable had to change.
 ///
 /// # Errors
-/// Returns the driver's error, or the server's error for one of `statements`. Deadlines are the caller's.
+/// Returns the driver's error, or the server's error for one of `statements`. The caller must apply a timeout.
 pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String]) -> Result<Session, Error> {
     let mut conn = connect(opts, tls).await?;
     let names: Vec<String> = PINNED.iter().map(|(name, _)| format!("'{name}'")).collect();
@@ -162,6 +164,7 @@ pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String
     Ok(Session { conn, results: rows_of(replies)?, unpinned })
 }
 
+/// Returns the rows of each statement, or the first server error.
 fn rows_of(replies: impl IntoIterator<Item = Reply>) -> Result<Vec<Vec<Row>>, Error> {
     Ok(replies.into_iter().collect::<Result<_, _>>()?)
 }

@@ -1,14 +1,15 @@
-//! Several statements in one packet, and so in one round trip.
+//! Runs several statements in one request, and therefore in one round trip.
 
 use mysql_async::{Conn, Error, Row, ServerError, prelude::Queryable as _};
 
-/// What the server says to one statement: its rows, if it has any, or why not.
+/// The result of one statement: its rows, if any, or the server's error.
 pub type Reply = Result<Vec<Row>, ServerError>;
 
-/// A reply to each statement, up to the first that is refused: the server executes none behind that.
+/// Sends `statements` as one multi-statement request and returns their results, up to and including the first
+/// error. The server executes no statement after an error.
 ///
 /// # Errors
-/// The driver's. An answer that is missing is one of them, and never passes for one without rows.
+/// Returns the driver's error. A missing result is an error too, and is never treated as an empty result.
 pub async fn until_refused(conn: &mut Conn, statements: &[String]) -> Result<Vec<Reply>, Error> {
     let mut replies = Vec::with_capacity(statements.len());
     if statements.is_empty() {
@@ -19,12 +20,14 @@ pub async fn until_refused(conn: &mut Conn, statements: &[String]) -> Result<Vec
         for _ in statements {
             let answered = result.columns().is_some();
             let mut rows = Vec::new();
-            // A refusal stands in the place of its statement's answer, and only `next` tells it.
+            // An error takes the place of its statement's result, and only `next` reports it.
             while let Some(row) = result.next().await? {
                 rows.push(row);
             }
             if !answered {
-                return Err(Error::Other("fewer answers than statements".into()));
+                return Err(Error::Other(
+                    "the server returned fewer results than the request had statements".into(),
+                ));
             }
             replies.push(Ok(rows));
         }

@@ -1,4 +1,4 @@
-//! `sha256_password`, which the SQL driver does not speak.
+//! The `sha256_password` authentication plugin, which the SQL driver does not support.
 
 use std::io;
 
@@ -6,44 +6,45 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::packet::{answer, read, write};
 
-/// Its name in the protocol.
+/// The name of the plugin in the protocol.
 pub const PLUGIN: &str = "sha256_password";
-/// How long its nonce is.
 const NONCE: usize = 20;
-/// Asks for the server's public key.
+/// The payload that requests the server's public key.
 const WANTS_KEY: u8 = 0x01;
 
-/// A password as a server takes it that may not get it in clear: with its zero, mixed with the nonce, in the server's RSA key (OAEP).
-/// The key is not checked against anything: only TLS protects from a server that is not the one we mean.
+/// Encrypts a password for a connection without TLS: appends a NUL, XORs the result with the nonce, and
+/// encrypts it with the server's RSA public key (OAEP). The key is not verified, so only TLS protects against
+/// an impersonated server.
 ///
 /// # Errors
-/// Text that is no key.
+/// Fails if `key` is not a usable public key.
 pub fn encrypted(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, String> {
     let zeroed = password.iter().chain(&[0]);
     let mixed: Vec<u8> = zeroed.zip(nonce.iter().cycle()).map(|(byte, mask)| byte ^ mask).collect();
     mysql_common::crypto::encrypt(&mixed, key)
-        .map_err(|e| format!("the server's public key cannot be used: {e}"))
+        .map_err(|e| format!("cannot encrypt the password with the server's RSA public key: {e}"))
 }
 
-/// The nonce, where the packet (with its header) asks for this plugin.
+/// Returns the nonce if `packet`, which includes its header, is a request to switch to `sha256_password`.
 pub(crate) fn asked(packet: &[u8]) -> Option<Vec<u8>> {
     let data = packet.get(4..)?.strip_prefix(&[answer::SWITCH])?.strip_prefix(PLUGIN.as_bytes())?;
     Some(data.strip_prefix(&[0])?.get(..NONCE)?.to_vec())
 }
 
-/// Logs in after the server has asked for it in its packet `number`; gives its last word.
+/// Authenticates with `sha256_password` after the switch request that had `sequence_id`, and returns the
+/// server's final packet. `secure` is whether the connection uses TLS.
 pub(crate) async fn log_in(
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    number: u8,
+    sequence_id: u8,
     (password, nonce): (&[u8], &[u8]),
     secure: bool,
 ) -> io::Result<Vec<u8>> {
-    let clear = [password, &[0]].concat();
-    let first = if secure || password.is_empty() { clear } else { vec![WANTS_KEY] };
-    write(server, number.wrapping_add(1), &first).await?;
-    let said = read(server).await?;
-    let Some(key) = said[4..].strip_prefix(&[answer::MORE]).filter(|_| !secure) else { return Ok(said) };
-    let proof = encrypted(password, nonce, key).map_err(io::Error::other)?;
-    write(server, said[3].wrapping_add(1), &proof).await?;
+    let plaintext = [password, &[0]].concat();
+    let first = if secure || password.is_empty() { plaintext } else { vec![WANTS_KEY] };
+    write(server, sequence_id.wrapping_add(1), &first).await?;
+    let reply = read(server).await?;
+    let Some(key) = reply[4..].strip_prefix(&[answer::MORE]).filter(|_| !secure) else { return Ok(reply) };
+    let ciphertext = encrypted(password, nonce, key).map_err(io::Error::other)?;
+    write(server, reply[3].wrapping_add(1), &ciphertext).await?;
     read(server).await
 }

@@ -1,16 +1,18 @@
-//! MariaDB's `ed25519` and `parsec` have the client sign a nonce of 32 random bytes. The driver takes a zero at its end for the end of a
-//! text, signs 31 bytes, and is refused.
+//! Works around a driver bug with MariaDB's `ed25519` and `parsec` plugins, which have the client sign a
+//! nonce of 32 random bytes. The driver treats a trailing zero byte as a string terminator and signs only 31
+//! bytes, so the server rejects the login.
 
 const PLUGINS: [&[u8]; 2] = [b"client_ed25519\0", b"parsec\0"];
 const NONCE_BYTES: usize = 32;
 
-/// Whether a request to switch the plugin asks for a signature. Its nonce then gets the zero that the driver removes.
+/// Appends a NUL, which the driver strips again, to the nonce of a request to switch to `ed25519` or
+/// `parsec`. Returns whether the request names one of these plugins.
 pub fn end_nonce(switch: &mut Vec<u8>) -> bool {
     let Some(nonce) = PLUGINS.iter().find_map(|plugin| switch.get(5..)?.strip_prefix(*plugin)) else {
         return false;
     };
     if nonce.len() == NONCE_BYTES {
-        // The packet has less than 255 bytes.
+        // The packet is shorter than 255 bytes, so only the lowest length byte changes.
         switch[0] += 1;
         switch.push(0);
     }

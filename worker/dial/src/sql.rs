@@ -1,5 +1,6 @@
-//! SQL connections. The driver's own TLS knows neither our rules for names nor a place to put them, so it talks to a socket
-//! of this process, and we to the server (docs/decisions/015-tls-to-databases.md).
+//! Opens SQL connections. The driver's TLS cannot be configured with raft-dm's rules for certificate names,
+//! so the driver connects to a proxy socket in this process, and the proxy connects to the server
+//! (docs/decisions/015-tls-to-databases.md).
 
 use std::io;
 
@@ -13,13 +14,15 @@ use crate::{DialError, Tls, relay::relay, request, sha256, signature, upgrade};
 
 const ACCESS_DENIED: u16 = 1045;
 const UNKNOWN_ERROR: u16 = 1105;
-/// The most that any server takes; each keeps its own limit.
+/// The largest `max_allowed_packet` of any server. Each server still enforces its own limit.
 const LARGEST_PACKET: usize = 1 << 30;
 
-/// Opens one connection. Deadlines are the caller's: whoever gives up closes it.
+/// Opens a SQL connection, over TLS if `tls` is given. The caller must apply a timeout; dropping the future
+/// closes the connection.
 ///
 /// # Errors
-/// The driver's; a [`DialError`] that needs a person is its `Other`.
+/// Returns the driver's error. A [`DialError`] that needs action by the operator is wrapped in
+/// `Error::Other`.
 pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, Error> {
     match log_in(opts.into(), tls).await {
         // TiProxy answers a login with this code while it has no TiDB server. Callers wait for it as for a closed port.
@@ -30,16 +33,20 @@ pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, E
     }
 }
 
+/// Connects and authenticates. Uses the in-process proxy for TLS, and for the authentication plugins that the
+/// driver mishandles.
 async fn log_in(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
-    // What the driver is not told it asks the server, in a round trip. Only its pools use the time.
-    let told = OptsBuilder::from_opts(opts).max_allowed_packet(Some(LARGEST_PACKET)).wait_timeout(Some(0));
-    let opts = Opts::from(told);
+    // Without these options the driver queries the server for them, which costs a round trip. Only the
+    // driver's pools use `wait_timeout`.
+    let builder = OptsBuilder::from_opts(opts).max_allowed_packet(Some(LARGEST_PACKET)).wait_timeout(Some(0));
+    let opts = Opts::from(builder);
     let Some(tls) = tls else {
         return match Conn::new(opts.clone()).await {
             Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
                 between(opts, None).await
             }
-            // Perhaps for a nonce that the driver has cut. If not, the server's refusal stands.
+            // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
+            // original error.
             Err(Error::Server(refusal)) if refusal.code == ACCESS_DENIED => {
                 between(opts, None).await.map_err(|_| Error::Server(refusal))
             }
@@ -49,18 +56,19 @@ async fn log_in(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     between(opts, Some(tls)).await
 }
 
-/// Opens one with us between the driver and the server until that lets us in.
+/// Opens a connection through an in-process proxy, which performs the TLS upgrade, assists in authentication
+/// and then forwards bytes.
 async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     let mut server = TcpStream::connect((opts.ip_or_hostname(), opts.tcp_port())).await?;
     server.set_nodelay(opts.tcp_nodelay())?;
     if let Some(time) = opts.tcp_keepalive() {
         SockRef::from(&server).set_tcp_keepalive(&TcpKeepalive::new().with_time(time))?;
     }
-    // In Linux's abstract namespace: no file, and gone with the listener.
-    let place = format!("\0raft-dm-{:032x}", rand::random::<u128>());
-    let listener = UnixListener::bind(&place)?;
-    let driver = Box::pin(Conn::new(OptsBuilder::from_opts(opts.clone()).socket(Some(place))));
-    let between = Box::pin(async {
+    // A socket in Linux's abstract namespace has no file and disappears with the listener.
+    let socket_name = format!("\0raft-dm-{:032x}", rand::random::<u128>());
+    let listener = UnixListener::bind(&socket_name)?;
+    let driver = Box::pin(Conn::new(OptsBuilder::from_opts(opts.clone()).socket(Some(socket_name))));
+    let proxy = Box::pin(async {
         let mut client = ours(&listener).await?;
         drop(listener);
         let greeting = read(&mut server).await?;
@@ -70,12 +78,12 @@ async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
         }
         let mut response = read(&mut client).await?;
         let password = opts.pass().unwrap_or_default().as_bytes();
-        // Ends with the driver's connection or the server's, whichever is closed first.
+        // The forwarding task ends when the driver or the server closes its connection.
         match tls {
             Some(tls) => {
-                let mut ask = vec![32, 0, 0, 1];
-                ask.extend(request(capabilities(&greeting), &mut response[4..])?);
-                server.write_all(&ask).await?;
+                let mut ssl_request = vec![32, 0, 0, 1];
+                ssl_request.extend(request(capabilities(&greeting), &mut response[4..])?);
+                server.write_all(&ssl_request).await?;
                 let mut server = upgrade(server, tls, opts.ip_or_hostname()).await?;
                 let_in(&mut client, &mut server, response, password, true).await?;
                 tokio::spawn(relay(client, server));
@@ -87,12 +95,13 @@ async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
         }
         Ok::<_, Error>(())
     });
-    // Whoever fails first has the reason: the other one only sees it hang up.
-    let (conn, ()) = tokio::try_join!(driver, between)?;
+    // The first failure is the cause. The other future only sees a closed socket.
+    let (conn, ()) = tokio::try_join!(driver, proxy)?;
     Ok(conn)
 }
 
-/// The driver's connection: any program of this machine could come first.
+/// Accepts the driver's connection. Connections from other processes are dropped, because any local process
+/// could connect first.
 async fn ours(listener: &UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;
@@ -102,8 +111,9 @@ async fn ours(listener: &UnixListener) -> io::Result<UnixStream> {
     }
 }
 
-/// Passes on what both say until the server has let the client in or not. What the driver does not speak is said for it. With TLS the
-/// request for it came in between: the server counts one packet more than the client.
+/// Forwards the authentication exchange until the server accepts or rejects the client, and handles
+/// `sha256_password` on behalf of the driver. With TLS (`secure`), the server's sequence ids are one ahead of
+/// the driver's, because the proxy has sent the `SSLRequest` packet.
 async fn let_in(
     client: &mut UnixStream,
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -111,32 +121,32 @@ async fn let_in(
     password: &[u8],
     secure: bool,
 ) -> Result<(), DialError> {
-    let more = u8::from(secure);
-    let mut signs = false;
+    let sequence_offset = u8::from(secure);
+    let mut signature_requested = false;
     loop {
         let next = response[3].wrapping_add(1);
-        response[3] = response[3].wrapping_add(more);
-        // A server that takes nothing any more has said why.
+        response[3] = response[3].wrapping_add(sequence_offset);
+        // If the write fails, the next read returns the server's reason for closing the connection.
         let _ = send(server, &response).await;
         loop {
-            let mut said = read(server).await?;
-            said[3] = said[3].wrapping_sub(more);
-            if said.get(4) == Some(&answer::SWITCH) {
-                signs = signature::end_nonce(&mut said);
+            let mut packet = read(server).await?;
+            packet[3] = packet[3].wrapping_sub(sequence_offset);
+            if packet.get(4) == Some(&answer::SWITCH) {
+                signature_requested = signature::end_nonce(&mut packet);
             }
-            if let Some(nonce) = sha256::asked(&said) {
-                let number = said[3].wrapping_add(more);
-                said = sha256::log_in(server, number, (password, &nonce), secure).await?;
-                said[3] = next;
-            } else if !secure && !may_pass_in_clear(&said, signs) {
-                // The driver takes its socket for a safe place, and might say the password itself.
-                let message = "the account's way to log in has changed meanwhile";
+            if let Some(nonce) = sha256::asked(&packet) {
+                let number = packet[3].wrapping_add(sequence_offset);
+                packet = sha256::log_in(server, number, (password, &nonce), secure).await?;
+                packet[3] = next;
+            } else if !secure && !may_pass_in_clear(&packet, signature_requested) {
+                // The driver considers a Unix socket secure, and could send the password in plaintext.
+                let message = "the authentication plugin of the database account changed during login";
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, message).into());
             }
-            client.write_all(&said).await?;
-            match said[4..] {
+            client.write_all(&packet).await?;
+            match packet[4..] {
                 [answer::OK | answer::ERR, ..] => return Ok(()),
-                // It knows the password's hash: its OK follows.
+                // Fast authentication succeeded, and an OK packet follows.
                 [answer::MORE, 0x03] => {}
                 _ => break,
             }
@@ -145,14 +155,16 @@ async fn let_in(
     }
 }
 
-/// Whether the driver can't take a packet for a request of the password itself. `signs`: it was asked for a signature, and for nothing since.
-fn may_pass_in_clear(said: &[u8], signs: bool) -> bool {
-    signs || matches!(said[4..], [answer::OK | answer::ERR, ..])
+/// Returns whether a server packet can be forwarded to the driver without the risk that it responds with the
+/// plaintext password. `signature_requested` is whether the latest plugin switch requested a signature.
+fn may_pass_in_clear(packet: &[u8], signature_requested: bool) -> bool {
+    signature_requested || matches!(packet[4..], [answer::OK | answer::ERR, ..])
 }
 
-/// What the server can do: two bytes behind version, connection id, nonce and a zero.
+/// Returns the lower 16 capability flags of the server's handshake packet, or 0 if the packet is malformed.
+/// The flags follow the version, the connection id, the nonce and a filler byte.
 fn capabilities(greeting: &[u8]) -> u32 {
     let after_version = greeting.iter().skip(5).position(|b| *b == 0).map(|at| 5 + at + 1);
-    let place = after_version.and_then(|at| greeting.get(at + 4 + 8 + 1..)?.first_chunk::<2>());
-    place.map_or(0, |bytes| u16::from_le_bytes(*bytes).into())
+    let flags = after_version.and_then(|at| greeting.get(at + 4 + 8 + 1..)?.first_chunk::<2>());
+    flags.map_or(0, |bytes| u16::from_le_bytes(*bytes).into())
 }

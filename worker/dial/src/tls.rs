@@ -1,4 +1,4 @@
-//! The step from clear text to TLS, which follows the server's greeting.
+//! Upgrades a plaintext connection to TLS after the server's handshake packet.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -9,34 +9,37 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::DialError;
 
-/// Whom to trust, and what to show.
+/// The TLS settings of a client: the trusted CAs and the client certificate.
 pub type Tls = Arc<ClientConfig>;
 
-/// `CLIENT_SSL`, the same bit in the server's greeting and in the client's answer.
+/// The capability flag for TLS, in both the server's handshake packet and the client's response.
 const CLIENT_SSL: u32 = 0x800;
-/// Capabilities, largest packet, character set and filler: how an answer to the greeting begins.
+/// The size of an `SSLRequest`, which equals the start of a handshake response: capabilities, maximum packet
+/// size, character set and filler.
 const REQUEST: usize = 32;
 
-/// Marks a client's answer to the greeting as one that comes over TLS, and gives what has to be sent in clear before it.
+/// Sets `CLIENT_SSL` in the client's handshake response, and returns the `SSLRequest` payload that must
+/// precede it in plaintext.
 ///
 /// # Errors
-/// `NotOffered`, by the capabilities that the server greeted with; an answer that is none.
-pub fn request(offered: u32, answer: &mut [u8]) -> Result<Vec<u8>, DialError> {
-    if offered & CLIENT_SSL == 0 {
+/// Fails if the server does not offer TLS, or if `response` is too short.
+pub fn request(server_capabilities: u32, response: &mut [u8]) -> Result<Vec<u8>, DialError> {
+    if server_capabilities & CLIENT_SSL == 0 {
         return Err(DialError::NotOffered);
     }
-    let no_answer = || DialError::Refused("the answer to the server's greeting is too short".to_owned());
-    let request = answer.get_mut(..REQUEST).ok_or_else(no_answer)?;
+    let too_short =
+        || DialError::Refused("cannot request TLS: the client's handshake response is too short".to_owned());
+    let request = response.get_mut(..REQUEST).ok_or_else(too_short)?;
     request[1] |= (CLIENT_SSL >> 8) as u8;
     Ok(request.to_vec())
 }
 
-/// Makes the connection a TLS one; the server waits for it once it has the request.
+/// Performs the TLS handshake on a connection on which the `SSLRequest` has been sent.
 ///
 /// # Errors
-/// Either side does not accept the other's certificate, or the connection broke.
+/// Fails if either side rejects the other's certificate, or if the connection is lost.
 pub async fn upgrade(stream: TcpStream, tls: &Tls, host: &str) -> Result<TlsStream<TcpStream>, DialError> {
-    // For servers behind a proxy that asks for it; what is checked says `tls`.
+    // The name is sent for proxies that require SNI. The `tls` settings decide which names are verified.
     let name = ServerName::try_from(host.to_owned());
     let name = name.unwrap_or(ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
     Ok(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?)

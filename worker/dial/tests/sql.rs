@@ -1,4 +1,4 @@
-//! The driver's connections over TLS, on real servers.
+//! Tests SQL connections over TLS against real servers.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -27,17 +27,17 @@ async fn start_with(flavor: Flavor, authority: &Authority) -> Result<Database> {
     Database::start(flavor, DatabaseOptions { certificate, ..DatabaseOptions::default() }).await
 }
 
-/// Over TCP, as the harness itself does not connect to a server that wants TLS.
+/// Returns options that force TCP, which the harness does not use for a server that requires TLS.
 fn tcp(database: &Database, user: &str) -> Opts {
     OptsBuilder::from_opts(database.opts_for(user, database.password())).socket(None::<String>).into()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_way_to_log_in_works_over_tls() -> Result<()> {
+async fn full_and_cached_authentication_work_over_tls() -> Result<()> {
     for flavor in Flavor::ALL {
         let (database, tls) = start(flavor).await?;
         database.create_user("somebody", database.password(), "SELECT").await?;
-        // MySQL keeps no hash of a password before the first login, and wants the whole of it then.
+        // MySQL has no cached password hash at the first login, and requires full authentication.
         for _ in 0..2 {
             let mut conn = connect(tcp(&database, "somebody"), Some(&tls)).await?;
             let cipher: Option<(String, String)> =
@@ -51,16 +51,16 @@ async fn every_way_to_log_in_works_over_tls() -> Result<()> {
         let refused = connect(wrong, Some(&tls)).await.unwrap_err();
         assert!(matches!(&refused, Error::Server(e) if e.code == 1045), "{refused}");
         let clear = connect(tcp(&database, "somebody"), None).await.unwrap_err();
-        // MariaDB says no more than to a wrong password.
-        let says = if flavor == Flavor::MySql { 3159 } else { 1045 };
-        assert!(matches!(&clear, Error::Server(e) if e.code == says), "{clear}");
+        // MariaDB returns the same error as for a wrong password.
+        let expected_code = if flavor == Flavor::MySql { 3159 } else { 1045 };
+        assert!(matches!(&clear, Error::Server(e) if e.code == expected_code), "{clear}");
     }
     Ok(())
 }
 
-/// With TLS 1.3 the server says so after the handshake.
+/// With TLS 1.3, the server rejects the certificate only after the handshake.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_the_server_does_not_accept_is_no_broken_connection() -> Result<()> {
+async fn rejected_client_certificate_is_not_a_lost_connection() -> Result<()> {
     let (authority, other) = (Authority::new("the authority")?, Authority::new("another one")?);
     let tls = tls(&authority, Some(&other.issue("somebody")?))?;
     for flavor in Flavor::ALL {
@@ -118,16 +118,16 @@ async fn sessions(conn: &mut Conn) -> Result<u64> {
     Ok(conn.query_first(sql).await?.unwrap())
 }
 
-/// Whoever drops a connection, in the middle of whatever, has no session left at the server.
+/// Dropping a connection closes its session on the server, even in the middle of a statement.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_is_dropped_ends_at_the_server() -> Result<()> {
+async fn dropping_a_connection_closes_its_server_session() -> Result<()> {
     let (database, tls) = start(Flavor::MariaDb).await?;
     database.create_user("somebody", database.password(), "SELECT").await?;
     let mut watching = database.conn().await?;
     let idle = connect(tcp(&database, "somebody"), Some(&tls)).await?;
     let mut busy = connect(tcp(&database, "somebody"), Some(&tls)).await?;
     assert_eq!(sessions(&mut watching).await?, 2);
-    // The server takes nothing while it is frozen, and the driver has more to send than fits into any buffer.
+    // The server reads nothing while it is frozen, and the driver has more to send than fits into any buffer.
     database.freeze()?;
     let text = format!("SELECT LENGTH('{}')", "x".repeat(60 << 20));
     assert!(tokio::time::timeout(Duration::from_millis(500), busy.query_drop(text)).await.is_err());
