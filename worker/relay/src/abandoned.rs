@@ -1,4 +1,4 @@
-//! Relay logs of sources that have moved to another worker.
+//! Removes the relay logs of sources that have moved to another worker.
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -9,33 +9,34 @@ use tracing::info;
 
 use crate::{error::RelayError, folder::Folder};
 
-/// Removes the relay logs in this folder that are not among those named, are not in use, and have not been touched for so long.
+/// Removes each relay log under `base` that is not named in `keep`, is not locked, and has not been modified
+/// for `min_age`.
 ///
 /// # Errors
-/// The disk's.
-pub fn remove_abandoned(base: &Path, named: &[String], untouched: Duration) -> Result<(), RelayError> {
+/// Fails if a directory cannot be removed.
+pub fn remove_abandoned(base: &Path, keep: &[String], min_age: Duration) -> Result<(), RelayError> {
     let Ok(entries) = fs::read_dir(base) else { return Ok(()) };
-    let limit = SystemTime::now().checked_sub(untouched).unwrap_or(SystemTime::UNIX_EPOCH);
+    let cutoff = SystemTime::now().checked_sub(min_age).unwrap_or(SystemTime::UNIX_EPOCH);
     for path in entries.flatten().map(|entry| entry.path()).filter(|path| Folder::is_one(path)) {
         let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
-        if named.iter().any(|n| n == name) || newest(&path) > limit {
+        if keep.iter().any(|n| n == name) || newest(&path) > cutoff {
             continue;
         }
-        // Whoever has it keeps it, and so does a later version.
+        // Opening fails for a relay log that is in use or has a newer format, so such a log is kept.
         if let Ok(folder) = Folder::open(&path) {
             fs::remove_dir_all(folder.path()).map_err(RelayError::io("remove", &path))?;
-            info!(folder = %path.display(), "the relay log of a source that has moved away is removed");
+            info!(folder = %path.display(), "removed the relay log of a source that has moved to another worker");
         }
     }
     Ok(())
 }
 
-/// When something in it was last written.
-fn newest(folder: &Path) -> SystemTime {
-    let within = |dir: &Path| {
+/// Returns the latest modification time of the entries in a relay directory and its subdirectories.
+fn newest(relay_dir: &Path) -> SystemTime {
+    let list = |dir: &Path| {
         fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect::<Vec<PathBuf>>()
     };
-    let files = within(folder).into_iter().flat_map(|path| [within(&path), vec![path]].concat());
+    let files = list(relay_dir).into_iter().flat_map(|path| [list(&path), vec![path]].concat());
     let written = files.filter_map(|file| fs::metadata(file).ok()?.modified().ok());
     written.max().unwrap_or(SystemTime::UNIX_EPOCH)
 }

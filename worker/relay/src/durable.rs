@@ -1,4 +1,4 @@
-//! Writing so that a crash leaves nothing half done.
+//! Crash-safe file operations.
 use std::{
     fs::{self, File},
     path::Path,
@@ -6,16 +6,17 @@ use std::{
 
 use crate::error::RelayError;
 
-/// Writes a small file so that at any moment the old one or the new one is there, whole.
+/// Replaces a small file atomically and durably: a crash leaves either the complete old file or the complete
+/// new file.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), RelayError> {
-    let beside = path.with_extension("tmp");
-    fs::write(&beside, text).map_err(RelayError::io("write", &beside))?;
-    sync(&beside)?;
-    fs::rename(&beside, path).map_err(RelayError::io("write", path))?;
+    let temporary = path.with_extension("tmp");
+    fs::write(&temporary, text).map_err(RelayError::io("write", &temporary))?;
+    sync(&temporary)?;
+    fs::rename(&temporary, path).map_err(RelayError::io("write", path))?;
     sync(path.parent().unwrap_or(path))
 }
 
-/// Makes a file, or the names in a folder, durable.
+/// Flushes a file, or the entries of a directory, to disk.
 pub(crate) fn sync(path: &Path) -> Result<(), RelayError> {
     File::open(path).and_then(|f| f.sync_all()).map_err(RelayError::io("flush", path))
 }

@@ -1,4 +1,4 @@
-//! What can go wrong on the disk, and with what comes from the source.
+//! Errors of the relay log, caused by the disk or by the source's events.
 use std::{
     io,
     path::{Path, PathBuf},
@@ -9,53 +9,56 @@ use dm_binlog::DecodeError;
 /// An error of the relay log.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
-    /// The disk or its file system refuses.
-    #[error("{doing} {}: {cause}", path.display())]
+    /// A file system operation failed.
+    #[error("cannot {operation} {}: {cause}", path.display())]
     Io {
-        /// What was being done.
-        doing: &'static str,
-        /// With which file.
+        /// The operation as a verb, such as `read`.
+        operation: &'static str,
+        /// The file or directory.
         path: PathBuf,
-        /// The system's own words.
+        /// The operating system's error.
         cause: io::Error,
     },
-    /// Another process keeps its relay log here.
-    #[error("{} is used by another process", .0.display())]
+    /// Another process has locked the relay directory.
+    #[error("relay log directory {} is used by another process", .0.display())]
     InUse(PathBuf),
-    /// A later version has written it.
-    #[error("{} has format {found}, and this dm-worker reads up to {known}", path.display())]
+    /// A newer release wrote the relay log.
+    #[error("relay log metadata {} has format {found}, but this dm-worker supports only formats up to {known}", path.display())]
     Later {
-        /// The file that says so.
+        /// The `relay.meta` file that records the format.
         path: PathBuf,
-        /// Its format.
+        /// The format version of the relay log.
         found: i64,
-        /// The latest one that this version reads.
+        /// The latest format version that this release supports.
         known: i64,
     },
-    /// Bytes that are no event of a binlog, or not where they should be.
+    /// An event is corrupt or out of order.
     #[error("{0}")]
     Damaged(String),
-    /// The source has not got what was read from it: it is another server, or its binlog was reset or restored.
-    #[error("the source's binlog does not go on from the relay log: {0}")]
+    /// The source no longer has the events that were read from it: it is a different server, or its binlog
+    /// was reset or restored.
+    #[error("the source's binlog has diverged from the relay log at {0}")]
     AnotherHistory(String),
-    /// A file that is not there.
+    /// The requested binlog file is not in the relay log.
     #[error("the relay log has no file {0}")]
     Absent(String),
-    /// This reader gets nothing more; the relay log may have more for a new one.
-    #[error("the relay log can't be read on: {0}")]
+    /// This reader or writer cannot continue. A new one may succeed.
+    #[error("cannot continue to use the relay log: {0}")]
     Ended(&'static str),
 }
 
 impl RelayError {
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |cause| Self::Io { doing, path: path.to_owned(), cause }
+    /// Returns a `map_err` adapter that adds the operation and the path to an I/O error.
+    pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |cause| Self::Io { operation, path: path.to_owned(), cause }
     }
 
+    /// Returns a `map_err` adapter that adds the binlog position to a decoding error.
     pub(crate) fn event(file: &str, pos: u64) -> impl FnOnce(DecodeError) -> Self {
-        move |error| Self::Damaged(format!("the event at ({file}, {pos}) is damaged: {error}"))
+        move |error| Self::Damaged(format!("the binlog event at ({file}, {pos}) is corrupt: {error}"))
     }
 
-    /// No room is left for more.
+    /// Returns whether the cause is a full disk, an exceeded quota or a file size limit.
     pub fn is_full(&self) -> bool {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         matches!(self, Self::Io { cause, .. } if [StorageFull, QuotaExceeded, FileTooLarge].contains(&cause.kind()))

@@ -1,4 +1,4 @@
-//! Whole events out of a binlog file, read in large pieces.
+//! Reads complete events from a binlog file through a read-ahead buffer.
 use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
 
 use bytes::{Bytes, BytesMut};
@@ -7,12 +7,12 @@ use dm_binlog::{EventHeader, HEADER_LEN};
 use crate::error::RelayError;
 
 const PIECE: u64 = 1 << 20;
-/// The servers' largest packet with room around it.
+/// The largest `max_allowed_packet`, plus a margin for headers.
 const MAX_EVENT: usize = (1 << 30) + (1 << 20);
-/// Where a file's first event begins.
+/// The offset of the first event in a binlog file.
 pub(crate) const FIRST: u64 = 4;
 
-/// A place in a file, and what was read ahead of it.
+/// A buffered reader of the events in one binlog file.
 #[derive(Debug)]
 pub(crate) struct Events {
     file: File,
@@ -22,14 +22,14 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// `pos` is where an event begins, or the end.
+    /// Opens a binlog file at `pos`, which must be the start of an event or the end of the file.
     pub fn open(path: &Path, pos: u64) -> Result<Self, RelayError> {
         let file = File::open(path).map_err(RelayError::io("open", path))?;
         let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default().to_owned();
         Ok(Self { file, name, pos, ahead: BytesMut::new() })
     }
 
-    /// Where the next event begins.
+    /// Returns the offset of the next event.
     pub fn pos(&self) -> u64 {
         self.pos
     }
@@ -38,7 +38,7 @@ impl Events {
         self.file.metadata().map(|m| m.len()).map_err(RelayError::io("read", Path::new(&self.name)))
     }
 
-    /// The next event, if it was read ahead whole.
+    /// Returns the next event if all of it is in the buffer. Does not read from disk.
     pub fn take(&mut self) -> Result<Option<Bytes>, RelayError> {
         let Some(size) = self.size()? else { return Ok(None) };
         if self.ahead.len() < size {
@@ -48,6 +48,8 @@ impl Events {
         Ok(Some(self.ahead.split_to(size).freeze()))
     }
 
+    /// Returns the size of the next event, or `None` if its header is not buffered yet. Fails if the size is
+    /// impossible.
     fn size(&self) -> Result<Option<usize>, RelayError> {
         if self.ahead.len() < HEADER_LEN {
             return Ok(None);
@@ -57,25 +59,29 @@ impl Events {
         if (HEADER_LEN..=MAX_EVENT).contains(&size) {
             return Ok(Some(size));
         }
-        Err(RelayError::Damaged(format!("an event of {size} bytes at ({}, {})", self.name, self.pos)))
+        Err(RelayError::Damaged(format!(
+            "the relay log event at ({}, {}) has an invalid size of {size} bytes",
+            self.name, self.pos
+        )))
     }
 
-    /// Reads on, not beyond `end`; false when nothing is left before it.
+    /// Reads more of the file into the buffer, but not beyond offset `end`. Returns `false` if nothing is
+    /// left to read.
     pub fn read(&mut self, end: u64) -> Result<bool, RelayError> {
-        let had = self.ahead.len();
-        let at = self.pos + had as u64;
-        let missing = self.size()?.map_or(0, |size| size.saturating_sub(had) as u64);
+        let buffered = self.ahead.len();
+        let at = self.pos + buffered as u64;
+        let missing = self.size()?.map_or(0, |size| size.saturating_sub(buffered) as u64);
         let wanted = missing.max(PIECE).min(end.saturating_sub(at)) as usize;
         if wanted == 0 {
             return Ok(false);
         }
-        self.ahead.resize(had + wanted, 0);
-        let read = self.file.read_at(&mut self.ahead[had..], at);
-        self.ahead.truncate(had + read.as_ref().map_or(0, |n| *n));
+        self.ahead.resize(buffered + wanted, 0);
+        let read = self.file.read_at(&mut self.ahead[buffered..], at);
+        self.ahead.truncate(buffered + read.as_ref().map_or(0, |n| *n));
         read.map(|n| n > 0).map_err(RelayError::io("read", Path::new(&self.name)))
     }
 
-    /// The next event before `end`.
+    /// Returns the next event, or `None` if no complete event is left before offset `end`.
     pub fn next(&mut self, end: u64) -> Result<Option<Bytes>, RelayError> {
         loop {
             if let Some(event) = self.take()? {

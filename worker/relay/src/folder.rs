@@ -1,4 +1,5 @@
-//! The folder of one source's relay log, laid out as DM does: `server-uuid.index`, and a folder for each unbroken history.
+//! The relay directory of one source, in DM's layout: `server-uuid.index`, and a subdirectory for each
+//! continuous binlog history.
 use std::{
     fs::{self, DirBuilder, File, TryLockError},
     os::unix::fs::DirBuilderExt as _,
@@ -14,16 +15,16 @@ use crate::{durable::replace, error::RelayError, meta::check_format, name};
 const INDEX: &str = "server-uuid.index";
 const LOCK: &str = "relay.lock";
 
-/// One process has it at a time.
+/// The relay directory of one source, locked for the exclusive use of this process.
 #[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
-    /// Held while the index is read and written.
+    /// Serialises updates of the index file.
     index: Mutex<()>,
     _lock: File,
 }
 
-/// A binlog file on this disk.
+/// A binlog file in the relay directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LogFile {
     pub name: String,
@@ -32,11 +33,12 @@ pub(crate) struct LogFile {
 }
 
 impl Folder {
+    /// Creates the relay directory if necessary and locks it. Fails if it is in use or has a newer format.
     pub fn open(path: &Path) -> Result<Self, RelayError> {
-        // Rows of the source are in it.
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(RelayError::io("create", path))?;
-        // Before anything in it is written, purged or removed.
+        // Only the owner gets access, because the files contain the source's rows.
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.map_err(RelayError::io("create", path))?;
+        // Check the format before anything is written, purged or removed.
         check_format(path)?;
         let file = path.join(LOCK);
         let lock = File::create(&file).map_err(RelayError::io("create", &file))?;
@@ -47,7 +49,7 @@ impl Folder {
         }
     }
 
-    /// Whether a relay log was ever kept there.
+    /// Returns whether `path` has ever been used as a relay directory.
     pub fn is_one(path: &Path) -> bool {
         path.join(LOCK).is_file()
     }
@@ -56,55 +58,58 @@ impl Folder {
         &self.path
     }
 
-    /// Folders of the index that are there, oldest first.
+    /// Returns the subdirectories that are listed in the index file and exist on disk, oldest first.
     pub fn histories(&self) -> Result<Vec<String>, RelayError> {
         let path = self.path.join(INDEX);
         let text = match fs::read_to_string(&path) {
             Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
             read => read.map_err(RelayError::io("read", &path))?,
         };
-        let there = |name: &&str| name::parse(name).is_some() && self.path.join(name).is_dir();
-        Ok(text.lines().map(str::trim).filter(there).map(str::to_owned).collect())
+        let exists = |name: &&str| name::parse(name).is_some() && self.path.join(name).is_dir();
+        Ok(text.lines().map(str::trim).filter(exists).map(str::to_owned).collect())
     }
 
-    /// Makes the next folder, for a binlog of this server.
+    /// Creates the next numbered subdirectory for the binlog of `server`, adds it to the index file and
+    /// returns its name.
     pub fn begin(&self, server: &str) -> Result<String, RelayError> {
         let _guard = self.index.lock();
-        let mut histories = self.histories()?;
-        let number = histories.last().map_or(0, |last| file_number(last)) + 1;
+        let mut subdirs = self.histories()?;
+        let number = subdirs.last().map_or(0, |last| file_number(last)) + 1;
         let name = name::folder(server, number);
         let dir = self.path.join(&name);
         if dir.exists() {
-            // From before the index was written.
+            // An earlier attempt created the directory but did not write the index.
             fs::remove_dir_all(&dir).map_err(RelayError::io("remove", &dir))?;
         }
         fs::create_dir(&dir).map_err(RelayError::io("create", &dir))?;
-        histories.push(name.clone());
-        self.write_index(&histories)?;
+        subdirs.push(name.clone());
+        self.write_index(&subdirs)?;
         Ok(name)
     }
 
-    /// Removes a folder with everything in it.
-    pub fn remove(&self, history: &str) -> Result<(), RelayError> {
+    /// Removes a subdirectory from the index file, and then deletes it with its contents.
+    pub fn remove(&self, subdir: &str) -> Result<(), RelayError> {
         let _guard = self.index.lock();
-        let mut histories = self.histories()?;
-        histories.retain(|h| h != history);
-        self.write_index(&histories)?;
-        let dir = self.path.join(history);
+        let mut subdirs = self.histories()?;
+        subdirs.retain(|h| h != subdir);
+        self.write_index(&subdirs)?;
+        let dir = self.path.join(subdir);
         fs::remove_dir_all(&dir).map_err(RelayError::io("remove", &dir))
     }
 
-    fn write_index(&self, histories: &[String]) -> Result<(), RelayError> {
-        let text: String = histories.iter().map(|h| format!("{h}\n")).collect();
+    /// Atomically rewrites `server-uuid.index` with the given subdirectory names.
+    fn write_index(&self, subdirs: &[String]) -> Result<(), RelayError> {
+        let text: String = subdirs.iter().map(|h| format!("{h}\n")).collect();
         replace(&self.path.join(INDEX), &text)
     }
 
-    /// Binlog files of a folder, in the source's order.
-    pub fn files(&self, history: &str) -> Result<Vec<LogFile>, RelayError> {
-        files(&self.path.join(history))
+    /// Returns the binlog files of a subdirectory, oldest first.
+    pub fn files(&self, subdir: &str) -> Result<Vec<LogFile>, RelayError> {
+        files(&self.path.join(subdir))
     }
 }
 
+/// Returns the binlog files in `dir`, ordered by sequence number.
 pub(crate) fn files(dir: &Path) -> Result<Vec<LogFile>, RelayError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).map_err(RelayError::io("read", dir))? {

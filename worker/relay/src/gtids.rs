@@ -1,12 +1,12 @@
-//! Which transactions a relay log has, for people: nothing is decided by it.
+//! Tracks the GTID set of a relay log. The set is only reported; no decision depends on it.
 use dm_binlog::{Decoder, Event, EventHeader, Flavor, Gtid, GtidSet, type_code as code};
 
-/// Grows by a transaction when its end was read.
+/// Collects the GTIDs of the transactions whose last event has been read.
 #[derive(Debug, Clone)]
 pub(crate) struct Gtids {
     pub set: GtidSet,
     open: Option<Gtid>,
-    /// Only a commit ends it: BEGIN was read.
+    /// Whether `BEGIN` has been read, so that an ordinary statement does not end the transaction.
     begun: bool,
 }
 
@@ -15,6 +15,7 @@ impl Gtids {
         Self { set: GtidSet::new(flavor), open: None, begun: false }
     }
 
+    /// Updates the GTID set with the next raw event. Ignores events that cannot be decoded.
     pub fn see(&mut self, decoder: &mut Decoder, header: &EventHeader, bytes: &[u8]) {
         match header.type_code {
             code::XID | code::XA_PREPARE | code::TRANSACTION_PAYLOAD => self.end(),
@@ -33,6 +34,7 @@ impl Gtids {
         }
     }
 
+    /// Updates the GTID set and the current transaction with a decoded event.
     fn event(&mut self, event: &Event<'_>) {
         match event {
             Event::PreviousGtids(set) => self.set.union(&GtidSet::MySql(set.clone())),
@@ -55,6 +57,7 @@ impl Gtids {
         }
     }
 
+    /// Adds the GTID of the current transaction, if it has one, to the set.
     fn end(&mut self) {
         self.begun = false;
         if let Some(gtid) = self.open.take() {

@@ -1,10 +1,11 @@
-//! Relay log: a source's binlog on the worker's disk, byte for byte, in DM's layout.
+//! The relay log: a byte-for-byte copy of a source's binlog on the worker's disk, in DM's layout.
 //!
-//! One [`Writer`] appends what a source sends and makes it durable; any number of [`Reader`]s read behind it what a source
-//! would have sent them. Each folder holds one unbroken history of one server: nothing is ever written behind an event that
-//! the source does not show again, and no reader goes from one history to another.
+//! One [`RelayWriter`] appends the source's events and makes them durable. Any number of [`RelayReader`]s
+//! follow it and return the stream that the source would have sent. Each subdirectory holds one continuous
+//! binlog history of one server: after a reconnection, nothing is appended until the source has sent the last
+//! stored event again, and a reader never crosses into another subdirectory.
 //!
-//! Nothing here connects to a source.
+//! This crate does not connect to the source.
 
 mod abandoned;
 mod durable;

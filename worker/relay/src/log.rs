@@ -1,4 +1,4 @@
-//! The relay log of one source, as its writer, its readers and its purges share it.
+//! The state of one source's relay log, shared by the writer, the readers and purging.
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
@@ -13,39 +13,40 @@ use crate::{
     folder::Folder,
 };
 
-/// Whether readers get something here.
+/// Whether the relay log can serve readers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Flow {
-    /// Paused, stopped or broken: whoever reads goes to the source.
+    /// The relay is paused, stopped or has failed. Readers must switch to the source.
     #[default]
     Off,
-    /// The source is out of reach: readers stay with what there is, and nobody begins.
+    /// The source is unreachable. Existing readers continue with the stored events, but no new reader is
+    /// opened.
     Away,
-    /// It has shown that it goes on from what is kept, and events come as it writes them.
+    /// The source's binlog is verified to continue the relay log, and new events arrive as the source writes
+    /// them.
     On,
 }
 
-/// Up to where everything is durable. Readers see nothing behind it.
+/// The durable end of the relay log. Readers see nothing beyond it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Head {
-    /// Folder of the present history; empty: there is none.
+    /// The current subdirectory, or an empty string if there is none.
     pub history: String,
-    /// Identity of its server.
+    /// The identity of the server whose binlog is in the current subdirectory.
     pub server: String,
     /// The durable end of the file that is being written.
     pub end: BinlogPosition,
-    /// What readers can expect.
     pub flow: Flow,
 }
 
-/// An event that is kept.
+/// An event from the relay log, with the properties of its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// When the source made the file.
+    /// The time at which the source created the file, in Unix seconds.
     pub created: u32,
-    /// How the file's events are protected.
+    /// The checksum algorithm of the file.
     pub checksum: Option<ChecksumAlgorithm>,
-    /// The event as it came.
+    /// The event as the source sent it.
     pub event: Bytes,
 }
 
@@ -58,39 +59,41 @@ pub struct RelayLog {
 }
 
 impl RelayLog {
-    /// Opens the log in this folder, or makes it. Nobody can read before a [`crate::Writer`] has shown that it is this source's.
+    /// Opens or creates the relay log in the directory `path`. It cannot be read until a
+    /// [`crate::RelayWriter`] has verified that it matches the source's binlog.
     ///
     /// # Errors
-    /// The disk's, another process has it, or a later version has written it.
+    /// Fails on an I/O error, if another process uses the directory, or if a newer release wrote it.
     pub fn open(path: &Path, flavor: Flavor) -> Result<Arc<Self>, RelayError> {
         let folder = Folder::open(path)?;
         Ok(Arc::new(Self { folder, head: watch::Sender::new(Head::default()), flavor }))
     }
 
-    /// Its folder.
+    /// Returns the relay directory.
     pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Whose binlogs it holds.
+    /// Returns the flavor of the source.
     pub fn flavor(&self) -> Flavor {
         self.flavor
     }
 
-    /// How far it is.
+    /// Returns the durable end of the relay log and its availability.
     pub fn head(&self) -> Head {
         self.head.borrow().clone()
     }
 
-    /// Tells readers what to expect.
-    pub fn set_flow(&self, flow: Flow) {
-        self.head.send_if_modified(|head| std::mem::replace(&mut head.flow, flow) != flow);
+    /// Sets whether the relay log can serve readers, and wakes the readers if the value has changed.
+    pub fn set_flow(&self, availability: Flow) {
+        self.head.send_if_modified(|head| std::mem::replace(&mut head.flow, availability) != availability);
     }
 
-    /// The event at a position of this server's binlog; `None` where it is not kept, or the log does not grow.
+    /// Returns the event that starts at position `at` in the binlog of `server`. Returns `None` if the event
+    /// is not stored or the relay is not streaming from that server.
     ///
     /// # Errors
-    /// The disk's, or a damaged file.
+    /// Fails on an I/O error or a corrupt file.
     pub async fn event_at(
         self: &Arc<Self>,
         server: &str,
@@ -104,6 +107,8 @@ impl RelayLog {
         blocking(move || log.event(&head, &at)).await
     }
 
+    /// Reads the event at position `at` of the current subdirectory, with blocking I/O. Returns `None` unless
+    /// an event starts there and records its own end position.
     pub(crate) fn event(&self, head: &Head, at: &BinlogPosition) -> Result<Option<Kept>, RelayError> {
         if at.pos < FIRST || !self.has(head, at)? {
             return Ok(None);
@@ -117,18 +122,20 @@ impl RelayLog {
         let mut decoder = Decoder::new(self.flavor);
         decoder.format(&format);
         let event = Events::open(&path, *pos)?.next(self.end_of(head, file)?)?;
-        // Between events anything may look like one.
+        // Bytes in the middle of an event can look like a header, so verify the end position.
         let end = |event: &Bytes| (*pos as u32).wrapping_add(event.len() as u32);
         let event = event.filter(|e| EventHeader::parse(e).is_ok_and(|h| h.log_pos == end(e)));
         Ok(event.map(|event| Kept { created, checksum: decoder.checksum(), event }))
     }
 
-    /// Whether the present history has this position: where an event begins, or the end of a file.
+    /// Returns whether position `at` is within the durable part of a file in the current subdirectory,
+    /// including the end of the file.
     pub(crate) fn has(&self, head: &Head, at: &BinlogPosition) -> Result<bool, RelayError> {
         let files = self.folder.files(&head.history)?;
         Ok(files.iter().any(|f| f.name == at.file) && at.pos <= self.end_of(head, &at.file)?)
     }
 
+    /// Returns the offset up to which a file in the current subdirectory may be read.
     pub(crate) fn end_of(&self, head: &Head, file: &str) -> Result<u64, RelayError> {
         if head.end.file == file {
             return Ok(head.end.pos);
@@ -137,7 +144,8 @@ impl RelayLog {
         std::fs::metadata(&path).map(|m| m.len()).map_err(RelayError::io("read", &path))
     }
 
-    /// The newest file before which there is nothing but what the set has.
+    /// Returns the file in which a stream that resumes after `set` must start: the newest file whose
+    /// preceding transactions are all in `set`.
     pub(crate) fn file_before(&self, head: &Head, set: &GtidSet) -> Result<Option<String>, RelayError> {
         for file in self.folder.files(&head.history)?.into_iter().rev() {
             let before = self.gtids_before(head, &file.name)?;
@@ -148,7 +156,8 @@ impl RelayLog {
         Ok(None)
     }
 
-    /// What a file's head says of those before it.
+    /// Returns the GTIDs of all earlier files, as recorded at the start of `file`, or `None` if the file has
+    /// no such event.
     fn gtids_before(&self, head: &Head, file: &str) -> Result<Option<GtidSet>, RelayError> {
         let end = self.end_of(head, file)?;
         let mut events = Events::open(&self.folder.path().join(&head.history).join(file), FIRST)?;
@@ -157,7 +166,7 @@ impl RelayLog {
             match decoder.decode(&bytes).map_err(RelayError::event(file, events.pos()))?.1 {
                 Event::PreviousGtids(set) => return Ok(Some(GtidSet::MySql(set))),
                 Event::MariaGtidList(list) => return Ok(Some(GtidSet::MariaDb(list.position()))),
-                // The latter says how an encrypted binlog can be read.
+                // The ignorable event is the `START_ENCRYPTION_EVENT` of an encrypted binlog.
                 Event::Format(_) | Event::Unknown { ignorable: true, .. } => {}
                 _ => break,
             }
@@ -165,21 +174,22 @@ impl RelayLog {
         Ok(None)
     }
 
-    /// The oldest file that a stream from there on needs; the oldest of all where that is not known.
+    /// Returns the oldest file that a stream starting at `at` needs. Falls back to the oldest stored file if
+    /// the start is not found.
     pub(crate) fn needed(&self, head: &Head, at: &StartAt) -> Result<Option<String>, RelayError> {
         let known = match at {
             StartAt::Position(position) => Some(position.file.clone()),
             StartAt::Gtid(set) => self.file_before(head, set)?,
         };
         let files = self.folder.files(&head.history)?;
-        let there = known.filter(|known| files.iter().any(|f| f.name == *known));
-        Ok(there.or_else(|| files.first().map(|f| f.name.clone())))
+        let stored = known.filter(|known| files.iter().any(|f| f.name == *known));
+        Ok(stored.or_else(|| files.first().map(|f| f.name.clone())))
     }
 }
 
 #[cfg(test)]
 impl RelayLog {
-    /// Where the first event behind a position begins, of those that say where they end.
+    /// Returns the offset of the first event at or after `pos` whose header has an end position.
     pub fn event_after(&self, head: &Head, file: &str, pos: u64) -> u64 {
         let mut events = Events::open(&self.path().join(&head.history).join(file), FIRST).unwrap();
         loop {
@@ -192,13 +202,13 @@ impl RelayLog {
     }
 }
 
-/// The disk may be slow: no other task has to wait for it.
+/// Runs disk I/O on a blocking thread, so that a slow disk does not stall other async tasks.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RelayError> + Send + 'static,
 ) -> Result<T, RelayError> {
     let span = Span::current();
     match tokio::task::spawn_blocking(move || span.in_scope(work)).await {
         Ok(done) => done,
-        Err(_) => Err(RelayError::Ended("its task broke")),
+        Err(_) => Err(RelayError::Ended("a background disk operation panicked or was cancelled")),
     }
 }

@@ -1,9 +1,11 @@
-//! Events that no source has written: what a server puts before and between those of its files, and what fills a hole.
+//! Builds events that are not in the source's files: the artificial events that a server adds to a stream,
+//! and fillers for gaps.
 use bytes::Bytes;
 use dm_binlog::{ChecksumAlgorithm, EventHeader, HEADER_LEN, header_flags, type_code};
 
 const CHECKSUM: usize = 4;
 
+/// Builds an event whose timestamp and server id are 0.
 fn event(type_code: u8, log_pos: u32, flags: u16, body: &[u8], checksum: ChecksumAlgorithm) -> Bytes {
     let tail = if checksum == ChecksumAlgorithm::Crc32 { CHECKSUM } else { 0 };
     let size = HEADER_LEN + body.len() + tail;
@@ -21,38 +23,41 @@ fn event(type_code: u8, log_pos: u32, flags: u16, body: &[u8], checksum: Checksu
     out.into()
 }
 
-/// The stream goes on there.
+/// Builds an artificial ROTATE event, which announces that the stream continues at `pos` in `file`.
 pub(crate) fn rotate(file: &str, pos: u64) -> Bytes {
     let body = [&pos.to_le_bytes()[..], file.as_bytes()].concat();
     event(type_code::ROTATE, 0, header_flags::ARTIFICIAL, &body, ChecksumAlgorithm::Crc32)
 }
 
-/// Nothing has come after this place.
+/// Builds a HEARTBEAT event, which reports that the binlog ends at `pos` in `file`.
 pub(crate) fn heartbeat(file: &str, pos: u64, checksum: ChecksumAlgorithm) -> Bytes {
     event(type_code::HEARTBEAT, pos as u32, 0, file.as_bytes(), checksum)
 }
 
-/// A file's format description as it is sent when the stream begins behind it.
+/// Returns a copy of a format description event with its position set to 0, as a server sends it when a
+/// stream starts in the middle of a file.
 pub(crate) fn format_again(format: &Bytes) -> Bytes {
     let mut out = format.to_vec();
     if let Some(pos) = out.get_mut(13..17) {
         pos.fill(0);
     }
-    // Its room for a checksum is there in any case.
+    // A format description always has a checksum field, even if checksums are off.
     let end = out.len().saturating_sub(CHECKSUM);
     let sum = crc32fast::hash(&out[..end]).to_le_bytes();
     out[end..].copy_from_slice(&sum);
     out.into()
 }
 
-/// Takes the place of what the source left out of its stream, so that every event is where it is at the source. `None`: too small.
+/// Builds an ignorable event of `size` bytes that ends at offset `end`. It replaces events that the source
+/// omitted from its stream, so that later events keep their offsets. Returns `None` if `size` is too small
+/// for an event.
 pub(crate) fn filler(size: u64, end: u64, checksum: ChecksumAlgorithm) -> Option<Bytes> {
     let body = usize::try_from(size).ok()?.checked_sub(HEADER_LEN + CHECKSUM)?;
     let tail = if checksum == ChecksumAlgorithm::Crc32 { 0 } else { CHECKSUM };
     Some(event(type_code::IGNORABLE, end as u32, header_flags::IGNORABLE, &vec![0; body + tail], checksum))
 }
 
-/// Whether [`filler`] made it: a server's id is never 0.
+/// Returns whether [`filler_event`] built the event. A real server's id is never 0.
 pub(crate) fn is_filler(header: &EventHeader) -> bool {
     header.type_code == type_code::IGNORABLE && header.server_id == 0 && header.timestamp == 0
 }
@@ -64,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_read_as_what_they_are() {
+    fn artificial_events_can_be_decoded() {
         let mut decoder = Decoder::new(Flavor::MySql);
         let bytes = rotate("b.000002", 5 << 32);
         let (_, event) = decoder.decode(&bytes).unwrap();

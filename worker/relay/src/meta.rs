@@ -1,4 +1,5 @@
-//! `relay.meta`: how far a folder has got, for people and for DM, and whose binlog it is.
+//! `relay.meta` records the server whose binlog a subdirectory holds and, for operators and for DM, the
+//! position reached.
 use std::{fs, io::ErrorKind, path::Path};
 
 use serde::{Deserialize, Serialize};
@@ -7,38 +8,41 @@ use tracing::warn;
 use crate::{durable::replace, error::RelayError, name};
 
 const NAME: &str = "relay.meta";
-/// The format of a relay log. A `relay.meta` without the key `format` has this one.
+/// The format version of the relay log, which also applies if `relay.meta` has no `format` key.
 const FORMAT: i64 = 1;
 
-/// The first three keys are DM's.
+/// The contents of `relay.meta`. The first three keys are the same as in DM.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(crate) struct Meta {
     pub binlog_name: String,
     pub binlog_pos: u64,
     pub binlog_gtid: String,
-    /// Identity of the server, more exact than the folder's name.
+    /// The identity of the server, which is more precise than the name of the subdirectory.
     pub server: String,
 }
 
 impl Meta {
-    /// `None` where there is none, or a damaged one: whose files these are is not known then, and the source sends them again.
+    /// Reads the `relay.meta` of a subdirectory. Returns `None` if it is missing or corrupt: the origin of
+    /// the binlog files is then unknown, so they must be fetched from the source again.
     pub fn read(dir: &Path) -> Result<Option<Self>, RelayError> {
         let Some(text) = text(dir)? else { return Ok(None) };
         let meta = toml::from_str(&text).inspect_err(|error| {
-            warn!(folder = %dir.display(), %error, "relay.meta is damaged: the relay log begins anew in another folder");
+            warn!(folder = %dir.display(), %error, "relay.meta is corrupt; restarting the relay log in a new subdirectory");
         });
         Ok(meta.ok())
     }
 
+    /// Atomically replaces the `relay.meta` in `dir`.
     pub fn write(&self, dir: &Path) -> Result<(), RelayError> {
         let path = dir.join(NAME);
-        let text = toml::to_string(self).map_err(|e| RelayError::Damaged(format!("{NAME}: {e}")))?;
+        let text = toml::to_string(self)
+            .map_err(|e| RelayError::Damaged(format!("cannot serialise {NAME}: {e}")))?;
         replace(&path, &text)
     }
 }
 
-/// Refuses a relay log that has a folder of a later format, whatever its index says.
+/// Fails if any subdirectory of the relay log has a newer format, whether or not the index file lists it.
 pub(crate) fn check_format(log: &Path) -> Result<(), RelayError> {
     for entry in fs::read_dir(log).map_err(RelayError::io("read", log))? {
         let dir = entry.map_err(RelayError::io("read", log))?.path();
@@ -49,7 +53,8 @@ pub(crate) fn check_format(log: &Path) -> Result<(), RelayError> {
     Ok(())
 }
 
-/// The text of a folder's `relay.meta`, unless it is of a later format.
+/// Returns the text of a subdirectory's `relay.meta`, or `None` if the file is missing. Fails if its format
+/// is newer than this release supports.
 fn text(dir: &Path) -> Result<Option<String>, RelayError> {
     let path = dir.join(NAME);
     let bytes = match fs::read(&path) {

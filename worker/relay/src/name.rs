@@ -1,17 +1,18 @@
-//! Names of binlog files and of the folders that they are in.
+//! Names of binlog files and relay subdirectories.
 use dm_binlog::split_file_name;
 
-/// Base and number of a binlog file's name; `None` for what is no such name, or would leave the folder.
+/// Splits a binlog file name into its base name and sequence number. Returns `None` for any other name,
+/// including one that would escape the directory.
 pub(crate) fn parse(file: &str) -> Option<(&str, u64)> {
     split_file_name(file).filter(|(base, _)| !base.is_empty() && !base.contains(['/', '\0']))
 }
 
-/// Whether the source goes on in `next` after `file`.
+/// Returns whether `next` is the binlog file that directly follows `file`.
 pub(crate) fn follows(file: &str, next: &str) -> bool {
     matches!((parse(file), parse(next)), (Some((a, m)), Some((b, n))) if a == b && n == m + 1)
 }
 
-/// Name of the folder number `number` of a server.
+/// Returns the name of a relay subdirectory, such as `UUID.000001`.
 pub(crate) fn folder(server: &str, number: u64) -> String {
     format!("{server}.{number:06}")
 }
@@ -21,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_compare_as_numbers_and_stay_in_their_folder() {
+    fn names_compare_numerically_and_cannot_escape_the_directory() {
         assert!(follows("mysql-bin.999999", "mysql-bin.1000000") && !follows("a.000001", "a.000003"));
         assert!(!follows("a.000001", "b.000002"));
         assert_eq!(parse("my.bin.000017"), Some(("my.bin", 17)));

@@ -1,4 +1,4 @@
-//! Removes files that nobody needs any more.
+//! Purges relay log files that no task needs any more.
 use std::{
     io,
     sync::Arc,
@@ -16,134 +16,141 @@ use crate::{
     log::{RelayLog, blocking},
 };
 
-/// Bytes of the disk that are left to others, if it is not a small one.
+/// The disk space that the relay log leaves free. On a small disk, the reserve is 1/16 of the capacity.
 const RESERVE: u64 = 256 << 20;
 
-/// What is to go, of all that is not needed.
+/// Selects the files to purge among those that no task needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Purge {
-    /// Everything before this file.
+    /// All files before the given file.
     Before {
-        /// Its folder; empty: the newest one that has it.
+        /// The subdirectory of the file. An empty string selects the newest subdirectory that contains the
+        /// file.
         folder: String,
-        /// Its name.
+        /// The name of the first file to keep.
         file: String,
     },
-    /// What was last written so long ago.
+    /// The files that have not been modified for this long.
     OlderThan(Duration),
-    /// The oldest, until the disk has so many bytes free.
+    /// The oldest files, until this many bytes are free on the disk.
     KeepFree(u64),
 }
 
-/// Size of a file system and what is free of it, in bytes.
+/// The size and the free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
-    /// All of it.
     pub capacity: u64,
-    /// What we may still use.
+    /// The free space that this process may use.
     pub available: u64,
 }
 
 impl Space {
-    /// Of the disk that a folder is on.
+    /// Returns the size and the free space of the file system that contains `path`.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if `statvfs` fails.
     pub fn of(path: &std::path::Path) -> Result<Self, RelayError> {
-        let found = statvfs(path).map_err(|e| RelayError::io("look at the disk of", path)(e.into()))?;
+        let found =
+            statvfs(path).map_err(|e| RelayError::io("check the free disk space of", path)(e.into()))?;
         Ok(Self { capacity: found.f_blocks * found.f_frsize, available: found.f_bavail * found.f_frsize })
     }
 }
 
-/// Files that went.
+/// The result of a purge.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Purged {
-    /// How many.
+    /// The number of removed files.
     pub files: usize,
-    /// Their bytes.
+    /// The total size of the removed files.
     pub bytes: u64,
 }
 
 impl RelayLog {
-    /// Of the disk that it is on.
+    /// Returns the size and the free space of the file system that contains the relay log.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if `statvfs` fails.
     pub fn space(&self) -> Result<Space, RelayError> {
         Space::of(self.folder.path())
     }
 
-    /// The worker itself, and others, need some of the disk: it is full for us before it is full.
+    /// Fails with a disk-full error if writing `bytes` would use the space that is reserved for the worker
+    /// and other programs.
     pub(crate) fn must_have_room(&self, bytes: u64) -> Result<(), RelayError> {
         let space = self.space()?;
         if space.available > bytes + RESERVE.min(space.capacity / 16) {
             return Ok(());
         }
-        Err(RelayError::io("write below", self.path())(io::ErrorKind::StorageFull.into()))
+        Err(RelayError::io("write to relay log directory", self.path())(io::ErrorKind::StorageFull.into()))
     }
 
-    /// Removes files, oldest first, up to the first one that has to stay: that is written, that a stream from one of `needed` (positions of
-    /// the present server) will ask for, or that is not meant.
+    /// Removes relay log files, oldest first. Stops at the first file that `policy` does not select, that is
+    /// being written, or that a stream starting at one of `needed` (positions on the current server) will
+    /// read.
     ///
     /// # Errors
-    /// The disk's, or a file that is not there.
-    pub async fn purge(self: &Arc<Self>, what: Purge, needed: Vec<StartAt>) -> Result<Purged, RelayError> {
+    /// Fails on an I/O error, or if `policy` names a file that does not exist.
+    pub async fn purge(self: &Arc<Self>, policy: Purge, needed: Vec<StartAt>) -> Result<Purged, RelayError> {
         let log = Arc::clone(self);
-        blocking(move || log.purge_now(&what, &needed)).await
+        blocking(move || log.purge_now(&policy, &needed)).await
     }
 
-    fn purge_now(&self, what: &Purge, needed: &[StartAt]) -> Result<Purged, RelayError> {
+    /// Implements [`Self::purge`] with blocking I/O. Also removes previous subdirectories that have no binlog
+    /// files left.
+    fn purge_now(&self, policy: &Purge, needed: &[StartAt]) -> Result<Purged, RelayError> {
         let head = self.head();
-        let mut stays = head.end.file_number();
+        let mut first_needed = head.end.file_number();
         for at in needed {
             let file = self.needed(&head, at)?;
-            stays = stays.min(file.map_or(0, |file| file_number(&file)));
+            first_needed = first_needed.min(file.map_or(0, |file| file_number(&file)));
         }
-        let histories = self.folder.histories()?;
-        let limit = match what {
-            Purge::Before { folder, file } => Some(self.find(&histories, folder, file)?),
+        let subdirs = self.folder.histories()?;
+        let limit = match policy {
+            Purge::Before { folder, file } => Some(self.find(&subdirs, folder, file)?),
             _ => None,
         };
         let now = SystemTime::now();
         let mut purged = Purged::default();
-        for (index, history) in histories.iter().enumerate() {
-            let present =
-                *history == head.history || (head.history.is_empty() && index + 1 == histories.len());
-            let mut whole = !present;
-            for file in self.folder.files(history)? {
+        for (index, subdir) in subdirs.iter().enumerate() {
+            let is_current =
+                *subdir == head.history || (head.history.is_empty() && index + 1 == subdirs.len());
+            let mut remove_subdir = !is_current;
+            for file in self.folder.files(subdir)? {
                 let number = file_number(&file.name);
-                let meant = match what {
+                let selected = match policy {
                     Purge::Before { .. } => limit.is_some_and(|limit| (index, number) < limit),
                     Purge::OlderThan(age) => is_older(&file, now, *age),
                     Purge::KeepFree(bytes) => self.space()?.available < *bytes,
                 };
-                if !meant || (present && number >= stays) {
-                    whole = false;
+                if !selected || (is_current && number >= first_needed) {
+                    remove_subdir = false;
                     break;
                 }
-                let path = self.folder.path().join(history).join(&file.name);
+                let path = self.folder.path().join(subdir).join(&file.name);
                 std::fs::remove_file(&path).map_err(RelayError::io("remove", &path))?;
-                info!(file = %path.display(), bytes = file.size, "a relay log file is purged");
+                info!(file = %path.display(), bytes = file.size, "purged a relay log file");
                 purged.files += 1;
                 purged.bytes += file.size;
             }
-            if !whole {
+            if !remove_subdir {
                 break;
             }
-            self.folder.remove(history)?;
+            self.folder.remove(subdir)?;
         }
         Ok(purged)
     }
 
-    fn find(&self, histories: &[String], folder: &str, file: &str) -> Result<(usize, u64), RelayError> {
-        for (index, history) in histories.iter().enumerate().rev() {
-            let asked = folder.is_empty() || history == folder;
-            if asked && self.folder.files(history)?.iter().any(|f| f.name == file) {
+    /// Returns the index in `subdirs` of the newest subdirectory that contains `file`, and the file's
+    /// sequence number. A non-empty `only_subdir` restricts the search.
+    fn find(&self, subdirs: &[String], only_subdir: &str, file: &str) -> Result<(usize, u64), RelayError> {
+        for (index, subdir) in subdirs.iter().enumerate().rev() {
+            let eligible = only_subdir.is_empty() || subdir == only_subdir;
+            if eligible && self.folder.files(subdir)?.iter().any(|f| f.name == file) {
                 return Ok((index, file_number(file)));
             }
         }
-        let place = if folder.is_empty() { String::new() } else { format!(" in {folder}") };
-        Err(RelayError::Absent(format!("{file}{place}")))
+        let location = if only_subdir.is_empty() { String::new() } else { format!(" in {only_subdir}") };
+        Err(RelayError::Absent(format!("{file}{location}")))
     }
 }
 

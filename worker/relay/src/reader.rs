@@ -1,4 +1,4 @@
-//! Reads the log while it is written, as a source would send it.
+//! Reads the relay log while it is being written, and produces the stream that the source would send.
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -13,15 +13,15 @@ use crate::{
     made_up, name,
 };
 
-/// As often as we ask a source for it.
+/// The same interval that the worker requests from a source.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 impl RelayLog {
-    /// Reads from there on what this server has sent; `None` where the log can't stand for the server: it is not whole from
-    /// there on, or does not grow, or is another server's.
+    /// Opens a reader of the binlog of `server`, starting at `at`. Returns `None` if the relay log cannot
+    /// replace the source: it lacks the start position, is not streaming, or belongs to another server.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on an I/O error.
     pub async fn read(self: &Arc<Self>, server: &str, at: &StartAt) -> Result<Option<Reader>, RelayError> {
         let head = self.head();
         if head.flow != Flow::On || head.server != server {
@@ -36,14 +36,14 @@ impl RelayLog {
                 }
             };
             let Some(at) = position else { return Ok(None) };
-            // A position that is not between events is for the source to refuse.
-            let begins = || match log.event(&head, &at) {
+            // Leave it to the source to reject a position that is not an event boundary.
+            let is_event_start = || match log.event(&head, &at) {
                 Err(RelayError::Damaged(_)) => Ok(false),
                 event => event.map(|event| event.is_some()),
             };
-            let there = log.has(&head, &at)?
-                && (at.pos == FIRST || at.pos == log.end_of(&head, &at.file)? || begins()?);
-            if !there {
+            let stored = log.has(&head, &at)?
+                && (at.pos == FIRST || at.pos == log.end_of(&head, &at.file)? || is_event_start()?);
+            if !stored {
                 return Ok(None);
             }
             Reader::open(log, head, &at).map(Some)
@@ -51,11 +51,11 @@ impl RelayLog {
         .await
     }
 
-    /// Reads what comes after this event, which a reader of the source has just had and which ends there; `None` where the log does
-    /// not hold that very event.
+    /// Opens a reader that continues after `event`, which the caller has just read directly from the source
+    /// and which ends at `end`. Returns `None` unless the relay log has the identical event at that position.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on an I/O error.
     pub async fn take_over(
         self: &Arc<Self>,
         server: &str,
@@ -70,7 +70,7 @@ impl RelayLog {
         let (log, end) = (Arc::clone(self), end.clone());
         let begin = BinlogPosition::new(&end.file, end.pos.saturating_sub(event.len() as u64));
         blocking(move || match log.event(&head, &begin)? {
-            // Events tell the lower bits of their positions only.
+            // An event has only the lower 32 bits of its position, which are ambiguous in a larger file.
             Some(kept) if kept.event == event && log.end_of(&head, &end.file)? <= u64::from(u32::MAX) => {
                 Reader::go_on(log, head, &end).map(Some)
             }
@@ -80,7 +80,8 @@ impl RelayLog {
     }
 }
 
-/// A stream of events out of one history. It never goes on in another: whoever reads has to prove the source again then.
+/// A stream of events from one relay subdirectory. It never continues into another subdirectory, because the
+/// caller must verify the source fingerprint again first.
 #[derive(Debug)]
 pub struct Reader {
     log: Arc<RelayLog>,
@@ -89,13 +90,15 @@ pub struct Reader {
     dir: PathBuf,
     file: String,
     events: Option<Events>,
-    /// What stands before the file's own events.
+    /// Artificial events to return before the events of the file.
     first: VecDeque<Bytes>,
-    /// Knows how the file's events are protected.
+    /// Tracks the checksum algorithm of the current file.
     decoder: Decoder,
 }
 
 impl Reader {
+    /// Opens a reader at `at`. Like a server, it starts with a ROTATE event and the file's format
+    /// description.
     fn open(log: Arc<RelayLog>, head: Head, at: &BinlogPosition) -> Result<Self, RelayError> {
         let mut reader = Self::go_on(log, head, at)?;
         reader.first.push_back(made_up::rotate(&at.file, at.pos));
@@ -106,7 +109,7 @@ impl Reader {
         Ok(reader)
     }
 
-    /// The same without the events that begin a stream.
+    /// Opens a reader at `at` without the artificial events that start a new stream.
     fn go_on(log: Arc<RelayLog>, head: Head, at: &BinlogPosition) -> Result<Self, RelayError> {
         let dir = log.folder.path().join(&head.history);
         let mut reader = Self {
@@ -125,18 +128,20 @@ impl Reader {
         Ok(reader)
     }
 
+    /// Reads the format description event of the current file, and adopts its checksum algorithm.
     fn format(&mut self) -> Result<Bytes, RelayError> {
         let mut events = Events::open(&self.dir.join(&self.file), FIRST)?;
         let end = events.len()?;
-        let format = events.next(end)?.ok_or(RelayError::Ended("a file has no format description"))?;
+        let format = events.next(end)?.ok_or(RelayError::Ended("a file has no format description event"))?;
         self.decoder.decode(&format).map_err(RelayError::event(&self.file, FIRST))?;
         Ok(format)
     }
 
-    /// The next event; a heartbeat where nothing comes for a second. Not to be called again once a call was cancelled.
+    /// Returns the next event, or a heartbeat after one idle second. This method is not cancel-safe: do not
+    /// call it again after a cancelled call.
     ///
     /// # Errors
-    /// `Ended` when the log can't stand for the source any more.
+    /// Returns [`RelayError::Unavailable`] when the relay log can no longer replace the source.
     pub async fn next(&mut self) -> Result<Bytes, RelayError> {
         loop {
             if let Some(event) = self.first.pop_front() {
@@ -144,9 +149,10 @@ impl Reader {
             }
             let head = self.head.borrow_and_update().clone();
             if head.history != self.history {
-                return Err(RelayError::Ended("the source goes on with another history"));
+                return Err(RelayError::Ended("the source's binlog history has changed"));
             }
-            let mut events = self.events.take().ok_or(RelayError::Ended("a read was given up"))?;
+            let mut events =
+                self.events.take().ok_or(RelayError::Ended("an earlier read was cancelled or failed"))?;
             if let Some(event) = events.take()? {
                 self.events = Some(events);
                 let header = EventHeader::parse(&event).map_err(RelayError::event(&self.file, FIRST))?;
@@ -170,7 +176,7 @@ impl Reader {
             if !writing {
                 self.next_file()?;
             } else if self.head.borrow().flow == Flow::Off {
-                return Err(RelayError::Ended("it is paused, stopped or broken"));
+                return Err(RelayError::Ended("the relay is paused, is stopped or has failed"));
             } else if timeout(HEARTBEAT, self.head.changed()).await.is_err() {
                 let checksum = self.decoder.checksum().unwrap_or(ChecksumAlgorithm::None);
                 return Ok(made_up::heartbeat(&self.file, pos, checksum));
@@ -178,6 +184,7 @@ impl Reader {
         }
     }
 
+    /// Moves to the start of the next binlog file and queues a ROTATE event. Fails if that file was purged.
     fn next_file(&mut self) -> Result<(), RelayError> {
         let files = self.log.folder.files(&self.history)?;
         let next = files.into_iter().find(|f| name::follows(&self.file, &f.name));

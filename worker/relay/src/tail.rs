@@ -1,4 +1,4 @@
-//! The end of the last file: found again after whatever has ended the process.
+//! Recovers the end of the relay log after a shutdown or a crash.
 use std::{fs::OpenOptions, path::Path};
 
 use bytes::Bytes;
@@ -14,42 +14,45 @@ use crate::{
     made_up::is_filler,
 };
 
-/// The last event that is kept: the source has to show it again before anything is written behind it.
+/// The last stored event. After a reconnection, the source must send it again before anything is appended.
 #[derive(Debug, Clone)]
 pub(crate) struct Tail {
     pub file: String,
-    /// When the source made the file.
+    /// The time at which the source created the file, in Unix seconds.
     pub created: u32,
-    /// Where the last event begins.
+    /// The offset at which the event starts.
     pub last: u64,
-    /// Where it ends.
+    /// The offset at which the event ends.
     pub end: u64,
     pub event: Bytes,
 }
 
-/// Looks through the newest file and cuts off what is not whole. `None` where no file has a single event.
+/// Truncates the newest binlog file in `dir` after its last valid event, and returns that event and the GTIDs
+/// up to it. Removes trailing files that have no event, and returns `None` if no file is left.
 pub(crate) fn recover(dir: &Path, flavor: Flavor) -> Result<Option<(Tail, Gtids)>, RelayError> {
     let mut files = files(dir)?;
     while let Some(file) = files.pop() {
         let path = dir.join(&file.name);
         let (tail, gtids) = scan(&path, &file.name, flavor)?;
         let Some(tail) = tail else {
-            warn!(file = %path.display(), "a relay log file without an event is removed");
+            warn!(file = %path.display(), "removing a relay log file that contains no events");
             std::fs::remove_file(&path).map_err(RelayError::io("remove", &path))?;
             continue;
         };
         if tail.end != file.size {
-            warn!(file = %path.display(), size = file.size, whole = tail.end, "the end of the relay log is not whole and is cut off");
-            let cut = OpenOptions::new().write(true).open(&path).and_then(|f| f.set_len(tail.end));
-            cut.map_err(RelayError::io("truncate", &path))?;
+            warn!(file = %path.display(), size = file.size, whole = tail.end, "truncating the incomplete end of the relay log");
+            let truncated = OpenOptions::new().write(true).open(&path).and_then(|f| f.set_len(tail.end));
+            truncated.map_err(RelayError::io("truncate", &path))?;
         }
-        // What the process had written, and not flushed, counts from now on.
+        // The previous process may not have flushed these events, and they are about to count as durable.
         sync(&path)?;
         return Ok(Some((tail, gtids)));
     }
     Ok(None)
 }
 
+/// Reads a binlog file up to the first incomplete or corrupt event. Returns the last valid event and the
+/// GTIDs up to it.
 fn scan(path: &Path, name: &str, flavor: Flavor) -> Result<(Option<Tail>, Gtids), RelayError> {
     let mut events = Events::open(path, FIRST)?;
     let mut decoder = Decoder::new(flavor);
@@ -58,7 +61,7 @@ fn scan(path: &Path, name: &str, flavor: Flavor) -> Result<(Option<Tail>, Gtids)
     let end = events.len()?;
     loop {
         let begin = events.pos();
-        // An error is the end of what is whole.
+        // An error marks the end of the valid part of the file.
         let Ok(Some(event)) = events.next(end) else { break };
         let Ok(header) = decoder.verify(&event) else { break };
         let created = match (&tail, decoder.format(&event)) {

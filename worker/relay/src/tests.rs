@@ -1,4 +1,4 @@
-//! The log without a source: binlogs of real servers are its streams.
+//! Tests the relay log without a source, using binlog files captured from real servers.
 use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -9,20 +9,21 @@ use crate::{Flow, Purge, Reader, RelayError, RelayLog, Writer, made_up, remove_a
 
 const MARIADB: &[u8] = include_bytes!("../../binlog/tests/captured/mariadb.binlog");
 const MYSQL: &[u8] = include_bytes!("../../binlog/tests/captured/mysql.binlog");
-/// With its defaults: events inside transactions do not say where they end (`binlog_legacy_event_pos=OFF`).
+/// Written with the default `binlog_legacy_event_pos=OFF`, so events inside transactions have no end
+/// position.
 const MARIADB_11: &[u8] = include_bytes!("../../binlog/tests/captured/mariadb-11.8.binlog");
 const SERVERS: [(Flavor, &[u8]); 3] =
     [(Flavor::MariaDb, MARIADB), (Flavor::MariaDb, MARIADB_11), (Flavor::MySql, MYSQL)];
 const SERVER: &str = "server";
 
-/// A file as its server sends it: closed.
+/// Returns a binlog file with its in-use flag cleared, as a server sends it.
 fn closed(file: &[u8]) -> Vec<u8> {
     let mut file = file.to_vec();
     file[4 + 17] &= !(header_flags::BINLOG_IN_USE as u8);
     file
 }
 
-/// Its events from a position on, as a server sends them.
+/// Returns the events that a server would send for `file`, starting at offset `from`.
 fn stream(name: &str, file: &[u8], from: u64) -> Vec<Bytes> {
     let mut events = vec![made_up::rotate(name, from)];
     let mut at = 4;
@@ -64,7 +65,7 @@ async fn read(reader: &mut Reader, until: &str) -> Vec<Bytes> {
 }
 
 #[tokio::test]
-async fn files_are_the_sources_and_readers_get_what_it_would_send() {
+async fn files_and_streams_match_the_source() {
     for (flavor, file) in SERVERS {
         let (dir, file) = (tempfile::tempdir().unwrap(), closed(file));
         let (log, mut writer) = open(dir.path(), flavor);
@@ -75,7 +76,7 @@ async fn files_are_the_sources_and_readers_get_what_it_would_send() {
             assert!(std::fs::read(dir.path().join("uuid.000001").join(name)).unwrap() == file);
         }
         assert!(writer.is_proven());
-        // Half way into the first file, and on into the second.
+        // Start in the middle of the first file and continue into the second.
         let from = log.event_after(&log.head(), "b.000009", file.len() as u64 / 2);
         let at = StartAt::Position(BinlogPosition::new("b.000009", from));
         let mut reader = log.read(SERVER, &at).await.unwrap().unwrap();
@@ -90,14 +91,17 @@ async fn files_are_the_sources_and_readers_get_what_it_would_send() {
         let purged = StartAt::Position(BinlogPosition::new("b.000008", 4));
         assert!(log.read(SERVER, &purged).await.unwrap().is_none());
         log.set_flow(Flow::Away);
-        assert!(log.read(SERVER, &at).await.unwrap().is_none(), "nobody begins while the source is away");
+        assert!(
+            log.read(SERVER, &at).await.unwrap().is_none(),
+            "no reader opens while the source is unreachable"
+        );
         log.set_flow(Flow::Off);
         assert!(matches!(reader.next().await, Err(RelayError::Ended(_))));
     }
 }
 
 #[tokio::test]
-async fn a_reader_by_gtid_begins_with_the_newest_file_that_is_early_enough() {
+async fn reader_by_gtid_starts_in_the_newest_possible_file() {
     for (flavor, file) in SERVERS {
         let (dir, file) = (tempfile::tempdir().unwrap(), closed(file));
         let (log, mut writer) = open(dir.path(), flavor);
@@ -111,7 +115,7 @@ async fn a_reader_by_gtid_begins_with_the_newest_file_that_is_early_enough() {
     }
 }
 
-/// How it is encrypted stands behind the format description (`encrypt_binlog=ON`).
+/// With `encrypt_binlog=ON`, a `START_ENCRYPTION_EVENT` follows the format description.
 #[tokio::test]
 async fn files_of_an_encrypted_binlog_are_purged_too() {
     let rewritten = |event: &Bytes, change: &dyn Fn(&mut [u8])| {
@@ -140,9 +144,9 @@ async fn files_of_an_encrypted_binlog_are_purged_too() {
     assert_eq!(log.purge(Purge::OlderThan(Duration::ZERO), vec![all]).await.unwrap().files, 1);
 }
 
-/// Whatever the end of the process leaves of the file, it is made whole again.
+/// The writer completes a file wherever a crash has truncated it.
 #[test]
-fn any_end_is_found_again() {
+fn writer_recovers_from_truncation_at_any_offset() {
     for (flavor, file) in SERVERS {
         let file = closed(file);
         for cut in (0..file.len()).step_by(1999).chain((file.len() - 70..=file.len()).step_by(7)) {
@@ -170,7 +174,7 @@ fn any_end_is_found_again() {
 }
 
 #[tokio::test]
-async fn nothing_is_written_behind_another_history() {
+async fn diverged_binlog_is_not_appended() {
     for (flavor, file) in SERVERS {
         let (dir, file) = (tempfile::tempdir().unwrap(), closed(file));
         let (log, mut writer) = open(dir.path(), flavor);
@@ -178,15 +182,15 @@ async fn nothing_is_written_behind_another_history() {
         let at = StartAt::Position(BinlogPosition::new("b.000001", 4));
         let mut reader = log.read(SERVER, &at).await.unwrap().unwrap();
         let Some(StartAt::Position(BinlogPosition { pos, .. })) = writer.resume() else {
-            panic!("nothing is kept")
+            panic!("the relay log is empty")
         };
-        // Made a second later.
+        // The creation time of the file differs by one second.
         let mut other = file.clone();
         other[4] ^= 1;
         let mut events = stream("b.000001", &other, pos);
         let again = writer.take(&events[0]).and_then(|()| writer.take(&events[1]));
         assert!(matches!(again, Err(RelayError::AnotherHistory(_))), "{again:?}");
-        // The file is the same one, and its last event is another.
+        // The creation time matches, but the last event differs.
         writer.begin_anew();
         write(&mut writer, &stream("b.000001", &file, 4)).unwrap();
         assert!(dir.path().join("uuid.000002/b.000001").exists());
@@ -199,7 +203,7 @@ async fn nothing_is_written_behind_another_history() {
         last[end..].copy_from_slice(&sum);
         events.push(last.into());
         assert!(matches!(write(&mut writer, &events), Err(RelayError::AnotherHistory(_))));
-        // A reader of the former history does not get into the next one.
+        // A reader of the previous subdirectory does not continue into the new one.
         let ended = loop {
             if let Err(error) = reader.next().await {
                 break error;
@@ -210,7 +214,7 @@ async fn nothing_is_written_behind_another_history() {
 }
 
 #[tokio::test]
-async fn purges_leave_what_is_needed() {
+async fn purge_keeps_needed_files() {
     let (dir, file) = (tempfile::tempdir().unwrap(), closed(MARIADB));
     let (log, mut writer) = open(dir.path(), Flavor::MariaDb);
     write(&mut writer, &stream("b.000007", &file, 4)).unwrap();
@@ -233,7 +237,7 @@ async fn purges_leave_what_is_needed() {
     assert_eq!(log.purge(before("b.000003"), needed(2)).await.unwrap().files, 2);
     assert_eq!(left(), (0, 4));
     assert!(!dir.path().join("uuid.000001").exists());
-    // What is not kept is needed from the beginning.
+    // A position that is not in the relay log protects all files.
     assert_eq!(log.purge(before("b.000005"), needed(1)).await.unwrap().files, 0);
     assert_eq!(log.purge(Purge::KeepFree(1), needed(5)).await.unwrap().files, 0);
     assert_eq!(log.purge(Purge::KeepFree(u64::MAX), needed(4)).await.unwrap().files, 2);
@@ -242,27 +246,27 @@ async fn purges_leave_what_is_needed() {
 }
 
 #[test]
-fn only_logs_that_nobody_has_are_abandoned() {
+fn only_unused_logs_are_removed_as_abandoned() {
     let base = tempfile::tempdir().unwrap();
     let log = |name: &str| RelayLog::open(&base.path().join(name), Flavor::MySql).unwrap();
     let used = log("used");
     drop((log("bound"), log("gone")));
     std::fs::create_dir(base.path().join("no relay log")).unwrap();
-    let there = || {
+    let remaining = || {
         let entries = std::fs::read_dir(base.path()).unwrap().map(|e| e.unwrap().file_name());
         let mut names: Vec<String> = entries.map(|n| n.into_string().unwrap()).collect();
         names.sort();
         names
     };
     remove_abandoned(base.path(), &["bound".into()], Duration::from_secs(60)).unwrap();
-    assert_eq!(there().len(), 4, "touched a moment ago");
+    assert_eq!(remaining().len(), 4, "touched a moment ago");
     remove_abandoned(base.path(), &["bound".into()], Duration::ZERO).unwrap();
-    assert_eq!(there(), ["bound", "no relay log", "used"]);
+    assert_eq!(remaining(), ["bound", "no relay log", "used"]);
     drop(used);
 }
 
 #[test]
-fn a_log_of_a_later_format_is_neither_opened_nor_removed_and_a_damaged_one_begins_anew() {
+fn newer_format_is_left_untouched_and_corrupt_metadata_restarts_the_log() {
     let base = tempfile::tempdir().unwrap();
     let dir = base.path().join("source");
     let (log, mut writer) = open(&dir, Flavor::MySql);
@@ -278,8 +282,8 @@ fn a_log_of_a_later_format_is_neither_opened_nor_removed_and_a_damaged_one_begin
         remove_abandoned(base.path(), &[], Duration::ZERO).unwrap();
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), later);
     }
-    for (text, goes_on) in [(format!("format = 1\n{written}"), true), ("server = ".to_owned(), false)] {
+    for (text, resumes) in [(format!("format = 1\n{written}"), true), ("server = ".to_owned(), false)] {
         std::fs::write(&meta, text).unwrap();
-        assert_eq!(open(&dir, Flavor::MySql).1.resume().is_some(), goes_on);
+        assert_eq!(open(&dir, Flavor::MySql).1.resume().is_some(), resumes);
     }
 }

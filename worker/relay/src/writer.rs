@@ -1,7 +1,7 @@
-//! Writes what a source sends, byte for byte.
+//! Writes the source's events to the relay log, byte for byte.
 //!
-//! A folder is one unbroken history of one server: whenever the stream begins anew, the source first has to show the last event that is
-//! kept, at its place.
+//! A subdirectory holds one continuous binlog history of one server. Whenever the stream restarts, the source
+//! must first send the last stored event again, at the same position.
 use std::{
     fs::{File, OpenOptions},
     io::Write as _,
@@ -30,18 +30,18 @@ use crate::{
 
 const MAGIC: &[u8] = b"\xFEbin";
 const META_EVERY: Duration = Duration::from_secs(30);
-/// A buffer that was larger once does not stay.
+/// After a flush, the write buffer shrinks to this capacity.
 const BUFFER: usize = 4 << 20;
 
-/// The only one that writes to its [`RelayLog`].
+/// The single writer of a [`RelayLog`].
 #[derive(Debug)]
 pub struct Writer {
     log: Arc<RelayLog>,
     /// Identity of the server.
     server: String,
-    /// What its folders are named after.
+    /// The prefix of the subdirectory names.
     uuid: String,
-    /// Folder of the present history; empty: the next file begins one.
+    /// The current subdirectory. If the string is empty, the next file creates a subdirectory.
     history: String,
     tail: Option<Tail>,
     gtids: Gtids,
@@ -49,23 +49,24 @@ pub struct Writer {
     /// Events that are not written yet.
     buffer: Vec<u8>,
     meta_written: Instant,
-    // Of the present stream:
+    // The remaining fields describe the current stream.
     decoder: Decoder,
-    /// The file that is being sent.
+    /// The file that the source is sending.
     sent: String,
-    /// Where its next event begins.
+    /// The offset of the next event in `stream_file`.
     here: u64,
-    /// The source has shown that it goes on from the tail.
+    /// Whether the source's binlog is verified to continue from `tail`.
     proven: bool,
-    /// What is on the disk is not what this knows.
+    /// Whether an error may have left the files inconsistent with this state.
     broken: bool,
 }
 
 impl Writer {
-    /// Finds what is there of this server's binlog; `uuid` names its folders. Blocks for as long as it takes to read one file.
+    /// Opens the writer and recovers the stored binlog of `server`, if there is one. `uuid` is the prefix of
+    /// new subdirectory names. Blocks while it scans the newest file.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on an I/O error.
     pub fn open(log: Arc<RelayLog>, server: &str, uuid: &str) -> Result<Self, RelayError> {
         let flavor = log.flavor;
         let last = log.folder.histories()?.pop();
@@ -92,17 +93,18 @@ impl Writer {
         })
     }
 
-    /// After an error it has to be opened anew.
+    /// Returns whether an error has made the writer unusable, so that it must be reopened.
     pub fn is_broken(&self) -> bool {
         self.broken
     }
 
-    /// Identity of the server that it writes for.
+    /// Returns the identity of the server whose binlog is written.
     pub fn server(&self) -> &str {
         &self.server
     }
 
-    /// A new stream begins. Gives where: at the last event that is kept; `None` where nothing is.
+    /// Prepares for a new stream from the source, and returns the position to request so that the last stored
+    /// event is sent again. Returns `None` if no event is stored.
     pub fn resume(&mut self) -> Option<StartAt> {
         self.decoder = Decoder::new(self.log.flavor);
         self.sent.clear();
@@ -111,7 +113,7 @@ impl Writer {
         Some(StartAt::at_or_before(BinlogPosition::new(&tail.file, tail.last)))
     }
 
-    /// What is kept is not continued: the next file begins a new history.
+    /// Stops appending to the stored binlog, so that the next file starts a new subdirectory.
     pub fn begin_anew(&mut self) {
         self.history.clear();
         self.tail = None;
@@ -122,26 +124,29 @@ impl Writer {
         self.resume();
     }
 
-    /// Whether the source has shown that it goes on from what is kept.
+    /// Returns whether the relay log has events and the source's binlog is verified to continue from them.
     pub fn is_proven(&self) -> bool {
         self.proven && self.tail.is_some()
     }
 
-    /// Transactions up to the last event.
+    /// Returns the GTIDs of the transactions up to the last event.
     pub fn gtids(&self) -> &GtidSet {
         &self.gtids.set
     }
 
-    /// Takes one event of the stream. Cheap, except where a file ends: that is flushed first.
+    /// Buffers the next event of the source's stream. Blocks only at the start of a file, to flush the
+    /// previous file.
     ///
     /// # Errors
-    /// After an error of the disk, or a damaged event, the writer is of no more use.
+    /// Fails on an I/O error, a corrupt event or a diverged binlog. The writer is unusable afterwards.
     pub fn take(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let taken = self.step(event);
-        self.broken |= taken.is_err();
-        taken
+        let result = self.step(event);
+        self.broken |= result.is_err();
+        result
     }
 
+    /// Verifies an event and buffers it, unless it is artificial or already stored. Pads any gap before the
+    /// event with a filler event.
     fn step(&mut self, event: &Bytes) -> Result<(), RelayError> {
         let header = self.decoder.verify(event).map_err(RelayError::event(&self.sent, self.here))?;
         match header.type_code {
@@ -153,24 +158,28 @@ impl Writer {
         }
         let Some(end) = header.end_bits(self.here) else { return Ok(()) };
         let size = u64::from(header.event_size);
-        let left_out = end.wrapping_sub(header.event_size).wrapping_sub(self.here as u32);
-        let begin = self.here + u64::from(left_out);
+        let gap = end.wrapping_sub(header.event_size).wrapping_sub(self.here as u32);
+        let begin = self.here + u64::from(gap);
         self.here = begin + size;
         if self.is_kept(begin, event)? {
             return Ok(());
         }
         let Some(tail) = &mut self.tail else {
             return Err(RelayError::Damaged(format!(
-                "{} does not begin with a format description",
+                "binlog file {} does not begin with a format description event",
                 self.sent
             )));
         };
-        if left_out > 0 {
+        if gap > 0 {
             let checksum = self.decoder.checksum().unwrap_or(ChecksumAlgorithm::None);
-            let filler = made_up::filler(u64::from(left_out), begin, checksum);
-            let out_of_order =
-                || RelayError::Damaged(format!("({}, {begin}) came after {}", tail.file, tail.end));
-            self.buffer.extend_from_slice(&filler.filter(|_| left_out < 1 << 30).ok_or_else(out_of_order)?);
+            let filler = made_up::filler(u64::from(gap), begin, checksum);
+            let out_of_order = || {
+                RelayError::Damaged(format!(
+                    "the source sent binlog events out of order: position ({}, {begin}) followed offset {}",
+                    tail.file, tail.end
+                ))
+            };
+            self.buffer.extend_from_slice(&filler.filter(|_| gap < 1 << 30).ok_or_else(out_of_order)?);
         }
         (tail.last, tail.end) = (begin, self.here);
         tail.event.clone_from(event);
@@ -179,25 +188,29 @@ impl Writer {
         Ok(())
     }
 
-    /// The name of the file that comes now.
+    /// Sets the file and offset of the stream from an artificial ROTATE event.
     fn moved(&mut self, event: &Bytes) -> Result<(), RelayError> {
         let decoded = self.decoder.decode(event).map_err(RelayError::event(&self.sent, self.here))?;
         if let Event::Rotate(rotate) = decoded.1 {
             let file = String::from_utf8_lossy(rotate.file).into_owned();
             if name::parse(&file).is_none() {
-                return Err(RelayError::Damaged(format!("`{file}` is not a binlog file's name")));
+                return Err(RelayError::Damaged(format!(
+                    "the source sent the invalid binlog file name `{file}`"
+                )));
             }
             (self.sent, self.here) = (file, rotate.position);
         }
         Ok(())
     }
 
+    /// Handles a format description event: verifies the creation time if the file is already stored, and
+    /// otherwise starts a new file.
     fn format(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
         self.decoder.decode(event).map_err(RelayError::event(&self.sent, self.here))?;
         let begins = header.next_position().is_some();
         if let Some(tail) = self.tail.as_ref().filter(|t| t.file == self.sent) {
             if tail.created != header.timestamp {
-                return Err(another(tail, "it was made at another time"));
+                return Err(another(tail, "the source's file has a different creation time"));
             }
             if begins {
                 self.proven |= tail.last == FIRST;
@@ -206,36 +219,42 @@ impl Writer {
             return Ok(());
         }
         match &self.tail {
-            Some(tail) if !self.proven => return Err(another(tail, "the source sends another file")),
+            Some(tail) if !self.proven => return Err(another(tail, "the source sent a different file")),
             _ if !begins => {
-                return Err(RelayError::Damaged(format!("the stream begins in the middle of {}", self.sent)));
+                return Err(RelayError::Damaged(format!(
+                    "cannot start a relay log file: the source's stream begins in the middle of binlog file {}",
+                    self.sent
+                )));
             }
             _ => {}
         }
         self.begin_file(header, event)
     }
 
-    /// Whether the event is kept already; the last one has to be the very same.
+    /// Returns whether the event at offset `begin` is already stored. Marks the stream as verified when the
+    /// source repeats the last stored event, and fails if that event differs or is missing.
     fn is_kept(&mut self, begin: u64, event: &Bytes) -> Result<bool, RelayError> {
         let Some(tail) = &self.tail else { return Ok(false) };
         if begin == tail.last && !self.proven {
             if tail.event != *event {
-                return Err(another(tail, "another event is at that place"));
+                return Err(another(tail, "the source has a different event at that position"));
             }
             self.proven = true;
         }
         if begin >= tail.end && !self.proven {
-            return Err(another(tail, "there is no event at that place"));
+            return Err(another(tail, "the source has no event at that position"));
         }
         Ok(begin < tail.end)
     }
 
+    /// Flushes the current file and creates the next one, starting with the format description `event`.
+    /// Starts a new subdirectory if the file names are not consecutive.
     fn begin_file(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
         self.flush()?;
-        let broken = self.tail.as_ref().is_some_and(|tail| !name::follows(&tail.file, &self.sent));
-        if self.history.is_empty() || broken {
+        let has_gap = self.tail.as_ref().is_some_and(|tail| !name::follows(&tail.file, &self.sent));
+        if self.history.is_empty() || has_gap {
             self.history = self.log.folder.begin(&self.uuid)?;
-            info!(server = %self.server, folder = %self.history, file = %self.sent, "the relay log begins a new folder");
+            info!(server = %self.server, folder = %self.history, file = %self.sent, "created a relay log subdirectory");
         }
         let path = self.dir().join(&self.sent);
         self.file = Some(File::create(&path).map_err(RelayError::io("create", &path))?);
@@ -257,10 +276,10 @@ impl Writer {
         self.log.folder.path().join(&self.history)
     }
 
-    /// Makes durable what was taken, and shows it to readers. Blocks.
+    /// Makes the appended events durable and visible to readers. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The disk's; the writer is of no more use then.
+    /// Fails on an I/O error. The writer is unusable afterwards.
     pub fn flush(&mut self) -> Result<(), RelayError> {
         if self.broken {
             return Err(RelayError::Ended("an earlier write has failed"));
@@ -270,6 +289,8 @@ impl Writer {
         written
     }
 
+    /// Writes and syncs the buffer, publishes the new end to readers if the stream is verified, and
+    /// periodically updates `relay.meta`.
     fn write(&mut self) -> Result<(), RelayError> {
         let Some(tail) = &self.tail else { return Ok(()) };
         if !self.buffer.is_empty() {
@@ -306,10 +327,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Brings `relay.meta` up to date.
+    /// Writes the current position and GTID set to `relay.meta`.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on an I/O error.
     pub fn write_meta(&mut self) -> Result<(), RelayError> {
         let Some(tail) = self.tail.as_ref().filter(|_| !self.history.is_empty()) else { return Ok(()) };
         self.meta_written = Instant::now();
@@ -323,6 +344,6 @@ impl Writer {
     }
 }
 
-fn another(tail: &Tail, why: &str) -> RelayError {
-    RelayError::AnotherHistory(format!("({}, {}): {why}", tail.file, tail.last))
+fn another(tail: &Tail, reason: &str) -> RelayError {
+    RelayError::AnotherHistory(format!("({}, {}): {reason}", tail.file, tail.last))
 }
