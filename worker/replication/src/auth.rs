@@ -1,5 +1,6 @@
-//! Authentication: `caching_sha2_password` (fast and full, with the server's RSA key), `mysql_native_password`, and MariaDB's
-//! `ed25519` and `parsec`, and the older `sha256_password`, with the server's right to switch between them.
+//! Authenticates with `caching_sha2_password` (fast, or full with the server's RSA key),
+//! `mysql_native_password`, `sha256_password`, or MariaDB's `ed25519` and `parsec`. The server may switch
+//! between these plugins.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const ED25519: &str = "client_ed25519";
 const PARSEC: &str = "parsec";
 const SHA256: &str = dm_dial::SHA256_PASSWORD;
 
-/// Rounds after which a server that keeps asking is given up.
+/// The number of server packets after which authentication is abandoned.
 const MAX_ROUNDS: usize = 12;
 
 /// First byte of the server's packets while authenticating.
@@ -30,79 +31,88 @@ mod answer {
     pub const ERR: u8 = 0xFF;
 }
 
-/// Answers the greeting and goes on until the server lets us in or refuses.
+/// Sends the handshake response and continues the exchange until the server accepts or rejects the login.
+/// `timeout` applies to each read and write.
 pub(crate) async fn authenticate(
     packets: &mut PacketStream,
     greeting: &Greeting,
     user: &str,
     password: &Password,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(), ReplicationError> {
-    // A first guess; the server switches to what the account has.
+    // This is only a guess. The server switches to the account's plugin if it differs.
     let mut plugin = if greeting.plugin == CACHING_SHA2 { CACHING_SHA2 } else { NATIVE };
     let mut nonce = greeting.nonce.clone();
-    let proof = scramble(plugin, &nonce, password)?;
-    let mut response = greeting.response(user, plugin, &proof)?;
+    let auth_data = scramble(plugin, &nonce, password)?;
+    let mut response = greeting.response(user, plugin, &auth_data)?;
     if packets.is_secure() {
         dm_dial::request(greeting.capabilities, &mut response)?;
     }
-    packets.write(&response, limit).await?;
+    packets.write(&response, timeout).await?;
     for _ in 0..MAX_ROUNDS {
-        let packet = packets.read(limit).await?;
+        let packet = packets.read(timeout).await?;
         match packet.split_first() {
             Some((&answer::OK, _)) => return Ok(()),
             Some((&answer::ERR, _)) => return Err(ReplicationError::from_packet(&packet)),
             Some((&answer::SWITCH, rest)) => {
                 (plugin, nonce) = switch(rest)?;
-                let proof = match plugin {
+                let auth_data = match plugin {
                     SHA256 if packets.is_secure() || password.as_bytes().is_empty() => {
                         [password.as_bytes(), &[0]].concat()
                     }
-                    // It has a key for the password.
+                    // Request the server's public key to encrypt the password.
                     SHA256 => vec![0x01],
                     plugin => scramble(plugin, &nonce, password)?,
                 };
-                packets.write(&proof, limit).await?;
+                packets.write(&auth_data, timeout).await?;
             }
             Some((&answer::MORE, rest)) if plugin == CACHING_SHA2 => match rest {
-                // The server knew the password's hash: its OK follows.
+                // Fast authentication succeeded, and an OK packet follows.
                 [0x03] => {}
-                // It does not: it wants the password itself, which only TLS hides.
+                // Full authentication needs the password itself, which may be sent unencrypted only over TLS.
                 [0x04] if packets.is_secure() => {
-                    packets.write(&[password.as_bytes(), &[0]].concat(), limit).await?;
+                    packets.write(&[password.as_bytes(), &[0]].concat(), timeout).await?;
                 }
-                // Without TLS we want its key.
-                [0x04] => packets.write(&[0x02], limit).await?,
-                key => packets.write(&encrypt(password, &nonce, key)?, limit).await?,
+                // Without TLS, request the server's public key.
+                [0x04] => packets.write(&[0x02], timeout).await?,
+                key => packets.write(&encrypt(password, &nonce, key)?, timeout).await?,
             },
             Some((&answer::MORE, key)) if plugin == SHA256 => {
-                packets.write(&encrypt(password, &nonce, key)?, limit).await?;
+                packets.write(&encrypt(password, &nonce, key)?, timeout).await?;
             }
-            // How the server keeps the password; its first versions sent that without the byte before it.
+            // The packet contains the salt of the password. The first server versions sent it without the
+            // status byte.
             Some((&first, rest)) if plugin == PARSEC => {
                 let salt = if first == answer::MORE { rest } else { &packet[..] };
-                packets.write(&signed(password, &nonce, salt)?, limit).await?;
+                packets.write(&signed(password, &nonce, salt)?, timeout).await?;
             }
-            _ => return Err(ReplicationError::protocol("an unexpected packet while authenticating")),
+            _ => {
+                return Err(ReplicationError::protocol(
+                    "the source sent an unexpected response during authentication",
+                ));
+            }
         }
     }
-    Err(ReplicationError::protocol("the server does not stop asking while authenticating"))
+    Err(ReplicationError::protocol(
+        "authentication with the source did not finish within the maximum number of round trips",
+    ))
 }
 
-/// The plugin and nonce of a switch request.
+/// Returns the plugin and the nonce of an `AuthSwitchRequest`. Fails if the plugin is not supported.
 fn switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
     let unsupported = |name: &str| {
         ReplicationError::new(
             ReplicationErrorKind::Auth,
             format!(
-                "the account uses {name}; only {CACHING_SHA2}, {NATIVE}, {SHA256}, ed25519 and {PARSEC} are supported"
+                "the source account uses the authentication plugin {name}; only {CACHING_SHA2}, {NATIVE}, \
+                 {SHA256}, ed25519 and {PARSEC} are supported"
             ),
         )
     };
     let Some((name, data)) = nul_terminated(packet) else {
         return Err(unsupported("mysql_old_password"));
     };
-    // A nonce may end with a zero of its own, or with one that is not part of it.
+    // A trailing zero byte may be part of the nonce or a terminator, so rely on the plugin's nonce length.
     let (plugin, length) = match name {
         b"caching_sha2_password" => (CACHING_SHA2, 20),
         b"mysql_native_password" => (NATIVE, 20),
@@ -114,17 +124,19 @@ fn switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
     Ok((plugin, data.get(..length).unwrap_or(data).to_vec()))
 }
 
-/// The proof that we know the password; empty for an empty password.
+/// Computes the first authentication response of `plugin` from the nonce and the password. For the hash-based
+/// plugins, an empty password yields an empty response.
 fn scramble(plugin: &str, nonce: &[u8], password: &Password) -> Result<Vec<u8>, ReplicationError> {
     let pass = password.as_bytes();
     match plugin {
         ED25519 => return Ok(create_response_for_ed25519(pass, nonce).to_vec()),
-        // The server first tells how it keeps the password.
+        // An empty response requests the salt.
         PARSEC => return Ok(Vec::new()),
         _ => {}
     }
-    let nonce: &[u8; 20] =
-        nonce.try_into().map_err(|_| ReplicationError::protocol("the nonce is not 20 bytes long"))?;
+    let nonce: &[u8; 20] = nonce.try_into().map_err(|_| {
+        ReplicationError::protocol("the authentication nonce from the source is not 20 bytes long")
+    })?;
     Ok(if plugin == CACHING_SHA2 {
         scramble_sha256(nonce, pass).map(Vec::from).unwrap_or_default()
     } else {
@@ -132,15 +144,21 @@ fn scramble(plugin: &str, nonce: &[u8], password: &Password) -> Result<Vec<u8>, 
     })
 }
 
-/// The proof for `parsec`.
+/// Computes the authentication response for MariaDB's `parsec` plugin, by signing the nonce with a key
+/// derived from the password and the salt.
 fn signed(password: &Password, nonce: &[u8], salt: &[u8]) -> Result<Vec<u8>, ReplicationError> {
-    let nonce = nonce.try_into().map_err(|_| ReplicationError::protocol("the nonce is not 32 bytes long"))?;
-    let (iterations, salt) =
-        parse_parsec_salt(salt).ok_or_else(|| ReplicationError::protocol("parsec with an unknown salt"))?;
+    let nonce = nonce.try_into().map_err(|_| {
+        ReplicationError::protocol("the authentication nonce from the source is not 32 bytes long")
+    })?;
+    let (iterations, salt) = parse_parsec_salt(salt).ok_or_else(|| {
+        ReplicationError::protocol(
+            "the source sent a password salt in an unknown format during parsec authentication",
+        )
+    })?;
     Ok(create_response_for_parsec(password.as_bytes(), nonce, iterations, salt).to_vec())
 }
 
-/// The password itself, where no TLS hides it.
+/// Encrypts the password with the server's RSA public key, for a connection without TLS.
 fn encrypt(password: &Password, nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, ReplicationError> {
     dm_dial::encrypted(password.as_bytes(), nonce, key).map_err(ReplicationError::protocol)
 }

@@ -1,4 +1,4 @@
-//! The stream of events.
+//! Reads the stream of binlog events from a source.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::dump;
 use crate::error::ReplicationError;
 use crate::packet::PacketStream;
 
-/// How long a MariaDB may be silent at first, where it was asked by GTID: it reads a whole file for the place, without heartbeats.
+/// The initial read timeout for a MariaDB stream that starts at a GTID position. The server may scan a whole
+/// file for the position, and sends no heartbeats meanwhile.
 const SEARCH: Duration = Duration::from_secs(60);
 
 /// A stream of binlog events from one source.
@@ -20,15 +21,15 @@ const SEARCH: Duration = Duration::from_secs(60);
 pub struct BinlogClient {
     packets: PacketStream,
     read_timeout: Duration,
-    /// The server may still look for the place.
+    /// Whether MariaDB may still be searching for the requested GTID position.
     searches: bool,
     server_version: String,
     connection_id: u32,
 }
 
 impl BinlogClient {
-    /// Connects, authenticates and asks for the stream. The server's refusal of the place asked for comes
-    /// with the first [`Self::next`].
+    /// Connects, authenticates and requests the binlog stream. If the source rejects the start position, the
+    /// first call of [`Self::next`] returns the error.
     ///
     /// # Errors
     /// See [`crate::ReplicationErrorKind`].
@@ -37,30 +38,28 @@ impl BinlogClient {
         Self::start(conn, config).await
     }
 
-    /// Opens a stream that nobody is going to read: the source stays at the beginning of it, ahead by what fits into the sockets,
-    /// and keeps its files from there on.
+    /// Opens a stream that is never read, to keep the source from purging its binlog files from
+    /// `config.start` onwards. The source's dump thread advances only until the socket buffers are full.
     ///
     /// # Errors
-    /// As [`Self::connect`].
+    /// Fails like [`Self::connect`].
     pub async fn park(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         let mut conn = Connection::open(config).await?;
         conn.packets.narrow()?;
-        // A year, the most that there is: the source ends a connection that takes nothing for longer.
+        // The source closes a connection that is not read within this timeout. One year is the maximum.
         conn.query("SET SESSION net_write_timeout = 31536000").await?;
         Self::start(conn, config).await
     }
 
-    /// Turns a connection, on which the caller may have set its own variables, into a stream.
+    /// Requests the binlog stream on an open connection, on which the caller may have set session variables.
     ///
     /// # Errors
-    /// As [`Self::connect`].
+    /// Fails like [`Self::connect`].
     pub async fn start(mut conn: Connection, config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         match timeout(config.connect_timeout, dump::start(&mut conn, config)).await {
             Ok(result) => result?,
             Err(_) => {
-                return Err(ReplicationError::lost(
-                    "the source did not take the request for its binlog in time",
-                ));
+                return Err(ReplicationError::lost("timed out requesting the binlog stream from the source"));
             }
         }
         Ok(Self {
@@ -72,25 +71,26 @@ impl BinlogClient {
         })
     }
 
-    /// `@@version` as the server greeted.
+    /// Returns the server version from the handshake.
     pub fn server_version(&self) -> &str {
         &self.server_version
     }
 
-    /// The server's number of this connection, for KILL.
+    /// Returns the connection id on the server, as used by `KILL`.
     pub fn connection_id(&self) -> u32 {
         self.connection_id
     }
 
-    /// The next whole event: header, body, checksum, without the protocol's status byte. May be cancelled and
-    /// called again without losing a byte.
+    /// Returns the next complete event (header, body and checksum) without the protocol's status byte. This
+    /// method is cancel-safe.
     ///
     /// # Errors
-    /// `Lost` when the source is silent beyond the read timeout (counted from the last byte, or from the
-    /// call; longer while a MariaDB looks for a set of GTIDs), ends the stream or the connection. After an error the client is of no more use.
+    /// Returns `Lost` if the source ends the stream, closes the connection or exceeds the read timeout. The
+    /// timeout counts from the call or the last received byte, and is longer while MariaDB searches for a
+    /// GTID position. The client is unusable after an error.
     pub async fn next(&mut self) -> Result<Bytes, ReplicationError> {
-        let silence = if self.searches { self.read_timeout.max(SEARCH) } else { self.read_timeout };
-        let mut packet = self.packets.read(silence).await?;
+        let idle_timeout = if self.searches { self.read_timeout.max(SEARCH) } else { self.read_timeout };
+        let mut packet = self.packets.read(idle_timeout).await?;
         match packet.first() {
             Some(0x00) => {
                 packet.advance(1);
@@ -98,19 +98,24 @@ impl BinlogClient {
                 Ok(packet)
             }
             Some(0xFF) => Err(ReplicationError::from_packet(&packet)),
-            // A server that shuts down ends the stream as if it had been asked not to wait.
-            Some(0xFE) if packet.len() < 9 => Err(ReplicationError::lost("the source ended the stream")),
-            _ => Err(ReplicationError::protocol("a packet that is no event in the stream")),
+            // A server that shuts down sends EOF, as at the end of a non-blocking dump.
+            Some(0xFE) if packet.len() < 9 => {
+                Err(ReplicationError::lost("the source ended the binlog stream"))
+            }
+            _ => Err(ReplicationError::protocol(
+                "the binlog stream from the source contains data that is not an event",
+            )),
         }
     }
 
-    /// Ends the connection.
+    /// Closes the connection.
     pub async fn close(self) {
         self.packets.shutdown().await;
     }
 }
 
-/// What a MariaDB sends before it looks for the place.
+/// Returns whether the event belongs to the start of a binlog file, which MariaDB sends before it searches
+/// for a GTID position.
 fn begins_a_file(event: &[u8]) -> bool {
     let first = [
         code::ROTATE,

@@ -1,4 +1,4 @@
-//! How to reach a source and where to start.
+//! The connection settings and the start position of a replication client.
 
 use std::fmt;
 use std::time::Duration;
@@ -38,27 +38,27 @@ impl fmt::Debug for Password {
     }
 }
 
-/// Where the stream begins.
+/// The start of a binlog stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartAt {
     /// After all transactions of this set.
     Gtid(GtidSet),
-    /// At an event's position in a file, at most 4 GiB: the protocol has no more bits. 4 is the first event, and an empty file
-    /// name is the first file.
+    /// At the position of an event. The protocol limits the offset to 4 GiB. Offset 4 is the first event, and
+    /// an empty file name selects the oldest file.
     Position(BinlogPosition),
 }
 
-/// Where the first event of a binlog file begins.
+/// The offset of the first event in a binlog file.
 const FIRST_EVENT: u64 = 4;
 
 impl StartAt {
-    /// At the beginning of a file; an empty name is the first file.
+    /// Starts at the first event of a binlog file. An empty name selects the oldest file.
     pub fn file(name: &str) -> Self {
         Self::Position(BinlogPosition::new(name, FIRST_EVENT))
     }
 
-    /// At a position, or at the beginning of its file where the protocol has no bits for the position: whoever reads then skips what
-    /// comes before it.
+    /// Starts at `position`, or at the beginning of its file if the offset exceeds the protocol's 32 bits. In
+    /// that case the caller must skip the events before `position`.
     pub fn at_or_before(position: BinlogPosition) -> Self {
         if position.pos > LAST_32_BIT_POSITION {
             Self::file(&position.file)
@@ -68,29 +68,29 @@ impl StartAt {
     }
 }
 
-/// What a [`crate::BinlogClient`] needs.
+/// The settings of a [`crate::BinlogClient`].
 #[derive(Debug, Clone)]
 pub struct ReplicationConfig {
     /// Host name or address.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// User, with REPLICATION SLAVE.
+    /// An account with the `REPLICATION SLAVE` privilege.
     pub user: String,
-    /// Its password.
     pub password: Password,
-    /// How the connection is made secure; `None` = it is in clear.
+    /// The TLS settings, or `None` for a plaintext connection.
     pub tls: Option<dm_dial::Tls>,
-    /// Our id among the source's replicas: not 0, not the source's, not another replica's.
+    /// The server id of this client. It must be non-zero and differ from the ids of the source and its other
+    /// replicas.
     pub server_id: u32,
-    /// What the source must be.
+    /// The expected flavor of the source.
     pub flavor: Flavor,
-    /// How often an idle source shows that it lives.
+    /// The interval at which an idle source sends heartbeats.
     pub heartbeat: Duration,
-    /// Silence after which the connection counts as lost; at least twice the heartbeat makes sense.
+    /// The time without data after which the connection counts as lost. It should be at least twice the
+    /// heartbeat interval.
     pub read_timeout: Duration,
-    /// Limit of connecting, authenticating and asking for the stream, together.
+    /// The timeout for connecting and authenticating, and again for requesting the stream.
     pub connect_timeout: Duration,
-    /// Where to begin.
     pub start: StartAt,
 }

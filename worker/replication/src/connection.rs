@@ -25,7 +25,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and authenticates within `config.connect_timeout`; `config.start` is not looked at.
+    /// Connects to the source and authenticates within `config.connect_timeout`. Ignores `config.start`.
     ///
     /// # Errors
     /// See [`crate::ReplicationErrorKind`].
@@ -35,7 +35,7 @@ impl Connection {
             let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(|e| {
                 ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
             })?;
-            // Commands are small and wait for their answers.
+            // Commands are small and each waits for its response, so they must not be delayed.
             stream.set_nodelay(true).map_err(|e| ReplicationError::lost(e.to_string()))?;
             let mut packets = PacketStream::new(stream);
             let greeting = Greeting::parse(&packets.read(limit).await?)?;
@@ -52,28 +52,28 @@ impl Connection {
             Err(_) => {
                 let ms = limit.as_millis();
                 Err(ReplicationError::lost(format!(
-                    "{}:{} did not answer within {ms} ms",
+                    "timed out connecting to {}:{} after {ms} ms",
                     config.host, config.port
                 )))
             }
         }
     }
 
-    /// `@@version` as the server greeted.
+    /// Returns the server version from the handshake.
     pub fn server_version(&self) -> &str {
         &self.greeting.version
     }
 
-    /// The server's number of this connection, for KILL.
+    /// Returns the connection id on the server, as used by `KILL`.
     pub fn connection_id(&self) -> u32 {
         self.greeting.connection_id
     }
 
-    /// Runs one statement and gives its rows as text; empty for statements without rows. For settings:
-    /// results are limited to 16 MiB.
+    /// Runs one statement and returns its rows, if any, as text. The method is meant for settings, so results
+    /// are limited to 16 MiB.
     ///
     /// # Errors
-    /// The server's, or a lost connection.
+    /// Fails if the server returns an error or the connection is lost.
     pub async fn query(&mut self, sql: &str) -> Result<Vec<TextRow>, ReplicationError> {
         const COM_QUERY: u8 = 0x03;
         let mut command = Vec::with_capacity(sql.len() + 1);
@@ -83,18 +83,20 @@ impl Connection {
         result_set::read(&mut self.packets, self.limit).await
     }
 
-    /// Sends a command that is answered by OK or an error.
+    /// Sends a protocol command and waits for its OK or ERR packet.
     pub(crate) async fn simple_command(&mut self, command: &[u8]) -> Result<(), ReplicationError> {
         self.packets.command(command, self.limit).await?;
         let answer = self.packets.read(self.limit).await?;
         match answer.first() {
             Some(0x00) => Ok(()),
             Some(0xFF) => Err(ReplicationError::from_packet(&answer)),
-            _ => Err(ReplicationError::protocol("an unexpected answer to a command")),
+            _ => Err(ReplicationError::protocol(
+                "the source sent an unexpected response to a replication command",
+            )),
         }
     }
 
-    /// Ends the connection.
+    /// Closes the connection.
     pub async fn close(self) {
         self.packets.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! Asking for the binlog: session variables, registration, the dump commands.
+//! Requests the binlog stream: sets session variables, registers as a replica and sends the dump command.
 
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 
@@ -9,14 +9,15 @@ use crate::error::{ReplicationError, ReplicationErrorKind};
 const COM_BINLOG_DUMP: u8 = 0x12;
 const COM_REGISTER_SLAVE: u8 = 0x15;
 const COM_BINLOG_DUMP_GTID: u8 = 0x1E;
-/// MariaDB: send ANNOTATE_ROWS events too. Without them the stream has holes.
+/// The MariaDB flag that requests ANNOTATE_ROWS events. Without them the stream has gaps.
 const SEND_ANNOTATE_ROWS: u16 = 0x2;
-/// MySQL: a GTID set follows.
+/// The MySQL flag that announces a GTID set in the command.
 const THROUGH_GTID: u16 = 0x4;
 /// Position of a file's first event.
 const FIRST_EVENT: u32 = 4;
 
-/// Sends everything up to and including the dump command; the stream of events follows.
+/// Sets the replica's session variables, registers it and sends the dump command. The source then starts to
+/// send events.
 pub(crate) async fn start(conn: &mut Connection, config: &ReplicationConfig) -> Result<(), ReplicationError> {
     let command = dump_command(config)?;
     for sql in settings(config) {
@@ -26,10 +27,12 @@ pub(crate) async fn start(conn: &mut Connection, config: &ReplicationConfig) -> 
     conn.packets.command(&command, config.connect_timeout).await
 }
 
-/// Both spellings of a variable: servers read one of them, setting the other is harmless.
+/// Returns the `SET` statements that a replica runs before the dump command. They set the old and the new
+/// name of each variable; a server reads one and ignores the other.
 fn settings(config: &ReplicationConfig) -> Vec<String> {
     let period = config.heartbeat.as_nanos();
-    // Stable for a server id, so that a new connection of ours replaces our old one on the server.
+    // The UUID depends only on the server id, so that a new connection with that id replaces the old one on
+    // the server.
     let uuid = format!("72616674-646d-4000-8000-{:012x}", config.server_id);
     let mut sql = vec![
         "SET @master_binlog_checksum=@@global.binlog_checksum, @source_binlog_checksum=@@global.binlog_checksum"
@@ -38,7 +41,7 @@ fn settings(config: &ReplicationConfig) -> Vec<String> {
         format!("SET @slave_uuid='{uuid}', @replica_uuid='{uuid}'"),
     ];
     if config.flavor == Flavor::MariaDb {
-        // 4: we know MariaDB's GTID events; otherwise the server rewrites them.
+        // Capability 4 declares support for MariaDB's GTID events, which the server would otherwise rewrite.
         sql.push("SET @mariadb_slave_capability=4".to_owned());
         if let StartAt::Gtid(set) = &config.start {
             sql.push(format!("SET @slave_connect_state='{set}'"));
@@ -48,16 +51,19 @@ fn settings(config: &ReplicationConfig) -> Vec<String> {
     sql
 }
 
+/// Builds the `COM_REGISTER_SLAVE` command.
 fn register(config: &ReplicationConfig) -> Vec<u8> {
     let mut out = vec![COM_REGISTER_SLAVE];
     out.extend_from_slice(&config.server_id.to_le_bytes());
-    // Host, user and password that SHOW REPLICAS would print, each with its length: none.
+    // The host, user and password for `SHOW REPLICAS` are empty, length-prefixed strings.
     out.extend_from_slice(&[0, 0, 0]);
     // Port, rank, source id.
     out.extend_from_slice(&[0; 2 + 4 + 4]);
     out
 }
 
+/// Builds the binlog dump command for `config.start`. Fails for an offset beyond 4 GiB or a GTID set of the
+/// wrong flavor.
 fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError> {
     let flags = if config.flavor == Flavor::MariaDb { SEND_ANNOTATE_ROWS } else { 0 };
     match &config.start {
@@ -65,16 +71,21 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
             let pos = u32::try_from(*pos).map_err(|_| {
                 ReplicationError::new(
                     ReplicationErrorKind::Unsupported,
-                    format!("position {pos} of {file} is beyond 4 GiB, which only GTID mode can reach"),
+                    format!("cannot start replication at position {pos} of binlog file {file}: positions beyond 4 \
+                     GiB require GTID mode"),
                 )
             })?;
             Ok(plain_dump(config, flags, file, pos))
         }
         StartAt::Gtid(set) if set.flavor() != config.flavor => Err(ReplicationError::new(
             ReplicationErrorKind::WrongFlavor,
-            format!("the start is a GTID set of {}, the source is {}", set.flavor(), config.flavor),
+            format!(
+                "cannot start replication from a {} GTID set: the source's flavor is {}",
+                set.flavor(),
+                config.flavor
+            ),
         )),
-        // The set went before, as a variable.
+        // MariaDB reads the GTID position from `@slave_connect_state`.
         StartAt::Gtid(GtidSet::MariaDb(_)) => Ok(plain_dump(config, flags, "", FIRST_EVENT)),
         StartAt::Gtid(GtidSet::MySql(set)) => {
             let mut out = vec![COM_BINLOG_DUMP_GTID];
@@ -91,6 +102,7 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
     }
 }
 
+/// Builds the `COM_BINLOG_DUMP` command for a file and an offset.
 fn plain_dump(config: &ReplicationConfig, flags: u16, file: &str, pos: u32) -> Vec<u8> {
     let mut out = vec![COM_BINLOG_DUMP];
     out.extend_from_slice(&pos.to_le_bytes());

@@ -1,52 +1,54 @@
-//! What can go wrong, and what to do about it.
+//! Errors of the replication client and their classification.
 
 use std::fmt;
 
 use dm_dial::{DialError, Outcome, outcome};
 
-/// What a caller should do.
+/// How the caller should recover from a replication error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Connect again, with pauses, at the place reached.
+    /// Reconnect with backoff and resume at the position reached.
     Retry,
-    /// Trying again cannot help before a person changes something.
+    /// A retry cannot succeed until the operator changes something.
     NeedsPerson,
 }
 
-/// Classes of errors.
+/// The category of a [`ReplicationError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicationErrorKind {
-    /// The connection could not be made, ended, or was silent for too long; or the server is going down.
+    /// The connection could not be opened, was closed or timed out, or the server is shutting down.
     Lost,
-    /// User, password or host refused, or an authentication method we do not have.
+    /// The server rejected the user, password or host, or requires an unsupported authentication plugin.
     Auth,
-    /// TLS was asked for and can't be had with this server or these certificates.
+    /// TLS is required, but cannot be established with this server or these certificates.
     Tls,
     /// A privilege is missing.
     Privilege,
-    /// The source no longer has the events asked for.
+    /// The source has purged the requested events.
     Purged,
-    /// The position asked for lies behind the source's end or between events.
+    /// The requested position is beyond the end of the binlog or is not an event boundary.
     BadPosition,
-    /// We have transactions that the source does not have: another server, or one that lost some.
+    /// The requested GTID set has transactions that the source lacks: it is a different server, or it has
+    /// lost them.
     Diverged,
-    /// Another replica uses our server id; the two would throw each other out forever.
+    /// Another replica uses the same server id. With retries, the two would disconnect each other forever.
     DuplicateServerId,
-    /// The server is not of the flavor it should be.
+    /// The server's flavor differs from the configured flavor.
     WrongFlavor,
-    /// The server sent what the protocol does not allow, or more than the limits.
+    /// The server violated the protocol or exceeded a size limit.
     Protocol,
-    /// A request that cannot be made.
+    /// The protocol or the server does not support the request.
     Unsupported,
     /// Any other error of the server.
     Server,
 }
 
 impl ReplicationErrorKind {
-    /// What to do about it.
+    /// Returns whether an error of this kind can be retried or needs action by the operator.
     pub fn verdict(self) -> Verdict {
         match self {
-            // A protocol error is mostly a damaged connection; the retry limit of the caller ends the rest.
+            // A protocol error usually means a corrupted connection. Otherwise the caller's retry limit ends
+            // the attempts.
             Self::Lost | Self::Protocol => Verdict::Retry,
             Self::Auth
             | Self::Tls
@@ -65,13 +67,12 @@ impl ReplicationErrorKind {
 /// An error of a replication connection. Never holds a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicationError {
-    /// Class.
     pub kind: ReplicationErrorKind,
-    /// The server's error number, when it was the server that refused.
+    /// The error number, if the server returned the error.
     pub code: Option<u16>,
-    /// Its SQL state; empty before the handshake is done.
+    /// The SQLSTATE, which is empty until the handshake is complete.
     pub state: String,
-    /// What happened, in the server's words when there are some.
+    /// The server's message if there is one, and otherwise the client's description.
     pub message: String,
 }
 
@@ -80,24 +81,26 @@ impl ReplicationError {
         Self { kind, code: None, state: String::new(), message: message.into() }
     }
 
+    /// Creates a retryable error for a failed or lost connection.
     pub(crate) fn lost(message: impl Into<String>) -> Self {
         Self::new(ReplicationErrorKind::Lost, message)
     }
 
+    /// Creates an error for a protocol violation by the server.
     pub(crate) fn protocol(message: impl Into<String>) -> Self {
         Self::new(ReplicationErrorKind::Protocol, message)
     }
 
-    /// What to do about it.
+    /// Returns whether the error can be retried or needs action by the operator.
     pub fn verdict(&self) -> Verdict {
         self.kind.verdict()
     }
 
-    /// From an ERR packet: 0xFF, code, `#` and five characters of state, message. Before the handshake is
-    /// done there is no state.
+    /// Parses and classifies an ERR packet: 0xFF, the error number, `#` with a five-character SQLSTATE, and
+    /// the message. The SQLSTATE is absent until the handshake is complete.
     pub(crate) fn from_packet(packet: &[u8]) -> Self {
         let Some((code, rest)) = packet.get(1..).and_then(|p| p.split_first_chunk::<2>()) else {
-            return Self::protocol("a truncated error packet");
+            return Self::protocol("the source sent a truncated error message");
         };
         let code = u16::from_le_bytes(*code);
         let text = if rest.first() == Some(&b'#') { rest.get(6..).unwrap_or_default() } else { rest };
@@ -110,7 +113,7 @@ impl ReplicationError {
 impl fmt::Display for ReplicationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.code {
-            // As the servers' own clients print it.
+            // This is the format of the `mysql` client.
             Some(code) if self.state.is_empty() => write!(f, "ERROR {code}: {}", self.message),
             Some(code) => write!(f, "ERROR {code} ({}): {}", self.state, self.message),
             None => f.write_str(&self.message),
@@ -130,12 +133,13 @@ impl From<DialError> for ReplicationError {
     }
 }
 
-/// The class of a server's error. Number 1236 is used for everything about the binlog: only its text tells.
+/// Classifies a server error. Servers use error 1236 for every failure to send the binlog, so only their
+/// message distinguishes the causes.
 fn classify(code: u16, message: &str) -> ReplicationErrorKind {
     use ReplicationErrorKind as K;
     match code {
         1044 | 1045 | 1130 | 1131 | 1251 | 1524 | 1698 | 1862 | 2054 | 3118 | 3955 | 4151 => K::Auth,
-        // The server takes no connections in clear.
+        // The server rejects plaintext connections.
         3159 => K::Tls,
         1142 | 1227 | 1370 => K::Privilege,
         4052 => K::DuplicateServerId,
@@ -190,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_not_ready_is_waited_for() {
+    fn errors_of_an_unavailable_server_are_retried() {
         for (code, text) in [
             (1047u16, "WSREP has not yet prepared node for application use"),
             (1129, "Host 'w1' is blocked because of many connection errors"),

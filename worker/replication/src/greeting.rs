@@ -1,4 +1,4 @@
-//! The first packets of a connection: the server's greeting and our answer.
+//! The first packets of a connection: the server's handshake and the client's response.
 
 use dm_binlog::Flavor;
 
@@ -18,7 +18,7 @@ mod capability {
 /// Collation `utf8mb4_general_ci`, known to both servers.
 const UTF8MB4: u8 = 45;
 
-/// What the server says first (`HandshakeV10`).
+/// The server's initial handshake packet (`HandshakeV10`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Greeting {
     pub(crate) version: String,
@@ -29,13 +29,17 @@ pub(crate) struct Greeting {
 }
 
 impl Greeting {
+    /// Parses the first packet of a connection. Returns the server's error if it is an ERR packet.
     pub(crate) fn parse(packet: &[u8]) -> Result<Self, ReplicationError> {
         if packet.first() == Some(&0xFF) {
             return Err(ReplicationError::from_packet(packet));
         }
-        Self::fields(packet).ok_or_else(|| ReplicationError::protocol("the server's greeting cannot be read"))
+        Self::fields(packet).ok_or_else(|| {
+            ReplicationError::protocol("cannot parse the MySQL protocol handshake from the source")
+        })
     }
 
+    /// Parses a `HandshakeV10` packet. Returns `None` if it is truncated or has another protocol version.
     fn fields(packet: &[u8]) -> Option<Self> {
         let (10, rest) = packet.split_first().map(|(p, r)| (*p, r))? else { return None };
         let (version, rest) = nul_terminated(rest)?;
@@ -47,7 +51,7 @@ impl Greeting {
         let (high, rest) = rest.split_first_chunk::<2>()?;
         let (_nonce_len, rest) = rest.split_first()?;
         let (_reserved, rest) = rest.split_first_chunk::<10>()?;
-        // The nonce is 20 bytes with a zero behind it.
+        // The nonce has 20 bytes in total and is followed by a NUL.
         let (nonce2, rest) = rest.split_first_chunk::<12>()?;
         let plugin = rest.get(1..).map(|p| nul_terminated(p).map_or(p, |(name, _)| name)).unwrap_or_default();
         Some(Self {
@@ -59,7 +63,8 @@ impl Greeting {
         })
     }
 
-    /// Refuses a server of another flavor: GTIDs, positions and commands differ.
+    /// Fails if the server is not of the `wanted` flavor, because MySQL and MariaDB differ in GTIDs,
+    /// positions and commands.
     pub(crate) fn check_flavor(&self, wanted: Flavor) -> Result<(), ReplicationError> {
         let found = Flavor::from_version(&self.version);
         if found == wanted {
@@ -67,11 +72,11 @@ impl Greeting {
         }
         Err(ReplicationError::new(
             ReplicationErrorKind::WrongFlavor,
-            format!("the source is {found} {}, but its configuration says {wanted}", self.version),
+            format!("the source is {found} {}, but its configured `flavor` is {wanted}", self.version),
         ))
     }
 
-    /// Our answer (`HandshakeResponse41`).
+    /// Builds the client's `HandshakeResponse41`. Fails if the server lacks a required capability.
     pub(crate) fn response(
         &self,
         user: &str,
@@ -83,11 +88,14 @@ impl Greeting {
         if self.capabilities & needed != needed {
             return Err(ReplicationError::new(
                 ReplicationErrorKind::Unsupported,
-                format!("server {} is too old for this client", self.version),
+                format!(
+                    "the source's version {} is too old: it lacks protocol 4.1 or pluggable authentication",
+                    self.version
+                ),
             ));
         }
-        let wished = needed | c::LONG_PASSWORD | c::LONG_FLAG | c::TRANSACTIONS | c::PLUGIN_AUTH_LENENC;
-        let flags = wished & (self.capabilities | c::LONG_PASSWORD);
+        let requested = needed | c::LONG_PASSWORD | c::LONG_FLAG | c::TRANSACTIONS | c::PLUGIN_AUTH_LENENC;
+        let flags = requested & (self.capabilities | c::LONG_PASSWORD);
         let mut out = Vec::with_capacity(128);
         out.extend_from_slice(&flags.to_le_bytes());
         out.extend_from_slice(&(1u32 << 30).to_le_bytes());
@@ -95,7 +103,7 @@ impl Greeting {
         out.extend_from_slice(&[0; 23]);
         out.extend_from_slice(user.as_bytes());
         out.push(0);
-        // At most 250 bytes: the length takes one byte in both forms.
+        // The data has at most 250 bytes, so its length takes one byte whether or not it is length-encoded.
         out.push(auth.len() as u8);
         out.extend_from_slice(auth);
         out.extend_from_slice(plugin.as_bytes());
@@ -104,7 +112,7 @@ impl Greeting {
     }
 }
 
-/// The bytes before a zero, and those behind it.
+/// Returns the bytes before and after the first NUL, or `None` if there is no NUL.
 pub(crate) fn nul_terminated(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.iter().position(|b| *b == 0)?;
     Some((&bytes[..end], &bytes[end + 1..]))

@@ -1,8 +1,8 @@
-//! MySQL and MariaDB replication client: one TCP connection that authenticates as a replica, asks for the
-//! binlog from a GTID set or a position, and hands out whole events as the server sent them.
+//! A replication client for MySQL and MariaDB. It connects as a replica, requests the binlog from a GTID set
+//! or a position, and returns complete events as the server sent them.
 //!
-//! Decoding is `dm-binlog`'s work. There is no reconnect here: the caller knows what it has applied and
-//! starts a new client there.
+//! `dm-binlog` decodes the events. The client never reconnects: the caller knows what it has applied, and
+//! starts a new client at that position.
 
 mod auth;
 mod client;

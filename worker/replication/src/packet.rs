@@ -1,4 +1,4 @@
-//! Framing of the client protocol: packets of 3 bytes of length, 1 of sequence, the payload.
+//! The framing of the MySQL protocol. A packet has a 3-byte length, a 1-byte sequence id and a payload.
 
 use std::{io, time::Duration};
 
@@ -13,26 +13,27 @@ use crate::error::ReplicationError;
 use crate::greeting::Greeting;
 use crate::socket::Socket;
 
-/// A payload of this size goes on in the next packet.
+/// A payload of this size continues in the next packet.
 const FULL: usize = 0xFF_FFFF;
-/// Largest joined payload: the servers' largest packet (1 GiB) with room for an event around it.
+/// The limit for a reassembled payload: the largest `max_allowed_packet` (1 GiB), plus a margin for event
+/// headers.
 const MAX_PAYLOAD: usize = (1 << 30) + (1 << 20);
-/// Room for small packets, read many at once.
+/// The buffer lets one read fetch many small packets.
 const READ_BUFFER: usize = 64 << 10;
-/// What a caller that looks in late still waits before silence counts.
+/// The minimum wait of a read that resumes after its deadline, so that a slow caller does not cause a false
+/// timeout.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// A connection as a row of packets. Reading can be cancelled between any two bytes and taken up again.
+/// A connection that reads and writes MySQL packets. Reading is cancel-safe.
 #[derive(Debug)]
 pub(crate) struct PacketStream {
     stream: Socket,
     buffer: BytesMut,
-    /// The joined part of a payload that goes on.
+    /// The received part of a payload that spans several packets.
     partial: Option<BytesMut>,
     sequence: u8,
-    /// Whether the server has accepted who we are.
     let_in: bool,
-    /// When the last byte came, while a wait is under way.
+    /// The time from which the idle timeout of the pending read is counted.
     waiting_since: Option<Instant>,
 }
 
@@ -48,32 +49,36 @@ impl PacketStream {
         }
     }
 
-    /// Goes on over TLS. The server counts the request for it as a packet.
+    /// Sends the `SSLRequest` packet and performs the TLS handshake.
     pub(crate) async fn secure(
         mut self,
         greeting: &Greeting,
         tls: &dm_dial::Tls,
         host: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Self, ReplicationError> {
         let request = dm_dial::request(greeting.capabilities, &mut greeting.response("", "", &[])?)?;
-        self.write(&request, limit).await?;
-        // What came in clear must not pass for something that came over TLS.
+        self.write(&request, timeout).await?;
+        // Data that arrived in plaintext must not be mistaken for data that arrived over TLS.
         if !self.buffer.is_empty() {
-            return Err(ReplicationError::protocol("the server spoke before it was asked"));
+            return Err(ReplicationError::protocol(
+                "the source sent unexpected plaintext data before the TLS handshake",
+            ));
         }
         self.stream = self.stream.secure(tls, host).await?;
         Ok(self)
     }
 
-    /// From now on whatever goes wrong with TLS is a broken connection. Before that it may be the server's answer to our certificate, which
-    /// with TLS 1.3 comes after the handshake.
+    /// Records that authentication has succeeded, after which any TLS error counts as a lost connection. An
+    /// earlier TLS error may be the server's rejection of the client certificate, which TLS 1.3 delivers
+    /// after the handshake.
     pub(crate) fn set_let_in(&mut self) {
         self.let_in = true;
     }
 
+    /// Converts an I/O error to a lost connection, or to a TLS rejection if TLS failed before authentication.
     fn broke(&self, error: io::Error) -> ReplicationError {
-        let lost = ReplicationError::lost(format!("the connection broke: {error}"));
+        let lost = ReplicationError::lost(format!("lost the connection to the source: {error}"));
         match DialError::from(error) {
             refused @ DialError::Refused(_) if !self.let_in => refused.into(),
             _ => lost,
@@ -84,14 +89,15 @@ impl PacketStream {
         matches!(self.stream, Socket::Secure(_))
     }
 
-    /// The system takes as little as it can ahead of the reader.
+    /// Shrinks the socket's receive buffer to the minimum, so that the server can send little ahead of the
+    /// reader.
     pub(crate) fn narrow(&self) -> Result<(), ReplicationError> {
         let socket = SockRef::from(self.stream.tcp());
         socket.set_recv_buffer_size(1).map_err(|e| ReplicationError::lost(e.to_string()))
     }
 
-    /// Reads one payload. `silence` is the longest time without a single byte.
-    pub(crate) async fn read(&mut self, silence: Duration) -> Result<Bytes, ReplicationError> {
+    /// Reads one complete payload. Fails if no byte arrives for `idle_timeout`.
+    pub(crate) async fn read(&mut self, idle_timeout: Duration) -> Result<Bytes, ReplicationError> {
         loop {
             if let Some(payload) = self.take_buffered()? {
                 self.waiting_since = None;
@@ -99,7 +105,7 @@ impl PacketStream {
             }
             let now = Instant::now();
             let since = *self.waiting_since.get_or_insert(now);
-            let deadline = (since + silence).max(now + GRACE.min(silence));
+            let deadline = (since + idle_timeout).max(now + GRACE.min(idle_timeout));
             let read = timeout_at(deadline, self.stream.read_buf(&mut self.buffer)).await;
             match read {
                 Ok(Ok(0)) => return Err(ReplicationError::lost("the source closed the connection")),
@@ -107,13 +113,16 @@ impl PacketStream {
                 Ok(Err(e)) => return Err(self.broke(e)),
                 Err(_) => {
                     let silent = since.elapsed().as_millis();
-                    return Err(ReplicationError::lost(format!("the source was silent for {silent} ms")));
+                    return Err(ReplicationError::lost(format!(
+                        "read timeout: the source sent no data for {silent} ms"
+                    )));
                 }
             }
         }
     }
 
-    /// One payload out of the buffer, when it is complete.
+    /// Removes the next payload from the buffer, reassembling split packets. Returns `None` if the payload is
+    /// incomplete.
     fn take_buffered(&mut self) -> Result<Option<Bytes>, ReplicationError> {
         loop {
             let Some(&[a, b, c, sequence]) = self.buffer.first_chunk::<4>() else {
@@ -126,11 +135,12 @@ impl PacketStream {
                 self.buffer.reserve(missing.max(READ_BUFFER));
                 return Ok(None);
             }
-            // A server that ends a connection on its own counts from where it stood.
+            // The ERR packet of a server that closes the connection on its own may have any sequence id.
             if sequence != self.sequence && self.buffer.get(4) != Some(&0xFF) {
                 let wanted = self.sequence;
                 return Err(ReplicationError::protocol(format!(
-                    "packet {sequence} came instead of packet {wanted}"
+                    "got packets out of order from the source: expected sequence id {wanted}, received \
+                     {sequence}"
                 )));
             }
             self.sequence = sequence.wrapping_add(1);
@@ -138,7 +148,9 @@ impl PacketStream {
             let payload = packet.split_off(4);
             let joined = self.partial.as_ref().map_or(0, BytesMut::len) + payload.len();
             if joined > MAX_PAYLOAD {
-                return Err(ReplicationError::protocol(format!("a packet of more than {MAX_PAYLOAD} bytes")));
+                return Err(ReplicationError::protocol(format!(
+                    "the source sent a message larger than the limit of {MAX_PAYLOAD} bytes"
+                )));
             }
             match (self.partial.take(), len == FULL) {
                 (None, false) => return Ok(Some(payload.freeze())),
@@ -154,8 +166,8 @@ impl PacketStream {
         }
     }
 
-    /// Writes the next packet of an exchange.
-    pub(crate) async fn write(&mut self, payload: &[u8], limit: Duration) -> Result<(), ReplicationError> {
+    /// Sends a payload with the next sequence id, split into several packets if necessary.
+    pub(crate) async fn write(&mut self, payload: &[u8], timeout: Duration) -> Result<(), ReplicationError> {
         let mut out = Vec::with_capacity(payload.len() + 8);
         let mut chunks = payload.chunks(FULL);
         loop {
@@ -168,22 +180,26 @@ impl PacketStream {
                 break;
             }
         }
-        match timeout_at(Instant::now() + limit, self.stream.send(&out)).await {
+        match timeout_at(Instant::now() + timeout, self.stream.send(&out)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(e)) => Err(ReplicationError::lost(format!("the connection broke: {e}"))),
-            Err(_) => Err(ReplicationError::lost("the source does not take our request")),
+            Ok(Err(e)) => Err(ReplicationError::lost(format!("lost the connection to the source: {e}"))),
+            Err(_) => Err(ReplicationError::lost("timed out sending a request to the source")),
         }
     }
 
-    /// Writes a command: the first packet of an exchange.
-    pub(crate) async fn command(&mut self, payload: &[u8], limit: Duration) -> Result<(), ReplicationError> {
+    /// Sends a command, which restarts the sequence ids at 0.
+    pub(crate) async fn command(
+        &mut self,
+        payload: &[u8],
+        timeout: Duration,
+    ) -> Result<(), ReplicationError> {
         self.sequence = 0;
-        self.write(payload, limit).await
+        self.write(payload, timeout).await
     }
 
-    /// Ends the connection.
+    /// Closes the connection, waiting at most one second.
     pub(crate) async fn shutdown(mut self) {
-        // The other side may be gone already: there is nobody to tell.
+        // Errors are ignored, because the server may have closed the connection already.
         let _ = timeout_at(Instant::now() + Duration::from_secs(1), self.stream.shutdown()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Results of text queries.
+//! Reads result sets of the text protocol.
 
 use std::time::Duration;
 
@@ -7,37 +7,41 @@ use bytes::{Buf as _, Bytes};
 use crate::error::ReplicationError;
 use crate::packet::PacketStream;
 
-/// Most bytes of a result: these queries ask for settings.
+/// The size limit of a result set. It is ample, because the queries only read settings.
 const MAX_RESULT: usize = 16 << 20;
 
-/// Reads the answer to COM_QUERY; empty for statements without rows.
+/// Reads the response to `COM_QUERY` and returns its rows, if any. `None` stands for NULL.
 pub(crate) async fn read(
     packets: &mut PacketStream,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Vec<Vec<Option<Bytes>>>, ReplicationError> {
-    let mut first = packets.read(limit).await?;
+    let mut first = packets.read(timeout).await?;
     match first.first() {
         Some(0x00) => return Ok(Vec::new()),
         Some(0xFF) => return Err(ReplicationError::from_packet(&first)),
-        Some(0xFB) | None => return Err(ReplicationError::protocol("an unexpected answer to a query")),
+        Some(0xFB) | None => {
+            return Err(ReplicationError::protocol("the source sent an unexpected response to a query"));
+        }
         Some(_) => {}
     }
     let columns = lenenc(&mut first).ok_or_else(bad)?;
     if columns > 4096 {
         return Err(bad());
     }
-    // Definitions of the columns, then an EOF packet.
-    while !is_eof(&read_part(packets, limit).await?) {}
+    // Skip the column definitions, which end with an EOF packet.
+    while !is_eof(&read_part(packets, timeout).await?) {}
     let mut rows = Vec::new();
     let mut size = 0usize;
     loop {
-        let mut packet = read_part(packets, limit).await?;
+        let mut packet = read_part(packets, timeout).await?;
         if is_eof(&packet) {
             return Ok(rows);
         }
         size = size.saturating_add(packet.len());
         if size > MAX_RESULT {
-            return Err(ReplicationError::protocol("the result of a query is too large"));
+            return Err(ReplicationError::protocol(
+                "a query result from the source is too large for the replication connection",
+            ));
         }
         let mut row = Vec::with_capacity(columns as usize);
         for _ in 0..columns {
@@ -47,8 +51,9 @@ pub(crate) async fn read(
     }
 }
 
-async fn read_part(packets: &mut PacketStream, limit: Duration) -> Result<Bytes, ReplicationError> {
-    let packet = packets.read(limit).await?;
+/// Reads the next packet of a result set, and converts an ERR packet to an error.
+async fn read_part(packets: &mut PacketStream, timeout: Duration) -> Result<Bytes, ReplicationError> {
+    let packet = packets.read(timeout).await?;
     if packet.first() == Some(&0xFF) { Err(ReplicationError::from_packet(&packet)) } else { Ok(packet) }
 }
 
@@ -56,6 +61,7 @@ fn is_eof(packet: &[u8]) -> bool {
     packet.first() == Some(&0xFE) && packet.len() < 9
 }
 
+/// Removes the next column value from a row packet. Returns `None` for NULL.
 fn value(packet: &mut Bytes) -> Result<Option<Bytes>, ReplicationError> {
     if packet.first() == Some(&0xFB) {
         packet.advance(1);
@@ -65,6 +71,7 @@ fn value(packet: &mut Bytes) -> Result<Option<Bytes>, ReplicationError> {
     Ok(Some(packet.split_to(len.ok_or_else(bad)?)))
 }
 
+/// Removes a length-encoded integer from the start of `packet`. Returns `None` if it is invalid or truncated.
 fn lenenc(packet: &mut Bytes) -> Option<u64> {
     let size = match *packet.first()? {
         n @ 0..=250 => {
@@ -84,5 +91,5 @@ fn lenenc(packet: &mut Bytes) -> Option<u64> {
 }
 
 fn bad() -> ReplicationError {
-    ReplicationError::protocol("the result of a query cannot be read")
+    ReplicationError::protocol("the source sent a malformed query result")
 }

@@ -1,4 +1,4 @@
-//! What carries the packets.
+//! The transport of a replication connection.
 
 use std::io;
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use dm_dial::{DialError, Tls, TlsStream};
 use tokio::io::{AsyncRead, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A connection in clear or over TLS.
+/// A plaintext or TLS connection.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Plain(TcpStream),
@@ -16,6 +16,7 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
+    /// Performs the TLS handshake, unless the connection already uses TLS.
     pub(crate) async fn secure(self, tls: &Tls, host: &str) -> Result<Self, DialError> {
         match self {
             Self::Plain(stream) => Ok(Self::Secure(Box::new(dm_dial::upgrade(stream, tls, host).await?))),
@@ -23,6 +24,7 @@ impl Socket {
         }
     }
 
+    /// Returns the underlying TCP stream.
     pub(crate) fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,
@@ -30,7 +32,7 @@ impl Socket {
         }
     }
 
-    /// Writes all of it, and leaves nothing in a buffer of ours.
+    /// Writes all of `bytes` and flushes the TLS buffer.
     pub(crate) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Plain(stream) => stream.write_all(bytes).await,
@@ -41,7 +43,7 @@ impl Socket {
         }
     }
 
-    /// Says that nothing more comes.
+    /// Shuts down the write side of the connection.
     pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(stream) => stream.shutdown().await,

@@ -1,4 +1,4 @@
-//! Authentication, silence, errors.
+//! Tests authentication, timeouts and error classification.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use dm_tests::{DatabaseOptions, Flavor, Proxy};
 use crate::support::{Stream, config, executed, of, position, source};
 
 #[tokio::test]
-async fn passwords_of_every_kind() {
+async fn authentication_accepts_only_valid_credentials() {
     for flavor in Flavor::ALL {
         let db = source(flavor, DatabaseOptions::default()).await;
         db.create_user("repl", "p@ss \u{e9}", "REPLICATION SLAVE").await.unwrap();
@@ -22,7 +22,7 @@ async fn passwords_of_every_kind() {
             c.password = Password::from(password);
             c
         };
-        // Twice: with a cold cache of the server (RSA), then with a warm one.
+        // Log in with a cold authentication cache, which requires RSA, and with a warm cache.
         for flush in [true, false, true] {
             if flush {
                 db.run(&["FLUSH PRIVILEGES"]).await.unwrap();
@@ -60,7 +60,7 @@ async fn passwords_of_every_kind() {
     }
 }
 
-/// MySQL's before `caching_sha2_password`.
+/// `sha256_password` is MySQL's predecessor of `caching_sha2_password`.
 #[tokio::test]
 async fn accounts_with_sha256_password() {
     let db = source(Flavor::MySql, DatabaseOptions::default()).await;
@@ -77,7 +77,7 @@ async fn accounts_with_sha256_password() {
     }
 }
 
-/// MariaDB's own; those before 11.6 have no parsec.
+/// Covers `ed25519` and `parsec`. MariaDB before 11.6 has no `parsec`.
 #[tokio::test]
 async fn accounts_of_mariadb() {
     let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
@@ -99,7 +99,7 @@ async fn accounts_of_mariadb() {
 }
 
 #[tokio::test]
-async fn silence_is_a_lost_connection_and_heartbeats_are_not_silence() {
+async fn read_times_out_unless_heartbeats_arrive() {
     let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
     let proxy = Proxy::start(db.port()).await.unwrap();
     let mut c = config(&db, StartAt::Gtid(executed(&db).await));
@@ -107,7 +107,7 @@ async fn silence_is_a_lost_connection_and_heartbeats_are_not_silence() {
     c.heartbeat = Duration::from_millis(200);
     c.read_timeout = Duration::from_secs(2);
     let mut client = BinlogClient::connect(&c).await.unwrap();
-    // An idle source, longer than the limit of silence: heartbeats keep the connection.
+    // Heartbeats keep the connection open while the source is idle for longer than the read timeout.
     let begin = Instant::now();
     while begin.elapsed() < Duration::from_secs(4) {
         client.next().await.unwrap();
@@ -122,21 +122,21 @@ async fn silence_is_a_lost_connection_and_heartbeats_are_not_silence() {
     };
     assert_eq!((e.kind, e.verdict()), (ReplicationErrorKind::Lost, Verdict::Retry), "{e}");
     assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
-    // Connecting has its limit too.
+    // Connecting has a timeout too.
     c.connect_timeout = Duration::from_secs(1);
     let e = BinlogClient::connect(&c).await.unwrap_err();
     assert_eq!(e.kind, ReplicationErrorKind::Lost, "{e}");
 }
 
-/// A MariaDB sends nothing while it looks for a set of GTIDs.
+/// MariaDB sends nothing while it searches for a GTID position.
 #[tokio::test]
-async fn a_search_for_gtids_is_no_silence() {
+async fn gtid_search_extends_the_read_timeout() {
     let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
     let proxy = Proxy::start(db.port()).await.unwrap();
     let mut c = config(&db, StartAt::Gtid(executed(&db).await));
     c.port = proxy.port();
     c.read_timeout = Duration::from_millis(400);
-    // It answers later than that.
+    // The round trip takes longer than the read timeout.
     proxy.delay(Duration::from_millis(300));
     BinlogClient::connect(&c).await.unwrap().next().await.unwrap();
     c.start = position(&db).await;
@@ -145,7 +145,7 @@ async fn a_search_for_gtids_is_no_silence() {
 }
 
 #[tokio::test]
-async fn what_the_source_refuses() {
+async fn source_errors_are_classified() {
     for flavor in Flavor::ALL {
         let db = source(flavor, DatabaseOptions::default()).await;
         let before = executed(&db).await;
@@ -175,7 +175,7 @@ async fn what_the_source_refuses() {
         };
         refused(StartAt::Gtid(GtidSet::parse(of(flavor), &ahead).unwrap()), K::Diverged).await;
 
-        // A second replica with our id throws the first one out.
+        // A second replica with the same server id disconnects the first.
         let mut first = Stream::open(&db, StartAt::Gtid(before.clone())).await.unwrap();
         first.until("a.x").await.unwrap();
         let mut second = Stream::open(&db, StartAt::Gtid(before.clone())).await.unwrap();
@@ -189,7 +189,7 @@ async fn what_the_source_refuses() {
         assert_eq!(e.kind, K::DuplicateServerId, "{flavor:?}: {e}");
         second.client.close().await;
 
-        // KILL of our connection and the server's end are a lost connection.
+        // `KILL` counts as a lost connection.
         let mut killed = Stream::open(&db, StartAt::Gtid(before.clone())).await.unwrap();
         killed.until("a.x").await.unwrap();
         db.run(&[&format!("KILL {}", killed.client.connection_id())]).await.unwrap();
@@ -204,7 +204,7 @@ async fn what_the_source_refuses() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_server_is_a_lost_connection() {
+async fn server_shutdown_is_a_lost_connection() {
     for flavor in Flavor::ALL {
         let mut db = source(flavor, DatabaseOptions::default()).await;
         let mut stream = Stream::open(&db, StartAt::Gtid(executed(&db).await)).await.unwrap();
@@ -217,10 +217,10 @@ async fn the_end_of_the_server_is_a_lost_connection() {
     }
 }
 
-/// Why a worker takes a new server id for every connection (docs/decisions/005-replica-identity.md): with the id of a former
-/// client that is frozen with a full socket, MariaDB lets the new one wait for `net_write_timeout`.
+/// Shows why a worker uses a new server id for every connection (docs/decisions/005-replica-identity.md). If
+/// a frozen client with a full socket has the same id, MariaDB blocks the new client for `net_write_timeout`.
 #[tokio::test]
-async fn an_id_of_its_own_does_not_wait_for_a_frozen_client() {
+async fn new_server_id_does_not_wait_for_a_frozen_client() {
     const TIMEOUT: Duration = Duration::from_secs(15);
     let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
     let start = StartAt::Gtid(executed(&db).await);
@@ -241,7 +241,7 @@ async fn an_id_of_its_own_does_not_wait_for_a_frozen_client() {
         let states: Vec<(Option<String>, u64)> = conn
             .query("SELECT STATE, TIME_MS DIV 1000 FROM information_schema.PROCESSLIST WHERE COMMAND = 'Binlog Dump'")
             .await?;
-        // It has had time and is not done: its socket is full.
+        // A dump thread that has not finished after two seconds is blocked on a full socket.
         let done = |state: &Option<String>| state.as_deref().is_some_and(|s| s.starts_with("Master has sent all"));
         Ok(states.iter().any(|(state, seconds)| *seconds >= 2 && !done(state)))
     })

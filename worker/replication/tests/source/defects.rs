@@ -1,4 +1,5 @@
-//! What binlog libraries get wrong: a stream with holes, keys out of order, heartbeats of another form.
+//! Tests for defects that are common in binlog libraries: gaps in the stream, reordered key columns and
+//! unexpected heartbeat formats.
 
 use std::path::PathBuf;
 
@@ -9,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::support::{Stream, source};
 
-/// Everything the two servers write in forms of their own, in one file.
+/// Returns statements that make `server` write all of its event and column formats to one binlog file.
 fn history(server: Server) -> Vec<&'static str> {
     let mut sql = vec![
         "CREATE DATABASE d",
@@ -78,7 +79,7 @@ fn history(server: Server) -> Vec<&'static str> {
     sql
 }
 
-/// The file being written: its name and where it is.
+/// Returns the name and the path of the binlog file that is being written.
 async fn present_file(db: &Database) -> (String, PathBuf) {
     let mut conn = db.conn().await.unwrap();
     let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await.unwrap();
@@ -88,8 +89,8 @@ async fn present_file(db: &Database) -> (String, PathBuf) {
     (name, path)
 }
 
-/// What the stream brings is, byte for byte, the source's file: no event is missing and none is changed. MariaDB leaves
-/// ANNOTATE_ROWS out unless it is asked. With `RAFT_DM_CAPTURE` set, the file becomes the corpus of the fuzz tests.
+/// Asserts that the stream equals the source's binlog file byte for byte. MariaDB omits ANNOTATE_ROWS events
+/// unless they are requested. With `RAFT_DM_CAPTURE` set, saves the file as the corpus of the fuzz tests.
 async fn identical(server: Server) {
     let flavor = server.flavor();
     let options =
@@ -102,7 +103,7 @@ async fn identical(server: Server) {
     let mut stream = Stream::open(&db, StartAt::Position(BinlogPosition::new(file, 4))).await.unwrap();
     let mut seen = b"\xFEbin".to_vec();
     let mut types = Vec::new();
-    // Until the source is idle: its heartbeat comes in the form that every version knows.
+    // Read until the source is idle. Its heartbeat must have the format that every version supports.
     loop {
         let event = stream.client.next().await.unwrap();
         let (header, _) = stream.decoder.decode(&event).unwrap();
@@ -154,7 +155,7 @@ async fn the_stream_is_the_file_of_mariadb() {
     identical(Server::MariaDb).await;
 }
 
-/// `PRIMARY KEY (a, b)` where b stands before a, and one of a prefix: the key's own order is kept.
+/// The table map lists key columns in key order, not in table order, also for a key with a prefix.
 #[tokio::test]
 async fn composite_keys_keep_their_order() {
     for flavor in Flavor::ALL {

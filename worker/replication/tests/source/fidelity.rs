@@ -1,4 +1,5 @@
-//! Every type and edge value: the binlog's values against the server's own SELECT, in both modes.
+//! Compares the decoded edge values of every column type with the results of `SELECT`, for streams that start
+//! by GTID and by position.
 
 use dm_binlog::{ColumnHint, RowsKind};
 use dm_replication::StartAt;
@@ -7,7 +8,8 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::support::{Stream, executed, position, source};
 
-/// Column type, whether it is unsigned, how SELECT gives the text the decoder prints, three literals.
+/// The column type, whether it is unsigned, the `SELECT` expression that yields the decoder's text, and four
+/// literals.
 const COLUMNS: &[(&str, bool, &str, [&str; 4])] = &[
     ("TINYINT", false, "X", ["-128", "127", "0", "-1"]),
     ("TINYINT UNSIGNED", true, "X", ["255", "128", "0", "1"]),
@@ -141,7 +143,7 @@ fn setup() -> Vec<String> {
 async fn select(db: &Database) -> Vec<Vec<Option<Vec<u8>>>> {
     let mut conn = db.conn().await.unwrap();
     conn.query_drop("SET NAMES binary, time_zone='+00:00'").await.unwrap();
-    // Text in its stored bytes.
+    // With `SET NAMES binary`, the server returns text as its stored bytes.
     let mut list = vec!["id".to_owned()];
     list.extend(COLUMNS.iter().enumerate().map(|(i, c)| c.2.replace('X', &format!("c{i}"))));
     list.extend(FLOATS.iter().enumerate().map(|(i, c)| c.1.replace('X', &format!("f{i}"))));
@@ -239,7 +241,7 @@ async fn every_type_of_mariadb_with_full_metadata() {
     every_type(Flavor::MariaDb, "FULL").await;
 }
 
-/// Values JSON itself does not have, long strings, deep and large containers.
+/// Covers opaque values, long strings, and deep and large containers.
 #[tokio::test]
 async fn json_of_mysql() {
     let db = source(Flavor::MySql, DatabaseOptions::default()).await;
@@ -278,7 +280,7 @@ async fn json_of_mysql() {
 
 /// Old temporal columns, COMPRESSED columns and compressed events of MariaDB.
 #[tokio::test]
-async fn what_only_mariadb_has() {
+async fn formats_specific_to_mariadb() {
     let options = DatabaseOptions::default()
         .line("mysql56_temporal_format=OFF")
         .line("log_bin_compress=ON")

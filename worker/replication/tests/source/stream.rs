@@ -1,4 +1,4 @@
-//! Reconnecting, checksums, large rows, damaged events.
+//! Tests resuming, checksums, large rows and corrupt events.
 
 use dm_binlog::{ChecksumAlgorithm, DecodeErrorKind, Decoder, Event, GtidSet, RowsKind, Value, maria_flags};
 use dm_replication::StartAt;
@@ -8,7 +8,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::support::{Stream, config, executed, of, source};
 
 #[tokio::test]
-async fn goes_on_from_the_middle() {
+async fn resumes_from_a_partial_gtid_set() {
     for flavor in Flavor::ALL {
         let db = source(flavor, DatabaseOptions::default()).await;
         let start = executed(&db).await;
@@ -125,7 +125,7 @@ async fn tagged_gtids_of_mysql() {
     stream.gtids.iter().for_each(|g| all.add(g));
     assert_eq!(all, executed(&db).await);
     assert!(all.to_string().contains(":tag_one:1-2"), "{all}");
-    // The set with tags on the way back to the server, and the list at a file's start.
+    // Resuming covers the encoding of a tagged set, and its decoding in the PREVIOUS_GTIDS event.
     let mut middle = start;
     stream.gtids.iter().take(3).for_each(|g| middle.add(g));
     let mut again = Stream::open(&db, StartAt::Gtid(middle)).await.unwrap();
@@ -134,7 +134,7 @@ async fn tagged_gtids_of_mysql() {
 }
 
 #[tokio::test]
-async fn checksums_on_off_and_changed_on_the_way() {
+async fn checksum_algorithm_can_change_mid_stream() {
     for flavor in Flavor::ALL {
         let db = source(flavor, DatabaseOptions::default().line("binlog-checksum=NONE")).await;
         let start = executed(&db).await;
@@ -158,7 +158,7 @@ async fn checksums_on_off_and_changed_on_the_way() {
 }
 
 #[tokio::test]
-async fn rows_beyond_one_packet() {
+async fn rows_larger_than_one_packet() {
     for flavor in Flavor::ALL {
         let db = source(flavor, DatabaseOptions::default()).await;
         let start = executed(&db).await;
@@ -179,7 +179,7 @@ async fn rows_beyond_one_packet() {
     }
 }
 
-/// Real events, damaged: an error or a value, never a panic; with checksums on, always an error.
+/// A corrupt event yields an error or a value, never a panic. With checksums on, it always yields an error.
 #[tokio::test]
 async fn damaged_events() {
     for flavor in Flavor::ALL {
@@ -205,7 +205,7 @@ async fn damaged_events() {
         let mut stream = Stream::open(&db, StartAt::Gtid(start)).await.unwrap();
         stream.until("done_1").await.unwrap();
         let format = stream.raw.iter().find(|e| e[4] == 15).unwrap().clone();
-        // With checksums on: every single flipped bit is found.
+        // The checksum detects every flipped bit.
         let mut rng = rand::rngs::StdRng::seed_from_u64(20_26);
         for event in stream.raw.iter().filter(|e| e[4] != 15 && e[13..17] != [0; 4] && e.len() < 4096) {
             let mut decoder = Decoder::new(of(flavor));
@@ -214,11 +214,13 @@ async fn damaged_events() {
             let at = rng.random_range(0..damaged.len());
             damaged[at] ^= 1 << rng.random_range(0..8);
             let e = decoder.decode(&damaged).unwrap_err();
-            // The size is looked at before the checksum; a type may turn into the one that brings its own.
+            // The size is checked before the checksum, and a flipped type may become a format description,
+            // which names its own algorithm.
             let other = at == 4 || (9..13).contains(&at);
             assert!(other || matches!(e.kind, DecodeErrorKind::Checksum { .. }), "byte {at}: {e}");
         }
-        // With checksums repaired after the damage: whatever comes out, nothing panics or hangs.
+        // If the checksum is recomputed after the corruption, any result is acceptable except a panic or a
+        // hang.
         for round in 0..30_000u32 {
             let mut decoder = Decoder::new(of(flavor));
             decoder.decode(&format).unwrap();
@@ -249,7 +251,7 @@ async fn damaged_events() {
                     let mut out = Vec::new();
                     for row in rows.rows(&[]).take(100_000).flatten() {
                         for value in row.before.into_iter().chain(row.after).flatten().flatten() {
-                            // An error is a fine answer to a damaged value.
+                            // An error is acceptable for a corrupt value.
                             let _ = value.write_text(&mut out);
                             out.clear();
                         }

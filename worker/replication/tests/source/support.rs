@@ -34,7 +34,7 @@ pub fn config(db: &Database, start: StartAt) -> ReplicationConfig {
     }
 }
 
-/// The source's executed set.
+/// Returns the source's executed GTID set.
 pub async fn executed(db: &Database) -> GtidSet {
     let sql = match db.flavor() {
         Flavor::MySql => "SELECT @@global.gtid_executed",
@@ -44,14 +44,14 @@ pub async fn executed(db: &Database) -> GtidSet {
     GtidSet::parse(of(db.flavor()), &text).unwrap()
 }
 
-/// File and position of the source's end.
+/// Returns the position at which the source's binlog ends.
 pub async fn position(db: &Database) -> StartAt {
     let sql = db.server().show_binlog_status();
     let row: mysql_async::Row = db.conn().await.unwrap().query_first(sql).await.unwrap().unwrap();
     StartAt::Position(BinlogPosition { file: row.get(0).unwrap(), pos: row.get(1).unwrap() })
 }
 
-/// One change: what, table, before and after as text by column.
+/// A row change, with the column values of both images as text.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Change {
     pub kind: RowsKind,

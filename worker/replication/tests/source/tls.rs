@@ -1,4 +1,4 @@
-//! The same stream over TLS.
+//! Tests the binlog stream over TLS.
 
 use std::time::{Duration, Instant};
 
@@ -47,7 +47,7 @@ async fn the_stream_is_the_same_over_tls() {
         let mut secure = config(&db, beginning());
         (secure.user, secure.password) = ("repl".into(), Password::from("p@ss \u{e9}"));
         secure.tls = Some(tls(&authority, Some(&own)));
-        // First the server knows no hash of the password, and wants the whole of it.
+        // The first login needs full authentication, because the server has no cached password hash.
         for _ in 0..2 {
             let changes = Stream::with(secure.clone()).await.unwrap().until("done").await.unwrap();
             assert_eq!(changes.len(), 2);
@@ -56,7 +56,7 @@ async fn the_stream_is_the_same_over_tls() {
         BinlogClient::park(&secure).await.unwrap().close().await;
         let other = Authority::new("another one").unwrap();
         let unknown = other.issue("a replica").unwrap();
-        for (tls, kind, says) in [
+        for (tls, kind, fragment) in [
             (Some(tls(&other, Some(&own))), ReplicationErrorKind::Tls, "ssl-ca"),
             (Some(tls(&authority, Some(&unknown))), ReplicationErrorKind::Tls, "ssl-cert"),
             (Some(tls(&authority, None)), ReplicationErrorKind::Auth, "repl"),
@@ -64,7 +64,7 @@ async fn the_stream_is_the_same_over_tls() {
         ] {
             secure.tls = tls;
             let e = BinlogClient::connect(&secure).await.unwrap_err();
-            assert!(e.kind == kind && e.message.contains(says), "{:?} {e}", e.kind);
+            assert!(e.kind == kind && e.message.contains(fragment), "{:?} {e}", e.kind);
         }
         if flavor == Flavor::MariaDb {
             let clear = source(flavor, DatabaseOptions::default().line("skip-ssl")).await;
@@ -82,10 +82,10 @@ fn cpu() -> u64 {
     stat.split_whitespace().skip(13).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
 }
 
-/// For docs/tls-databases.md; prints and asserts nothing about time.
+/// Prints the time and the CPU cost of reading with and without TLS. Asserts nothing about them.
 #[tokio::test]
 #[ignore = "a measurement"]
-async fn what_tls_costs_while_reading() {
+async fn measure_tls_read_overhead() {
     let authority = Authority::new("the authority").unwrap();
     let db = secure_source(Flavor::MySql, &authority, "require-secure-transport=OFF").await;
     db.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(100))"])
