@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use chrono::{DateTime, Datelike};
+
 use crate::error::DecodeError;
 use crate::jsonb::jsonb_to_text;
 use crate::jsonb_diff::changed_json_to_text;
@@ -47,17 +49,11 @@ fn push_clock(out: &mut Vec<u8>, h: u32, m: u32, s: u32) {
     push_padded(out, s, 2);
 }
 
-/// Year, month and day of a count of days since 1970 (Howard Hinnant's `civil_from_days`).
-fn civil(days: u32) -> (u32, u32, u32) {
-    let z = days + 719_468;
-    let era = z / 146_097;
-    let doe = z % 146_097;
-    let yoe = (doe - doe / 1460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let day = doy - (153 * mp + 2) / 5 + 1;
-    let month = if mp < 10 { mp + 3 } else { mp - 9 };
-    (yoe + era * 400 + u32::from(month <= 2), month, day)
+/// Returns the year, month and day in UTC of a Unix timestamp.
+fn utc_date(secs: u32) -> (u32, u32, u32) {
+    // Every `u32` is within chrono's range, so the default is never used.
+    let date = DateTime::from_timestamp(i64::from(secs), 0).unwrap_or_default().naive_utc().date();
+    (date.year().unsigned_abs(), date.month(), date.day())
 }
 
 impl Value<'_> {
@@ -94,7 +90,7 @@ impl Value<'_> {
                 push_fraction(out, micros, fsp);
             }
             Value::Timestamp { secs, micros, fsp } => {
-                let (y, m, d) = if secs == 0 && micros == 0 { (0, 0, 0) } else { civil(secs / 86_400) };
+                let (y, m, d) = if secs == 0 && micros == 0 { (0, 0, 0) } else { utc_date(secs) };
                 push_date(out, y, m, d);
                 out.push(b' ');
                 push_clock(out, secs / 3600 % 24, secs / 60 % 60, secs % 60);
