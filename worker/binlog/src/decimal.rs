@@ -37,16 +37,6 @@ impl<'a> Decimal<'a> {
         if ok { Ok(value) } else { Err(DecodeError::invalid(at, "digits of DECIMAL")) }
     }
 
-    /// Digits behind the point.
-    pub fn scale(&self) -> u8 {
-        self.scale
-    }
-
-    /// All digits.
-    pub fn precision(&self) -> u8 {
-        self.precision
-    }
-
     pub fn is_negative(&self) -> bool {
         self.raw.first().is_some_and(|b| b & 0x80 == 0)
     }

@@ -145,11 +145,6 @@ impl MySqlGtidSet {
     pub fn sources(&self) -> impl Iterator<Item = (&Sid, &Tag, &[(u64, u64)])> {
         self.sources.iter().map(|((sid, tag), list)| (sid, tag, list.as_slice()))
     }
-
-    /// The last sequence number of a source, 0 when it is not in the set.
-    pub fn last_of(&self, sid: &Sid, tag: &Tag) -> u64 {
-        self.sources.get(&(*sid, tag.clone())).and_then(|l| l.last()).map_or(0, |i| i.1)
-    }
 }
 
 /// Formats the set like the server, but with `,` instead of `,\n` between UUIDs. The server accepts both.
