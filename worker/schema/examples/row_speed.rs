@@ -1,7 +1,7 @@
-//! How many rows per second go from event bytes to SQL text on one core, on a table of 12 columns:
+//! Measures how many rows of a 12-column table one core converts from event bytes to SQL per second:
 //! `cargo run --release -p dm-schema --example row_speed`.
 //!
-//! The thread's CPU time counts: on a machine that is shared, the wall clock also holds the others' work.
+//! Rates use the thread's CPU time, because elapsed time on a shared machine includes other work.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -15,11 +15,12 @@ use rustix::time::{ClockId, clock_gettime};
 const TABLE: &str = "CREATE TABLE t (id BIGINT NOT NULL, k INT UNSIGNED NOT NULL, name VARCHAR(100), code CHAR(10), \
     amount DECIMAL(12,2), rate DOUBLE, created DATETIME(6), changed TIMESTAMP NULL, day DATE, flag TINYINT, \
     note VARCHAR(255), state ENUM('new','open','done'), PRIMARY KEY (id), KEY (k)) DEFAULT CHARSET=utf8mb4";
-/// Events of about 8 KiB, as the servers write them.
+/// This many rows fill an event of about 8 KiB, the size that the servers write.
 const ROWS: usize = 60;
 const EVENTS: usize = 64;
 const TIME: Duration = Duration::from_secs(3);
 
+/// Adds the binlog event header and the checksum to `body`.
 fn event(type_code: u8, body: &[u8]) -> Vec<u8> {
     let mut out = vec![0; 19];
     out[4] = type_code;
@@ -30,7 +31,7 @@ fn event(type_code: u8, body: &[u8]) -> Vec<u8> {
     out
 }
 
-fn format() -> Vec<u8> {
+fn format_description() -> Vec<u8> {
     let mut body = vec![4, 0];
     body.extend_from_slice(&[0; 54]);
     body.push(19);
@@ -49,7 +50,8 @@ fn table_map() -> Vec<u8> {
     event(19, &body)
 }
 
-/// Each row has other values: texts with and without quotes, prices, rates of many digits.
+/// Builds a WRITE_ROWS event with IDs from `first` and varied values: strings with and without quotes, prices
+/// and long doubles.
 fn rows(first: u64) -> Vec<u8> {
     let mut body = vec![1, 0, 0, 0, 0, 0, 1, 0, 2, 0, 12, 0xFF, 0x0F];
     for id in first..first + ROWS as u64 {
@@ -75,15 +77,14 @@ fn rows(first: u64) -> Vec<u8> {
     event(30, &body)
 }
 
-/// Time that this thread has been running.
-fn cpu() -> Duration {
+fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 type Step = fn(&RowWriter, &RowsEvent<'_>, &mut Vec<u8>, &mut Vec<u64>) -> Result<(), WriteError>;
 
-/// Looks at every value.
+/// Decodes every value without writing SQL.
 fn decode(_: &RowWriter, event: &RowsEvent<'_>, _: &mut Vec<u8>, _: &mut Vec<u64>) -> Result<(), WriteError> {
     let mut cursor = event.cursor(&[]);
     while let Some(row) = cursor.advance()? {
@@ -92,7 +93,7 @@ fn decode(_: &RowWriter, event: &RowsEvent<'_>, _: &mut Vec<u8>, _: &mut Vec<u64
     Ok(())
 }
 
-/// One INSERT for the event, as the sync unit writes it.
+/// Writes one INSERT for the event, as the sync unit does.
 fn text(
     writer: &RowWriter,
     event: &RowsEvent<'_>,
@@ -132,7 +133,7 @@ fn insert(
     Ok(())
 }
 
-/// UPDATEs of several rows, every column changed: an upper bound of the text for a change.
+/// Writes multi-row UPDATEs that change every column, which is the most SQL that a change can produce.
 fn updates(
     writer: &RowWriter,
     event: &RowsEvent<'_>,
@@ -151,22 +152,23 @@ fn updates(
             changes.push(writer.pieces(&mut pieces, change)?);
         }
     }
-    let most = changes.first().map_or(1, |change| writer.most_rows(change));
-    for some in changes.chunks(most) {
-        writer.statement(sql, &pieces, some);
+    let max_rows = changes.first().map_or(1, |change| writer.most_rows(change));
+    for batch in changes.chunks(max_rows) {
+        writer.statement(sql, &pieces, batch);
     }
     Ok(())
 }
 
+/// Runs `step` repeatedly on generated events and prints its throughput.
 fn measure(name: &str, writer: &RowWriter, step: Step) -> anyhow::Result<()> {
     let map = table_map();
     let events: Vec<Vec<u8>> = (0..EVENTS).map(|i| rows((i * ROWS) as u64)).collect();
     let mut decoder = Decoder::new(Flavor::MySql);
-    decoder.decode(&format())?;
+    decoder.decode(&format_description())?;
     let (mut sql, mut tokens) = (Vec::new(), Vec::new());
     let (mut count, mut bytes, mut written) = (0u64, 0u64, 0u64);
-    let (begin, cpu_begin) = (Instant::now(), cpu());
-    while cpu() - cpu_begin < TIME {
+    let (begin, cpu_begin) = (Instant::now(), thread_cpu_time());
+    while thread_cpu_time() - cpu_begin < TIME {
         for event in &events {
             decoder.decode(&map)?;
             if let (_, Event::Rows(rows)) = decoder.decode(event)? {
@@ -179,7 +181,7 @@ fn measure(name: &str, writer: &RowWriter, step: Step) -> anyhow::Result<()> {
             tokens.clear();
         }
     }
-    let (used, wall) = ((cpu() - cpu_begin).as_secs_f64(), begin.elapsed().as_secs_f64());
+    let (used, wall) = ((thread_cpu_time() - cpu_begin).as_secs_f64(), begin.elapsed().as_secs_f64());
     println!(
         "{name:<32} {:>9.0} rows/s, {:>5.0} MB/s of events, {:>5.0} MB/s of SQL, {:.2} us/row of CPU; by the wall clock \
          {:.0} rows/s",

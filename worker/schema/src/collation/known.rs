@@ -1,9 +1,11 @@
-//! Collations that a server knows, and which of them comes closest to one that it does not know.
+//! Tracks the collations that a server supports, and finds the closest replacement for an unsupported
+//! collation.
 use std::collections::BTreeMap;
 
 use crate::charset::{is_charset, normalise_collation};
 
-/// Languages with rules of their own: in MySQL's names, in MariaDB's, and in those that all versions of both have.
+/// Languages with their own rules: the name in MySQL's `0900` collations, in MariaDB's `uca1400` collations,
+/// and in the older collations that both families have.
 const LANGUAGES: [(&str, &str, &str); 20] = [
     ("cs", "czech", "czech"),
     ("da", "danish", "danish"),
@@ -27,38 +29,38 @@ const LANGUAGES: [(&str, &str, &str); 20] = [
     ("tr", "turkish", "turkish"),
 ];
 
-/// What a server's list has.
+/// The collations that a server supports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KnownCollations {
-    /// In its own spelling, by the usual one: older servers say utf8 for utf8mb3.
+    /// Maps each normalised name to the server's spelling. Older servers spell utf8mb3 as utf8.
     names: BTreeMap<String, String>,
 }
 
-/// Two names of Unicode's rules, in MySQL's spelling and in MariaDB's: which strings are equal differs in signs that are newer than
-/// version 9 only.
+/// Returns whether two names are the MySQL and MariaDB spellings of the same Unicode rules. Such collations
+/// differ in equality only for characters newer than Unicode 9.
 pub fn same_rules(one: &str, other: &str) -> bool {
     let (one, other) = (normalise_collation(one), normalise_collation(other));
     Parts::of(&one).is_some_and(|parts| Some(parts) == Parts::of(&other))
 }
 
-/// A collation of Unicode's rules since version 9, or of plain codes without padding, taken apart.
+/// The components of the name of a UCA 9 or later collation, or of a binary NO PAD collation.
 #[derive(PartialEq, Eq)]
 struct Parts<'a> {
     charset: &'a str,
-    /// In MariaDB's names; empty: the root's rules.
+    /// The language in MariaDB's spelling, or empty for the language-neutral rules.
     language: &'a str,
-    /// Trailing spaces count.
+    /// Whether trailing spaces are significant.
     nopad: bool,
-    /// `ai_ci` and the like, or `bin`.
+    /// The accent and case sensitivity, such as `ai_ci`, or `bin`.
     strength: &'a str,
 }
 
 impl KnownCollations {
-    /// From all names of its list.
+    /// Creates the set from all collation names that the server lists.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         let mut known = BTreeMap::new();
         for name in names {
-            // Its short name goes with several character sets.
+            // MariaDB also accepts the name without a character set.
             if let Some((_, short)) = name.split_once('_').filter(|(_, rest)| rest.starts_with("uca1400")) {
                 known.insert(short.to_owned(), short.to_owned());
             }
@@ -67,30 +69,33 @@ impl KnownCollations {
         Self { names: known }
     }
 
-    /// Nothing is known of the server.
+    /// Returns whether the server's collations are unknown.
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// The same collation by the server's own name; `None` where it does not know it.
+    /// Returns the server's spelling of a collation, or `None` if the server does not support it.
     pub fn same(&self, name: &str) -> Option<&str> {
         self.names.get(&normalise_collation(name)).map(String::as_str)
     }
 
-    /// A character set by the server's own name, or utf8mb4 where it lacks it; `None` for what is no character set.
+    /// Returns the server's spelling of a character set, or utf8mb4 if the server lacks it. Returns `None` if
+    /// `name` is not a character set.
     pub fn charset(&self, name: &str) -> Option<&str> {
         let own = self.same(&format!("{name}_bin")).or_else(|| self.same("utf8mb4_bin"));
         own.filter(|_| is_charset(name))?.strip_suffix("_bin")
     }
 
-    /// The closest one of the same character set, or else of utf8mb4.
+    /// Returns the supported collation that is closest to `name`, in the same character set or else in
+    /// utf8mb4.
     pub fn closest(&self, name: &str) -> Option<&str> {
         let name = normalise_collation(name);
         let mut candidates = candidates(&name);
         if let Some((charset, rules)) = name.split_once('_')
             && self.charset(charset) == Some("utf8mb4")
         {
-            // Unicode's rules take letters for equal that those of other character sets keep apart: a unique key would refuse rows.
+            // Unicode collations equate letters that other collations distinguish, so a unique key could
+            // reject rows.
             let rules = if charset.starts_with("utf") || charset == "ucs2" { rules } else { "bin" };
             candidates.extend([format!("utf8mb4_{rules}"), "utf8mb4_bin".to_owned()]);
         }
@@ -100,7 +105,7 @@ impl KnownCollations {
 
 impl<'a> Parts<'a> {
     fn of(name: &'a str) -> Option<Self> {
-        // MariaDB's short names go with every character set of Unicode.
+        // MariaDB's short names are valid for every Unicode character set.
         let (charset, rest) =
             if name.starts_with("uca1400") { ("utf8mb4", name) } else { name.split_once('_')? };
         if rest == "nopad_bin" {
@@ -124,12 +129,16 @@ impl<'a> Parts<'a> {
     }
 }
 
+/// Splits `text` into the part before one of the suffixes `ends`, without trailing underscores, and that
+/// suffix.
 fn split<'a>(text: &'a str, ends: &[&'a str]) -> Option<(&'a str, &'a str)> {
     ends.iter().find_map(|end| Some((text.strip_suffix(end)?.trim_end_matches('_'), *end)))
 }
 
-/// The closest first. One that takes more values for equal would refuse rows of unique keys: where accents or case count, and no newer
-/// one is there, only the codes are left.
+/// Lists the possible replacements for a collation, closest first.
+///
+/// A replacement that treats more values as equal could cause duplicate-key errors, so an accent- or
+/// case-sensitive collation without a modern equivalent falls back to a binary collation.
 fn candidates(name: &str) -> Vec<String> {
     let Some((charset, rest)) = name.split_once('_') else { return Vec::new() };
     let Some(Parts { charset, language, nopad, strength }) = Parts::of(name) else {
@@ -157,7 +166,7 @@ fn candidates(name: &str) -> Vec<String> {
         .map(|(code, _, _)| format!("{code}_"));
     let root = language.is_empty().then(String::new);
     for code in codes.chain(root) {
-        // MySQL has no collation in which case counts and accents do not.
+        // MySQL has no collation that is case-sensitive but accent-insensitive.
         all.push(format!("{charset}_{code}0900_{}", if strength == "ai_cs" { "as_cs" } else { strength }));
     }
     let within = if language.is_empty() { String::new() } else { format!("{language}_") };

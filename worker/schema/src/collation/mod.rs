@@ -1,9 +1,10 @@
-//! Coarse forms of strings: equal under a collation means equal here, never the other way round.
+//! Folds strings so that strings that are equal under a collation have the same folded form. Different
+//! strings may also have the same form.
 //!
-//! A form keeps of a string only what the collation gives the weight of an ASCII letter or digit ('á' is `a`, 'ß' is `ss`,
-//! '٣' is `3`), and ideographs; all else is dropped. Weights of a string are the weights of its characters one after the
-//! other, so equal strings lose the same and keep the same. Nothing here is known by heart: `folds.tsv` was asked of the
-//! servers, and `tests/oracle/collations.rs` asks them again, character by character and for every collation of the list.
+//! Folding keeps ideographs and the characters that have the weight of an ASCII letter or digit ('á' becomes
+//! `a`, 'ß' `ss`, '٣' `3`), and drops all others. The weights of a string are the concatenated weights of its
+//! characters, so equal strings keep the same parts. `folds.tsv` is generated from real servers, and
+//! `tests/oracle/collations.rs` verifies every character under every listed collation.
 
 mod known;
 mod text;
@@ -13,7 +14,7 @@ use std::sync::OnceLock;
 pub use known::{KnownCollations, same_rules};
 pub use text::{Coding, InvalidText};
 
-/// Collations that give the same weights to whatever is kept; the columns of `folds.tsv`.
+/// A group of collations that share their folding rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Fold {
     /// UCA 9.0.0.
@@ -24,26 +25,26 @@ pub enum Fold {
     Uca520,
     /// UCA 4.0.0.
     Uca400,
-    /// One weight a character.
+    /// The `general_ci` collations, with one weight per character.
     General,
     /// latin1 with 'ü' as 'y'.
     Swedish,
     /// latin1 with 'ä' as 'a'.
     German1,
-    /// Nothing equals an ASCII letter but its other case.
+    /// An ASCII letter equals only itself and its other case.
     Ascii,
-    /// The same, but '~' equals 'y', and characters of two bytes are kept.
+    /// Like `Ascii`, except that '~' equals 'y' and two-byte characters are kept.
     Gbk,
 }
 
-/// Columns of the table.
+/// The folds that have a column in `folds.tsv`, in column order.
 const FAMILIES: [Fold; 7] =
     [Fold::Uca900, Fold::Uca1400, Fold::Uca520, Fold::Uca400, Fold::General, Fold::Swedish, Fold::German1];
 
-/// Characters above ASCII that keep something, by the column of their family.
+/// The folded forms of the non-ASCII characters that are not dropped, with one column per fold.
 const TABLE: &str = include_str!("folds.tsv");
 
-/// Every collation that the oracle has tried and found right.
+/// The collations of each fold, as verified against real servers.
 pub const COLLATIONS: &[(Fold, &[&str])] = &[
     (Fold::Uca900, &["utf8mb4_0900_ai_ci", "utf8mb4_0900_as_ci", "utf8mb4_0900_as_cs"]),
     (
@@ -92,34 +93,36 @@ pub const COLLATIONS: &[(Fold, &[&str])] = &[
 ];
 
 impl Fold {
-    /// The fold of a collation (lower case); `None` where we have not proved one.
+    /// Returns the fold for a lower-case collation name, or `None` if no fold is verified for it.
     pub fn of(collation: &str) -> Option<Self> {
         COLLATIONS.iter().find(|(_, names)| names.contains(&collation)).map(|(fold, _)| *fold)
     }
 
-    /// What is kept of one character of Unicode.
-    pub fn of_char(self, c: char, kept: &mut Vec<u8>) {
+    /// Appends the folded form of a character, which may be empty, to `folded`.
+    pub fn of_char(self, c: char, folded: &mut Vec<u8>) {
         match c {
-            '0'..='9' | 'a'..='z' | 'A'..='Z' => kept.push((c as u8).to_ascii_lowercase()),
-            '~' if self == Fold::Gbk => kept.push(b'y'),
+            '0'..='9' | 'a'..='z' | 'A'..='Z' => folded.push((c as u8).to_ascii_lowercase()),
+            '~' if self == Fold::Gbk => folded.push(b'y'),
             '\0'..='\x7f' => {}
-            _ if self.keeps_as_it_is(c) => kept.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            _ if self.keeps_as_it_is(c) => folded.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
             _ => {
                 let table = self.table();
                 if let Ok(at) = table.binary_search_by_key(&c, |entry| entry.0) {
-                    kept.extend_from_slice(table[at].1.as_bytes());
+                    folded.extend_from_slice(table[at].1.as_bytes());
                 }
             }
         }
     }
 
-    /// Ideographs that every collation of Unicode tells apart.
+    /// Returns whether `c` is an ideograph that this fold keeps unchanged. Every Unicode collation
+    /// distinguishes these ideographs.
     fn keeps_as_it_is(self, c: char) -> bool {
         use Fold::*;
         ('\u{4e00}'..='\u{9fa5}').contains(&c)
             && matches!(self, Uca900 | Uca1400 | Uca520 | Uca400 | General | Gbk)
     }
 
+    /// Returns the folded forms of non-ASCII characters, sorted by character.
     fn table(self) -> &'static [(char, &'static str)] {
         static TABLES: OnceLock<Vec<Vec<(char, &'static str)>>> = OnceLock::new();
         let Some(column) = FAMILIES.iter().position(|f| *f == self) else { return &[] };
@@ -127,7 +130,8 @@ impl Fold {
     }
 }
 
-/// Lines of a code point in hexadecimal and a field for each family, `-` where nothing is kept; sorted.
+/// Parses one column of `folds.tsv`. The lines are sorted, and each has a hexadecimal code point and one
+/// field per fold, with `-` for a dropped character.
 fn read_column(column: usize) -> Vec<(char, &'static str)> {
     TABLE
         .lines()
@@ -144,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_read_whole_and_sorted() {
+    fn the_fold_table_is_complete_and_sorted() {
         for fold in FAMILIES {
             let table = fold.table();
             assert!(table.len() > 20 && table.windows(2).all(|w| w[0].0 < w[1].0), "{fold:?}");

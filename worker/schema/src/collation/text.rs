@@ -1,25 +1,25 @@
-//! Stored bytes as characters, as far as folds need them.
+//! Splits stored strings into characters and folds them.
 
 use super::Fold;
 
-/// How the bytes of a string are its characters.
+/// How a character set encodes characters as bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Coding {
     /// utf8mb4, utf8mb3 and ascii.
     Utf8,
-    /// latin1, which is cp1252 at the servers.
+    /// latin1, which the servers implement as cp1252.
     Latin1,
-    /// gbk: one or two bytes a character.
+    /// gbk, with one or two bytes per character.
     Gbk,
-    /// One byte is one character, whichever.
+    /// Binary strings, in which every byte is one character.
     Bytes,
 }
 
-/// The bytes are no text of their character set, so that its characters can't be counted.
+/// The bytes are invalid in their character set, so their characters cannot be counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidText;
 
-/// What latin1's bytes 0x80 to 0x9F are.
+/// The code points of the latin1 bytes 0x80 to 0x9F.
 const CP1252: [u16; 32] = [
     0x20ac, 0x81, 0x201a, 0x192, 0x201e, 0x2026, 0x2020, 0x2021, 0x2c6, 0x2030, 0x160, 0x2039, 0x152, 0x8d,
     0x17d, 0x8f, 0x90, 0x2018, 0x2019, 0x201c, 0x201d, 0x2022, 0x2013, 0x2014, 0x2dc, 0x2122, 0x161, 0x203a,
@@ -27,7 +27,7 @@ const CP1252: [u16; 32] = [
 ];
 
 impl Coding {
-    /// Of a charset in its normal spelling; `None` where we can't tell characters apart.
+    /// Returns the encoding for a normalised character set name, or `None` if it is not supported.
     pub fn of(charset: &str) -> Option<Self> {
         Some(match charset {
             "utf8mb4" | "utf8mb3" | "ascii" => Coding::Utf8,
@@ -38,7 +38,7 @@ impl Coding {
         })
     }
 
-    /// A text in these bytes; `None` where it has none, or they are not known.
+    /// Encodes `text`. Returns `None` if a character is not in the character set or cannot be converted.
     pub fn encode(self, text: &str) -> Option<Vec<u8>> {
         match self {
             Coding::Utf8 | Coding::Bytes => Some(text.as_bytes().to_vec()),
@@ -47,7 +47,7 @@ impl Coding {
         }
     }
 
-    /// The first `count` characters.
+    /// Returns the bytes of the first `count` characters.
     pub fn first(self, bytes: &[u8], count: usize) -> Result<&[u8], InvalidText> {
         // No character is shorter than a byte.
         if bytes.len() <= count {
@@ -71,7 +71,7 @@ impl Coding {
     }
 }
 
-/// The byte of a character in latin1.
+/// Returns the byte that encodes a character in latin1.
 fn latin1(c: char) -> Option<u8> {
     let code = u32::from(c);
     let special = CP1252.iter().zip(0x80_u8..).find(|(own, _)| u32::from(**own) == code);
@@ -82,16 +82,16 @@ fn latin1(c: char) -> Option<u8> {
 }
 
 impl Fold {
-    /// Appends what is kept of a string. Bytes that are no text keep nothing: the servers find them equal to the same
-    /// bytes only.
-    pub fn push(self, coding: Coding, bytes: &[u8], kept: &mut Vec<u8>) {
+    /// Appends the folded form of a string to `folded`. Invalid bytes are dropped, which is safe because the
+    /// servers treat them as equal only to the same bytes.
+    pub fn push(self, coding: Coding, bytes: &[u8], folded: &mut Vec<u8>) {
         match coding {
             Coding::Utf8 if bytes.is_ascii() => {
-                bytes.iter().for_each(|b| self.of_char(char::from(*b), kept));
+                bytes.iter().for_each(|b| self.of_char(char::from(*b), folded));
             }
             Coding::Utf8 => {
                 for chunk in bytes.utf8_chunks() {
-                    chunk.valid().chars().for_each(|c| self.of_char(c, kept));
+                    chunk.valid().chars().for_each(|c| self.of_char(c, folded));
                 }
             }
             Coding::Latin1 | Coding::Bytes => {
@@ -100,18 +100,18 @@ impl Fold {
                         0x80..=0x9f => CP1252[usize::from(byte - 0x80)],
                         _ => u16::from(*byte),
                     };
-                    char::from_u32(u32::from(code)).into_iter().for_each(|c| self.of_char(c, kept));
+                    char::from_u32(u32::from(code)).into_iter().for_each(|c| self.of_char(c, folded));
                 }
             }
             Coding::Gbk => {
                 let mut rest = bytes;
                 while let Some((first, after)) = rest.split_first() {
                     if first.is_ascii() {
-                        self.of_char(char::from(*first), kept);
+                        self.of_char(char::from(*first), folded);
                         rest = after;
                     } else {
                         let (character, after) = rest.split_at(rest.len().min(2));
-                        kept.extend_from_slice(character);
+                        folded.extend_from_slice(character);
                         rest = after;
                     }
                 }
@@ -125,13 +125,13 @@ mod tests {
     use super::*;
 
     fn fold(fold: Fold, coding: Coding, bytes: &[u8]) -> Vec<u8> {
-        let mut kept = Vec::new();
-        fold.push(coding, bytes, &mut kept);
-        kept
+        let mut folded = Vec::new();
+        fold.push(coding, bytes, &mut folded);
+        folded
     }
 
     #[test]
-    fn what_is_equal_keeps_the_same() {
+    fn equal_strings_have_the_same_folded_form() {
         let unicode = |text: &str| fold(Fold::Uca900, Coding::Utf8, text.as_bytes());
         assert_eq!(unicode("Straße "), unicode("STRASSE"));
         assert_eq!(unicode("\u{ad}á-b_١"), b"ab1");

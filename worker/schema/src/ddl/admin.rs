@@ -1,4 +1,4 @@
-//! Statements that are not replicated, and those that must stop the task.
+//! Classifies the statements that are not replicated, and the statements that must stop the task.
 
 use super::canonical::{Splicer, plain};
 use super::names::table_name;
@@ -6,7 +6,8 @@ use super::source::Source;
 use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences};
 use crate::lex::{Cursor, Token};
 
-/// Kinds of objects that are not replicated (DM's list and what newer servers added), by the word that names them.
+/// The keywords and descriptions of the objects that are not replicated: DM's list, and the objects of newer
+/// servers.
 const SKIPPED_OBJECTS: [(&str, &str); 22] = [
     ("VIEW", "view"),
     ("TRIGGER", "trigger"),
@@ -32,7 +33,8 @@ const SKIPPED_OBJECTS: [(&str, &str); 22] = [
     ("LOADABLE", "loadable function"),
 ];
 
-/// CREATE, ALTER, DROP or RENAME of something that is no table, index or schema.
+/// Classifies a CREATE, ALTER, DROP or RENAME of an object other than a permanent table, an index or a
+/// database.
 pub(super) fn object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str) -> DdlStatement {
     if c.is_any_word(&["TEMPORARY"]) {
         let mut after = c.clone();
@@ -41,7 +43,7 @@ pub(super) fn object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str
             return plain(DdlKind::Skip("temporary table"), source.sql);
         }
     }
-    // Clauses such as ALGORITHM, DEFINER and SQL SECURITY may stand before the word that names the object.
+    // Clauses such as ALGORITHM, DEFINER and SQL SECURITY may precede the keyword of the object.
     for ahead in 0..24 {
         let Some(token) = c.peek_at(ahead) else { break };
         if token.is_word("SEQUENCE") {
@@ -55,12 +57,13 @@ pub(super) fn object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str
     unknown(source)
 }
 
-/// A statement without a name: its text, readable whatever the event's sql_mode was.
+/// Builds a statement of unknown kind, with quoting that does not depend on the event's `sql_mode`.
 pub(super) fn unknown(source: &Source<'_, '_>) -> DdlStatement {
     Splicer::new(source).build(DdlKind::Unknown, DdlClass::Neither)
 }
 
-/// CREATE or ALTER SEQUENCE. Its values arrive as row events of a table.
+/// Parses CREATE or ALTER SEQUENCE as table DDL, because the values of a sequence arrive as row events of a
+/// table.
 fn sequence(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str) -> DdlStatement {
     let creates = verb == "CREATE";
     let replaces = source.tokens.get(1).is_some_and(|t| t.is_word("OR"));
@@ -79,7 +82,7 @@ fn sequence(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str) -> DdlS
     statement
 }
 
-/// Statements by their first word.
+/// Classifies a statement that is neither DDL nor transaction control by its first keyword.
 pub(super) fn other(first: &Token<'_>, c: &Cursor<'_, '_>) -> DdlKind {
     match first.text.to_ascii_uppercase().as_str() {
         "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "CALL" | "SELECT" | "DO" | "WITH" | "TABLE"

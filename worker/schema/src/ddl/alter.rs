@@ -1,4 +1,4 @@
-//! ALTER TABLE and ALTER DATABASE.
+//! Parses ALTER TABLE and ALTER DATABASE.
 
 use super::canonical::Splicer;
 use super::create::{before_name, before_sequence, is_oracle_value};
@@ -8,7 +8,7 @@ use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences};
 use crate::lex::Cursor;
 use crate::name::TableName;
 
-/// First words of ALTER DATABASE's options; any other word is the name.
+/// The keywords that start an option of ALTER DATABASE. Any other word is the name of the database.
 const DATABASE_OPTIONS: [&str; 8] =
     ["DEFAULT", "CHARACTER", "CHARSET", "COLLATE", "ENCRYPTION", "READ", "COMMENT", "UPGRADE"];
 
@@ -20,7 +20,7 @@ pub(super) fn alter_database(
     let mut splicer = Splicer::new(source);
     if c.is_any_word(&DATABASE_OPTIONS) {
         if source.default_schema.is_empty() {
-            return Err(DdlError::syntax(c.offset(), "a schema name was expected"));
+            return Err(DdlError::syntax(c.offset(), "expected a database name"));
         }
         splicer.name(c.offset(), c.offset(), TableName::schema_only(source.default_schema));
     } else {
@@ -37,44 +37,45 @@ pub(super) fn alter_table(
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
     let subject = table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
-    let mut facts = Facts { schema: subject.name.schema.clone(), ..Facts::default() };
+    let mut summary = Facts { schema: subject.name.schema.clone(), ..Facts::default() };
     splicer.defines(subject.name.clone());
     splicer.name(subject.start, subject.end, subject.name);
     skip_wait(c);
     while !c.at_end() {
-        facts.specifications += 1;
-        specification(source, c, &mut splicer, &mut facts)?;
-        // Partition clauses follow without a comma; skip_item stops only at "," or ")".
+        summary.specifications += 1;
+        specification(source, c, &mut splicer, &mut summary)?;
+        // A partitioning clause has no comma before it, so it was consumed with the previous clause.
         if !c.eat_punct(',') && !c.at_end() {
             return Err(DdlError::syntax(c.offset(), "unbalanced parenthesis"));
         }
     }
-    let kind = facts.unsupported.map_or(DdlKind::AlterTable, DdlKind::Unsupported);
-    let mut statement = splicer.build(kind, facts.class());
+    let kind = summary.unsupported.map_or(DdlKind::AlterTable, DdlKind::Unsupported);
+    let mut statement = splicer.build(kind, summary.class());
     statement.if_exists = if_exists;
-    statement.sequences = facts.sequences;
-    let only = facts.specifications == 1;
-    statement.new_name = facts.new_name.map(|name| NewName { name, only });
+    statement.sequences = summary.sequences;
+    let only = summary.specifications == 1;
+    statement.new_name = summary.new_name.map(|name| NewName { name, only });
     Ok(vec![statement])
 }
 
-/// What the specifications say about settling an unknown outcome.
+/// The properties of an ALTER TABLE that are collected from its clauses.
 #[derive(Default)]
 struct Facts {
-    /// The table's, where parents of its foreign keys are looked for.
+    /// The database of the table, which is the default database of the parents of its foreign keys.
     schema: String,
     neither: bool,
     repeatable: bool,
     unsupported: Option<&'static str>,
     specifications: usize,
     sequences: Sequences,
-    /// The table's.
+    /// The name that a RENAME TO clause assigns to the table.
     new_name: Option<TableName>,
-    /// (old, new) of renamed columns, lower case.
+    /// The old and the new name of each renamed column, in lower case.
     renamed_columns: Vec<(String, String)>,
 }
 
 impl Facts {
+    /// Returns how the statement is recovered if its outcome on the target is unknown.
     fn class(&self) -> DdlClass {
         let swapped = self
             .renamed_columns
@@ -90,53 +91,54 @@ impl Facts {
     }
 }
 
-/// One specification, up to the comma after it.
+/// Parses one ALTER TABLE clause up to the next comma, and records its table names and properties.
 fn specification(
     source: &Source<'_, '_>,
     c: &mut Cursor<'_, '_>,
     splicer: &mut Splicer<'_, '_>,
-    facts: &mut Facts,
+    summary: &mut Facts,
 ) -> Result<(), DdlError> {
     if c.eat_word("RENAME") {
         if c.eat_word("COLUMN") {
             c.eat_words(&["IF", "EXISTS"]);
-            renamed_column(c, facts, true);
+            renamed_column(c, summary, true);
         } else if !c.is_any_word(&["INDEX", "KEY"]) || c.peek_at(1).is_none() {
             if !c.eat_any_word(&["TO", "AS"]) {
                 c.eat_punct('=');
             }
             let name = table_name(c, source.default_schema)?;
-            facts.new_name = Some(name.name.clone());
+            summary.new_name = Some(name.name.clone());
             splicer.name(name.start, name.end, name.name);
         }
     } else if c.eat_word("CHANGE") {
         c.eat_word("COLUMN");
         c.eat_words(&["IF", "EXISTS"]);
-        renamed_column(c, facts, false);
+        renamed_column(c, summary, false);
     } else if c.is_word("ADD") {
-        facts.neither |= adds_unnamed(c);
+        summary.neither |= adds_unnamed(c);
     } else if c.is_words(&["TRUNCATE", "PARTITION"]) {
-        facts.repeatable = true;
+        summary.repeatable = true;
     } else if c.is_words(&["EXCHANGE", "PARTITION"]) || c.is_any_word(&["IMPORT", "DISCARD"]) {
-        facts.neither = true;
+        summary.neither = true;
     } else if c.is_word("UNION") {
-        facts.unsupported = Some("MERGE table");
+        summary.unsupported = Some("MERGE table");
     }
-    names_in_item(source, c, splicer, facts)
+    names_in_item(source, c, splicer, summary)
 }
 
-/// `old [TO] new`.
-fn renamed_column(c: &mut Cursor<'_, '_>, facts: &mut Facts, with_to: bool) {
+/// Parses `old [TO] new` and records the renamed column.
+fn renamed_column(c: &mut Cursor<'_, '_>, summary: &mut Facts, with_to: bool) {
     let old = c.eat_identifier();
     if with_to {
         c.eat_word("TO");
     }
     if let (Some(old), Some(new)) = (old, c.eat_identifier()) {
-        facts.renamed_columns.push((old.to_lowercase(), new.to_lowercase()));
+        summary.renamed_columns.push((old.to_lowercase(), new.to_lowercase()));
     }
 }
 
-/// An index or constraint whose name the server makes up: run again, it would be added a second time.
+/// Returns whether the ADD clause at the cursor adds an index or constraint without a name. The server
+/// generates the name, so a retry would add a duplicate.
 fn adds_unnamed(c: &Cursor<'_, '_>) -> bool {
     let mut c = c.clone();
     c.take();
@@ -159,12 +161,12 @@ fn adds_unnamed(c: &Cursor<'_, '_>) -> bool {
     c.is_punct('(') || c.is_any_word(&["USING", "TYPE"])
 }
 
-/// Skips to the end of the specification; names of other tables on the way are spliced.
+/// Advances to the end of the clause, and registers the table and sequence names in it with the splicer.
 fn names_in_item(
     source: &Source<'_, '_>,
     c: &mut Cursor<'_, '_>,
     splicer: &mut Splicer<'_, '_>,
-    facts: &mut Facts,
+    summary: &mut Facts,
 ) -> Result<(), DdlError> {
     let mut depth = 0usize;
     while let Some(token) = c.peek() {
@@ -181,10 +183,10 @@ fn names_in_item(
             depth += opened;
             let sequence = table_name(c, source.default_schema)?;
             splicer.sequence(token, sequence);
-            facts.sequences = Sequences::Default;
+            summary.sequences = Sequences::Default;
             continue;
         } else if is_oracle_value(c) {
-            facts.unsupported = Some("default from a sequence in Oracle's words");
+            summary.unsupported = Some("default from a sequence in Oracle's words");
         } else if before_name(c) {
             c.take();
         } else {
@@ -193,13 +195,13 @@ fn names_in_item(
             } else if depth == 0 && (c.is_words(&["WITH", "TABLE"]) || c.is_words(&["TO", "TABLE"])) {
                 Some(2)
             } else if depth == 0 && c.is_words(&["CONVERT", "TABLE"]) {
-                facts.neither = true;
+                summary.neither = true;
                 Some(2)
             } else {
                 None
             };
             if let Some(words) = words {
-                let schema = if words == 1 { &facts.schema } else { source.default_schema };
+                let schema = if words == 1 { &summary.schema } else { source.default_schema };
                 c.go_to(c.index() + words);
                 let name = table_name(c, schema)?;
                 splicer.name(name.start, name.end, name.name);

@@ -1,4 +1,4 @@
-//! Canonical text by splicing spans.
+//! Builds the canonical text of a statement by replacing byte ranges of the original text.
 
 use super::source::Source;
 use super::statement::{DdlClass, DdlKind, DdlStatement, NameSpan};
@@ -28,18 +28,19 @@ impl<'t, 'a> Splicer<'t, 'a> {
         Splicer { sql, tokens, comments, splices: Vec::new(), table: None }
     }
 
-    /// A table name at `start..end`, replaced by its qualified form. An empty span inserts it.
+    /// Replaces the table name at `start..end` with its qualified form. An empty range inserts the name.
     pub fn name(&mut self, start: usize, end: usize, name: TableName) {
         self.splices.push((start, end, Splice::Name(name)));
     }
 
-    /// The statement defines columns of this table. Where it names them with the table's name before them, that is removed: the table
-    /// may have another one at the target.
+    /// Records that the statement defines columns of `table`. The table qualifier is removed from their
+    /// names, because the table may have a different name on the target.
     pub fn defines(&mut self, table: TableName) {
         self.table = Some(table);
     }
 
-    /// The name of a sequence, and the first token of what asks it for a value: `NEXT VALUE FOR s` becomes `NEXTVAL(s)`, whose words are no names.
+    /// Qualifies the name of a sequence in the expression that starts with `first`. `NEXT VALUE FOR s`
+    /// becomes `NEXTVAL(s)`, which has no keywords that could be mistaken for identifiers.
     pub fn sequence(&mut self, first: &Token<'_>, sequence: super::names::Named) {
         if first.is_word("NEXT") || first.is_word("PREVIOUS") {
             let function = if first.is_word("NEXT") { "NEXTVAL(" } else { "LASTVAL(" };
@@ -54,7 +55,8 @@ impl<'t, 'a> Splicer<'t, 'a> {
         self.splices.push((start, end, Splice::Text(String::new())));
     }
 
-    /// Builds the statement from the tokens' first to last byte.
+    /// Applies the changes and builds the statement. Text before the first token and after the last token is
+    /// dropped.
     pub fn build(mut self, kind: DdlKind, class: DdlClass) -> DdlStatement {
         self.normalise_quotes();
         self.unqualify();
@@ -64,11 +66,11 @@ impl<'t, 'a> Splicer<'t, 'a> {
         let mut at = begin;
         for (start, stop, splice) in std::mem::take(&mut self.splices) {
             if start < at || start > end {
-                continue; // inside a span that was replaced already, or cut off
+                continue; // The range is already replaced, or lies after the end of the statement.
             }
             append(&mut text, &self.sql[at..start]);
             at = stop.min(end);
-            // A comment may begin or end within what is replaced.
+            // An executable comment may start or end inside the replaced range, so keep its markers.
             for mark in self.comments.iter().flat_map(|comment| [&comment.open, &comment.close]) {
                 if (start..at).contains(&mark.start) {
                     text.extend([" ", &self.sql[mark.clone()], " "]);
@@ -93,7 +95,7 @@ impl<'t, 'a> Splicer<'t, 'a> {
         DdlStatement::new(kind, class, tables, text.trim_end().to_owned(), names)
     }
 
-    /// From the first token to the last one that is not removed.
+    /// Returns the byte range from the first token to the last token that is not removed.
     fn extent(&self) -> (usize, usize) {
         let removed = |token: &Token<'_>| {
             self.splices.iter().any(|(from, to, splice)| {
@@ -104,25 +106,27 @@ impl<'t, 'a> Splicer<'t, 'a> {
         (begin, self.tokens.iter().rfind(|token| !removed(token)).map_or(begin, |token| token.end))
     }
 
-    /// The executable comment that a token's first byte or end stands in.
+    /// Returns the executable comment that contains the byte offset `at`.
     fn comment_at(&self, at: usize) -> Option<&ExecutableComment> {
         self.comments.iter().find(|comment| (comment.open.end..=comment.close.start).contains(&at))
     }
 
-    /// The mark of the executable comment that the statement begins in.
+    /// Returns the opening marker of the executable comment in which the statement starts, or an empty
+    /// string.
     fn opening(&self, begin: usize) -> String {
         self.comment_at(begin).map_or_else(String::new, |ExecutableComment { open, .. }| {
             [&self.sql[open.clone()], blanks(&self.sql[open.end..begin])].concat()
         })
     }
 
-    /// The end of the executable comment that the statement ends in.
+    /// Returns the closing marker of the executable comment in which the statement ends, or an empty string.
     fn closing(&self, end: usize) -> String {
         self.comment_at(end)
             .map_or_else(String::new, |comment| [blanks(&self.sql[end..comment.close.start]), "*/"].concat())
     }
 
-    /// `t.a`, `d.t.a` and MariaDB's `.a` become `a`, in quotes: behind a dot a reserved word is a name too.
+    /// Replaces `t.a`, `d.t.a` and MariaDB's `.a` with the quoted column name. The quotes are needed because
+    /// a reserved word is a valid identifier after a dot.
     fn unqualify(&mut self) {
         let Some(table) = self.table.take() else { return };
         let is = |at: usize, name: &str| {
@@ -153,7 +157,7 @@ impl<'t, 'a> Splicer<'t, 'a> {
                 None => {
                     let name = !leads(at);
                     at += 1;
-                    // Whatever else is qualified stays as it is.
+                    // Other qualified names are left unchanged.
                     while name && dot(at) {
                         at += 2;
                     }
@@ -171,7 +175,7 @@ impl<'t, 'a> Splicer<'t, 'a> {
         }
     }
 
-    /// Identifiers in double quotes and strings in which backslashes do not escape get our own sessions' form.
+    /// Rewrites identifiers and strings for a session without ANSI_QUOTES and NO_BACKSLASH_ESCAPES.
     fn normalise_quotes(&mut self) {
         for token in self.tokens {
             if self.splices.iter().any(|s| s.0 <= token.start && token.end <= s.1) {
@@ -193,13 +197,13 @@ impl<'t, 'a> Splicer<'t, 'a> {
     }
 }
 
-/// Blanks as they are; one blank for anything else.
+/// Returns `gap` if it contains only whitespace, and a single space otherwise.
 fn blanks(gap: &str) -> &str {
     if gap.trim_ascii().is_empty() { gap } else { " " }
 }
 
-/// A statement whose text is made here from names alone, such as one table of a DROP TABLE.
-/// `parts` are pieces of text with a name after each but the last.
+/// Builds a statement by appending each of `tables` to the text in `parts` with the same index. An example is
+/// the statement for one table of a multi-table DROP TABLE.
 pub(super) fn compose(
     kind: DdlKind,
     class: DdlClass,
@@ -218,7 +222,7 @@ pub(super) fn compose(
     DdlStatement::new(kind, class, tables, text, names)
 }
 
-/// A statement that is passed on as it is, without names.
+/// Builds a statement that keeps its original text and names no tables.
 pub(super) fn plain(kind: DdlKind, sql: &str) -> DdlStatement {
     DdlStatement::new(kind, DdlClass::Neither, Vec::new(), sql.to_owned(), Vec::new())
 }

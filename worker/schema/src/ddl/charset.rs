@@ -1,4 +1,4 @@
-//! The character set that a statement gives to a database.
+//! Finds the character set that a statement assigns to a database.
 
 use super::statement::DdlStatement;
 use crate::charset::{charset_of_collation, normalise_charset, normalise_collation};
@@ -6,7 +6,8 @@ use crate::lex::{Cursor, tokenize};
 use crate::sql_mode::SqlMode;
 
 impl DdlStatement {
-    /// What CREATE or ALTER DATABASE names; `None` where it names nothing, or the server's default.
+    /// Returns the character set that a CREATE or ALTER DATABASE specifies, directly or through a collation.
+    /// Returns `None` if the statement specifies none, or DEFAULT.
     pub fn database_charset(&self) -> Option<String> {
         let tokens = tokenize(self.canonical(), SqlMode::default()).ok()?;
         let mut c = Cursor::new(&tokens);

@@ -1,4 +1,4 @@
-//! CREATE DATABASE, CREATE TABLE, CREATE INDEX, DROP INDEX.
+//! Parses CREATE DATABASE, CREATE TABLE, CREATE INDEX and DROP INDEX.
 
 use super::canonical::Splicer;
 use super::names::{schema_name, table_name};
@@ -30,7 +30,7 @@ pub(super) fn create_table(
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let subject = table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
-    // Parents of its foreign keys are beside it.
+    // An unqualified parent of a foreign key is in the database of the child table.
     let schema = subject.name.schema.clone();
     splicer.defines(subject.name.clone());
     splicer.name(subject.start, subject.end, subject.name);
@@ -75,7 +75,7 @@ pub(super) fn create_table(
             if c.index() == first || c.peek_at(2).is_some_and(|t| t.is_punct('.')) {
                 return Err(DdlError::syntax(
                     token.start,
-                    "START TRANSACTION stands among the table's options only",
+                    "START TRANSACTION is only allowed among the table options",
                 ));
             }
             let end = c.peek_at(1).map_or(token.end, |t| t.end);
@@ -108,20 +108,21 @@ pub(super) fn create_table(
     Ok(vec![statement])
 }
 
-/// `NEXTVAL(s)`, `NEXT VALUE FOR s` and the like: how many tokens stand before the name, and how many of them open a parenthesis.
+/// Recognises a sequence expression such as `NEXTVAL(s)` or `NEXT VALUE FOR s` at the cursor. Returns the
+/// number of tokens before the sequence name, and how many of them are opening parentheses.
 pub(super) fn before_sequence(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
-    let spoken = c.is_words(&["NEXT", "VALUE", "FOR"]) || c.is_words(&["PREVIOUS", "VALUE", "FOR"]);
-    let called =
+    let keyword_form = c.is_words(&["NEXT", "VALUE", "FOR"]) || c.is_words(&["PREVIOUS", "VALUE", "FOR"]);
+    let function_form =
         c.is_any_word(&["NEXTVAL", "LASTVAL", "SETVAL"]) && c.peek_at(1).is_some_and(|t| t.is_punct('('));
-    if spoken { Some((3, 0)) } else { called.then_some((2, 1)) }
+    if keyword_form { Some((3, 0)) } else { function_form.then_some((2, 1)) }
 }
 
-/// A dot and a word, which is a name there even if it is reserved.
+/// Returns whether a dot and a word follow. After a dot, even a reserved word is an identifier.
 pub(super) fn before_name(c: &Cursor<'_, '_>) -> bool {
     c.is_punct('.') && c.peek_at(1).is_some_and(|t| t.identifier().is_some())
 }
 
-/// `s.NEXTVAL`, as sessions with `sql_mode=ORACLE` take it.
+/// Returns whether `.NEXTVAL` or `.CURRVAL` follows, which is the sequence syntax of `sql_mode=ORACLE`.
 pub(super) fn is_oracle_value(c: &Cursor<'_, '_>) -> bool {
     c.is_punct('.')
         && c.peek_at(1).is_some_and(|t| t.is_word("NEXTVAL") || t.is_word("CURRVAL"))
@@ -150,7 +151,7 @@ pub(super) fn drop_index(
     Ok(vec![statement])
 }
 
-/// `index .. ON table`.
+/// Parses the `index_name ... ON table_name` part of CREATE INDEX or DROP INDEX.
 fn index_of_table(
     source: &Source<'_, '_>,
     c: &mut Cursor<'_, '_>,
@@ -158,13 +159,13 @@ fn index_of_table(
     class: DdlClass,
 ) -> Result<DdlStatement, DdlError> {
     if c.eat_identifier().is_none() {
-        return Err(DdlError::syntax(c.offset(), "an index name was expected"));
+        return Err(DdlError::syntax(c.offset(), "expected an index name"));
     }
     if c.eat_any_word(&["USING", "TYPE"]) {
         c.take();
     }
     if !c.eat_word("ON") {
-        return Err(DdlError::syntax(c.offset(), "ON was expected"));
+        return Err(DdlError::syntax(c.offset(), "expected ON"));
     }
     let table = table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);

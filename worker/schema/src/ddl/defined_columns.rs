@@ -36,6 +36,8 @@ pub fn defined_columns(sql: &str) -> Vec<DefinedColumn> {
     definitions(&tokens).into_iter().filter_map(read).collect()
 }
 
+/// Returns the name of the existing column that a MODIFY or CHANGE redefines. `before` holds the tokens that
+/// precede the definition.
 fn previous_name(before: &[Token<'_>], column: &Column) -> Option<String> {
     let optional =
         |token: &Token<'_>| ["COLUMN", "IF", "NOT", "EXISTS"].iter().any(|word| token.is_word(word));

@@ -1,4 +1,4 @@
-//! Which tables a statement changes that was logged as text. What it only reads does not count.
+//! Finds the tables that DML in statement format modifies. Tables that it only reads are ignored.
 
 use super::names::table_name;
 use super::source::Source;
@@ -6,7 +6,7 @@ use crate::lex::{Cursor, tokenize};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 
-/// Words that follow a table where no alias does.
+/// Keywords that can follow a table name and are not an alias.
 const AFTER_TABLE: [&str; 19] = [
     "SET",
     "WHERE",
@@ -29,13 +29,14 @@ const AFTER_TABLE: [&str; 19] = [
     "RETURNING",
 ];
 
-/// A table of a statement and what the statement calls it.
+/// A table in a statement, with its alias.
 struct Reference {
     table: TableName,
     alias: Option<String>,
 }
 
-/// The tables that the statement changes; none where it can't be told. `c` stands at its first word.
+/// Returns the tables that the DML statement at the cursor modifies, or an empty list if they cannot be
+/// determined.
 pub(super) fn changed(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Vec<TableName> {
     tables(source, c).unwrap_or_default()
 }
@@ -68,14 +69,15 @@ fn tables(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableNa
     None
 }
 
-/// Whatever a statement may call: each name before a parenthesis, in lower case.
+/// Returns the lower-case names of the functions that a statement may call: every identifier before a
+/// parenthesis.
 pub fn called(sql: &str, mode: SqlMode) -> Vec<String> {
     let tokens = tokenize(sql, mode).unwrap_or_default();
     let calls = tokens.windows(2).filter(|pair| pair[1].is_punct('('));
     calls.filter_map(|pair| pair[0].identifier()).map(|name| name.to_lowercase()).collect()
 }
 
-/// `[RECURSIVE] name [(..)] AS (..), ..`
+/// Skips the common table expressions after WITH: `[RECURSIVE] name [(...)] AS (...), ...`.
 fn common_tables(c: &mut Cursor<'_, '_>) -> Option<()> {
     c.eat_word("RECURSIVE");
     loop {
@@ -94,12 +96,13 @@ fn common_tables(c: &mut Cursor<'_, '_>) -> Option<()> {
     }
 }
 
-/// The tables that are joined, up to a word behind them or to the end. Derived tables can't be changed.
+/// Parses the joined tables up to the keyword `end` or the end of the statement. Derived tables are skipped
+/// because they cannot be modified.
 fn references(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, end: &str) -> Option<Vec<Reference>> {
     let mut found = Vec::new();
-    let mut wanted = true;
+    let mut expects_table = true;
     while !c.at_end() && !c.is_word(end) {
-        if !wanted {
+        if !expects_table {
             if c.is_punct('(') {
                 if !c.skip_parens() {
                     return None;
@@ -107,26 +110,26 @@ fn references(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, end: &str) -> Opt
                 continue;
             }
             let next = c.take()?;
-            wanted = next.is_punct(',') || next.is_word("JOIN") || next.is_word("STRAIGHT_JOIN");
+            expects_table = next.is_punct(',') || next.is_word("JOIN") || next.is_word("STRAIGHT_JOIN");
             continue;
         }
         if c.is_punct('(') {
             let query = ["SELECT", "WITH", "VALUES", "TABLE"];
             if c.peek_at(1).is_some_and(|t| query.iter().any(|w| t.is_word(w))) {
-                wanted = false;
+                expects_table = false;
             } else {
                 c.take();
             }
             continue;
         }
         if c.eat_word("LATERAL") {
-            wanted = false;
+            expects_table = false;
             continue;
         }
         let table = table_name(c, source.default_schema).ok()?.name;
-        wanted = false;
+        expects_table = false;
         if c.is_punct('(') {
-            // A function that gives a table.
+            // This is a table function, such as JSON_TABLE.
             continue;
         }
         if c.eat_word("PARTITION") && !c.skip_parens() {
@@ -139,7 +142,7 @@ fn references(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, end: &str) -> Opt
     Some(found)
 }
 
-/// Those whose columns are set: `SET a = .., t.b = .., s.t.c = ..`.
+/// Returns the tables whose columns a SET clause assigns: `SET a = ..., t.b = ..., s.t.c = ...`.
 fn assigned(references: &[Reference], c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
     if !c.eat_word("SET") {
         return None;
@@ -172,7 +175,8 @@ fn assigned(references: &[Reference], c: &mut Cursor<'_, '_>) -> Option<Vec<Tabl
     }
 }
 
-/// `FROM t ..`, `t1, t2 FROM ..` or `FROM t1, t2 USING ..`.
+/// Returns the tables from which a DELETE removes rows. Accepts `FROM t ...`, `t1, t2 FROM ...` and `FROM t1,
+/// t2 USING ...`.
 fn deleted(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
     let from = c.eat_word("FROM");
     let start = c.index();
@@ -203,7 +207,8 @@ fn deleted(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableN
     Some(changed)
 }
 
-/// The tables that `alias`, `table` or `schema.table` may mean; all of them where nothing is said.
+/// Returns the tables to which a qualifier (`alias`, `table` or `schema.table`) may refer. An empty qualifier
+/// matches all tables.
 fn meant(references: &[Reference], path: &[String]) -> Option<Vec<TableName>> {
     let same = |a: &str, b: &str| a.to_lowercase() == b.to_lowercase();
     let hit = |r: &&Reference| match path {
@@ -224,7 +229,7 @@ mod tests {
     };
 
     #[test]
-    fn what_a_statement_calls_is_found() {
+    fn called_functions_are_found() {
         let sql = "INSERT INTO o.t VALUES (`o`.`F`(1), now(), 'g(1)')";
         assert_eq!(super::called(sql, SqlMode::default()), ["values", "f", "now"]);
     }
@@ -254,7 +259,7 @@ mod tests {
             ("UPDATE o.a AS x, d.m y SET x.v = y.v, x.w = 1", "o.a"),
             ("UPDATE o.a x LEFT JOIN (SELECT * FROM d.m) y USING (id) SET x.v = 1", "o.a"),
             ("UPDATE (o.a, o.b) JOIN d.m SET o.b.v = 1", "o.b"),
-            // Whose column that is can't be seen.
+            // The text does not show which table has the column.
             ("UPDATE o.a, d.m SET v = 1", "d.m o.a"),
             (
                 "WITH c AS (SELECT 1 AS id), e (i) AS (SELECT 2) UPDATE o.t, c SET t.v = 1 WHERE t.id = c.id",
@@ -265,7 +270,7 @@ mod tests {
             ("DELETE x, o.b.* FROM o.a AS x JOIN o.b JOIN d.m WHERE 1", "o.a o.b"),
             ("DELETE FROM a.*, b USING o.a, o.b, m", "o.a o.b"),
             ("DELETE FROM o.t AS x WHERE x.a = 1", "o.t"),
-            // They can do anything.
+            // These statements may modify any table.
             ("CALL o.p(1)", ""),
             ("SELECT o.f()", ""),
             ("DO o.f()", ""),

@@ -1,4 +1,4 @@
-//! Statements of the binlog: what they are, whose tables they touch, and their text under other names.
+//! Classifies binlog statements, finds the tables that they name, and rewrites those names.
 
 mod admin;
 mod alter;

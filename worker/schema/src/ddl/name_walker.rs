@@ -1,44 +1,45 @@
-//! Finds the names in a definition or its change, one after the other.
+//! Finds the identifiers and REFERENCES clauses in table and index DDL.
 
 use std::borrow::Cow;
 
 use crate::lex::{Cursor, Token, TokenKind};
 
-/// A REFERENCES clause; places are bytes of the text.
+/// A REFERENCES clause. Positions are byte offsets in the statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
-    /// The child's.
+    /// The referencing columns of the child table.
     pub columns: Vec<String>,
-    /// It stands in the definition of a column, not of a key.
+    /// Whether the clause is part of a column definition rather than of a FOREIGN KEY.
     pub of_column: bool,
-    /// The word REFERENCES.
+    /// The start of the keyword REFERENCES.
     pub start: usize,
-    /// End of the parent's name.
+    /// The end of the parent table's name.
     pub table_end: usize,
-    /// End of the clause with its rules.
+    /// The end of the clause, including MATCH, ON DELETE and ON UPDATE.
     pub end: usize,
-    /// The parent's columns are named.
+    /// Whether the clause lists the columns of the parent table.
     pub named: bool,
-    /// Nothing of the item stands behind it.
+    /// Whether the clause is the last part of its column or key definition.
     pub last: bool,
-    /// What another item begins with.
+    /// The prefix that a definition inserted after this one needs: `ADD ` or nothing.
     pub verb: &'static str,
 }
 
-/// Words before the name of an index.
+/// Keywords that may precede INDEX in CREATE INDEX.
 const KEY_KINDS: [&str; 4] = ["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"];
-/// Words that tell the parser of a table's name. Every source reserves them; in quotes they would hide that table.
+/// Keywords by which the parser recognises a table name. Every source reserves them, and quoting them would
+/// hide the table from the parser.
 const BEFORE_TABLES: [&str; 6] = ["REFERENCES", "WITH", "TO", "CONVERT", "TABLE", "RENAME"];
 
-/// Walks over a statement, from one name to the next.
+/// A parser that records the unquoted identifiers and the REFERENCES clauses of a statement.
 pub(super) struct NameWalker<'t, 'a> {
     pub c: Cursor<'t, 'a>,
-    /// Words that are names, by their index.
+    /// The token indexes of the unquoted identifiers.
     pub found: Vec<usize>,
-    /// The column, or those of the key, whose definition comes.
+    /// The column that is being defined, or the columns of the key that is being defined.
     subject: Vec<String>,
     of_column: bool,
-    /// Before another item: `ADD ` where each has one of its own.
+    /// `ADD ` if each definition in the current list needs that prefix, and empty otherwise.
     pub verb: &'static str,
     pub references: Vec<Reference>,
 }
@@ -49,7 +50,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         Self { c, found: Vec::new(), subject: Vec::new(), of_column: false, verb: "", references: Vec::new() }
     }
 
-    /// The next token is a name; gives it.
+    /// Consumes and returns the next token if it is an identifier, and records it if it is unquoted.
     pub fn name(&mut self) -> Option<String> {
         let token = self.c.peek()?;
         match token.kind {
@@ -62,6 +63,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         token.identifier().map(Cow::into_owned)
     }
 
+    /// Consumes an identifier, unless the next token is one of the keywords in `unless`.
     pub(super) fn optional_name(&mut self, unless: &[&str]) {
         if !self.c.is_any_word(unless) {
             self.name();
@@ -74,7 +76,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         }
     }
 
-    /// `[schema.]table`, which has its quotes.
+    /// Skips `[schema.]table`, which is already quoted, and a following `WAIT n` or `NOWAIT`.
     pub(super) fn table(&mut self) {
         self.c.take();
         if self.c.eat_punct('.') {
@@ -86,6 +88,8 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         self.c.eat_word("NOWAIT");
     }
 
+    /// Records the names in a CREATE TABLE, ALTER TABLE, CREATE INDEX or DROP INDEX. Other statements are
+    /// ignored.
     pub fn statement(&mut self) {
         let create = self.c.eat_word("CREATE");
         let drop = !create && self.c.eat_word("DROP");
@@ -124,7 +128,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         }
     }
 
-    /// `(column .., key .., ..)`
+    /// Records the names in a parenthesised list of column, key and constraint definitions.
     pub(super) fn items(&mut self) {
         self.c.eat_punct('(');
         while !self.c.at_end() {
@@ -136,7 +140,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         self.c.eat_punct(')');
     }
 
-    /// A column, key or constraint as CREATE and ADD have them.
+    /// Records the names in one column, key or constraint definition of a CREATE TABLE or an ADD clause.
     pub(super) fn item(&mut self) {
         if self.c.eat_word("CONSTRAINT") {
             self.if_exists();
@@ -174,7 +178,8 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         }
     }
 
-    /// `USING BTREE`, `TYPE BTREE`; a key may be called `type`.
+    /// Consumes an index type such as `USING BTREE` or `TYPE BTREE`, and returns whether there was one.
+    /// `type` alone may be the name of an index.
     fn index_type(&mut self) -> bool {
         let typed = self.c.is_word("USING")
             || (self.c.is_word("TYPE")
@@ -188,7 +193,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         typed
     }
 
-    /// `(column, column(9) DESC, (expression))`
+    /// Records the names in a list such as `(a, b(9) DESC, (expression))`, and returns the listed columns.
     pub(super) fn columns(&mut self) -> Vec<String> {
         let mut names = Vec::new();
         if !self.c.eat_punct('(') {
@@ -209,7 +214,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         names
     }
 
-    /// What comes behind the name of a column or the columns of a key, up to the next item.
+    /// Records the names in the attributes that follow a column name or key parts, up to the next definition.
     pub(super) fn definition(&mut self) {
         while let Some(token) = self.c.peek() {
             if token.is_punct(',') || token.is_punct(')') || self.c.is_words(&["PARTITION", "BY"]) {
@@ -223,7 +228,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
             if token.is_word("AS") || token.is_word("CHECK") {
                 self.expression();
             } else if token.is_word("DEFAULT") {
-                // `(expression)`, or a function with arguments.
+                // The default may be `(expression)` or a function call.
                 if self.c.peek_at(1).is_some_and(|t| t.is_punct('(')) && !self.c.is_punct('(') {
                     self.c.take();
                 }
@@ -238,7 +243,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         }
     }
 
-    /// What a foreign key refers to, from the word REFERENCES on.
+    /// Records a REFERENCES clause. Its keyword starts at byte `start` and is already consumed.
     fn reference(&mut self, start: usize) {
         let columns = self.subject.clone();
         self.table();
@@ -269,7 +274,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         });
     }
 
-    /// An expression in parentheses, if one is next.
+    /// Records the names in a parenthesised expression, if one follows.
     pub(super) fn expression(&mut self) {
         if self.c.is_punct('(') {
             self.operands();

@@ -1,8 +1,8 @@
-//! The names in what ALTER TABLE does, and in partitions.
+//! Finds the identifiers in ALTER TABLE clauses and partition definitions.
 
 use super::name_walker::NameWalker;
 
-/// What is done to partitions by name.
+/// The keywords of the operations that are followed by PARTITION.
 const OF_PARTITIONS: [&str; 12] = [
     "COALESCE",
     "TRUNCATE",
@@ -68,7 +68,7 @@ impl NameWalker<'_, '_> {
             }
             self.definition();
         } else if self.c.eat_words(&["ORDER", "BY"]) {
-            // Every comma behind it is its own.
+            // Every comma after ORDER BY separates columns, not clauses.
             while !self.c.at_end() {
                 self.name();
                 self.c.skip_item();
@@ -90,7 +90,7 @@ impl NameWalker<'_, '_> {
         }
     }
 
-    /// What ALTER and DROP name: a column, key, constraint or partitions.
+    /// Records the column, key, constraint or partitions that an ALTER or DROP clause names.
     fn named(&mut self) {
         if self.c.eat_word("PARTITION") {
             self.if_exists();
@@ -108,7 +108,7 @@ impl NameWalker<'_, '_> {
         self.definition();
     }
 
-    /// `p0, p1`, and what becomes of them.
+    /// Records a list of partition names, and the names in a following `INTO (...)`.
     fn partition_names(&mut self) {
         self.c.eat_any_word(&NOT_LOGGED);
         if !self.c.eat_word("ALL") && !self.c.is_word("INTO") {
@@ -123,7 +123,7 @@ impl NameWalker<'_, '_> {
         self.definition();
     }
 
-    /// `PARTITION BY ..`, if it is next.
+    /// Records the names in a PARTITION BY clause, and returns whether the cursor was at such a clause.
     pub(super) fn partitioned(&mut self) -> bool {
         if !self.c.eat_words(&["PARTITION", "BY"]) {
             return false;
@@ -143,7 +143,7 @@ impl NameWalker<'_, '_> {
         true
     }
 
-    /// `HASH (expression)`, `RANGE COLUMNS (names)` and such.
+    /// Records the columns of a partitioning function, such as `HASH (expression)` or `RANGE COLUMNS (a, b)`.
     fn partition_rule(&mut self) {
         self.c.eat_word("LINEAR");
         let names = self.c.eat_word("KEY");
@@ -160,7 +160,7 @@ impl NameWalker<'_, '_> {
         }
     }
 
-    /// `(PARTITION p0 VALUES .., ..)`
+    /// Records the partition and subpartition names in `(PARTITION p0 VALUES ..., ...)`.
     fn partitions(&mut self) {
         if !self.c.eat_punct('(') {
             return;

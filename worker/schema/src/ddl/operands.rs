@@ -1,12 +1,13 @@
-//! Names in expressions. An expression has operands and what joins them: a word is a name only where an operand is expected.
+//! Finds the identifiers in expressions. Operands and operators alternate, and a word is an identifier only
+//! where an operand is expected.
 
 use super::name_walker::NameWalker;
 use crate::lex::TokenKind;
 
-/// After them an operand is still expected.
+/// Keywords after which an operand is still expected.
 const BEFORE_OPERANDS: [&str; 11] =
     ["NOT", "CASE", "WHEN", "THEN", "ELSE", "INTERVAL", "BINARY", "BOTH", "LEADING", "TRAILING", "DISTINCT"];
-/// Values without parentheses.
+/// Keywords that are a complete operand without parentheses.
 const VALUES: [&str; 15] = [
     "NULL",
     "TRUE",
@@ -24,25 +25,24 @@ const VALUES: [&str; 15] = [
     "UTC_TIME",
     "UTC_TIMESTAMP",
 ];
-/// Words between two operands.
+/// Keywords that separate two operands.
 const JOINING: [&str; 17] = [
     "AND", "OR", "XOR", "DIV", "MOD", "IN", "LIKE", "RLIKE", "REGEXP", "BETWEEN", "ESCAPE", "WHEN", "THEN",
     "ELSE", "FROM", "FOR", "OF",
 ];
-/// Functions whose first argument is a word of the language.
+/// Functions whose first argument is a keyword, such as a time unit.
 const OF_UNITS: [&str; 4] = ["EXTRACT", "TIMESTAMPADD", "TIMESTAMPDIFF", "GET_FORMAT"];
 
 impl NameWalker<'_, '_> {
-    /// Walks over an expression in parentheses, which is next.
+    /// Records the identifiers in the parenthesised expression at the cursor.
     pub(super) fn operands(&mut self) {
         Operands::new(self).walk();
     }
 }
 
-/// Walks over one expression in parentheses.
+/// A parser for one parenthesised expression.
 struct Operands<'n, 't, 'a> {
     names: &'n mut NameWalker<'t, 'a>,
-    /// An operand is expected.
     expected: bool,
     depth: usize,
 }
@@ -52,7 +52,7 @@ impl<'n, 't, 'a> Operands<'n, 't, 'a> {
         Self { names, expected: true, depth: 0 }
     }
 
-    /// From "(" to behind its ")".
+    /// Records the identifiers from the opening parenthesis to the matching closing parenthesis.
     fn walk(mut self) {
         while let Some(token) = self.names.c.peek() {
             match token.kind {
@@ -78,11 +78,12 @@ impl<'n, 't, 'a> Operands<'n, 't, 'a> {
         }
     }
 
+    /// Consumes a word in the position of an operand, and records it if it is an identifier.
     fn operand(&mut self) {
         let c = &mut self.names.c;
         let next = c.peek_at(1);
         if next.is_some_and(|t| t.is_punct('(')) {
-            // A function, or a word such as CASE.
+            // The word is a function name or a keyword such as CASE.
             if c.eat_any_word(&OF_UNITS) {
                 c.take();
                 c.take();
@@ -92,7 +93,7 @@ impl<'n, 't, 'a> Operands<'n, 't, 'a> {
             }
         } else if c.eat_any_word(&BEFORE_OPERANDS) {
         } else if next.is_some_and(|t| matches!(t.kind, TokenKind::Str { .. })) {
-            // DATE '2020-01-01'
+            // The word starts a typed literal, such as DATE '2020-01-01'.
             c.take();
         } else if c.eat_any_word(&VALUES) {
             self.expected = false;
@@ -102,11 +103,11 @@ impl<'n, 't, 'a> Operands<'n, 't, 'a> {
         }
     }
 
-    /// A word behind an operand.
+    /// Consumes a keyword that follows an operand, with the arguments that are not operands.
     fn joining(&mut self) {
         let c = &mut self.names.c;
         if c.eat_any_word(&["AS", "USING"]) {
-            // A type or character set.
+            // A type or character set follows.
             c.skip_item();
         } else if c.eat_word("RETURNING") {
             c.take();
@@ -119,7 +120,7 @@ impl<'n, 't, 'a> Operands<'n, 't, 'a> {
         } else if c.eat_any_word(&JOINING) {
             self.expected = true;
         } else {
-            // NOT before IN, END, units of time and such: what follows joins too.
+            // After END, a time unit or the NOT of NOT IN, an operator is still expected.
             c.take();
         }
     }

@@ -1,4 +1,4 @@
-//! Entry: from the text of a QUERY event to classified statements.
+//! The entry point of the parser, which converts the text of a QUERY event to classified statements.
 
 use super::admin;
 use super::alter::{alter_database, alter_table};
@@ -11,9 +11,10 @@ use crate::lex::{Cursor, Token, tokens_and_comments};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 
-/// Classifies one statement of the binlog and splits it into one statement per table where it names several.
+/// Classifies one binlog statement. A DROP, RENAME or TRUNCATE of several tables becomes one statement per
+/// table.
 ///
-/// `mode` and `default_schema` come from the QUERY event. Always at least one statement.
+/// `mode` and `default_schema` come from the QUERY event. The result is never empty.
 pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlStatement>, DdlError> {
     let (mut tokens, comments) = tokens_and_comments(sql, mode)?;
     while tokens.last().is_some_and(|t| t.is_punct(';')) {
@@ -39,7 +40,7 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
     statement(&source, &mut cursor)
 }
 
-/// Triggers, routines and events may hold several statements.
+/// Returns whether the statement may define a trigger, routine or event, whose body can contain semicolons.
 fn has_body(tokens: &[Token<'_>]) -> bool {
     tokens.iter().take(24).any(|t| {
         ["TRIGGER", "PROCEDURE", "FUNCTION", "EVENT", "PACKAGE", "LIBRARY"].iter().any(|w| t.is_word(w))
@@ -106,7 +107,7 @@ fn create(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStat
     Ok(vec![admin::object(source, c, "CREATE")])
 }
 
-/// Index of the INDEX keyword of `CREATE [ONLINE|OFFLINE] [UNIQUE|FULLTEXT|SPATIAL|VECTOR] INDEX`.
+/// Returns the token index of INDEX in `CREATE [ONLINE|OFFLINE] [UNIQUE|FULLTEXT|SPATIAL|VECTOR] INDEX`.
 fn index_keyword(c: &Cursor<'_, '_>) -> Option<usize> {
     let mut c = c.clone();
     c.eat_any_word(&["ONLINE", "OFFLINE"]);
@@ -182,10 +183,10 @@ fn rename(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStat
         let old = table_name(c, source.default_schema)?.name;
         skip_wait(c);
         if !c.eat_word("TO") {
-            return Err(DdlError::syntax(c.offset(), "TO was expected"));
+            return Err(DdlError::syntax(c.offset(), "expected TO"));
         }
         let new = table_name(c, source.default_schema)?.name;
-        // Split pairs are decidable one by one: before a step the old name exists and the new one does not.
+        // Each pair is decidable on its own: before it runs, the old name exists and the new name does not.
         let mut statement =
             compose(DdlKind::RenameTable, DdlClass::Decidable, &[text, " TO ", ""], vec![old, new.clone()]);
         statement.if_exists = if_exists;

@@ -1,4 +1,4 @@
-//! Names in back quotes: a word that is a plain name at the source may be reserved at the target.
+//! Quotes identifiers, because a valid identifier on the source may be a reserved word on the target.
 
 use std::borrow::Cow;
 
@@ -7,8 +7,8 @@ use crate::lex::{append, tokenize};
 use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
-/// The definition, or its change, with each of its names in back quotes: of columns, keys, constraints and partitions, also in
-/// expressions. Names of tables are in quotes already in a canonical text. What can't be read stays as it is.
+/// Puts backticks around the names of columns, keys, constraints and partitions in canonical DDL, including
+/// those in expressions. Table names are already quoted. Text that cannot be parsed is returned unchanged.
 pub fn quote_names(sql: &str) -> Cow<'_, str> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
     let mut names = NameWalker::new(&tokens);

@@ -1,10 +1,10 @@
-//! Foreign keys in the text of definitions. What `b INT REFERENCES p` means is another thing to each server.
+//! Finds the foreign keys in DDL text. Servers differ in how they interpret `b INT REFERENCES p`.
 
 use super::name_walker::{NameWalker, Reference};
 use crate::lex::tokenize;
 use crate::sql_mode::SqlMode;
 
-/// All of them in a canonical text, in order.
+/// Returns the REFERENCES clauses of a canonical statement, in order.
 pub fn references(sql: &str) -> Vec<Reference> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
     let mut names = NameWalker::new(&tokens);
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_cut_out_with_its_names() {
+    fn removing_a_range_removes_its_table_names() {
         let sql = "CREATE TABLE t (a INT REFERENCES p (id), b INT, FOREIGN KEY (b) REFERENCES q (id))";
         let mut statement = parse(sql, SqlMode::default(), "d").unwrap().remove(0);
         let first = references(statement.canonical()).remove(0);

@@ -1,19 +1,19 @@
-//! The statement that is being read, and why it can't be.
+//! The input and the errors of the DDL parser.
 
 use crate::lex::{Cursor, ExecutableComment, LexError, Token};
 
-/// Text that is not a statement we can place.
+/// The reason why a statement cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DdlError {
-    /// It cannot be cut into tokens.
-    #[error("the statement cannot be read {0}")]
+    /// The text cannot be tokenised.
+    #[error("cannot parse the statement {0}")]
     Lex(#[from] LexError),
-    /// A part that must be there is missing.
-    #[error("the statement cannot be read at byte {offset}: {what}")]
+    /// A required part of the statement is missing.
+    #[error("cannot parse the statement at byte {offset}: {what}")]
     Syntax {
         /// Byte offset in the statement.
         offset: usize,
-        /// What is wrong there.
+        /// The description of the syntax error.
         what: &'static str,
     },
 }
@@ -24,7 +24,7 @@ impl DdlError {
     }
 }
 
-/// Text, tokens and default schema of the statement in hand.
+/// The text, tokens and default database of the statement that is being parsed.
 pub(super) struct Source<'t, 'a> {
     pub sql: &'a str,
     pub tokens: &'t [Token<'a>],
@@ -32,7 +32,7 @@ pub(super) struct Source<'t, 'a> {
     pub default_schema: &'t str,
 }
 
-/// MariaDB's `WAIT n` and `NOWAIT`.
+/// Skips MariaDB's `WAIT n` or `NOWAIT`.
 pub(super) fn skip_wait(c: &mut Cursor<'_, '_>) {
     if c.eat_word("WAIT") {
         c.take();
@@ -42,9 +42,5 @@ pub(super) fn skip_wait(c: &mut Cursor<'_, '_>) {
 }
 
 pub(super) fn expect_end(c: &Cursor<'_, '_>) -> Result<(), DdlError> {
-    if c.at_end() {
-        Ok(())
-    } else {
-        Err(DdlError::syntax(c.offset(), "the end of the statement was expected"))
-    }
+    if c.at_end() { Ok(()) } else { Err(DdlError::syntax(c.offset(), "expected the end of the statement")) }
 }

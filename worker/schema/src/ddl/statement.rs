@@ -19,7 +19,7 @@ pub enum XaVerb {
     Rollback,
 }
 
-/// What a statement is.
+/// The kind of a binlog statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlKind {
     /// `CREATE DATABASE` or `CREATE SCHEMA`.
@@ -30,9 +30,10 @@ pub enum DdlKind {
     DropDatabase,
     /// `CREATE TABLE` with columns.
     CreateTable,
-    /// `CREATE TABLE .. LIKE`; the tables are the new one and the model.
+    /// `CREATE TABLE ... LIKE`. The tables are the new table and the original table.
     CreateTableLike,
-    /// `CREATE TABLE .. SELECT` as text: its rows depend on data that we may not have. Must stop the task.
+    /// `CREATE TABLE ... SELECT` in statement format. The task must stop, because the rows depend on data
+    /// that the target may not have.
     CreateTableSelect,
     /// `ALTER TABLE`.
     AlterTable,
@@ -56,20 +57,20 @@ pub enum DdlKind {
     Savepoint,
     /// `XA ..`.
     Xa(XaVerb),
-    /// INSERT, UPDATE, DELETE and the like as text: the source does not log in ROW format. The tables are those that it changes,
-    /// none where that can't be told. Must stop the task unless none of them is replicated.
+    /// DML in statement format. The tables are those that it modifies, and are empty if they cannot be
+    /// determined. The task must stop unless none of the tables is replicated.
     StatementDml,
-    /// Not replicated, as DM does it; the string names the kind of object.
+    /// Another statement that is not replicated, as in DM. The string describes the kind of object.
     Skip(&'static str),
-    /// Nothing that we have a name for. See [`DdlStatement::decide_unknown`].
+    /// A statement that the parser does not recognise. See [`DdlStatement::decide_unknown`].
     Unknown,
-    /// Understood but not supported; the string says what. Must stop the task unless a filter or an operator
-    /// skips it.
+    /// A statement that uses an unsupported feature. The task must stop unless a filter or a binlog operator
+    /// skips the statement.
     Unsupported(&'static str),
 }
 
 impl DdlKind {
-    /// True for the kinds that are executed at the target.
+    /// Returns whether statements of this kind are executed on the target.
     pub fn is_ddl(self) -> bool {
         use DdlKind::*;
         matches!(
@@ -89,40 +90,41 @@ impl DdlKind {
     }
 }
 
-/// How an unfinished execution (sent, answer unknown) is settled.
+/// How to recover when a statement was sent to the target and its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlClass {
-    /// The definitions before and after differ, or running again changes nothing: compare the definitions with those
-    /// stored in the intent; still the same means not executed (or without effect): run again.
+    /// Either the statement changes the table definitions, or a retry has no effect. If the definitions still
+    /// equal those stored in the intent, the statement is retried.
     Decidable,
-    /// May run again as long as nothing was applied after it and no other source feeds the table.
+    /// The statement can be retried if nothing was applied after it and no other source writes to the table.
     Repeatable,
-    /// Only a person can tell.
+    /// The operator has to find out whether the statement was executed.
     Neither,
 }
 
 /// A table's new name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewName {
-    /// The name.
+    /// The name after the statement.
     pub name: TableName,
-    /// The statement does nothing else.
+    /// Whether renaming the table is the only effect of the statement.
     pub only: bool,
 }
 
-/// What a statement has to do with sequences, which only MariaDB has.
+/// How a statement uses sequences, which only MariaDB has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Sequences {
-    /// Nothing.
+    /// The statement uses no sequence.
     #[default]
     None,
-    /// A column takes its default from one.
+    /// A column takes its default from a sequence.
     Default,
-    /// It makes, alters or drops one, as if that were a table. The server knows it as one, with a single row.
+    /// The statement creates, alters or drops a sequence. The server treats a sequence as a table with a
+    /// single row.
     Subject,
 }
 
-/// A name in a canonical text.
+/// The byte range of a table name in the canonical text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NameSpan {
     pub start: usize,
@@ -131,34 +133,36 @@ pub(super) struct NameSpan {
     pub table: usize,
 }
 
-/// One statement, after splitting: DROP, RENAME and TRUNCATE of several tables give one each.
+/// A classified statement. A DROP, RENAME or TRUNCATE of several tables is split into one statement per
+/// table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DdlStatement {
-    /// What it is.
+    /// The kind of statement.
     pub kind: DdlKind,
-    /// Every table named, the subject first; for databases one name without a table; empty for other kinds.
+    /// The tables that the statement names, with its subject first. Database DDL has one name with an empty
+    /// table, and statements about other objects have none.
     pub tables: Vec<TableName>,
-    /// How to settle an unknown outcome.
+    /// How to recover if the outcome on the target is unknown.
     pub class: DdlClass,
-    /// `IF EXISTS` of the statement (not of a clause inside).
+    /// Whether the statement itself, rather than one of its clauses, has `IF EXISTS`.
     pub if_exists: bool,
-    /// `IF NOT EXISTS` of the statement.
+    /// Whether the statement itself has `IF NOT EXISTS`.
     pub if_not_exists: bool,
-    /// It is known to have made what was not there, in spite of `IF NOT EXISTS`.
+    /// Whether the statement is known to have created its object on the source, despite `IF NOT EXISTS`.
     pub makes: bool,
     /// MySQL's atomic CREATE TABLE .. SELECT: the rows follow as row events in the same transaction. The canonical
     /// text is without the `START TRANSACTION` clause, which only a replica may use.
     pub rows_follow: bool,
     /// The name that a RENAME TABLE, or an ALTER TABLE with RENAME TO, gives to the subject.
     pub new_name: Option<NewName>,
-    /// What it has to do with sequences.
+    /// How the statement uses sequences.
     pub sequences: Sequences,
     pub(super) text: String,
     pub(super) names: Vec<NameSpan>,
 }
 
 impl DdlStatement {
-    /// Only kind, class, names and text; nothing else holds of it yet.
+    /// Creates a statement with all flags unset.
     pub(super) fn new(
         kind: DdlKind,
         class: DdlClass,
@@ -181,18 +185,19 @@ impl DdlStatement {
         }
     }
 
-    /// The statement with back-quoted, schema-qualified table names, readable without ANSI_QUOTES and
-    /// NO_BACKSLASH_ESCAPES whatever the event's sql_mode was.
+    /// Returns the text with qualified table names in backticks. The text is valid without ANSI_QUOTES and
+    /// NO_BACKSLASH_ESCAPES, whatever the event's `sql_mode` was.
     pub fn canonical(&self) -> &str {
         &self.text
     }
 
-    /// The canonical text of this statement with every table or schema name replaced by what `map` makes of it.
-    /// Only the names change. The name of a schema is passed with an empty table.
+    /// Returns the canonical text with every table or database name replaced by the result of `map`. A
+    /// database name is passed with an empty table.
     pub fn rewrite(&self, map: impl FnMut(&TableName) -> TableName) -> String {
         self.renamed(map).0
     }
 
+    /// Works like [`Self::rewrite`], and also returns the positions of the new names.
     fn renamed(&self, mut map: impl FnMut(&TableName) -> TableName) -> (String, Vec<NameSpan>) {
         let mut out = String::with_capacity(self.text.len() + 32);
         let mut names = Vec::with_capacity(self.names.len());
@@ -208,7 +213,7 @@ impl DdlStatement {
         (out, names)
     }
 
-    /// The statement with its names in lower case, as servers with `lower_case_table_names=1` take them.
+    /// Converts the table and database names to lower case, as a server with `lower_case_table_names=1` does.
     #[must_use]
     pub fn in_lower_case(mut self) -> Self {
         let lower = |name: &TableName| TableName::new(name.schema.to_lowercase(), name.table.to_lowercase());
@@ -220,7 +225,7 @@ impl DdlStatement {
         self
     }
 
-    /// Puts text into the canonical text, at places in ascending order that are in no name.
+    /// Inserts strings into the canonical text. The byte offsets must be ascending and outside table names.
     pub fn insert(&mut self, texts: &[(usize, String)]) {
         for (at, new) in texts.iter().rev() {
             self.text.insert_str(*at, new);
@@ -230,13 +235,14 @@ impl DdlStatement {
         }
     }
 
-    /// `CREATE OR REPLACE`: what was there under the name goes.
+    /// Returns whether the statement is a `CREATE OR REPLACE`, which drops an existing object of the same
+    /// name.
     pub fn replaces(&self) -> bool {
         let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
         Cursor::new(&tokens).eat_words(&["CREATE", "OR", "REPLACE"])
     }
 
-    /// Takes a part out of the canonical text, with the names in it.
+    /// Removes a byte range from the canonical text, including the table names in it.
     pub fn cut(&mut self, part: std::ops::Range<usize>) {
         let length = part.len();
         self.names.retain(|span| span.end <= part.start || span.start >= part.end);
@@ -246,7 +252,7 @@ impl DdlStatement {
         self.text.replace_range(part, "");
     }
 
-    /// The table or schema that the statement is about.
+    /// Returns the table or database on which the statement operates.
     pub fn subject(&self) -> Option<&TableName> {
         self.tables.first()
     }

@@ -24,7 +24,7 @@ impl StoredObject {
     pub const ALL: [Self; 6] =
         [Self::View, Self::Trigger, Self::Procedure, Self::Function, Self::Event, Self::Package];
 
-    /// The keyword in lower case.
+    /// Returns the SQL keyword in lower case.
     pub const fn name(self) -> &'static str {
         match self {
             Self::View => "view",

@@ -33,7 +33,7 @@ enum Action {
     Change,
 }
 
-/// What one specification does, and to which object.
+/// The action of one specification, and the kind and name of its object.
 type Subject = (Action, Kind, String);
 
 impl TableObjects {
@@ -53,17 +53,17 @@ impl TableObjects {
         Some(objects)
     }
 
-    /// A table without CHECK constraints and partitions, which a model does not hold.
+    /// Describes a table without CHECK constraints and partitions, which a model does not track.
     pub fn of_model(model: TableModel) -> Self {
         Self { model, checks: Vec::new(), partitions: Vec::new() }
     }
 
-    /// Whether the table has an index of this name.
+    /// Returns whether the table has an index of this name.
     pub fn has_index(&self, name: &str) -> bool {
         self.has(Kind::Index, name)
     }
 
-    /// Whether the definition lists a partition (not a subpartition) of this name.
+    /// Returns whether the definition lists a partition (not a subpartition) of this name.
     pub fn has_partition(&self, name: &str) -> bool {
         self.has(Kind::Partition, name)
     }
@@ -103,7 +103,7 @@ impl TableObjects {
         })
     }
 
-    /// Whether the condition of a specification holds. `earlier` are the statement's previous specifications.
+    /// Returns whether the condition of a specification holds. `earlier` are the statement's previous specifications.
     fn applies(&self, text: &str, earlier: &mut Vec<Subject>) -> bool {
         let Some((action, kind, name)) = subject(text) else { return true };
         let repeated = earlier.iter().any(|(a, k, n)| (*a, *k) == (action, kind) && same_name(n, &name));
@@ -167,6 +167,7 @@ fn dropped_constraint(text: &str) -> Option<(bool, String)> {
     Some((what.is_word("CHECK"), name.identifier().filter(|_| matches)?.into_owned()))
 }
 
+/// Returns the names in a DROP PARTITION clause, or `None` for any other clause.
 fn dropped_partitions(text: &str) -> Option<Vec<String>> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let names = tokens.iter().skip(2).filter_map(|token| Some(token.identifier()?.into_owned()));
@@ -193,6 +194,7 @@ fn added_list(text: &str) -> Option<Vec<String>> {
     }
 }
 
+/// Returns the action of an ALTER TABLE clause and the object on which it operates.
 fn subject(text: &str) -> Option<Subject> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let c = &mut Cursor::new(&tokens);
@@ -218,7 +220,7 @@ fn subject(text: &str) -> Option<Subject> {
     Some((action, kind, c.eat_identifier()?.into_owned()))
 }
 
-/// Reads what follows `ADD`.
+/// Returns the kind and name of the object that is defined after `ADD`.
 fn added(c: &mut Cursor<'_, '_>) -> Option<(Kind, String)> {
     let named = c.eat_word("CONSTRAINT") && !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
     let constraint = if named { c.eat_identifier() } else { None };

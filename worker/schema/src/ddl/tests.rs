@@ -30,7 +30,7 @@ fn name_texts(statement: &DdlStatement) -> Vec<String> {
 }
 
 #[test]
-fn names_become_lower_case_and_nothing_else() {
+fn only_table_names_become_lower_case() {
     let sql = "ALTER TABLE Shop.`Tab\u{130}` ADD Col INT COMMENT 'Shop', ADD FOREIGN KEY (Col) REFERENCES Parent (Id), RENAME TO New";
     let lower = parse(sql, SqlMode::default(), "Shop").unwrap().remove(0).in_lower_case();
     let expected = "ALTER TABLE `shop`.`tabi\u{307}` ADD Col INT COMMENT 'Shop', ADD FOREIGN KEY (Col) REFERENCES \
@@ -78,7 +78,7 @@ fn rewriting_changes_names_only() {
             assert_eq!(again.len(), 1, "{rewritten}");
             assert_eq!(kind_text(&again[0]), kind_text(&statement), "{rewritten}");
             assert_eq!(again[0].tables, statement.tables.iter().map(map).collect::<Vec<_>>(), "{rewritten}");
-            // And back: nothing else has changed.
+            // Mapping the names back must restore the text.
             let back = |n: &TableName| {
                 let table = n.table.strip_suffix("`\u{e9}").unwrap_or("").to_owned();
                 TableName::new(n.schema.strip_prefix("new ").unwrap(), table)
@@ -110,7 +110,7 @@ fn canonical_texts() {
 }
 
 #[test]
-fn splicing_keeps_comments_whole_and_tokens_apart() {
+fn splicing_keeps_comments_balanced_and_tokens_separate() {
     for (sql, canonical) in [
         ("-- for /etc/*\nALTER TABLE t ADD a INT", "ALTER TABLE `d`.`t` ADD a INT"),
         ("# /*\nALTER TABLE t ADD a INT -- */", "ALTER TABLE `d`.`t` ADD a INT"),
@@ -137,7 +137,7 @@ fn splicing_keeps_comments_whole_and_tokens_apart() {
 }
 
 #[test]
-fn damaged_statements_are_errors() {
+fn malformed_statements_are_rejected() {
     for sql in [
         "CREATE TABLE",
         "CREATE TABLE t (a INT",
@@ -158,9 +158,10 @@ proptest! {
         let _ = parse(&text, SqlMode::from_bits(bits), "d");
     }
 
-    /// Corpus statements with a run cut out, or cut off, never panic, and what is parsed can be rewritten.
+    /// A corpus statement with its middle or its end removed never causes a panic, and can be rewritten if it
+    /// parses.
     #[test]
-    fn cut_statements(pick in any::<prop::sample::Index>(), a in 0.0f64..1.0, b in 0.0f64..1.0) {
+    fn truncated_statements(pick in any::<prop::sample::Index>(), a in 0.0f64..1.0, b in 0.0f64..1.0) {
         let cases = corpus();
         let case = &cases[pick.index(cases.len())];
         let at = |f: f64| {
@@ -182,8 +183,8 @@ proptest! {
         }
     }
 
-    /// Tokens in any order never panic in any reader, and what is read as a definition is spliced once: its canonical
-    /// text is its own, and a name that has been put in stays.
+    /// Random token sequences never cause a panic in any parser. If they parse as DDL, canonicalising and
+    /// renaming are idempotent.
     #[test]
     fn token_soup(
         start in prop::sample::select(vec!["", "CREATE TABLE t", "ALTER TABLE t", "CREATE INDEX i ON t", "RENAME TABLE",
@@ -203,7 +204,8 @@ proptest! {
         for statement in statements {
             prop_assert_eq!(statement.rewrite(Clone::clone), statement.canonical());
             statement.decide_unknown("d", true, |_| true);
-            // No server takes a statement that ends in two minus signs, and at the end of a text they begin a comment.
+            // No server accepts a statement that ends in two minus signs, which start a comment at the end of
+            // a text.
             if !statement.kind.is_ddl() || statement.canonical().ends_with("--") {
                 continue;
             }
@@ -216,7 +218,7 @@ proptest! {
                 prop_assert_eq!(again.len(), 1, "{}", text);
                 prop_assert_eq!(again[0].canonical(), text.as_str());
             }
-            // Names in quotes are the same names.
+            // Quoting identifiers must not hide a table name.
             let quoted = super::quote_names(&statement.rewrite(to)).into_owned();
             prop_assert_eq!(parse(&quoted, SqlMode::default(), "other").unwrap()[0].tables.len(), statement.tables.len());
             prop_assert_eq!(super::quote_names(&quoted), quoted.as_str());
@@ -227,7 +229,7 @@ proptest! {
     }
 }
 
-/// What statements are made of.
+/// The fragments from which random statements are built.
 const SOUP: &[&str] = &[
     "a",
     "b",

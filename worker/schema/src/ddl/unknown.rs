@@ -1,40 +1,45 @@
-//! What happens with a statement that the parser cannot name.
+//! Decides whether a statement that the parser does not recognise can run on the target.
 
 use super::statement::DdlStatement;
 use crate::lex::{Cursor, TokenKind, tokenize};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 
-/// The answer for one statement of kind [`super::DdlKind::Unknown`].
+/// The decision for a statement of kind [`super::DdlKind::Unknown`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UnknownDecision {
-    /// It means the same at the target: execute its canonical text there, in its default schema.
+    /// The statement has the same meaning on the target. Execute its canonical text in its default database.
     PassThrough,
-    /// It might not; the string says why.
+    /// The statement may have a different meaning on the target, for the given reason.
     Stop(String),
 }
 
 impl DdlStatement {
-    /// Decides for a statement of unknown kind. What it names is not known, so everything that can be a name counts as
-    /// one: each identifier in the default schema, and each `schema.table`. `kept` says whether a table (or, with an
-    /// empty table, a schema) is replicated under its own name.
+    /// Decides whether a statement of unknown kind can run unchanged on the target.
+    ///
+    /// Its tables are unknown, so every identifier counts as a table in the default database, and every `a.b`
+    /// as a qualified table. `is_replicated_unchanged` returns whether a table, or a database if the table is
+    /// empty, is replicated under its own name.
     pub fn decide_unknown(
         &self,
         default_schema: &str,
         same_family: bool,
-        mut kept: impl FnMut(&TableName) -> bool,
+        mut is_replicated_unchanged: impl FnMut(&TableName) -> bool,
     ) -> UnknownDecision {
         if !same_family {
-            return UnknownDecision::Stop("the target is of another family than the source".to_owned());
+            return UnknownDecision::Stop(
+                "the source and the target belong to different server families".to_owned(),
+            );
         }
         let Ok(tokens) = tokenize(self.canonical(), SqlMode::default()) else {
-            return UnknownDecision::Stop("it cannot be read".to_owned());
+            return UnknownDecision::Stop("its text cannot be parsed".to_owned());
         };
-        let mut touched = |name: &TableName| {
-            (!kept(name)).then(|| UnknownDecision::Stop(format!("a rule filters or routes {name}")))
+        let mut check_name = |name: &TableName| {
+            (!is_replicated_unchanged(name))
+                .then(|| UnknownDecision::Stop(format!("a rule filters or routes {name}")))
         };
         if !default_schema.is_empty()
-            && let Some(stop) = touched(&TableName::schema_only(default_schema))
+            && let Some(stop) = check_name(&TableName::schema_only(default_schema))
         {
             return stop;
         }
@@ -50,11 +55,11 @@ impl DdlStatement {
                     c = qualified;
                     TableName::new(name, table)
                 }
-                // Without a default schema it can be no table.
+                // Without a default database, an unqualified identifier cannot be a table.
                 _ if default_schema.is_empty() => continue,
                 _ => TableName::new(default_schema, name),
             };
-            if let Some(stop) = touched(&name) {
+            if let Some(stop) = check_name(&name) {
                 return stop;
             }
         }
@@ -74,11 +79,11 @@ mod tests {
     }
 
     #[test]
-    fn passes_only_what_no_rule_can_touch() {
+    fn a_statement_passes_only_if_no_rule_can_affect_it() {
         let pass = UnknownDecision::PassThrough;
         let sql = "CREATE GIZMO g ON \"s\" . t USING 'd.u'";
         assert_eq!(decide(sql, "d", true, "d.other"), pass);
-        // A word in a string is no name.
+        // A word in a string is not an identifier.
         assert_eq!(decide(sql, "d", true, "d.u"), pass);
         assert_eq!(decide(sql, "", true, "d.g"), pass);
         for (schema, same, routed) in
@@ -90,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_passed_on_needs_no_quoting_modes() {
+    fn an_unknown_statement_needs_no_quoting_modes() {
         let mode = SqlMode::from_bits(SqlMode::ANSI_QUOTES | SqlMode::NO_BACKSLASH_ESCAPES);
         let statement = parse("CREATE GIZMO \"g\" AS 'a\\'", mode, "d").unwrap().remove(0);
         assert_eq!(statement.canonical(), "CREATE GIZMO `g` AS 'a\\\\'");

@@ -29,15 +29,15 @@ impl<'t, 'a> Table<'t, 'a> {
         self.checks.iter().filter_map(|check| check.name.as_deref())
     }
 
-    /// The target's name for a CHECK constraint of the source. Generated names differ between the families, and contain
-    /// the table's name, which a route may change.
+    /// Returns the target's name for a CHECK constraint of the source. Generated names differ between the
+    /// families, and contain the table's name, which a route may change.
     fn check_name(&self, name: &str) -> Option<&str> {
         let suffix = if checks::is_numbered(name) { Some(name) } else { checks::suffix(name) };
         let same_suffix = || self.check_names().find(|own| suffix.is_some() && checks::suffix(own) == suffix);
         self.check_names().find(|own| same_name(own, name)).or_else(same_suffix)
     }
 
-    /// Whether DROP CONSTRAINT can mean a unique key or a foreign key by this name.
+    /// Returns whether DROP CONSTRAINT can mean a unique key or a foreign key by this name.
     fn has_key_constraint(&self, name: &str) -> bool {
         let text = &self.text;
         self.outline.clauses.iter().map(|clause| clause.range.start).any(|at| {
@@ -48,7 +48,8 @@ impl<'t, 'a> Table<'t, 'a> {
     }
 }
 
-/// Translates an ALTER TABLE that the rules for any table have already translated.
+/// Translates the clauses of an ALTER TABLE that depend on the target's table. The table-independent rules
+/// must already have been applied.
 pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline, table: &Table<'_, '_>) {
     let (mut dropped, mut renames) = (Vec::new(), Vec::new());
     for range in outline.clauses.iter().filter(|clause| !clause.listed).map(|clause| clause.range.clone()) {

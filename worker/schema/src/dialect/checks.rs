@@ -25,10 +25,10 @@ pub(super) const NOT_ENFORCED: &str = "CHECK constraints that are not enforced";
 /// A constraint that a statement defines.
 #[derive(Debug, Clone)]
 pub(super) struct Check {
-    /// From CONSTRAINT or CHECK to the last token.
+    /// The tokens from CONSTRAINT or CHECK to the end of the constraint.
     range: Range<usize>,
     pub name: Option<String>,
-    /// With its parentheses.
+    /// The tokens of the expression, including its parentheses.
     pub expression: Range<usize>,
     enforced: bool,
     clause: Clause,
@@ -37,23 +37,24 @@ pub(super) struct Check {
 }
 
 impl Check {
-    /// The tokens whose removal leaves a valid statement.
+    /// Returns the tokens to remove in order to drop the constraint from the statement.
     fn extent(&self) -> Range<usize> {
         if self.column.is_some() { self.range.clone() } else { self.clause.range.clone() }
     }
 
-    /// The tokens of the expression that name a column.
+    /// Returns the indexes of the tokens in the expression that name a column.
     pub fn column_names(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
         self.expression.clone().filter(|at| edits.tokens[*at].kind == TokenKind::QuotedIdent).collect()
     }
 
-    /// The column of a constraint that is exactly `json_valid(column)`, which MariaDB gives to every JSON column.
+    /// Returns the column if the constraint is exactly `json_valid(column)`, which MariaDB adds to every JSON
+    /// column.
     pub fn json_column(&self, edits: &Edits<'_, '_>) -> Option<String> {
         let at = self.expression.start;
         (self.expression.len() == 6 && edits.is(at + 1, &["json_valid"])).then(|| edits.name(at + 3))
     }
 
-    /// Whether a MySQL table has this constraint in place of the one in the definition of a MariaDB column.
+    /// Returns whether a MySQL table has this constraint in place of the one in the definition of a MariaDB column.
     pub fn belongs_to(&self, edits: &Edits<'_, '_>, column: &str) -> bool {
         let Some(suffix) = self.name.as_deref().and_then(suffix) else { return false };
         // CREATE TABLE ... LIKE numbers the constraints, and so did earlier releases.
@@ -62,7 +63,7 @@ impl Check {
     }
 }
 
-/// Finds the constraints that a statement defines.
+/// Finds the CHECK constraints that a statement defines.
 pub(super) fn find(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<Check> {
     let mut checks = Vec::new();
     for clause in &outline.clauses {
@@ -99,7 +100,7 @@ pub(super) fn remove_unsupported(edits: &mut Edits<'_, '_>, servers: &Servers, o
     for check in find(edits, outline) {
         match on_source {
             true => edits.omit(check.extent(), "CHECK constraints"),
-            // The source's rows may violate it.
+            // The source does not enforce the constraint, so its rows may violate it.
             false => edits.remove(check.extent()),
         }
     }
@@ -120,10 +121,12 @@ pub(super) fn between_families(
     }
 }
 
+/// Gives new CHECK constraints MySQL's names, moves them out of column definitions, and removes those that
+/// are not enforced.
 fn to_mariadb(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
     let mut number = existing.iter().filter_map(|name| suffix(name)?.parse::<u32>().ok()).max().unwrap_or(0);
     for check in find(edits, outline) {
-        // MySQL's own name, by which a later statement drops the constraint.
+        // Use the name that MySQL generates, because a later statement may drop the constraint by that name.
         let name = check.name.clone().or_else(|| {
             number = number.saturating_add(1);
             prefixed(&outline.table, &number.to_string())
@@ -137,6 +140,8 @@ fn to_mariadb(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String])
     }
 }
 
+/// Prefixes MariaDB's implicit constraint names with the table name, and moves constraints that use other
+/// columns out of column definitions.
 fn to_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
     let checks = find(edits, outline);
     let mut taken: Vec<String> =
@@ -161,7 +166,7 @@ fn to_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
     }
 }
 
-/// Gives a constraint a name. `moves` takes it out of its column's definition.
+/// Sets the name of a CHECK constraint. With `moves`, the column constraint becomes a table constraint.
 fn rewrite(edits: &mut Edits<'_, '_>, check: &Check, name: Option<&str>, moves: bool) {
     let head = name
         .map_or_else(|| "CHECK".to_owned(), |name| format!("CONSTRAINT {} CHECK", quote_identifier(name)));
@@ -184,7 +189,8 @@ fn rewrite(edits: &mut Edits<'_, '_>, check: &Check, name: Option<&str>, moves: 
     edits.remove(check.expression.end..check.range.end);
 }
 
-/// MySQL 8.0 prints `a REGEXP b` as `regexp_like(a,b)`, which MariaDB does not have.
+/// Rewrites `regexp_like(a,b)` as `a REGEXP b`. MySQL 8.0 prints the operator as that function, which MariaDB
+/// lacks.
 fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
     for at in expression.clone() {
         if !edits.is(at, &["regexp_like"]) {
@@ -201,17 +207,17 @@ fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
     }
 }
 
-/// Whether MariaDB has generated this name.
+/// Returns whether MariaDB has generated this name.
 pub(super) fn is_numbered(name: &str) -> bool {
     name.strip_prefix("CONSTRAINT_").is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-/// MySQL's form of a generated name, or `None` if it would be too long.
+/// Returns the constraint name `<table>_chk_<suffix>`, or `None` if it would be too long.
 pub(super) fn prefixed(table: &str, suffix: &str) -> Option<String> {
     Some(format!("{table}{INFIX}{suffix}")).filter(|name| name.chars().count() <= MAX_NAME_CHARS)
 }
 
-/// The part of a generated name that does not depend on the table's name.
+/// Returns the part of a generated constraint name after `_chk_`, which does not depend on the table's name.
 pub(super) fn suffix(name: &str) -> Option<&str> {
     name.rsplit_once(INFIX).map(|(_, suffix)| suffix)
 }

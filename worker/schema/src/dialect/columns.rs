@@ -1,4 +1,4 @@
-//! Column attributes.
+//! Translates column attributes.
 use super::{
     defaults,
     edits::Edits,

@@ -1,7 +1,7 @@
 //! Column defaults.
 //!
-//! MariaDB takes any expression as the default of any type. MySQL 8.0 needs parentheses around an expression, and around
-//! any default of a TEXT or BLOB column. MySQL 5.7 takes only literals and CURRENT_TIMESTAMP.
+//! MariaDB accepts any expression as the default of any type. MySQL 8.0 needs parentheses around an expression, and around
+//! any default of a TEXT or BLOB column. MySQL 5.7 accepts only literals and CURRENT_TIMESTAMP.
 use std::ops::Range;
 
 use super::{
@@ -27,7 +27,7 @@ const LARGE_OBJECTS: [&str; 19] = [
     "POINT", "LINESTRING", "POLYGON", "MULTIPOINT", "MULTILINESTRING", "MULTIPOLYGON", "GEOMETRYCOLLECTION", "GEOMCOLLECTION",
 ];
 
-/// Types that differ in the defaults that they take.
+/// Groups of column types that differ in the defaults that they accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TypeClass {
     LargeObject,
@@ -50,13 +50,14 @@ impl TypeClass {
     }
 }
 
-/// The tokens of a column's default, without the keyword.
+/// Returns the tokens of a column's default value, without the keyword DEFAULT.
 pub(super) fn default_of(edits: &Edits<'_, '_>, column: &ColumnClause) -> Option<Range<usize>> {
     const TAKE_DEFAULT: [&str; 4] = ["COLUMN_FORMAT", "STORAGE", "SERIAL", "COLLATE"];
     let is_keyword = |at: &usize| edits.is(*at, &["DEFAULT"]) && !edits.is_any(at - 1, &TAKE_DEFAULT);
     column.attributes.iter().copied().rfind(is_keyword).map(|keyword| value_from(edits, column, keyword + 1))
 }
 
+/// Returns the tokens from `start` up to the next attribute of the column.
 fn value_from(edits: &Edits<'_, '_>, column: &ColumnClause, start: usize) -> Range<usize> {
     let next = column.attributes.iter().copied().find(|at| *at > start && edits.is_any(*at, &ATTRIBUTES));
     start..next.unwrap_or(column.end).max(start)
@@ -68,7 +69,7 @@ pub(super) fn in_definition(edits: &mut Edits<'_, '_>, servers: &Servers, column
     let default = default_of(edits, column).filter(|value| !value.is_empty());
     if let Some(value) = default.clone() {
         match (class, now_digits(edits, &value)) {
-            // MariaDB replaces no precision, or one that is too high, with the column's.
+            // MariaDB uses the column's precision if the default has none or a higher one.
             (TypeClass::DateTime(own), Some(digits))
                 if servers.is_to_mysql() && (digits == 0 || digits >= own) =>
             {
@@ -159,7 +160,8 @@ fn is_blob(edits: &Edits<'_, '_>, column: &ColumnClause) -> bool {
     edits.is_any(column.name + 1, &["TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB"])
 }
 
-/// MariaDB would convert a string in the default of a BLOB to the table's character set.
+/// Rewrites the string default of a BLOB as a hexadecimal literal, because MariaDB would convert the string
+/// to the table's character set.
 fn string_as_bytes(edits: &mut Edits<'_, '_>, value: Range<usize>) {
     let text = match without_parens(edits, &value).as_slice() {
         [string] => string.string_value(),
@@ -174,6 +176,7 @@ fn string_as_bytes(edits: &mut Edits<'_, '_>, value: Range<usize>) {
     }
 }
 
+/// Adds or removes the parentheses around a default value, as the target requires.
 fn adapt_value(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {
     let is_plain = is_null(edits, &value) || (is_literal(edits, &value) && class != TypeClass::LargeObject);
     if !servers.target.has(Syntax::ExpressionDefaults) {
@@ -218,7 +221,8 @@ fn is_literal(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
     }
 }
 
-/// The fractional digits of a value that is CURRENT_TIMESTAMP or one of its synonyms.
+/// Returns the fractional digits of a value that is CURRENT_TIMESTAMP or a synonym, and `None` for any other
+/// value.
 fn now_digits(edits: &Edits<'_, '_>, value: &Range<usize>) -> Option<u64> {
     const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
     let tokens = without_parens(edits, value);

@@ -18,7 +18,7 @@ pub(super) struct Edits<'t, 'a> {
     pub sql: &'a str,
     pub tokens: &'t [Token<'a>],
     changes: BTreeMap<usize, Change>,
-    /// What the source's definition has and the target's will not, for the user.
+    /// Descriptions of the features that the target's definition loses, for warnings to the user.
     pub omitted: Vec<String>,
 }
 
@@ -33,12 +33,12 @@ impl<'t, 'a> Edits<'t, 'a> {
         cursor
     }
 
-    /// Whether these keywords begin at a token.
+    /// Returns whether these keywords begin at a token.
     pub fn is(&self, at: usize, words: &[&str]) -> bool {
         self.cursor(at).is_words(words)
     }
 
-    /// Whether a token is one of these keywords.
+    /// Returns whether a token is one of these keywords.
     pub fn is_any(&self, at: usize, words: &[&str]) -> bool {
         self.cursor(at).is_any_word(words)
     }
@@ -47,25 +47,26 @@ impl<'t, 'a> Edits<'t, 'a> {
         self.cursor(at).is_punct(punct)
     }
 
-    /// The identifier or string at a token, without quotes.
+    /// Returns the identifier or string at a token without its quotes, or an empty string for other tokens.
     pub fn name(&self, at: usize) -> String {
         let name = self.tokens.get(at).and_then(|token| token.identifier().or_else(|| token.string_value()));
         name.unwrap_or_default().into_owned()
     }
 
-    /// The index after the parenthesized group that opens at a token; the same index if no group opens there.
+    /// Returns the index after the parenthesised group that opens at token `at`, or `at` if no group opens
+    /// there.
     pub fn after_parens(&self, at: usize) -> usize {
         let mut cursor = self.cursor(at);
         cursor.skip_parens();
         cursor.index()
     }
 
-    /// The index of the value of the option `NAME [=] value` that begins at a token.
+    /// Returns the index of the value of the option `NAME [=] value` that starts at token `option`.
     pub fn value_of(&self, option: usize) -> usize {
         option + 1 + usize::from(self.is_punct(option + 1, '='))
     }
 
-    /// The tokens of a range that are outside parentheses.
+    /// Returns the indexes of the tokens in a range that are outside parentheses.
     pub fn top_level(&self, range: Range<usize>) -> Vec<usize> {
         let (mut found, mut at) = (Vec::new(), range.start);
         while at < range.end.min(self.tokens.len()) {
@@ -110,7 +111,7 @@ impl<'t, 'a> Edits<'t, 'a> {
         self.changes.get(&at).is_some_and(|change| change.text.as_deref() == Some(""))
     }
 
-    /// Whether a token is this character and has not been replaced.
+    /// Returns whether a token is this character and has not been replaced.
     fn keeps(&self, at: usize, punct: char) -> bool {
         self.is_punct(at, punct) && self.changes.get(&at).is_none_or(|change| change.text.is_none())
     }
@@ -137,12 +138,12 @@ impl<'t, 'a> Edits<'t, 'a> {
         }
     }
 
-    /// Whether a clause begins here that follows the last clause of an ALTER TABLE without a comma.
+    /// Returns whether a clause begins here that follows the last clause of an ALTER TABLE without a comma.
     pub fn is_partitioning(&self, at: usize) -> bool {
         self.is(at, &["PARTITION", "BY"]) || self.is(at, &["REMOVE", "PARTITIONING"])
     }
 
-    /// The text of some tokens, with the changes so far.
+    /// Returns the text of a range of tokens, with the edits applied.
     pub fn text(&self, range: Range<usize>) -> String {
         let mut out = String::new();
         let mut follows_change = false;
@@ -167,7 +168,7 @@ impl<'t, 'a> Edits<'t, 'a> {
         out
     }
 
-    /// The edited statement, or `None` if nothing was changed.
+    /// Returns the edited statement, or `None` if nothing was changed.
     pub fn finish(&self) -> Option<String> {
         let (first, last) = (self.tokens.first()?, self.tokens.last()?);
         (!self.changes.is_empty()).then(|| {

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::lex::TokenKind;
 
-/// The tokens of the expressions that follow one of these keywords.
+/// Returns the token indexes of the parenthesised expressions that follow one of `keywords`.
 fn tokens_of_expressions(edits: &Edits<'_, '_>, keywords: &[&str]) -> Vec<usize> {
     let (mut found, mut at) = (Vec::new(), 0);
     while at < edits.tokens.len() {
@@ -20,8 +20,10 @@ fn tokens_of_expressions(edits: &Edits<'_, '_>, keywords: &[&str]) -> Vec<usize>
     found
 }
 
-/// MariaDB stores an expression as text, and does not escape a literal correctly that has a character set introducer:
-/// `_utf8mb4'é'` becomes `'xC3xA9'`. MySQL 8.0 prints an introducer before every literal.
+/// Removes the character set introducers that a MariaDB target would mishandle.
+///
+/// MariaDB stores an expression as text and escapes a literal with an introducer incorrectly: `_utf8mb4'é'`
+/// becomes `'xC3xA9'`. MySQL 8.0 prints an introducer before every literal.
 pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     if !servers.is_to_mariadb() {
         return;
@@ -50,8 +52,10 @@ pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     }
 }
 
-/// MySQL 5.7 parses a generated column again in the character set of whichever session opens the table. The sessions that
-/// write rows are binary, so `UPPER(CONCAT('a', n))` would return lowercase letters.
+/// Adds `_utf8mb4` to the string literals in generated columns for a MySQL 5.7 target.
+///
+/// MySQL 5.7 parses a generated column again in the character set of the session that opens the table. The
+/// sessions that write rows are binary, so `UPPER(CONCAT('a', n))` would return lower-case letters.
 pub(super) fn add_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     const NO_INTRODUCER_AFTER: [&str; 7] =
         ["DATE", "TIME", "TIMESTAMP", "COLLATE", "CHARSET", "SET", "USING"];

@@ -51,8 +51,9 @@ pub(super) fn in_statement(edits: &mut Edits<'_, '_>, servers: &Servers) {
     }
 }
 
+/// Translates DESC and the visibility of one index.
 fn definition(edits: &mut Edits<'_, '_>, servers: &Servers, range: Range<usize>) {
-    // The source has built an ascending index.
+    // A source without descending indexes ignored DESC and built an ascending index.
     for at in range.clone().filter(|_| !servers.source.has(Syntax::DescendingIndexes)) {
         if edits.is(at, &["DESC"]) {
             edits.remove(at..at + 1);

@@ -1,7 +1,8 @@
 //! Translates DDL between server families and versions.
 //!
-//! A statement is edited token by token and never printed again, so whatever no rule knows reaches the target as the
-//! source had it. A clause is removed only if it has no effect on the source, or none on stored values.
+//! A statement is edited token by token rather than regenerated, so text that no rule matches reaches the
+//! target unchanged. A clause is removed only if it has no effect on the source or does not affect stored
+//! values.
 
 mod alter;
 mod checks;

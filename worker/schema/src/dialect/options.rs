@@ -1,4 +1,4 @@
-//! Options of tables and databases. They say how a server stores the rows, not which values the rows have.
+//! Translates the options of tables and databases. They affect how rows are stored, not their values.
 use super::{
     edits::Edits,
     outline::Outline,
@@ -47,6 +47,8 @@ pub(super) fn in_table(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &O
     }
 }
 
+/// Removes the TABLESPACE option at token `at` if the source ignored it or the target cannot use the
+/// tablespace.
 fn tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
     let option = at..edits.value_of(at) + 1;
     let name = edits.name(option.end - 1);

@@ -27,12 +27,12 @@ pub(super) struct ColumnClause {
 }
 
 impl ColumnClause {
-    /// The first attribute that is one of these keywords.
+    /// Returns the token index of the first attribute that is one of these keywords.
     pub fn find(&self, edits: &Edits<'_, '_>, words: &[&str]) -> Option<usize> {
         self.attributes.iter().copied().find(|at| edits.is_any(*at, words))
     }
 
-    /// The tokens of `NULL` or `NOT NULL`.
+    /// Returns the tokens of the `NULL` or `NOT NULL` attribute.
     pub fn nullability(&self, edits: &Edits<'_, '_>) -> Option<Range<usize>> {
         let is_attribute = |at: &usize| edits.is(*at, &["NULL"]) && !edits.is(at - 1, &["DEFAULT"]);
         let null = self.attributes.iter().copied().rfind(is_attribute)?;
@@ -61,7 +61,8 @@ pub(super) struct Outline {
 }
 
 impl Outline {
-    /// Returns `None` for any other statement.
+    /// Locates the clauses and columns of a CREATE TABLE or ALTER TABLE. Returns `None` for any other
+    /// statement.
     pub fn of(edits: &Edits<'_, '_>) -> Option<Self> {
         let mut c = edits.cursor(0);
         let creates = c.eat_word("CREATE");
@@ -104,12 +105,12 @@ impl Outline {
         self.columns.iter().find(|column| same_name(&edits.name(column.name), name))
     }
 
-    /// The column that a clause defines.
+    /// Returns the column that a clause defines.
     pub fn column_of(&self, clause: &Clause) -> Option<&ColumnClause> {
         self.columns.iter().find(|column| column.clause.range == clause.range)
     }
 
-    /// The tokens outside parentheses that may be table options.
+    /// Returns the indexes of the tokens outside parentheses that may be table options.
     pub fn options(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
         const VERBS: [&str; 7] = ["ADD", "DROP", "MODIFY", "CHANGE", "ALTER", "RENAME", "ORDER"];
         if self.creates {
@@ -120,13 +121,13 @@ impl Outline {
     }
 }
 
-/// The elements of the parenthesized list that opens at a token.
+/// Returns the elements of the parenthesised list that opens at token `open`.
 fn elements(edits: &Edits<'_, '_>, open: usize) -> Vec<Clause> {
     let inner = open + 1..edits.after_parens(open).saturating_sub(1);
     split(edits, inner).into_iter().map(|range| Clause { range, listed: true }).collect()
 }
 
-/// Splits a range at its commas. It ends early where the partitioning begins.
+/// Splits a range of tokens at its top-level commas, and stops at a partitioning clause.
 fn split(edits: &Edits<'_, '_>, range: Range<usize>) -> Vec<Range<usize>> {
     let (mut items, mut start, mut end) = (Vec::new(), range.start, range.end);
     for at in edits.top_level(range) {
@@ -144,6 +145,7 @@ fn split(edits: &Edits<'_, '_>, range: Range<usize>) -> Vec<Range<usize>> {
     items
 }
 
+/// Locates the parts of the column definition whose name is the token at index `name`.
 fn column(edits: &Edits<'_, '_>, clauses: &[Clause], name: usize) -> Option<ColumnClause> {
     // The elements of `ADD (...)` come before the clause that holds them.
     let clause = clauses.iter().find(|clause| clause.range.contains(&name))?.clone();

@@ -24,7 +24,7 @@ pub(super) enum Syntax {
     InvisibleColumns,
     /// MySQL's INVISIBLE indexes and MariaDB's IGNORED indexes.
     InvisibleIndexes,
-    /// DESC in an index, with an effect.
+    /// DESC in an index is honoured rather than ignored.
     DescendingIndexes,
     Srid,
     /// A literal in a generated column keeps the character set of the session that defined it.

@@ -22,18 +22,18 @@ use crate::unnamed::{Unnamed, charset_name};
 pub struct Dialect {
     /// The versions of the servers. [`Dialect::between`] assumes the newest ones.
     pub servers: Servers,
-    /// Of the target; empty: nothing is known, and nothing replaced.
+    /// The collations of the target. If the set is empty, they are unknown and no collation is replaced.
     collations: Arc<KnownCollations>,
-    /// A character set without a collation has another one at the target than in MySQL and MariaDB.
+    /// Whether the default collations of the target's character sets differ from those of MySQL and MariaDB.
     pub other_defaults: bool,
-    /// The target has other ways to execute an ALTER TABLE than InnoDB.
+    /// Whether the target's ALTER TABLE algorithms differ from InnoDB's.
     pub other_algorithms: bool,
     /// The target does not know the type names that MySQL prints since 8.0.
     pub old_type_names: bool,
 }
 
 impl Dialect {
-    /// From a source to a target with these collations.
+    /// Creates the translation between two server families, for a target that has `collations`.
     pub fn between(source: Flavor, target: Flavor, collations: KnownCollations) -> Self {
         Dialect {
             servers: Servers {
@@ -49,12 +49,13 @@ impl Dialect {
         }
     }
 
-    /// Both ends are of one family.
+    /// Returns whether the source and the target belong to the same server family.
     pub fn is_same(&self) -> bool {
         self.servers.source.flavor() == self.servers.target.flavor()
     }
 
-    /// What stands for a collation at the target, and whether its rules are others; `None` where the name can stay.
+    /// Returns the target's replacement for a collation, and whether its comparison rules differ. Returns
+    /// `None` if the name is not replaced.
     fn collation(&self, name: &str) -> Option<(&str, bool)> {
         match self.collations.same(name) {
             Some(own) => (!own.eq_ignore_ascii_case(name)).then_some((own, false)),
@@ -62,7 +63,7 @@ impl Dialect {
         }
     }
 
-    /// Types that MySQL prints by names of its own.
+    /// Returns the type names that the source prints and the target lacks, each with its replacement.
     fn types(&self) -> &'static [(&'static str, &'static str)] {
         match (self.servers.source.flavor(), self.old_type_names) {
             (Flavor::MySql, true) => &[("geomcollection", "geometrycollection")],
@@ -70,7 +71,7 @@ impl Dialect {
         }
     }
 
-    /// From MySQL to MariaDB.
+    /// Returns whether the source is MySQL and the target is MariaDB.
     pub fn is_to_mariadb(&self) -> bool {
         self.servers.is_to_mariadb()
     }
@@ -107,7 +108,7 @@ impl Dialect {
         edits.finish().map_or(Cow::Borrowed(sql), Cow::Owned)
     }
 
-    /// Whether [`Self::adapt_to_table`] can change a statement, so that the target's definition is worth a query.
+    /// Returns whether [`Self::adapt_to_table`] can change a statement, so that the target's definition is worth a query.
     pub fn depends_on_table(&self, sql: &str) -> bool {
         let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
         let edits = Edits::new(sql, &tokens);
@@ -142,7 +143,7 @@ impl Dialect {
         columns::refusal(&edits, &self.servers, &Outline::of(&edits)?)
     }
 
-    /// The same for an ALTER TABLE and the target's SHOW CREATE TABLE.
+    /// Explains why an ALTER TABLE must not run on the target's table, whose SHOW CREATE TABLE is `create`.
     pub fn refusal_for_table(&self, sql: &str, create: &str) -> Option<String> {
         let (tokens, printed) =
             (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
@@ -153,16 +154,17 @@ impl Dialect {
         )
     }
 
-    /// A statement that has to follow the session's `SET sql_mode`. NO_ZERO_DATE would reject the zero default that
-    /// [`Self::adapt`] gives to TIMESTAMP columns, in every later ALTER TABLE too.
+    /// Returns the statement, if any, that must follow the session's `SET sql_mode`. NO_ZERO_DATE would
+    /// reject the zero default that [`Self::adapt`] adds to TIMESTAMP columns, also in every later ALTER
+    /// TABLE.
     pub fn session_setting(&self) -> Option<&'static str> {
         self.servers
             .implicit_timestamps
             .then_some("SET sql_mode = REPLACE(@@SESSION.sql_mode, 'NO_ZERO_DATE', '')")
     }
 
-    /// The names of a source table's constraints that must be unique in the database on the target, but only in the
-    /// table on the source.
+    /// Returns the names of a source table's constraints that must be unique per database on the target, but
+    /// only per table on the source.
     pub fn database_wide_names(&self, create: &str) -> Vec<String> {
         let Servers { source, target, .. } = self.servers;
         let differ = self.servers.is_to_mysql() && source.has(Syntax::Checks) && target.has(Syntax::Checks);
@@ -176,9 +178,11 @@ impl Dialect {
         checks.into_iter().filter_map(|check| check.name).filter(|name| !checks::is_numbered(name)).collect()
     }
 
-    /// Replaces what the target does not know by what has the same effect there: collations, type names, operators, ways to execute
-    /// an ALTER TABLE. Each collation whose rules are others is reported to `replaced` with what it has become. Comments and literals stay
-    /// untouched. Text as [`crate::ddl::DdlStatement::canonical`] gives it.
+    /// Replaces the collations, type names, operators and ALTER TABLE algorithms that the target lacks with
+    /// equivalents.
+    ///
+    /// `replaced` receives the old and the new name of each collation whose replacement has different rules.
+    /// Comments and literals are unchanged. `sql` must come from [`crate::ddl::DdlStatement::canonical`].
     pub fn translate<'s>(&self, sql: &'s str, replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
         let default = |charset: &str| {
             let differs = is_charset(charset) && (self.other_defaults || self.lacks(charset));
@@ -196,6 +200,8 @@ impl Dialect {
         self.collations.charset(charset).is_some_and(|own| normalise_charset(own) != charset)
     }
 
+    /// Replaces the character sets, collations, type names, JSON operators and ALTER TABLE hints that the
+    /// target lacks.
     fn replace_words<'s>(&self, sql: &'s str, mut replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
         let mut changes: Vec<(usize, usize, String)> = Vec::new();
@@ -211,8 +217,8 @@ impl Dialect {
             }
             let to = match collation_name(&tokens[..index], token) {
                 Some(name) => {
-                    let Some((to, others)) = self.collation(&name) else { continue };
-                    if others {
+                    let Some((to, rules_differ)) = self.collation(&name) else { continue };
+                    if rules_differ {
                         replaced(&name, to);
                     }
                     to
@@ -245,49 +251,50 @@ impl Dialect {
         Cow::Owned(out)
     }
 
-    /// `ALGORITHM` and `LOCK` say how a statement is executed, which each server decides for itself. InnoDB of MySQL makes several
-    /// FULLTEXT keys in one statement only with a copy of the table, MariaDB a further foreign key without a name.
+    /// Returns the text edits that let the target choose `ALGORITHM` and `LOCK`, or that force a table copy.
+    /// MySQL's InnoDB needs a copy to add several FULLTEXT indexes at once, and MariaDB to add another
+    /// unnamed foreign key.
     fn ways_to_alter(&self, tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
         let added =
             |what: &str| tokens.windows(2).filter(|t| t[0].is_word("ADD") && t[1].is_word(what)).count();
-        let copies = match self.servers.target.flavor() {
+        let needs_copy = match self.servers.target.flavor() {
             Flavor::MySql => added("FULLTEXT") > 1 && !self.other_algorithms,
-            // It gives a second key without a name the name of the first.
+            // Without a copy, MariaDB assigns the name of the first unnamed foreign key to the second.
             Flavor::MariaDb => added("FOREIGN") > 0,
         };
-        if self.servers.source == self.servers.target && !copies && !self.other_algorithms {
+        if self.servers.source == self.servers.target && !needs_copy && !self.other_algorithms {
             return Vec::new();
         }
-        let (mut changes, mut said, mut depth) = (Vec::new(), false, 0_u32);
+        let (mut changes, mut has_algorithm, mut depth) = (Vec::new(), false, 0_u32);
         for (index, token) in tokens.iter().enumerate() {
             match token.kind {
                 TokenKind::Punct('(') => depth += 1,
                 TokenKind::Punct(')') => depth = depth.saturating_sub(1),
                 _ => {}
             }
-            let way = token.is_word("ALGORITHM");
-            // That of PARTITION BY KEY is a number.
+            let is_algorithm = token.is_word("ALGORITHM");
+            // The ALGORITHM of PARTITION BY KEY is a number and must be kept.
             let value =
                 tokens[index + 1..].iter().find(|t| !t.is_punct('=')).filter(|t| t.kind == TokenKind::Word);
-            let Some(value) = value.filter(|_| depth == 0 && (way || token.is_word("LOCK"))) else {
+            let Some(value) = value.filter(|_| depth == 0 && (is_algorithm || token.is_word("LOCK"))) else {
                 continue;
             };
-            said |= way;
-            let other = if way && copies { "COPY" } else { "DEFAULT" };
-            if !value.is_word("COPY") || !way {
-                changes.push((value.start, value.end, other.to_owned()));
+            has_algorithm |= is_algorithm;
+            let replacement = if is_algorithm && needs_copy { "COPY" } else { "DEFAULT" };
+            if !value.is_word("COPY") || !is_algorithm {
+                changes.push((value.start, value.end, replacement.to_owned()));
             }
         }
-        // Partitions come last.
+        // Nothing can be appended after a partitioning clause.
         let partitions = tokens.windows(2).any(|t| t[0].is_word("PARTITION") && t[1].is_word("BY"));
-        if let Some(last) = tokens.last().filter(|_| copies && !said && !partitions) {
+        if let Some(last) = tokens.last().filter(|_| needs_copy && !has_algorithm && !partitions) {
             changes.push((last.end, last.end, ", ALGORITHM=COPY".to_owned()));
         }
         changes
     }
 }
 
-/// `column->'path'` and `column->>'path'` as the functions that they stand for.
+/// Returns the text edits that replace `column->'path'` and `column->>'path'` with the equivalent functions.
 fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
     let mut changes = Vec::new();
     for (index, token) in tokens.iter().enumerate().skip(1) {
@@ -296,7 +303,7 @@ fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
         let operand = tokens.get(index + 2 + usize::from(unquotes)..).filter(|_| arrow).unwrap_or_default();
         let path = operand.iter().find(|t| t.kind != TokenKind::Introducer);
         let Some(path) = path.filter(|t| matches!(t.kind, TokenKind::Str { .. })) else { continue };
-        // `table`.`column`
+        // The column name may be qualified.
         let mut first = index - 1;
         while first >= 2 && tokens[first - 1].is_punct('.') {
             first -= 2;
@@ -312,7 +319,7 @@ fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
     changes
 }
 
-/// What the token names if it can be a collation: after COLLATE, as a word or in quotes.
+/// Returns the collation name in `token` if the preceding tokens end in `COLLATE [=]`.
 fn collation_name<'a>(before: &[Token<'a>], token: &Token<'a>) -> Option<Cow<'a, str>> {
     let mut before = before.iter().rev().skip_while(|t| t.is_punct('='));
     if !before.next()?.is_word("COLLATE") {
@@ -360,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn each_server_alters_a_table_in_its_own_way() {
+    fn algorithm_and_lock_are_adapted_to_the_target() {
         let (maria, mysql) = (Flavor::MariaDb, Flavor::MySql);
         let sql =
             "ALTER TABLE `t` ADD `a` INT, ALGORITHM=NOCOPY, LOCK = NONE PARTITION BY KEY ALGORITHM = 2 (`a`)";
@@ -370,8 +377,11 @@ mod tests {
         let two = "ALTER TABLE `t` ADD FULLTEXT KEY (`a`), ADD FULLTEXT (`b`)";
         for source in [maria, mysql] {
             assert_eq!(translated(source, mysql, two), format!("{two}, ALGORITHM=COPY"));
-            let said = format!("{two}, ALGORITHM=INPLACE, LOCK=NONE");
-            assert_eq!(translated(source, mysql, &said), format!("{two}, ALGORITHM=COPY, LOCK=DEFAULT"));
+            let with_hints = format!("{two}, ALGORITHM=INPLACE, LOCK=NONE");
+            assert_eq!(
+                translated(source, mysql, &with_hints),
+                format!("{two}, ALGORITHM=COPY, LOCK=DEFAULT")
+            );
         }
         assert_eq!(translated(mysql, maria, two), two);
         let key = "ALTER TABLE `t` ADD FOREIGN KEY (`a`) REFERENCES `p` (`id`)";

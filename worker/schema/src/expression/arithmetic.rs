@@ -1,16 +1,17 @@
-//! Numbers computed of numbers, with the limits of the servers' types.
+//! Arithmetic with the range limits of the servers' numeric types.
 use super::number::Exact;
 use super::scalar::{DAMAGED, Scalar};
 use super::tree::Arithmetic;
 
-/// How the servers compute.
+/// The type in which the servers perform an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
-    /// In BIGINT, or BIGINT UNSIGNED.
+    /// BIGINT or BIGINT UNSIGNED.
     Int {
         unsigned: bool,
     },
-    /// In DECIMAL, with so many digits behind the point on each side (as many on both but for products); all fit.
+    /// DECIMAL, with the scale of each operand. The scales are equal except in a multiplication, and no
+    /// digits are lost.
     Decimal {
         scales: [usize; 2],
     },
@@ -18,36 +19,38 @@ pub(super) enum Form {
 }
 
 const RANGE: &str =
-    "the result is out of the range of BIGINT (or BIGINT UNSIGNED), which is an error at the source too";
-const DOUBLE_RANGE: &str = "the result is out of the range of DOUBLE, which is an error at the source too";
-const NEGATIVE_ZERO: &str = "MariaDB has a DECIMAL below zero for it, MySQL zero";
+    "the result is out of the range of BIGINT (or BIGINT UNSIGNED), which is also an error on the source";
+const DOUBLE_RANGE: &str = "the result is out of the range of DOUBLE, which is also an error on the source";
+const NEGATIVE_ZERO: &str =
+    "the result is a negative DECIMAL zero, which is less than zero in MariaDB but not in MySQL";
 const DIGITS: &str = "the result has too many digits";
 
 type Value = Result<Scalar<'static>, &'static str>;
 
-/// One result of two numbers, none of which is NULL.
-pub(super) fn compute(what: Arithmetic, form: Form, a: &Scalar<'_>, b: &Scalar<'_>) -> Value {
+/// Applies an arithmetic operator to two non-NULL numbers. Fails if the result is out of range or differs
+/// between servers.
+pub(super) fn compute(operator: Arithmetic, form: Form, a: &Scalar<'_>, b: &Scalar<'_>) -> Value {
     match form {
         Form::Int { unsigned } => {
-            match whole(what, units(a, 0)?, units(b, 0)?)? {
-                // (MySQL 9.7 takes the least BIGINT for out of range there.)
-                Some(n) if what == Arithmetic::Divide && n == i128::from(i64::MIN) => Err(RANGE),
+            match whole(operator, units(a, 0)?, units(b, 0)?)? {
+                // MySQL 9.7 reports the minimum BIGINT as out of range when it results from DIV.
+                Some(n) if operator == Arithmetic::Divide && n == i128::from(i64::MIN) => Err(RANGE),
                 Some(n) => in_range(n, unsigned),
                 None => Ok(Scalar::Null),
             }
         }
         Form::Decimal { scales: [scale, other] } => {
             let (a, b) = (units(a, scale)?, units(b, other)?);
-            let Some(n) = whole(what, a, b)? else { return Ok(Scalar::Null) };
-            if what == Arithmetic::Remainder && n == 0 && a < 0 {
+            let Some(n) = whole(operator, a, b)? else { return Ok(Scalar::Null) };
+            if operator == Arithmetic::Remainder && n == 0 && a < 0 {
                 return Err(NEGATIVE_ZERO);
             }
-            let scale = if what == Arithmetic::Multiply { scale + other } else { scale };
+            let scale = if operator == Arithmetic::Multiply { scale + other } else { scale };
             decimal(n, scale)
         }
         Form::Double => {
             let (a, b) = (a.double()?, b.double()?);
-            double(match what {
+            double(match operator {
                 Arithmetic::Add => a + b,
                 Arithmetic::Subtract => a - b,
                 Arithmetic::Multiply => a * b,
@@ -59,9 +62,9 @@ pub(super) fn compute(what: Arithmetic, form: Form, a: &Scalar<'_>, b: &Scalar<'
     }
 }
 
-/// NULL for a division by zero.
-fn whole(what: Arithmetic, a: i128, b: i128) -> Result<Option<i128>, &'static str> {
-    let result = match what {
+/// Applies an operator to two integers. Returns `None`, which stands for NULL, for a division by zero.
+fn whole(operator: Arithmetic, a: i128, b: i128) -> Result<Option<i128>, &'static str> {
+    let result = match operator {
         Arithmetic::Add => a.checked_add(b),
         Arithmetic::Subtract => a.checked_sub(b),
         Arithmetic::Multiply => a.checked_mul(b),
@@ -72,8 +75,9 @@ fn whole(what: Arithmetic, a: i128, b: i128) -> Result<Option<i128>, &'static st
     result.map(Some).ok_or(RANGE)
 }
 
-fn units(of: &Scalar<'_>, scale: usize) -> Result<i128, &'static str> {
-    match of {
+/// Returns the exact number `value` multiplied by 10 to the power of `scale`.
+fn units(value: &Scalar<'_>, scale: usize) -> Result<i128, &'static str> {
+    match value {
         Scalar::Int(n) if scale == 0 => Ok(*n),
         other => other.exact()?.units(scale).ok_or(DIGITS),
     }
@@ -84,8 +88,9 @@ fn in_range(n: i128, unsigned: bool) -> Value {
     if fits { Ok(Scalar::Int(n)) } else { Err(RANGE) }
 }
 
+/// Returns the DECIMAL that is `units` divided by 10 to the power of `scale`.
 fn decimal(units: i128, scale: usize) -> Value {
-    // Zeros at the end are no digits of the value.
+    // Trailing zeros do not count towards the limit on digits.
     let (mut units, mut scale) = (units, scale);
     while scale > 0 && units % 10 == 0 {
         (units, scale) = (units / 10, scale - 1);
@@ -97,35 +102,35 @@ fn double(x: f64) -> Value {
     if x.is_finite() { Ok(Scalar::Double(x)) } else { Err(DOUBLE_RANGE) }
 }
 
-/// Of a number that is not NULL.
-pub(super) fn absolute(form: Form, of: &Scalar<'_>) -> Value {
+/// Returns the absolute value of a non-NULL number.
+pub(super) fn absolute(form: Form, value: &Scalar<'_>) -> Value {
     match form {
-        Form::Int { unsigned } => in_range(units(of, 0)?.abs(), unsigned),
-        Form::Decimal { .. } => Ok(Scalar::Exact(of.exact()?.absolute())),
-        Form::Double => double(of.double()?.abs()),
+        Form::Int { unsigned } => in_range(units(value, 0)?.abs(), unsigned),
+        Form::Decimal { .. } => Ok(Scalar::Exact(value.exact()?.absolute())),
+        Form::Double => double(value.double()?.abs()),
     }
 }
 
-/// Where digits behind the point go.
+/// The direction in which a number is rounded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rounding {
     Down,
     Up,
-    /// To the nearest with so many digits; a half goes away from zero.
+    /// To the nearest number with this many decimal places, with halves rounded away from zero.
     Nearest(usize),
 }
 
-/// Of an exact number of at most 38 digits that is not NULL.
-pub(super) fn rounded(how: Rounding, of: &Scalar<'_>) -> Value {
-    let n = of.exact()?;
+/// Rounds a non-NULL exact number of at most 38 digits.
+pub(super) fn rounded(rounding: Rounding, value: &Scalar<'_>) -> Value {
+    let n = value.exact()?;
     let scale = n.scale();
-    let kept = if let Rounding::Nearest(digits) = how { digits } else { 0 };
+    let kept = if let Rounding::Nearest(digits) = rounding { digits } else { 0 };
     let units = n.units(scale).ok_or(DIGITS)?;
     let Some(dropped) = scale.checked_sub(kept).filter(|d| *d > 0) else { return decimal(units, scale) };
     let unit = u32::try_from(dropped).ok().and_then(|d| 10_i128.checked_pow(d)).ok_or(DIGITS)?;
     let down = units.div_euclid(unit);
     let rest = units.rem_euclid(unit);
-    let up = match how {
+    let up = match rounding {
         Rounding::Down => false,
         Rounding::Up => rest > 0,
         Rounding::Nearest(_) => {

@@ -1,4 +1,4 @@
-//! An expression about the columns of one table.
+//! Binds a parsed expression to the columns of a table and checks its types.
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use super::operation::Operation;
 use super::scalar::Scalar;
 use super::tree::{Is, Kind, Logic, Op, Tree};
 
-/// An expression that is ready to be asked for rows of one table.
+/// An expression that can be evaluated for the rows of one table.
 #[derive(Debug, Clone)]
 pub struct BoundExpression {
     root: Node,
     clock: Arc<Clock>,
     asks_time: bool,
-    /// Bytes of the text in which it asks for local time.
+    /// The byte ranges of the calls that use the current local time.
     local: Vec<Range<usize>>,
 }
 
@@ -30,50 +30,52 @@ impl BoundExpression {
     pub(super) fn new(text: &str, tree: &Tree, table: &TableModel) -> Result<Self, ExpressionError> {
         let binder = Binder { text, table, clock: Arc::default(), local: RefCell::default() };
         if matches!(tree.kind, Kind::Column(_) | Kind::Number(_) | Kind::Text(_) | Kind::Null) {
-            let what = "the expression is neither true nor false; compare it with a literal".to_owned();
+            let what = "the expression is not a condition; compare the value with a literal".to_owned();
             return Err(ExpressionError { at: tree.start, what });
         }
         let root = binder.truth(tree)?;
-        // Each `NOW()` holds it too.
+        // Every `NOW()` node holds a reference to the clock.
         let asks_time = Arc::strong_count(&binder.clock) > 1;
         Ok(Self { root, clock: binder.clock, asks_time, local: binder.local.into_inner() })
     }
 
-    /// It has `NOW()` in it: [`Self::set_now`] has to come before each change.
+    /// Returns whether the expression uses `NOW()`. If so, call [`Self::set_now`] before each row change.
     pub fn asks_time(&self) -> bool {
         self.asks_time
     }
 
-    /// The moment of the next change in seconds since 1970, and what local time is ahead of it in seconds.
-    pub fn set_now(&self, utc: i64, ahead: i64) {
-        self.clock.set(utc, ahead);
+    /// Sets `NOW()` for the next row change, from a Unix timestamp and the offset of local time from UTC in
+    /// seconds.
+    pub fn set_now(&self, utc: i64, utc_offset: i64) {
+        self.clock.set(utc, utc_offset);
     }
 
-    /// Where its text asks for local time, first place first.
+    /// Returns the byte ranges of the calls that use the current local time, in order.
     pub fn local_times(&self) -> &[Range<usize>] {
         &self.local
     }
 
-    /// Whether the expression is true for a row; NULL is not true.
+    /// Returns whether the expression is true for a row. NULL is not true.
     ///
     /// # Errors
-    /// The part that can't be decided exactly.
+    /// Fails if a subexpression cannot be evaluated exactly as on the source.
     pub fn is_true(&self, row: RowImage<'_, '_>) -> Result<bool, EvaluationError> {
         Ok(self.value(row)? == Some(true))
     }
 
-    /// True, false, or NULL.
+    /// Evaluates the condition for a row. `None` stands for NULL.
     ///
     /// # Errors
-    /// The part that can't be decided exactly.
+    /// Fails if a subexpression cannot be evaluated exactly as on the source.
     pub fn value(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
         self.root.truth(row)
     }
 }
 
-/// A part of the expression, and what its values are.
+/// A bound subexpression and its type.
 pub(super) type Bound = Result<(Node, Sort), ExpressionError>;
 
+/// Converts a syntax tree to nodes that can be evaluated for the rows of `table`.
 pub(super) struct Binder<'a> {
     text: &'a str,
     table: &'a TableModel,
@@ -90,23 +92,29 @@ impl Binder<'_> {
         Err(ExpressionError { at: tree.start, what })
     }
 
-    /// Something that is used as a truth value.
+    /// Binds a subexpression that is used as a condition. It must be numeric or NULL.
     pub(super) fn truth(&self, tree: &Tree) -> Result<Node, ExpressionError> {
         match self.node(tree)? {
             (node, sort) if sort.is_number() || sort == Sort::Null => Ok(node),
-            _ => Self::fail(tree, format!("`{}` is neither true nor false; compare it", self.part(tree))),
+            _ => {
+                Self::fail(tree, format!("`{}` is not a condition; compare it with a value", self.part(tree)))
+            }
         }
     }
 
+    /// Resolves the columns of a subexpression and determines its type.
     pub(super) fn node(&self, tree: &Tree) -> Result<(Node, Sort), ExpressionError> {
         let truth = |node| Ok((node, Sort::Int { unsigned: false, digits: 1 }));
         match &tree.kind {
             Kind::Column(name) => self.column(tree, name),
             Kind::Number(text) => match Exact::parse(text.as_bytes()) {
                 Some(n) => Ok((Node::Literal(Scalar::Exact(n.clone())), Sort::Number(n))),
-                None => Self::fail(tree, format!("the number {text} is not supported; write its digits")),
+                None => Self::fail(
+                    tree,
+                    format!("the number {text} is not supported; write it in plain decimal notation"),
+                ),
             },
-            // (What it is depends on the other side.)
+            // The value of a string literal depends on the type of the other operand.
             Kind::Text(text) => Ok((Node::Literal(Scalar::Null), Sort::Literal(text.clone()))),
             Kind::Arithmetic(what, left, right) => self.arithmetic(tree, *what, left, right),
             Kind::Minus(of) => self.minus(tree, of),
@@ -140,12 +148,12 @@ impl Binder<'_> {
                         (_, Sort::Literal(_)) if !takes_strings(&node, &sort) => {
                             return Self::fail(
                                 item,
-                                "a string literal is compared with columns only".to_owned(),
+                                "a string literal can only be compared with a column".to_owned(),
                             );
                         }
                         (_, Sort::Literal(text)) => literal(&sort, &text).map(|(how, l)| (how, scalar(l))),
                         (Node::Literal(number), of) => pair(&sort, &of).map(|how| (how, number)),
-                        _ => return Self::fail(item, "lists and ranges are of literals".to_owned()),
+                        _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
                     }
                     .map_err(|what| ExpressionError { at: item.start, what })?;
                     literals.push((how, literal));
@@ -157,13 +165,18 @@ impl Binder<'_> {
                 let fail = |what| ExpressionError { at: tree.start, what };
                 let (node, sort) = match (self.node(of)?, &of.kind) {
                     (found, Kind::Column(_) | Kind::Call(..)) => found,
-                    _ => return Self::fail(of, "only a column is compared with a pattern".to_owned()),
+                    _ => {
+                        return Self::fail(
+                            of,
+                            "the left side of LIKE must be a column or a function call".to_owned(),
+                        );
+                    }
                 };
                 if !matches!(sort, Sort::Text { .. } | Sort::Bytes(_)) {
-                    return Self::fail(of, "only a string is compared with a pattern".to_owned());
+                    return Self::fail(of, "the left side of LIKE must be a string".to_owned());
                 }
                 let (How::Text(collation), _) = literal(&sort, pattern).map_err(fail)? else {
-                    return Self::fail(of, "only a string is compared with a pattern".to_owned());
+                    return Self::fail(of, "the left side of LIKE must be a string".to_owned());
                 };
                 let pattern = Pattern::new(pattern, *escape, collation).map_err(fail)?;
                 truth(negated(*not, Node::Like { of: Box::new(node), pattern, part: self.part(tree) }))
@@ -192,7 +205,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Whatever can be NULL or not: columns of every type.
+    /// Binds the operand of a NULL test, which may be a column of any type.
     pub(super) fn any(&self, tree: &Tree) -> Result<Node, ExpressionError> {
         match &tree.kind {
             Kind::Column(name) => match self.table.column_index(name) {
@@ -207,14 +220,18 @@ impl Binder<'_> {
         }
     }
 
-    /// The servers choose one way to compare for a whole list: it is only certain when all of it are literals of a kind.
+    /// Binds the left side of IN or BETWEEN, and checks that `list` has only string literals or only numeric
+    /// literals. The servers choose one comparison type for the entire list, which is otherwise uncertain.
     fn of_literals<'t>(
         &self,
         of: &Tree,
         list: impl Iterator<Item = &'t Tree>,
     ) -> Result<(Node, Sort), ExpressionError> {
         if !matches!(of.kind, Kind::Column(_) | Kind::Call(..) | Kind::Arithmetic(..)) {
-            return Self::fail(of, "only a column is compared with a list or range".to_owned());
+            return Self::fail(
+                of,
+                "the left side of IN or BETWEEN must be a column or a computed value".to_owned(),
+            );
         }
         let mut texts = None;
         for item in list {
@@ -222,20 +239,21 @@ impl Binder<'_> {
                 Kind::Null => continue,
                 Kind::Number(_) | Kind::Bool(_) => false,
                 Kind::Text(_) => true,
-                _ => return Self::fail(item, "lists and ranges are of literals".to_owned()),
+                _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
             };
             if *texts.get_or_insert(text) != text {
-                return Self::fail(item, "strings and numbers are mixed".to_owned());
+                return Self::fail(item, "strings and numbers cannot be mixed in IN or BETWEEN".to_owned());
             }
         }
         self.node(of)
     }
 
-    /// The present moment as the other side has it.
+    /// Makes a `NOW()` node use UTC if it is compared with a TIMESTAMP, and local time otherwise. Other nodes
+    /// are returned unchanged.
     fn timed(&self, node: Node, with_timestamp: bool) -> Result<Node, String> {
         let Node::Now { now, clock, .. } = node else { return Ok(node) };
         if with_timestamp && now.day {
-            return Err("a TIMESTAMP is compared with NOW(), and not with a day".to_owned());
+            return Err("a TIMESTAMP can be compared with NOW(), but not with CURDATE()".to_owned());
         }
         if !with_timestamp {
             self.local.borrow_mut().push(now.start..now.end);
@@ -243,6 +261,8 @@ impl Binder<'_> {
         Ok(Node::Now { now, clock, utc: with_timestamp })
     }
 
+    /// Builds a comparison of two bound operands. A string literal is converted to the type of the other
+    /// operand.
     fn compare(
         &self,
         tree: &Tree,
@@ -253,15 +273,15 @@ impl Binder<'_> {
         let fail = |what| ExpressionError { at: tree.start, what };
         let (how, sides) = match (left, right) {
             ((a, sort), (_, Sort::Literal(text))) if takes_strings(&a, &sort) => {
-                let (how, taken) = literal(&sort, &text).map_err(fail)?;
-                (how, [a, Node::Literal(scalar(taken))])
+                let (how, converted) = literal(&sort, &text).map_err(fail)?;
+                (how, [a, Node::Literal(scalar(converted))])
             }
             ((_, Sort::Literal(text)), (b, sort)) if takes_strings(&b, &sort) => {
-                let (how, taken) = literal(&sort, &text).map_err(fail)?;
-                (how, [Node::Literal(scalar(taken)), b])
+                let (how, converted) = literal(&sort, &text).map_err(fail)?;
+                (how, [Node::Literal(scalar(converted)), b])
             }
             ((_, Sort::Literal(_)), _) | (_, (_, Sort::Literal(_))) => {
-                return Err(fail("a string literal is compared with columns only".to_owned()));
+                return Err(fail("a string literal can only be compared with a column".to_owned()));
             }
             ((a, one), (b, two)) => {
                 let how = pair(&one, &two).map_err(fail)?;
@@ -273,15 +293,16 @@ impl Binder<'_> {
     }
 }
 
-pub(super) fn scalar(taken: Taken) -> Scalar<'static> {
-    match taken {
+pub(super) fn scalar(converted: Taken) -> Scalar<'static> {
+    match converted {
         Taken::Exact(n) => Scalar::Exact(n),
         Taken::Bytes(bytes) => Scalar::Bytes(bytes.into()),
         Taken::Packed(n) => Scalar::Packed(n),
     }
 }
 
-/// Columns make something of a string literal; of what is computed, only strings and DATE() do.
+/// Returns whether an operand can be compared with a string literal. Columns, string functions and DATE()
+/// can.
 fn takes_strings(node: &Node, sort: &Sort) -> bool {
     match node {
         Node::Column { .. } => true,

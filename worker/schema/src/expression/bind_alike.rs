@@ -1,4 +1,4 @@
-//! Arguments of which one is the result.
+//! Binds the arguments of functions that return one of their arguments.
 use super::bind::{Binder, scalar};
 use super::bind_number::LONGEST_INT;
 use super::error::ExpressionError;
@@ -7,25 +7,26 @@ use super::operand::{Sort, literal};
 use super::tree::Tree;
 
 impl Binder<'_> {
-    /// Values of which one is chosen: all of one sort, so that nothing is converted.
+    /// Binds the arguments of a function such as COALESCE, and returns their common type. Fails if an
+    /// argument would need an implicit conversion.
     pub(super) fn alike(&self, tree: &Tree, list: &[&Tree]) -> Result<(Vec<Node>, Sort), ExpressionError> {
         let bound = list.iter().map(|t| self.node(t)).collect::<Result<Vec<_>, _>>()?;
-        let decides = |sort: &Sort| !matches!(sort, Sort::Literal(_) | Sort::Null | Sort::Number(_));
-        let base = bound.iter().map(|(_, sort)| sort).find(|s| decides(s));
+        let has_own_type = |sort: &Sort| !matches!(sort, Sort::Literal(_) | Sort::Null | Sort::Number(_));
+        let base = bound.iter().map(|(_, sort)| sort).find(|s| has_own_type(s));
         let number = bound.iter().map(|(_, sort)| sort).find(|s| matches!(s, Sort::Number(_)));
         let Some(base) = base.or(number).cloned() else {
-            return Self::fail(tree, "no argument is a column".to_owned());
+            return Self::fail(tree, "at least one argument must be a column or a number".to_owned());
         };
         let mut result = base.clone();
         let mut nodes = Vec::with_capacity(bound.len());
         for ((node, sort), item) in bound.into_iter().zip(list) {
-            let member = matches!(&node, Node::Column { labels, .. } if !labels.is_empty());
+            let is_enum = matches!(&node, Node::Column { labels, .. } if !labels.is_empty());
             let fits = match (&base, &sort) {
                 (_, Sort::Null) => true,
                 (Sort::Text { .. }, Sort::Literal(text)) => {
-                    let (_, taken) =
+                    let (_, converted) =
                         literal(&base, text).map_err(|what| ExpressionError { at: item.start, what })?;
-                    nodes.push(Node::Literal(scalar(taken)));
+                    nodes.push(Node::Literal(scalar(converted)));
                     continue;
                 }
                 (Sort::Int { unsigned: true, .. }, Sort::Number(n)) if !n.is_negative() => {
@@ -41,13 +42,13 @@ impl Binder<'_> {
                     }
                     true
                 }
-                (Sort::Text { collation: one }, Sort::Text { collation: two }) => one == two && !member,
+                (Sort::Text { collation: one }, Sort::Text { collation: two }) => one == two && !is_enum,
                 (a, b) => a == b && *a != Sort::Year,
             };
             if !fits || matches!(sort, Sort::Literal(_)) {
                 return Self::fail(
                     item,
-                    "the arguments are not of one type; nothing is converted here".to_owned(),
+                    "the arguments have different types, and implicit conversion is not supported".to_owned(),
                 );
             }
             nodes.push(node);

@@ -1,4 +1,4 @@
-//! Functions about the columns of one table.
+//! Binds function calls.
 use std::cmp::Ordering;
 
 use crate::collation::Coding;
@@ -14,27 +14,29 @@ use super::operation::Operation;
 use super::tree::{Arithmetic, Kind, Tree};
 
 impl Binder<'_> {
+    /// Builds the node for an operation with bound arguments and the result type `sort`.
     pub(super) fn made(&self, tree: &Tree, what: Operation, list: Vec<Node>, sort: Sort) -> Bound {
         Ok((Node::Call(Box::new(Call { what, list, part: self.part(tree) })), sort))
     }
 
+    /// Binds the arguments of a function call, checks their types and determines the result type.
     pub(super) fn call(&self, tree: &Tree, function: Function, list: &[Tree]) -> Bound {
         let count = Sort::Int { unsigned: false, digits: 10 };
         match (function, list) {
             (Function::Remainder, [a, b]) => self.arithmetic(tree, Arithmetic::Remainder, a, b),
-            (Function::Absolute, [of]) => {
-                let (node, sort) = self.number(of)?;
+            (Function::Absolute, [argument]) => {
+                let (node, sort) = self.number(argument)?;
                 self.made(tree, Operation::Absolute(form(&sort)), vec![node], sort)
             }
-            (Function::Floor | Function::Ceiling, [of]) => {
+            (Function::Floor | Function::Ceiling, [argument]) => {
                 let rounding = if function == Function::Floor { Rounding::Down } else { Rounding::Up };
-                let (node, sort) = self.rounds(of)?;
+                let (node, sort) = self.rounds(argument)?;
                 let sort = if sort == Sort::Double { sort } else { Sort::Exact };
                 self.made(tree, Operation::Rounded(rounding), vec![node], sort)
             }
-            (Function::Round, [of, rest @ ..]) => {
+            (Function::Round, [argument, rest @ ..]) => {
                 let digits = rest.first().map_or(Ok(0), |t| self.whole(t))?;
-                let (node, sort) = self.rounds(of)?;
+                let (node, sort) = self.rounds(argument)?;
                 match usize::try_from(digits) {
                     Ok(digits) if digits <= MOST_SCALE as usize && sort != Sort::Double => self.made(
                         tree,
@@ -42,15 +44,18 @@ impl Binder<'_> {
                         vec![node],
                         Sort::Exact,
                     ),
-                    _ => Self::fail(tree, "ROUND is of exact numbers, to 0 to 30 digits".to_owned()),
+                    _ => Self::fail(
+                        tree,
+                        "ROUND supports only exact numbers and 0 to 30 decimal places".to_owned(),
+                    ),
                 }
             }
-            (Function::Length, [of]) => {
-                let (node, ..) = self.string(of)?;
+            (Function::Length, [argument]) => {
+                let (node, ..) = self.string(argument)?;
                 self.made(tree, Operation::Bytes, vec![node], count)
             }
-            (Function::CharLength, [of]) => {
-                let (node, _, coding) = self.string(of)?;
+            (Function::CharLength, [argument]) => {
+                let (node, _, coding) = self.string(argument)?;
                 self.made(tree, Operation::Characters(coding), vec![node], count)
             }
             (Function::Concat, list) => self.concat(tree, list),
@@ -68,19 +73,21 @@ impl Binder<'_> {
                 let how = pair(&sort, &sort).map_err(|what| ExpressionError { at: tree.start, what })?;
                 self.made(tree, Operation::NullIf(how), nodes, sort)
             }
-            (Function::IsNull, [of]) => self.made(tree, Operation::IsNull, vec![self.any(of)?], count),
+            (Function::IsNull, [argument]) => {
+                self.made(tree, Operation::IsNull, vec![self.any(argument)?], count)
+            }
             (Function::Greatest | Function::Least, list) => {
                 let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
                 let how = match sort {
                     Sort::Double => How::Double,
                     ref exact if exact.is_exact() => How::Exact,
-                    _ => return Self::fail(tree, "GREATEST and LEAST are of numbers only".to_owned()),
+                    _ => return Self::fail(tree, "GREATEST and LEAST support numbers only".to_owned()),
                 };
                 let side = if function == Function::Least { Ordering::Less } else { Ordering::Greater };
                 self.made(tree, Operation::Extreme(side, how), nodes, sort)
             }
-            (Function::Part(part), [of]) => {
-                let (node, sort) = self.node(of)?;
+            (Function::Part(part), [argument]) => {
+                let (node, sort) = self.node(argument)?;
                 let day = matches!(part, Part::Year | Part::Month | Part::Day);
                 let part = match sort {
                     Sort::Date if day => part,
@@ -89,24 +96,26 @@ impl Binder<'_> {
                     Sort::Time(_) if !day => part,
                     _ => {
                         return Self::fail(
-                            of,
-                            "it has no such part, or its type is not supported".to_owned(),
+                            argument,
+                            "the argument must be a DATE, DATETIME or TIME that has the requested part"
+                                .to_owned(),
                         );
                     }
                 };
                 self.made(tree, Operation::Part(part), vec![node], Sort::Exact)
             }
-            (Function::Date, [of]) => match self.node(of)? {
+            (Function::Date, [argument]) => match self.node(argument)? {
                 (node, Sort::DateTime(_)) => self.made(tree, Operation::Date, vec![node], Sort::Date),
-                _ => Self::fail(of, "DATE() is of a DATETIME".to_owned()),
+                _ => Self::fail(argument, "the argument of DATE() must be a DATETIME".to_owned()),
             },
-            (_, [of, rest @ ..]) => self.text_call(tree, function, of, rest),
+            (_, [argument, rest @ ..]) => self.text_call(tree, function, argument, rest),
             (_, []) => Self::fail(tree, "an argument is missing".to_owned()),
         }
     }
 
-    fn text_call(&self, tree: &Tree, function: Function, of: &Tree, rest: &[Tree]) -> Bound {
-        let (node, sort, coding) = self.string(of)?;
+    /// Binds a function that changes the case of a string, trims it or extracts a substring.
+    fn text_call(&self, tree: &Tree, function: Function, argument: &Tree, rest: &[Tree]) -> Bound {
+        let (node, sort, coding) = self.string(argument)?;
         let text = matches!(sort, Sort::Text { .. });
         let numbers = rest.iter().map(|t| self.whole(t)).collect::<Result<Vec<_>, _>>()?;
         let what = match (function, numbers.as_slice()) {
@@ -119,21 +128,23 @@ impl Binder<'_> {
             },
             (Function::Left, [length]) => Operation::Slice { coding, from: 0, length: Some(*length) },
             (Function::Right, [length]) => Operation::Last { coding, length: *length },
-            // Places count from 1; nothing is at 0.
+            // Positions start at 1, and position 0 yields an empty string.
             (Function::Substring, [0, ..]) => Operation::Slice { coding, from: 0, length: Some(0) },
             (Function::Substring, [from, length @ ..]) => Operation::Slice {
                 coding,
                 from: if *from > 0 { from - 1 } else { *from },
                 length: length.first().copied(),
             },
-            _ => return Self::fail(of, "the function takes text only".to_owned()),
+            _ => {
+                return Self::fail(argument, "the function supports text only, not binary strings".to_owned());
+            }
         };
-        // (What is cut off a BINARY is not filled up.)
+        // A substring of a BINARY value is not padded.
         let sort = if text { sort } else { Sort::Bytes(0) };
         self.made(tree, what, vec![node], sort)
     }
 
-    /// A string, not a member of an ENUM.
+    /// Binds a string argument and returns its encoding. ENUM columns are rejected.
     fn string(&self, tree: &Tree) -> Result<(Node, Sort, Coding), ExpressionError> {
         let (node, sort) = self.node(tree)?;
         let coding = match &sort {
@@ -150,7 +161,7 @@ impl Binder<'_> {
         }
     }
 
-    /// An integer literal.
+    /// Returns the value of an argument that must be an integer literal.
     fn whole(&self, tree: &Tree) -> Result<i64, ExpressionError> {
         match &tree.kind {
             Kind::Number(text) if text.len() <= 10 => match text.parse() {
@@ -164,7 +175,7 @@ impl Binder<'_> {
     fn concat(&self, tree: &Tree, list: &[Tree]) -> Bound {
         for item in list.iter().filter(|t| !matches!(t.kind, Kind::Text(_))) {
             if let (_, Sort::Bytes(_), _) = self.string(item)? {
-                return Self::fail(item, "CONCAT is of text only".to_owned());
+                return Self::fail(item, "CONCAT supports text only, not binary strings".to_owned());
             }
         }
         let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;

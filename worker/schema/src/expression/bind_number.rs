@@ -1,4 +1,4 @@
-//! Arithmetic about the columns of one table.
+//! Binds arithmetic expressions.
 use super::arithmetic::Form;
 use super::bind::{Binder, Bound};
 use super::node::Node;
@@ -7,15 +7,15 @@ use super::operation::Operation;
 use super::scalar::Scalar;
 use super::tree::{Arithmetic, Kind, Tree};
 
-/// Digits of numbers that are computed exactly.
+/// The maximum precision of exact arithmetic.
 const MOST_DIGITS: u32 = 38;
-/// Digits behind the point that a DECIMAL has at most.
+/// The maximum scale of a DECIMAL.
 pub(super) const MOST_SCALE: u32 = 30;
-/// Longer integers may be unsigned or DECIMAL.
+/// The servers may treat a longer integer literal as unsigned or as DECIMAL.
 pub(super) const LONGEST_INT: usize = 18;
 
 impl Binder<'_> {
-    /// Something to compute with: `Int`, `Decimal` or `Double`.
+    /// Binds an arithmetic operand. The resulting type is `Int`, `Decimal` or `Double`.
     pub(super) fn number(&self, tree: &Tree) -> Bound {
         let (node, sort) = self.node(tree)?;
         let sort = match (&sort, &tree.kind) {
@@ -33,14 +33,15 @@ impl Binder<'_> {
                     None => {
                         return Self::fail(
                             tree,
-                            "computing with so long a number is not supported".to_owned(),
+                            "the integer literal has too many digits to be used in arithmetic".to_owned(),
                         );
                     }
                 }
             }
             _ => {
                 let what = format!(
-                    "computing with `{}` is not supported: it is of no number type, or its type at the servers is not certain",
+                    "arithmetic on `{}` is not supported: it is not numeric, or its exact type on the \
+                     source is unknown",
                     self.part(tree)
                 );
                 return Self::fail(tree, what);
@@ -49,6 +50,7 @@ impl Binder<'_> {
         Ok((node, sort))
     }
 
+    /// Binds a binary arithmetic operation and determines the type in which the source computes it.
     pub(super) fn arithmetic(&self, tree: &Tree, what: Arithmetic, left: &Tree, right: &Tree) -> Bound {
         let ((a, one), (b, two)) = (self.number(left)?, self.number(right)?);
         let (form, sort) = match (&one, &two) {
@@ -57,7 +59,7 @@ impl Binder<'_> {
                 (Form::Int { unsigned }, Sort::Int { unsigned, digits: 20 })
             }
             (_, _) if what == Arithmetic::Divide => {
-                return Self::fail(tree, "DIV is of integers only".to_owned());
+                return Self::fail(tree, "DIV supports integers only".to_owned());
             }
             (Sort::Double, _) | (_, Sort::Double) => (Form::Double, Sort::Double),
             _ => {
@@ -69,10 +71,15 @@ impl Binder<'_> {
                 };
                 if whole + scale > MOST_DIGITS || scale > MOST_SCALE {
                     let what = format!(
-                        "its result may have {} digits, of which {scale} are behind the point",
+                        "the result may have {} digits, including {scale} decimal places",
                         whole + scale
                     );
-                    return Self::fail(tree, format!("{what}; {MOST_DIGITS} and {MOST_SCALE} are supported"));
+                    return Self::fail(
+                        tree,
+                        format!(
+                            "{what}; at most {MOST_DIGITS} digits and {MOST_SCALE} decimal places are supported"
+                        ),
+                    );
                 }
                 (Form::Decimal { scales: scales.map(|s| s as usize) }, Sort::Decimal { whole, scale })
             }
@@ -80,9 +87,9 @@ impl Binder<'_> {
         self.made(tree, Operation::Arithmetic(what, form), vec![a, b], sort)
     }
 
-    /// `-x` is `0 - x`; only the result's type differs.
-    pub(super) fn minus(&self, tree: &Tree, of: &Tree) -> Bound {
-        let (node, sort) = self.number(of)?;
+    /// Binds `-x` as `0 - x`, except that an integer result is always signed.
+    pub(super) fn minus(&self, tree: &Tree, operand: &Tree) -> Bound {
+        let (node, sort) = self.number(operand)?;
         let (form, sort) = match sort {
             Sort::Int { .. } => (Form::Int { unsigned: false }, Sort::Int { unsigned: false, digits: 20 }),
             other => (form(&other), other),
@@ -91,7 +98,7 @@ impl Binder<'_> {
         self.made(tree, Operation::Arithmetic(Arithmetic::Subtract, form), vec![zero, node], sort)
     }
 
-    /// A number that is rounded.
+    /// Binds the argument of FLOOR, CEIL or ROUND, and rejects a type with too many digits.
     pub(super) fn rounds(&self, tree: &Tree) -> Bound {
         let (node, sort) = self.number(tree)?;
         let (whole, scale) = widths(&sort);
@@ -105,7 +112,7 @@ impl Binder<'_> {
     }
 }
 
-/// Digits before the point and behind it.
+/// Returns the number of digits of a type before and after the decimal point.
 fn widths(sort: &Sort) -> (u32, u32) {
     match sort {
         Sort::Int { digits, .. } => (*digits, 0),
@@ -114,7 +121,7 @@ fn widths(sort: &Sort) -> (u32, u32) {
     }
 }
 
-/// How the servers compute with values of a sort.
+/// Returns the numeric type in which the servers compute with an operand of this type.
 pub(super) fn form(sort: &Sort) -> Form {
     match sort {
         Sort::Int { unsigned, .. } => Form::Int { unsigned: *unsigned },

@@ -1,4 +1,4 @@
-//! The value of a function or of arithmetic for one row.
+//! Evaluates functions and arithmetic for one row.
 use crate::collation::Coding;
 use crate::row::RowImage;
 
@@ -9,15 +9,15 @@ use super::operation::Operation;
 use super::scalar::{DAMAGED, Scalar};
 use super::temporal::{day, part};
 
-const NO_TEXT: &str = "its bytes are no text of the column's character set";
-const LETTER: &str = "the other case of a letter in it is not known exactly";
-const ZERO_DATE: &str = "what DATE() makes of a day or month that is zero depends on the source's sql_mode";
+const NO_TEXT: &str = "the value is not valid in the column's character set";
+const LETTER: &str = "the value contains a letter whose case conversion on the source is not known exactly";
+const ZERO_DATE: &str = "the result of DATE() for a zero day or month depends on the source's sql_mode";
 
 impl Call {
     pub fn value<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         let inexact = |why| EvaluationError { part: self.part.clone(), why };
         match (&self.what, self.list.as_slice()) {
-            // (Only what is needed is computed, as at the servers.)
+            // Like the servers, evaluate only the arguments that are needed.
             (Operation::If, [test, yes, no]) => {
                 if test.truth(row)? == Some(true) { yes } else { no }.value(row)
             }
@@ -50,7 +50,7 @@ impl Call {
     }
 }
 
-/// None of them is NULL.
+/// Applies a function or operator to arguments that are all non-NULL.
 fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar<'v>, &'static str> {
     let bytes = |value: &Scalar<'v>| match value {
         Scalar::Bytes(bytes) => Ok(bytes.clone()),
@@ -62,20 +62,20 @@ fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar
     };
     match (what, values.as_slice()) {
         (Operation::Arithmetic(what, form), [a, b]) => compute(*what, *form, a, b),
-        (Operation::Absolute(form), [of]) => absolute(*form, of),
+        (Operation::Absolute(form), [argument]) => absolute(*form, argument),
         (Operation::Rounded(how), [Scalar::Double(x)]) => match how {
             Rounding::Down => Ok(Scalar::Double(x.floor())),
             Rounding::Up => Ok(Scalar::Double(x.ceil())),
             Rounding::Nearest(_) => Err(DAMAGED),
         },
-        (Operation::Rounded(how), [of]) => rounded(*how, of),
-        (Operation::Bytes, [of]) => count(bytes(of)?.len()),
-        (Operation::Characters(coding), [of]) => count(ends(*coding, &bytes(of)?)?.len() - 1),
-        (Operation::Case { upper, coding }, [of]) => {
-            Ok(Scalar::Bytes(cased(*upper, *coding, &bytes(of)?)?.into()))
+        (Operation::Rounded(how), [argument]) => rounded(*how, argument),
+        (Operation::Bytes, [argument]) => count(bytes(argument)?.len()),
+        (Operation::Characters(coding), [argument]) => count(ends(*coding, &bytes(argument)?)?.len() - 1),
+        (Operation::Case { upper, coding }, [argument]) => {
+            Ok(Scalar::Bytes(cased(*upper, *coding, &bytes(argument)?)?.into()))
         }
-        (Operation::Trim { left, right }, [of]) => {
-            let bytes = bytes(of)?;
+        (Operation::Trim { left, right }, [argument]) => {
+            let bytes = bytes(argument)?;
             let mut kept: &[u8] = &bytes;
             while let (true, Some((b' ', rest))) = (*left, kept.split_first()) {
                 kept = rest;
@@ -85,16 +85,16 @@ fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar
             }
             Ok(Scalar::Bytes(kept.to_vec().into()))
         }
-        (Operation::Slice { coding, from, length }, [of]) => {
-            let bytes = bytes(of)?;
+        (Operation::Slice { coding, from, length }, [argument]) => {
+            let bytes = bytes(argument)?;
             let ends = ends(*coding, &bytes)?;
             let all = i64::try_from(ends.len() - 1).map_err(|_| DAMAGED)?;
             let from = if *from < 0 { all + from } else { *from };
             let to = length.map_or(all, |l| from.saturating_add(l.max(0)).min(all));
             slice(&bytes, &ends, from, to)
         }
-        (Operation::Last { coding, length }, [of]) => {
-            let bytes = bytes(of)?;
+        (Operation::Last { coding, length }, [argument]) => {
+            let bytes = bytes(argument)?;
             let ends = ends(*coding, &bytes)?;
             let all = i64::try_from(ends.len() - 1).map_err(|_| DAMAGED)?;
             slice(&bytes, &ends, (all - (*length).max(0)).max(0), all)
@@ -112,8 +112,8 @@ fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar
             }
             Ok(values.swap_remove(best))
         }
-        (Operation::Part(which), [of]) => Ok(Scalar::Int(part(packed(of)?, *which).into())),
-        (Operation::Date, [of]) => day(packed(of)?).map(Scalar::Packed).ok_or(ZERO_DATE),
+        (Operation::Part(which), [argument]) => Ok(Scalar::Int(part(packed(argument)?, *which).into())),
+        (Operation::Date, [argument]) => day(packed(argument)?).map(Scalar::Packed).ok_or(ZERO_DATE),
         _ => Err(DAMAGED),
     }
 }
@@ -122,7 +122,7 @@ fn count(n: usize) -> Result<Scalar<'static>, &'static str> {
     i128::try_from(n).map(Scalar::Int).map_err(|_| DAMAGED)
 }
 
-/// Where each character begins, and where the last one ends.
+/// Returns the byte offset of every character, followed by the length of the string.
 fn ends(coding: Coding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
     let mut ends: Vec<usize> = match coding {
         Coding::Utf8 => {
@@ -135,7 +135,8 @@ fn ends(coding: Coding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
     Ok(ends)
 }
 
-/// Nothing, if it begins before the first character.
+/// Returns the characters `from..to` of a string with the character boundaries `ends`. The result is empty if
+/// the range is out of bounds.
 fn slice(bytes: &[u8], ends: &[usize], from: i64, to: i64) -> Result<Scalar<'static>, &'static str> {
     let at = |n: i64| usize::try_from(n).ok().and_then(|n| ends.get(n)).copied();
     match (at(from), at(to)) {
@@ -144,7 +145,8 @@ fn slice(bytes: &[u8], ends: &[usize], from: i64, to: i64) -> Result<Scalar<'sta
     }
 }
 
-/// ASCII, the letters of Latin 1, and what has no case. (Of others the servers' tables differ.)
+/// Converts a string to upper or lower case. Fails for cased letters outside ASCII and Latin-1, for which the
+/// servers' tables differ.
 fn cased(upper: bool, coding: Coding, bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
     if bytes.is_ascii() {
         return Ok(if upper { bytes.to_ascii_uppercase() } else { bytes.to_ascii_lowercase() });

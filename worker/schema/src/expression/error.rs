@@ -1,21 +1,21 @@
-//! Why an expression can't be used, or can't be decided.
+//! The errors of parsing, binding and evaluating an expression.
 
-/// An expression that is not used at all.
+/// The reason why an expression is invalid or unsupported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {at}: {what}")]
 pub struct ExpressionError {
-    /// Byte offset in its text.
+    /// The byte offset in the expression.
     pub at: usize,
-    /// What is wrong there.
+    /// The description of the error.
     pub what: String,
 }
 
-/// An expression that we can't decide for a row exactly as the source would.
+/// The reason why an expression cannot be evaluated for a row exactly as on the source.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{part}` can't be evaluated as the source would: {why}")]
+#[error("cannot evaluate `{part}` exactly as the source would: {why}")]
 pub struct EvaluationError {
-    /// The part of the expression.
+    /// The text of the subexpression that failed.
     pub part: String,
-    /// Why.
+    /// The reason for the failure.
     pub why: &'static str,
 }

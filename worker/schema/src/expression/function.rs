@@ -1,6 +1,6 @@
-//! Functions by their names.
+//! Looks up SQL functions by name.
 
-/// A function that we know.
+/// A supported SQL function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
     Length,
@@ -37,35 +37,36 @@ pub(super) enum Part {
     Month,
     Day,
     Hour,
-    /// Of a TIME, which may be longer than a day.
+    /// The hours of a TIME, which may exceed 23.
     HourOfTime,
     Minute,
     Second,
 }
 
-/// What depends on when or where it is evaluated.
+/// Functions whose result depends on the time or the session.
 const CHANGING: &str = "RAND NOW SYSDATE CURDATE CURTIME CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP LOCALTIME LOCALTIMESTAMP \
      UTC_DATE UTC_TIME UTC_TIMESTAMP UNIX_TIMESTAMP UUID UUID_SHORT CONNECTION_ID USER CURRENT_USER SESSION_USER SYSTEM_USER \
      CURRENT_ROLE DATABASE SCHEMA VERSION LAST_INSERT_ID ROW_COUNT FOUND_ROWS SLEEP GET_LOCK RANDOM_BYTES";
 
-/// Whether a function (or a word that is one without parentheses) depends on when or where it is evaluated.
+/// Returns whether the result of the function `name` depends on the time or the session.
 pub(super) fn changes(name: &str) -> bool {
     CHANGING.split(' ').any(|word| word.eq_ignore_ascii_case(name))
 }
 
-/// The present moment, or (`true`) its day; with the words that need no parentheses.
-pub(super) fn now(name: &str, called: bool) -> Option<bool> {
+/// Returns `Some(true)` for CURDATE and its synonyms, `Some(false)` for NOW and its synonyms, and `None` for
+/// other names.
+pub(super) fn now(name: &str, has_parentheses: bool) -> Option<bool> {
     match name.to_ascii_uppercase().as_str() {
         "CURRENT_TIMESTAMP" | "LOCALTIME" | "LOCALTIMESTAMP" => Some(false),
         "CURRENT_DATE" => Some(true),
-        "NOW" if called => Some(false),
-        "CURDATE" if called => Some(true),
+        "NOW" if has_parentheses => Some(false),
+        "CURDATE" if has_parentheses => Some(true),
         _ => None,
     }
 }
 
 impl Function {
-    /// By its name in any letter case, with the least and the most arguments that it takes.
+    /// Looks up a function, ignoring case, and returns it with its minimum and maximum number of arguments.
     pub fn of(name: &str) -> Option<(Self, usize, usize)> {
         Some(match name.to_ascii_uppercase().as_str() {
             "LENGTH" | "OCTET_LENGTH" => (Self::Length, 1, 1),

@@ -1,10 +1,10 @@
-//! `LIKE`: characters one by one, as both servers do it ('ß' is not like 'ss', and blanks at the end count).
+//! Evaluates `LIKE` character by character, as both server families do: 'ß' does not match 'ss', and trailing
+//! spaces are significant.
 
 use crate::collation::Coding;
 
 use super::text::{Collation, EQUALITY};
 
-/// Characters of a pattern; more is no filter.
 const LONGEST: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,8 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// `text` has been found fit for the column: ASCII, or the column's own characters.
+    /// Compiles a LIKE pattern for a column with this collation. The column's character set must be able to
+    /// encode `text`.
     pub fn new(text: &str, escape: char, collation: Collation) -> Result<Self, String> {
         let coding = match collation.coding() {
             Some(coding @ (Coding::Utf8 | Coding::Latin1 | Coding::Bytes)) => coding,
@@ -58,9 +59,9 @@ impl Pattern {
                 c => c,
             };
             let bytes = collation.encoded(c.encode_utf8(&mut [0; 4]));
-            let bytes = bytes.ok_or_else(|| format!("the column's character set does not have `{c}`"))?;
+            let bytes = bytes.ok_or_else(|| format!("the column's character set cannot represent `{c}`"))?;
             match coding {
-                // Each byte counts there.
+                // In a binary string, every byte is a character.
                 Coding::Bytes => items.extend(bytes.into_iter().map(|b| Item::Char(vec![b]))),
                 _ => items.push(Item::Char(bytes)),
             }
@@ -68,37 +69,42 @@ impl Pattern {
         Ok(Self { items, collation, coding })
     }
 
-    /// Whether a string is like the pattern. Where it is not known whether two characters are equal, both answers are
-    /// tried: more equal characters never make a string unlike.
+    /// Returns whether a string matches the pattern.
+    ///
+    /// If the equality of some characters is unknown, the match is tried with all of them equal and with none
+    /// equal, and fails if the results differ. That suffices because an additional equality never prevents a
+    /// match.
     pub fn matches(&self, bytes: &[u8]) -> Result<bool, &'static str> {
         let text: Vec<&[u8]> = match self.coding {
             Coding::Utf8 => {
-                let text = std::str::from_utf8(bytes).map_err(|_| "its bytes are no text")?;
+                let text = std::str::from_utf8(bytes)
+                    .map_err(|_| "the value is not valid in the column's character set")?;
                 text.char_indices().map(|(at, c)| &bytes[at..at + c.len_utf8()]).collect()
             }
             _ => bytes.chunks(1).collect(),
         };
-        let doubtful = std::cell::Cell::new(None);
-        let equal = |a: &[u8], b: &[u8], doubt: bool| match self.collation.equal_character(a, b) {
+        let uncertainty = std::cell::Cell::new(None);
+        let equal = |a: &[u8], b: &[u8], assume_equal: bool| match self.collation.equal_character(a, b) {
             Ok(equal) => equal,
-            Err(why) => {
-                doubtful.set(Some(why));
-                doubt
+            Err(reason) => {
+                uncertainty.set(Some(reason));
+                assume_equal
             }
         };
         if !self.found(&text, &mut |a, b| equal(a, b, true)) {
             return Ok(false);
         }
-        if doubtful.get().is_none() || self.found(&text, &mut |a, b| equal(a, b, false)) {
+        if uncertainty.get().is_none() || self.found(&text, &mut |a, b| equal(a, b, false)) {
             return Ok(true);
         }
-        Err(doubtful.get().unwrap_or(EQUALITY))
+        Err(uncertainty.get().unwrap_or(EQUALITY))
     }
 
-    /// What stands between two `%` is found at its first place: every other one leaves less behind it.
+    /// Matches the characters in `text` against the pattern, comparing them with `equal`. The part between
+    /// two `%` is matched at its earliest position, which leaves the most text for the rest.
     fn found(&self, text: &[&[u8]], equal: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> bool {
         let (mut at, mut item) = (0, 0);
-        // Where the last `%` was, and up to where it has reached.
+        // The index of the last `%`, and the end of the text that it has consumed.
         let mut back: Option<(usize, usize)> = None;
         while at < text.len() {
             let step = match self.items.get(item) {

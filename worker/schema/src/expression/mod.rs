@@ -1,7 +1,8 @@
-//! Expressions of row filters, evaluated as the source would: a subset of SQL that is exact, or says that it is not.
+//! Evaluates the expressions of row filters, a subset of SQL, exactly as the source would.
 //!
-//! An [`Expression`] is parsed once, [bound](Expression::bind) to the definition of a table, and then asked for each row
-//! image. What we can't decide exactly (a `_ci` collation's order of 'é' and 'f') is an error, never a guess.
+//! An [`Expression`] is parsed once, [bound](Expression::bind) to a table definition, and then evaluated for
+//! each row image. A result that is not certain, such as the order of 'é' and 'f' under a `_ci` collation, is
+//! an error rather than a guess.
 
 mod arithmetic;
 mod bind;
@@ -31,13 +32,13 @@ pub use error::{EvaluationError, ExpressionError};
 
 use crate::model::TableModel;
 
-/// What an expression may consist of, for messages.
+/// The supported syntax, for error messages.
 pub const SUPPORTED_EXPRESSIONS: &str = "columns, numbers, strings, NULL, TRUE, FALSE, = <> != < <= > >= <=>, AND, OR, XOR, NOT, IS [NOT] \
      NULL/TRUE/FALSE, [NOT] IN (literals), [NOT] BETWEEN literal AND literal, [NOT] LIKE 'pattern' [ESCAPE 'c'], parentheses, + - * DIV % MOD, and the functions ABS, CEIL, CHAR_LENGTH, COALESCE, CONCAT, DATE, DAY, FLOOR, \
      GREATEST, HOUR, IF, IFNULL, ISNULL, LEAST, LEFT, LENGTH, LOWER, LTRIM, MINUTE, MOD, MONTH, NOW() [+- INTERVAL n unit], NULLIF, RIGHT, ROUND, RTRIM, SECOND, \
      SUBSTRING, TRIM, UPPER, YEAR";
 
-/// A parsed expression; its columns are names.
+/// A parsed expression whose column names are not yet resolved.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Expression {
     text: String,
@@ -45,18 +46,18 @@ pub struct Expression {
 }
 
 impl Expression {
-    /// Reads the text of an expression.
+    /// Parses an expression.
     ///
     /// # Errors
-    /// The first thing in the text that is not supported, with its place.
+    /// Reports the first unsupported construct and its position.
     pub fn parse(text: &str) -> Result<Self, ExpressionError> {
         Ok(Self { text: text.to_owned(), tree: syntax::parse(text)? })
     }
 
-    /// The expression about rows of this table.
+    /// Resolves the columns of the expression in `table` and checks their types.
     ///
     /// # Errors
-    /// A column that the table does not have, or operands whose comparison we can't do as the source does.
+    /// Fails if a column does not exist, or if operands cannot be compared exactly as on the source.
     pub fn bind(&self, table: &TableModel) -> Result<BoundExpression, ExpressionError> {
         BoundExpression::new(&self.text, &self.tree, table)
     }

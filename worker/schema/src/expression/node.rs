@@ -1,4 +1,4 @@
-//! The value of an expression for one row.
+//! Evaluates a bound expression for one row.
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::operation::Operation;
 use super::scalar::Scalar;
 use super::tree::{Is, Logic, Op};
 
-/// A part that gives a value.
+/// A bound subexpression. The `part` fields hold its text for error messages.
 #[derive(Debug, Clone)]
 pub(super) enum Node {
     Column {
@@ -25,7 +25,7 @@ pub(super) enum Node {
     Now {
         now: Now,
         clock: Arc<Clock>,
-        /// It is compared with a TIMESTAMP.
+        /// Whether the time is in UTC, because it is compared with a TIMESTAMP.
         utc: bool,
     },
     Call(Box<Call>),
@@ -35,7 +35,7 @@ pub(super) enum Node {
         sides: Box<[Node; 2]>,
         part: String,
     },
-    /// One of the list is equal.
+    /// `IN` with a list of literals.
     In {
         of: Box<Node>,
         list: Vec<(How, Scalar<'static>)>,
@@ -70,9 +70,9 @@ impl Node {
                 let inexact = |why| EvaluationError { part: name.clone(), why };
                 match row.get(*index).and_then(Option::as_ref) {
                     None => Err(inexact(
-                        "the row image lacks the column; set binlog_row_image=FULL at the source",
+                        "the row image lacks the column; set binlog_row_image=FULL on the source",
                     )),
-                    // Only whether it is NULL is asked.
+                    // The column is only tested for NULL.
                     Some(value) if *sort == Sort::Null => Ok(match value {
                         dm_binlog::Value::Null => Scalar::Null,
                         _ => Scalar::Int(1),
@@ -90,7 +90,7 @@ impl Node {
         }
     }
 
-    /// True, false, or NULL.
+    /// Evaluates the node as a condition. `None` stands for NULL.
     pub fn truth(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
         match self {
             Node::Column { .. } | Node::Literal(_) | Node::Now { .. } | Node::Call(_) => {
@@ -120,7 +120,7 @@ impl Node {
                     let found = pattern.matches(&bytes);
                     found.map(Some).map_err(|why| EvaluationError { part: part.clone(), why })
                 }
-                _ => Err(EvaluationError { part: part.clone(), why: "the value is no string" }),
+                _ => Err(EvaluationError { part: part.clone(), why: "the value is not a string" }),
             },
             Node::Logic(logic, sides) => logic_of(*logic, &sides[0], &sides[1], row),
             Node::Not(of) => Ok(of.truth(row)?.map(|v| !v)),
@@ -136,6 +136,7 @@ impl Node {
     }
 }
 
+/// Applies a comparison operator to two values. `None` stands for NULL.
 fn compare(op: Op, how: How, a: &Scalar<'_>, b: &Scalar<'_>) -> Result<Option<bool>, &'static str> {
     if *a == Scalar::Null || *b == Scalar::Null {
         return Ok((op == Op::NullSafe).then_some(a == b));
@@ -150,21 +151,21 @@ fn compare(op: Op, how: How, a: &Scalar<'_>, b: &Scalar<'_>) -> Result<Option<bo
     }))
 }
 
-/// What one side decides alone needs no answer of the other.
+/// Evaluates AND, OR or XOR. If one operand determines the result, an error in the other is ignored.
 fn logic_of(
     logic: Logic,
     left: &Node,
     right: &Node,
     row: RowImage<'_, '_>,
 ) -> Result<Option<bool>, EvaluationError> {
-    let decides = match logic {
+    let decisive_value = match logic {
         Logic::And => Some(false),
         Logic::Or => Some(true),
         Logic::Xor => None,
     };
     let (a, b) = (left.truth(row), right.truth(row));
-    if logic != Logic::Xor && (a == Ok(decides) || b == Ok(decides)) {
-        return Ok(decides);
+    if logic != Logic::Xor && (a == Ok(decisive_value) || b == Ok(decisive_value)) {
+        return Ok(decisive_value);
     }
     Ok(match (logic, a?, b?) {
         (_, None, _) | (_, _, None) => None,

@@ -1,25 +1,25 @@
-//! `NOW()`, which is the moment of the change here: whoever asks again gets the same answer.
+//! Evaluates `NOW()` as the time of the row change, so that a replay has the same result.
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use super::temporal::packed;
 
 const DAY: i64 = 86_400;
 
-/// The moment, as its owner sets it for each change.
+/// The time of the current row change, which the caller sets.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
-    /// Seconds since 1970.
+    /// The Unix timestamp.
     utc: AtomicI64,
-    /// What local time is ahead of that, in seconds.
-    ahead: AtomicI64,
+    /// The offset of local time from UTC, in seconds.
+    utc_offset: AtomicI64,
 }
 
 /// A unit of `INTERVAL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
-    /// So many seconds.
+    /// A unit of this many seconds.
     Seconds(i64),
-    /// So many months.
+    /// A unit of this many months.
     Months(i64),
 }
 
@@ -39,29 +39,30 @@ impl Unit {
     }
 }
 
-/// `NOW()` or `CURDATE()`, and what is added to it.
+/// A call of `NOW()` or `CURDATE()`, with the intervals that are added to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Now {
-    /// Only its day.
+    /// Whether the time of day is dropped, as by `CURDATE()`.
     pub day: bool,
     pub shifts: Vec<(i64, Unit)>,
-    /// The bytes of the function's call.
+    /// The byte offset of the call in the expression.
     pub start: usize,
     pub end: usize,
 }
 
 impl Clock {
-    pub fn set(&self, utc: i64, ahead: i64) {
+    pub fn set(&self, utc: i64, utc_offset: i64) {
         self.utc.store(utc, Ordering::Relaxed);
-        self.ahead.store(ahead, Ordering::Relaxed);
+        self.utc_offset.store(utc_offset, Ordering::Relaxed);
     }
 }
 
 impl Now {
-    /// In the order of the calendar, as columns are; `utc`: as a TIMESTAMP is compared.
+    /// Returns the clock's time plus the intervals as a packed DATETIME, in UTC if `utc` is set and in local
+    /// time otherwise.
     pub fn value(&self, clock: &Clock, utc: bool) -> i64 {
-        let ahead = if utc { 0 } else { clock.ahead.load(Ordering::Relaxed) };
-        let mut seconds = clock.utc.load(Ordering::Relaxed) + ahead;
+        let utc_offset = if utc { 0 } else { clock.utc_offset.load(Ordering::Relaxed) };
+        let mut seconds = clock.utc.load(Ordering::Relaxed) + utc_offset;
         if self.day {
             seconds -= seconds.rem_euclid(DAY);
         }
@@ -75,7 +76,7 @@ impl Now {
     }
 }
 
-/// Seconds since 1970 in the order of the calendar.
+/// Converts a Unix timestamp to a packed DATETIME.
 pub(super) fn moment_of(seconds: i64, micros: i64) -> i64 {
     let (days, rest) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
     packed(date_of(days), [rest / 3600, rest / 60 % 60, rest % 60], micros)
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_those_of_the_calendar() {
+    fn timestamps_and_month_intervals_follow_the_calendar() {
         for (days, date) in [
             (0, [1970, 1, 1]),
             (-1, [1969, 12, 31]),

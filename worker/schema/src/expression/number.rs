@@ -1,11 +1,11 @@
-//! Exact numbers of any length, by their digits.
+//! Exact decimal numbers, stored as digits.
 use std::cmp::Ordering;
 
-/// Digits that a DECIMAL of the servers can hold, and those behind its point.
+/// The maximum precision of a DECIMAL.
 const MOST_DIGITS: usize = 65;
 const MOST_FRACTION: usize = 30;
 
-/// A number: its digits before the point without leading zeros, and those behind it without trailing ones.
+/// A decimal number, without leading zeros in its integer part or trailing zeros in its fraction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Exact {
     negative: bool,
@@ -14,7 +14,8 @@ pub(super) struct Exact {
 }
 
 impl Exact {
-    /// Of a sign, digits and a point; `None` for anything else, such as an exponent.
+    /// Parses `[-]digits[.digits]` within the limits of DECIMAL. Returns `None` for any other form, such as
+    /// an exponent.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (negative, digits) = match text.strip_prefix(b"-") {
             Some(rest) => (true, rest),
@@ -39,7 +40,8 @@ impl Exact {
         Self { negative: n < 0, whole: digits, fraction: Vec::new() }
     }
 
-    /// So many units of the last of `scale` digits behind the point.
+    /// Returns `units` divided by 10 to the power of `scale`, or `None` if that exceeds the limits of
+    /// DECIMAL.
     pub fn of_units(units: i128, scale: usize) -> Option<Self> {
         let digits = format!("{:0>width$}", units.unsigned_abs(), width = scale + 1);
         let (whole, fraction) = digits.split_at(digits.len() - scale);
@@ -47,7 +49,8 @@ impl Exact {
         Self::parse(format!("{sign}{whole}.{fraction}").as_bytes())
     }
 
-    /// How many units of the last of `scale` digits it is; `None` if it has more digits, or is too large.
+    /// Returns the number multiplied by 10 to the power of `scale`, or `None` if that overflows or is not an
+    /// integer.
     pub fn units(&self, scale: usize) -> Option<i128> {
         let zeros = scale.checked_sub(self.fraction.len())?;
         let mut units: i128 = 0;
@@ -57,7 +60,7 @@ impl Exact {
         Some(if self.negative { -units } else { units })
     }
 
-    /// Digits behind the point.
+    /// Returns the number of decimal places.
     pub fn scale(&self) -> usize {
         self.fraction.len()
     }
@@ -74,12 +77,12 @@ impl Exact {
         self.whole.is_empty() && self.fraction.is_empty()
     }
 
-    /// Digits between the first and the last that is not zero, at most.
+    /// Returns the number of stored digits, which is an upper bound on the significant digits.
     pub fn digits(&self) -> usize {
         self.whole.len() + self.fraction.len()
     }
 
-    /// The nearest DOUBLE.
+    /// Returns the nearest DOUBLE.
     pub fn to_double(&self) -> Option<f64> {
         let text = [&self.whole[..], b".", &self.fraction[..]].concat();
         let value: f64 = match text.as_slice() {

@@ -1,24 +1,25 @@
-//! Operands of a comparison, and how two of them are compared.
+//! The types of operands, and the rules for comparing them.
 use crate::model::{Column, TypeKind};
 
 use super::number::Exact;
 use super::temporal::{moment_literal, time_literal};
 use super::text::Collation;
 
-/// Numbers that long are the same as a DOUBLE and as themselves: nothing is rounded.
+/// Numbers with at most this many digits compare the same after conversion to DOUBLE.
 const SHORT: usize = 15;
 
-/// What the values of an operand are.
+/// The type of an operand.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Sort {
-    /// Exact numbers with which nothing is computed, for the servers' type of the result is not known here.
+    /// An exact number that cannot be used in arithmetic, because the type of the result on the source is
+    /// unknown.
     Exact,
-    /// Integers of at most so many digits, and truth values.
+    /// An integer of at most `digits` digits, or a truth value.
     Int {
         unsigned: bool,
         digits: u32,
     },
-    /// Digits before the point and behind it.
+    /// A DECIMAL with its number of digits before and after the decimal point.
     Decimal {
         whole: u32,
         scale: u32,
@@ -28,17 +29,18 @@ pub(super) enum Sort {
     Text {
         collation: Collation,
     },
-    /// BINARY, VARBINARY and BLOB; BINARY is filled up with zeros to so many bytes.
+    /// BINARY, VARBINARY or BLOB. A BINARY value is padded with zero bytes to this length.
     Bytes(usize),
     Date,
-    /// With so many digits of a fraction.
+    /// A DATETIME with this many fractional digits.
     DateTime(u32),
     Time(u32),
-    /// Only compared with the present moment: of a literal it depends on a session's zone which moment it is.
+    /// A TIMESTAMP column, by name. It can only be compared with NOW(), because a literal would depend on the
+    /// session time zone.
     Timestamp(String),
     Now,
     Year,
-    /// A string literal, which is what the other side makes of it.
+    /// A string literal, which is converted to the type of the other operand.
     Literal(String),
     /// A number literal.
     Number(Exact),
@@ -48,19 +50,20 @@ pub(super) enum Sort {
 /// How two operands are compared.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum How {
-    /// One of them is always NULL.
+    /// One operand is always NULL.
     Null,
     Exact,
-    /// As exact numbers, which the source compares as DOUBLE: only while both are short.
+    /// The source compares the operands as DOUBLE. They are compared exactly, which is equivalent up to 15
+    /// digits.
     Short,
     Double,
     Text(Collation),
-    /// Both are packed integers.
+    /// Both operands are packed dates or times.
     Packed,
 }
 
 impl Sort {
-    /// Of a column, or why it is not compared.
+    /// Returns the operand type of a column, or the reason why the column cannot be used.
     pub fn of(column: &Column) -> Result<Self, String> {
         use TypeKind::*;
         let refuse = || Err(format!("column {} of type {:?} is not supported", column.name, column.ty.kind));
@@ -75,7 +78,7 @@ impl Sort {
                 Sort::Decimal { whole: digits.saturating_sub(scale), scale }
             }
             Bit | Decimal => Sort::Exact,
-            // The servers compare these by a tolerance.
+            // The servers compare FLOAT(M,D) and DOUBLE(M,D) with a tolerance.
             Float | Double if column.ty.decimals.is_some() => return refuse(),
             Float | Double => Sort::Double,
             Char | VarChar | TinyText | Text | MediumText | LongText => {
@@ -106,64 +109,67 @@ impl Sort {
     }
 }
 
-/// A literal as the other side takes it, beside the way to compare; `None` for what is no literal of this kind.
+/// A string literal after conversion to the type of the other operand.
 pub(super) enum Taken {
     Exact(Exact),
     Bytes(Vec<u8>),
     Packed(i64),
 }
 
-/// How a literal string is compared with values of a sort.
+/// Converts a string literal for comparison with an operand of type `sort`, and returns how the two are
+/// compared.
 pub(super) fn literal(sort: &Sort, text: &str) -> Result<(How, Taken), String> {
-    let no = |form: &str| Err(format!("`{text}` is not of the form {form}"));
+    let invalid = |form: &str| Err(format!("`{text}` is not {form}"));
     match sort {
         Sort::Exact | Sort::Int { .. } | Sort::Decimal { .. } | Sort::Double => {
             match Exact::parse(text.as_bytes()).filter(|n| n.digits() <= SHORT) {
                 Some(n) => {
                     Ok((if *sort == Sort::Double { How::Double } else { How::Short }, Taken::Exact(n)))
                 }
-                None => no("of a number with at most 15 digits"),
+                None => invalid("a number with at most 15 digits"),
             }
         }
         Sort::Text { collation } => match collation.encoded(text) {
             Some(bytes) => Ok((How::Text(*collation), Taken::Bytes(bytes))),
-            None => Err(format!(
-                "`{text}`: the column's character set does not have it, or is not supported for it"
-            )),
+            None => Err(format!("cannot convert `{text}` to the column's character set")),
         },
         Sort::Bytes(_) => Ok((How::Text(Collation::BINARY), Taken::Bytes(text.as_bytes().to_vec()))),
         Sort::Date => match moment_literal(text, None) {
             Some(n) => Ok((How::Packed, Taken::Packed(n))),
-            None => no("YYYY-MM-DD (a day of the calendar)"),
+            None => invalid("a valid date in the format YYYY-MM-DD"),
         },
         Sort::DateTime(digits) => match moment_literal(text, Some(*digits)) {
             Some(n) => Ok((How::Packed, Taken::Packed(n))),
-            None => no("YYYY-MM-DD [hh:mm:ss], with no more digits behind the seconds than the column has"),
+            None => invalid(
+                "a valid DATETIME in the format YYYY-MM-DD [hh:mm:ss], with at most the column's fractional \
+             digits",
+            ),
         },
         Sort::Time(digits) => match time_literal(text, *digits) {
             Some(n) => Ok((How::Packed, Taken::Packed(n))),
-            None => no("hh:mm:ss, with no more digits behind the seconds than the column has"),
+            None => {
+                invalid("a valid TIME in the format hh:mm:ss, with at most the column's fractional digits")
+            }
         },
-        Sort::Timestamp(name) => {
-            Err(format!("column {name} of type Timestamp is not supported, but for a comparison with NOW()"))
-        }
+        Sort::Timestamp(name) => Err(format!("the TIMESTAMP column {name} can only be compared with NOW()")),
         Sort::Year => Err("compare a YEAR with a number, such as 2024".to_owned()),
         Sort::Literal(_) | Sort::Number(_) | Sort::Now | Sort::Null => {
-            Err("a string literal is compared with columns only".to_owned())
+            Err("a string literal can only be compared with a column".to_owned())
         }
     }
 }
 
-/// How two operands are compared of which none is a string literal.
+/// Returns how two operands are compared if neither is a string literal. Fails if they need an implicit
+/// conversion.
 pub(super) fn pair(a: &Sort, b: &Sort) -> Result<How, String> {
     match (a, b) {
         (Sort::Null, _) | (_, Sort::Null) => Ok(How::Null),
         (Sort::Double, other) | (other, Sort::Double) if other.is_number() => Ok(How::Double),
         (a, b) if a.is_number() && b.is_number() => Ok(How::Exact),
         (Sort::Year, Sort::Number(n)) | (Sort::Number(n), Sort::Year) => {
-            let whole = (1901..=2155).any(|year| Exact::of(year) == *n);
-            let why = "a YEAR is compared with a year from 1901 to 2155";
-            if whole { Ok(How::Exact) } else { Err(why.to_owned()) }
+            let is_valid_year = (1901..=2155).any(|year| Exact::of(year) == *n);
+            let reason = "a YEAR can only be compared with a year from 1901 to 2155";
+            if is_valid_year { Ok(How::Exact) } else { Err(reason.to_owned()) }
         }
         (Sort::Text { collation: one, .. }, Sort::Text { collation: two, .. }) if one == two => {
             Ok(How::Text(*one))
@@ -173,11 +179,12 @@ pub(super) fn pair(a: &Sort, b: &Sort) -> Result<How, String> {
         (Sort::Time(_), Sort::Time(_)) => Ok(How::Packed),
         (Sort::Date | Sort::DateTime(_) | Sort::Timestamp(_), Sort::Now)
         | (Sort::Now, Sort::Date | Sort::DateTime(_) | Sort::Timestamp(_)) => Ok(How::Packed),
-        _ => Err("these two are not comparable here without a conversion".to_owned()),
+        _ => Err("the operands have types or collations that cannot be compared without a conversion, which is not \
+         supported".to_owned()),
     }
 }
 
-/// Whether a number is short enough to be the same as a DOUBLE.
+/// Returns whether a number keeps all its digits when converted to DOUBLE.
 pub(super) fn is_short(n: &Exact) -> bool {
     n.digits() <= SHORT
 }

@@ -1,4 +1,4 @@
-//! What a function or an operator does with the values of its arguments.
+//! The operations to which functions and operators are bound.
 use std::cmp::Ordering;
 
 use crate::collation::Coding;
@@ -8,7 +8,7 @@ use super::function::Part;
 use super::operand::How;
 use super::tree::Arithmetic;
 
-/// What is done with the arguments.
+/// An operation on the values of a call's arguments.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Operation {
     Arithmetic(Arithmetic, Form),
@@ -24,24 +24,25 @@ pub(super) enum Operation {
         left: bool,
         right: bool,
     },
-    /// Of a string: so many characters are left out (from the end, if negative), and at most so many taken.
+    /// At most `length` characters from the zero-based position `from`, which counts from the end if
+    /// negative.
     Slice {
         coding: Coding,
         from: i64,
         length: Option<i64>,
     },
-    /// The last characters.
+    /// The last `length` characters.
     Last {
         coding: Coding,
         length: i64,
     },
     Concat,
     If,
-    /// The first that is not NULL.
+    /// The first argument that is not NULL.
     First,
     NullIf(How),
     IsNull,
-    /// The one that is before (or behind) all others.
+    /// LEAST or GREATEST, depending on the ordering.
     Extreme(Ordering, How),
     Part(Part),
     Date,

@@ -1,4 +1,4 @@
-//! One value while an expression is evaluated.
+//! The values on which expressions operate.
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
@@ -20,12 +20,12 @@ pub(super) enum Scalar<'a> {
     Packed(i64),
 }
 
-pub(super) const DAMAGED: &str = "the value is not what its column's type says";
-const LONG: &str = "a number of more than 15 digits is rounded where a string is compared with it; write the literal \
-                    without quotes";
+pub(super) const DAMAGED: &str = "the value does not match the type of its column";
+const LONG: &str = "the source rounds a number of more than 15 digits when comparing it with a string; write the literal \
+ without quotes";
 
 impl<'a> Scalar<'a> {
-    /// Of a row's value.
+    /// Converts a value of a row image. `labels` are the members of an ENUM column.
     pub fn of(sort: &Sort, labels: &'a [String], value: &Value<'a>) -> Result<Self, &'static str> {
         Ok(match *value {
             Value::Null => Scalar::Null,
@@ -57,7 +57,7 @@ impl<'a> Scalar<'a> {
         })
     }
 
-    /// BINARY is logged without the zeros at its end.
+    /// Restores the trailing zero bytes of a BINARY value, which the binlog omits.
     fn filled(sort: &Sort, bytes: Cow<'a, [u8]>) -> Self {
         match sort {
             Sort::Bytes(length) if bytes.len() < *length => {
@@ -84,7 +84,7 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    /// True, false, or NULL.
+    /// Returns whether a number is non-zero, or `None` for NULL.
     pub fn truth(&self) -> Result<Option<bool>, &'static str> {
         Ok(Some(match self {
             Scalar::Null => return Ok(None),
@@ -93,24 +93,24 @@ impl<'a> Scalar<'a> {
         }))
     }
 
-    /// Whether both are equal; none is NULL.
-    pub fn equal(&self, other: &Self, how: How) -> Result<bool, &'static str> {
-        match (how, self, other) {
+    /// Returns whether two non-NULL values are equal. Fails if the source's result is not certain.
+    pub fn equal(&self, other: &Self, comparison: How) -> Result<bool, &'static str> {
+        match (comparison, self, other) {
             (How::Text(collation), Scalar::Bytes(a), Scalar::Bytes(b)) => collation.equal(a, b),
-            _ => Ok(self.order(other, how)? == Ordering::Equal),
+            _ => Ok(self.order(other, comparison)? == Ordering::Equal),
         }
     }
 
-    /// Which is less; none is NULL.
-    pub fn order(&self, other: &Self, how: How) -> Result<Ordering, &'static str> {
-        match (how, self, other) {
+    /// Orders two non-NULL values. Fails if the source's result is not certain.
+    pub fn order(&self, other: &Self, comparison: How) -> Result<Ordering, &'static str> {
+        match (comparison, self, other) {
             (How::Exact, Scalar::Int(a), Scalar::Int(b)) => Ok(a.cmp(b)),
             (How::Packed, Scalar::Packed(a), Scalar::Packed(b)) => Ok(a.cmp(b)),
             (How::Text(collation), Scalar::Bytes(a), Scalar::Bytes(b)) => collation.order(a, b),
             (How::Double, a, b) => a.double()?.partial_cmp(&b.double()?).ok_or(DAMAGED),
             (How::Exact | How::Short, a, b) => {
                 let (a, b) = (a.exact()?, b.exact()?);
-                if how == How::Short && !(is_short(&a) && is_short(&b)) {
+                if comparison == How::Short && !(is_short(&a) && is_short(&b)) {
                     return Err(LONG);
                 }
                 Ok(a.compare(&b))

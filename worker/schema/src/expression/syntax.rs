@@ -1,4 +1,4 @@
-//! From the text of an expression to its tree.
+//! Parses an expression into a syntax tree.
 use crate::lex::{Cursor, Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
 
@@ -6,17 +6,17 @@ use super::error::ExpressionError;
 use super::function;
 use super::tree::{Is, Kind, Logic, Op, Tree};
 
-/// Words that mean something to the servers when they are not quoted, so that they are no columns here.
+/// Keywords that are not accepted as unquoted column names.
 const NO_COLUMNS: &str = "AND OR XOR NOT IN BETWEEN IS LIKE REGEXP RLIKE DIV MOD CASE WHEN THEN ELSE BINARY INTERVAL \
      EXISTS COLLATE MATCH ESCAPE CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP CURRENT_USER \
      CURRENT_ROLE LOCALTIME LOCALTIMESTAMP UTC_DATE UTC_TIME UTC_TIMESTAMP ROW DEFAULT VALUES SELECT \
      ANY ALL SOME UNKNOWN CAST CONVERT IF";
-/// Parentheses and NOTs inside each other; more is no filter.
+/// The maximum nesting depth of parentheses and NOT.
 const DEEPEST: usize = 64;
-/// Comparisons and joints of them.
+/// The maximum number of operators and function calls in an expression.
 const MOST_OPERATORS: usize = 1000;
 
-/// Reads a whole text.
+/// Parses an expression, which must extend to the end of `text`.
 pub(super) fn parse(text: &str) -> Result<Tree, ExpressionError> {
     let tokens = tokenize(text, SqlMode::default())
         .map_err(|e| ExpressionError { at: e.offset, what: e.what.to_owned() })?;
@@ -46,23 +46,25 @@ impl Parser<'_, '_> {
         ExpressionError { at: self.c.offset(), what: format!("{what} is missing") }
     }
 
-    /// A tree from `start` to the last token taken.
+    /// Builds a syntax node that spans from byte `start` to the last consumed token.
     pub(super) fn tree(&self, kind: Kind, start: usize) -> Tree {
         let last = self.c.index().checked_sub(1).and_then(|i| self.tokens.get(i));
         Tree { kind, start, end: last.map_or(start, |t| t.end) }
     }
 
+    /// Consumes an operator of two adjacent characters, and returns whether it was present.
     fn two(&mut self, first: char, second: char) -> bool {
-        let near = match (self.c.peek(), self.c.peek_at(1)) {
+        let adjacent = match (self.c.peek(), self.c.peek_at(1)) {
             (Some(a), Some(b)) => a.is_punct(first) && b.is_punct(second) && a.end == b.start,
             _ => false,
         };
-        if near {
+        if adjacent {
             self.c.go_to(self.c.index() + 2);
         }
-        near
+        adjacent
     }
 
+    /// Parses a complete subexpression, starting with OR, which has the lowest precedence.
     pub(super) fn or(&mut self) -> Parsed {
         self.depth += 1;
         if self.depth > DEEPEST {
@@ -86,6 +88,7 @@ impl Parser<'_, '_> {
         Ok(self.tree(Kind::Logic(logic, Box::new(left), Box::new(right)), start))
     }
 
+    /// Counts one operator, and fails if the expression has too many.
     pub(super) fn count(&mut self) -> Result<(), ExpressionError> {
         self.operators += 1;
         if self.operators <= MOST_OPERATORS {
@@ -113,7 +116,8 @@ impl Parser<'_, '_> {
         Ok(left)
     }
 
-    /// `NOT` holds weaker than a comparison, `!` stronger.
+    /// Parses a comparison with any number of leading `NOT`s. Unlike `!`, `NOT` has a lower precedence than a
+    /// comparison.
     fn not(&mut self) -> Parsed {
         let start = self.c.offset();
         let mut nots = 0;
@@ -121,7 +125,7 @@ impl Parser<'_, '_> {
             nots += 1;
         }
         if nots > DEEPEST {
-            return Err(ExpressionError { at: start, what: "too many NOTs".to_owned() });
+            return Err(ExpressionError { at: start, what: "too many consecutive NOT operators".to_owned() });
         }
         let mut tree = self.comparison()?;
         for _ in 0..nots {
@@ -179,6 +183,7 @@ impl Parser<'_, '_> {
         self.c.peek_at(1).is_some_and(|t| t.is_punct(c))
     }
 
+    /// Parses an arithmetic expression with an optional `[NOT] IN`, `LIKE` or `BETWEEN`.
     fn predicate(&mut self) -> Parsed {
         let of = self.sum()?;
         let start = of.start;
@@ -217,18 +222,19 @@ impl Parser<'_, '_> {
         Ok(*of)
     }
 
-    /// A literal string.
+    /// Parses the string literal after LIKE or ESCAPE.
     fn pattern(&mut self) -> Result<String, ExpressionError> {
         match self.operand()? {
             Tree { kind: Kind::Text(text), .. } => Ok(text),
             other => Err(ExpressionError {
                 at: other.start,
-                what: "a pattern is a literal string here".to_owned(),
+                what: "LIKE and ESCAPE require a string literal".to_owned(),
             }),
         }
     }
 
-    /// One character that is no wildcard itself. (With none the servers do not agree.)
+    /// Parses the ESCAPE character, which must not be a wildcard. An empty string is rejected because the
+    /// servers treat it differently.
     fn escape(&mut self) -> Result<char, ExpressionError> {
         let at = self.c.offset();
         let text = self.pattern()?;
@@ -237,7 +243,7 @@ impl Parser<'_, '_> {
             (Some(c), None) if c.is_ascii() && !matches!(c, '%' | '_') => Ok(c),
             _ => Err(ExpressionError {
                 at,
-                what: "ESCAPE takes one ASCII character, neither % nor _".to_owned(),
+                what: "ESCAPE takes one ASCII character other than % and _".to_owned(),
             }),
         }
     }
@@ -250,6 +256,7 @@ impl Parser<'_, '_> {
         }
     }
 
+    /// Parses a column, a literal, a function call, a unary operation or a parenthesised expression.
     pub(super) fn operand(&mut self) -> Parsed {
         let Some(token) = self.c.take() else { return Err(self.missing("a column or literal")) };
         let start = token.start;

@@ -1,4 +1,4 @@
-//! Arithmetic and calls of functions.
+//! Parses arithmetic and function calls.
 use crate::lex::Token;
 
 use super::error::ExpressionError;
@@ -25,33 +25,37 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// `INTERVAL number unit`, behind a sign.
-    fn interval(&mut self, less: bool, left: Tree) -> Parsed {
+    /// Parses `INTERVAL n unit` after `+` or `-`, and adds it to `left`, which must be `NOW()` or
+    /// `CURDATE()`.
+    fn interval(&mut self, subtract: bool, left: Tree) -> Parsed {
         let fail = |at, what: &str| ExpressionError { at, what: what.to_owned() };
         let at = self.c.offset();
         self.c.take();
         self.count()?;
         let Kind::Now(mut now) = left.kind else {
-            return Err(fail(at, "an INTERVAL is added to NOW() only"));
+            return Err(fail(at, "an INTERVAL can only be added to NOW() or CURDATE()"));
         };
         let amount = match self.operand()?.kind {
             Kind::Number(text) | Kind::Text(text) => text.parse::<i32>().ok(),
             _ => None,
         };
-        let amount = amount.ok_or_else(|| fail(at, "an INTERVAL is of a whole number here"))?;
+        let amount = amount.ok_or_else(|| fail(at, "the value of an INTERVAL must be an integer literal"))?;
         let unit = self.c.take().and_then(|token| Unit::of(token.text));
         let unit = unit.ok_or_else(|| {
-            fail(at, "an INTERVAL is of SECOND, MINUTE, HOUR, DAY, WEEK, MONTH, QUARTER or YEAR here")
+            fail(
+                at,
+                "the unit of an INTERVAL must be SECOND, MINUTE, HOUR, DAY, WEEK, MONTH, QUARTER or YEAR",
+            )
         })?;
-        now.shifts.push((if less { -i64::from(amount) } else { i64::from(amount) }, unit));
+        now.shifts.push((if subtract { -i64::from(amount) } else { i64::from(amount) }, unit));
         let start = left.start;
         Ok(self.tree(Kind::Now(now), start))
     }
 
-    /// The present moment; its word has been taken.
+    /// Parses the rest of `NOW()`, `CURDATE()` or a synonym, whose name is already consumed.
     pub(super) fn now(&mut self, name: &Token<'_>) -> Result<Kind, ExpressionError> {
         if self.c.eat_punct('(') {
-            // Digits of a fraction: changes have none in the binlog.
+            // Ignore the precision, because binlog timestamps have no fractional seconds.
             if !self.c.is_punct(')') {
                 self.operand()?;
             }
@@ -70,8 +74,8 @@ impl Parser<'_, '_> {
                 _ if self.c.eat_punct('%') || self.c.eat_word("MOD") => Arithmetic::Remainder,
                 _ if self.c.eat_word("DIV") => Arithmetic::Divide,
                 Some(token) if token.is_punct('/') => {
-                    let what = "`/` is not supported, for the servers round its result: use DIV, or multiply \
-                                the other side";
+                    let what = "`/` is not supported because the servers round its result; use DIV, or multiply the \
+                     other side";
                     return Err(ExpressionError { at: token.start, what: what.to_owned() });
                 }
                 _ => return Ok(left),
@@ -88,20 +92,16 @@ impl Parser<'_, '_> {
     }
 
     pub(super) fn changing(name: &Token<'_>) -> ExpressionError {
-        let what = format!(
-            "`{}` gives another value at another time or in another session: whether a row is skipped would not depend on \
-             the row alone",
-            name.text
-        );
+        let what = format!("`{}` is nondeterministic, and a filter must depend on the row alone", name.text);
         ExpressionError { at: name.start, what }
     }
 
-    /// A function's arguments; its name has been taken.
+    /// Parses the arguments of a function whose name is already consumed.
     pub(super) fn call(&mut self, name: &Token<'_>) -> Result<Kind, ExpressionError> {
         if function::changes(name.text) {
             return Err(Self::changing(name));
         }
-        let Some((function, least, most)) = Function::of(name.text) else {
+        let Some((function, min_arguments, max_arguments)) = Function::of(name.text) else {
             let what = format!("the function `{}` is not supported", name.text);
             return Err(ExpressionError { at: name.start, what });
         };
@@ -112,7 +112,7 @@ impl Parser<'_, '_> {
             list.push(self.or()?);
         }
         self.close()?;
-        if (least..=most).contains(&list.len()) {
+        if (min_arguments..=max_arguments).contains(&list.len()) {
             return Ok(Kind::Call(function, list));
         }
         let what = format!("`{}` with {} arguments is not supported", name.text, list.len());

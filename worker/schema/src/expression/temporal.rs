@@ -1,15 +1,16 @@
-//! Dates and times as numbers in their order.
+//! Packs dates and times into integers that sort chronologically.
 use dm_binlog::Value;
 
 use super::function::Part;
 
-/// Microseconds, with each part at a fixed place: not a duration, but in the order of the calendar, zero dates included.
+/// Packs `[year, month, day]` and `[hour, minute, second]` into an integer that sorts chronologically. The
+/// result is not a duration, and can represent MySQL's zero dates.
 pub(super) fn packed(date: [i64; 3], time: [i64; 3], micros: i64) -> i64 {
     let days = (date[0] * 16 + date[1]) * 32 + date[2];
     ((days * 24 + time[0]) * 3600 + time[1] * 60 + time[2]) * 1_000_000 + micros
 }
 
-/// A part of a date or time; without a sign, as the servers give it.
+/// Extracts one part of a packed date or time. As on the servers, the result has no sign.
 pub(super) fn part(packed: i64, part: Part) -> i64 {
     let seconds = packed.abs() / 1_000_000;
     let days = seconds / 86400;
@@ -24,13 +25,13 @@ pub(super) fn part(packed: i64, part: Part) -> i64 {
     }
 }
 
-/// Its day, as a DATE; `None` if its month or day is zero.
+/// Truncates a packed DATETIME to its date. Returns `None` if the month or day is zero.
 pub(super) fn day(packed: i64) -> Option<i64> {
     let zero = part(packed, Part::Month) == 0 || part(packed, Part::Day) == 0;
     (!zero).then_some(packed / 86_400_000_000 * 86_400_000_000)
 }
 
-/// A DATE or DATETIME.
+/// Packs a DATE or DATETIME value. Returns `None` for other types.
 pub(super) fn moment(value: &Value<'_>) -> Option<i64> {
     match *value {
         Value::Date { y, m, d } => Some(packed([y.into(), m.into(), d.into()], [0; 3], 0)),
@@ -41,15 +42,15 @@ pub(super) fn moment(value: &Value<'_>) -> Option<i64> {
     }
 }
 
-/// A TIME.
+/// Packs a TIME value. Returns `None` for other types.
 pub(super) fn time(value: &Value<'_>) -> Option<i64> {
     let Value::Time { negative, h, m, s, micros, .. } = *value else { return None };
     let size = packed([0; 3], [h.into(), m.into(), s.into()], micros.into());
     Some(if negative { -size } else { size })
 }
 
-/// `YYYY-MM-DD`, a day of the calendar, and behind it `hh:mm:ss` with at most so many digits of a fraction; no time at all
-/// for `None`.
+/// Parses and packs a valid `YYYY-MM-DD [hh:mm:ss[.f]]`. `fraction` limits the fractional digits, and `None`
+/// allows only a date.
 pub(super) fn moment_literal(text: &str, fraction: Option<u32>) -> Option<i64> {
     let (date, rest) = match text.split_once(' ') {
         Some((date, rest)) => (date, Some(rest)),
@@ -73,7 +74,7 @@ pub(super) fn moment_literal(text: &str, fraction: Option<u32>) -> Option<i64> {
     (clock[0] < 24).then(|| packed([year, month, day], clock, micros))
 }
 
-/// `hh:mm:ss`, also with three digits of hours, a sign, and at most so many digits of a fraction.
+/// Parses and packs `[-][h]hh:mm:ss[.f]` with at most `fraction` fractional digits.
 pub(super) fn time_literal(text: &str, fraction: u32) -> Option<i64> {
     let (negative, text) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -85,15 +86,20 @@ pub(super) fn time_literal(text: &str, fraction: u32) -> Option<i64> {
     (clock[0] <= 838).then_some(if negative { -size } else { size })
 }
 
-fn clock(text: &str, digits: u32, hours: usize) -> Option<([i64; 3], i64)> {
+/// Parses `hh:mm:ss[.f]` into `[hour, minute, second]` and microseconds.
+fn clock(text: &str, max_fraction_digits: u32, hour_digits: usize) -> Option<([i64; 3], i64)> {
     let (whole, fraction) = match text.split_once('.') {
         Some((whole, fraction)) => (whole, Some(fraction)),
         None => (text, None),
     };
-    let clock = numbers(whole, ':', [hours, 2, 2])?;
+    let clock = numbers(whole, ':', [hour_digits, 2, 2])?;
     let micros = match fraction {
         None => 0,
-        Some(f) if !f.is_empty() && f.len() <= digits as usize && f.bytes().all(|b| b.is_ascii_digit()) => {
+        Some(f)
+            if !f.is_empty()
+                && f.len() <= max_fraction_digits as usize
+                && f.bytes().all(|b| b.is_ascii_digit()) =>
+        {
             format!("{f:0<6}").parse().ok()?
         }
         Some(_) => return None,
@@ -101,8 +107,9 @@ fn clock(text: &str, digits: u32, hours: usize) -> Option<([i64; 3], i64)> {
     (clock[1] < 60 && clock[2] < 60).then_some((clock, micros))
 }
 
-fn numbers(text: &str, mark: char, widths: [usize; 3]) -> Option<[i64; 3]> {
-    let mut parts = text.split(mark);
+/// Parses three numbers with exactly the given numbers of digits.
+fn numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
+    let mut parts = text.split(separator);
     let mut all = [0; 3];
     for (to, width) in all.iter_mut().zip(widths) {
         let part = parts.next().filter(|p| p.len() == width && p.bytes().all(|b| b.is_ascii_digit()))?;
@@ -116,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_canonical_form_of_a_day_or_time_is_taken() {
+    fn only_canonical_date_and_time_literals_are_accepted() {
         let day = Value::Date { y: 2024, m: 2, d: 29 };
         assert_eq!(moment_literal("2024-02-29", None), moment(&day));
         assert_eq!(moment_literal("2024-02-29 00:00:00", Some(0)), moment(&day));

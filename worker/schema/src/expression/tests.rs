@@ -73,7 +73,7 @@ fn three_valued_logic_and_precedence() {
     }
 }
 
-/// At 2024-03-31 23:30:00 in UTC, where it is the next day already.
+/// The time is 2024-03-31 23:30:00 UTC, which is already the next day in local time.
 #[test]
 fn now_is_the_moment_that_was_set() {
     const AT: i64 = 1_711_927_800;
@@ -103,7 +103,7 @@ fn now_is_the_moment_that_was_set() {
     assert!(!Expression::parse("d IS NULL").unwrap().bind(&table).unwrap().asks_time());
 }
 
-/// Characters of latin1 as the column stores them.
+/// The row holds latin1 bytes.
 #[test]
 fn text_is_compared_in_the_columns_own_bytes() {
     let create = "CREATE TABLE t (s VARCHAR(9) COLLATE latin1_swedish_ci, e ENUM('ö') ) CHARSET latin1";
@@ -123,7 +123,7 @@ fn text_is_compared_in_the_columns_own_bytes() {
 }
 
 #[test]
-fn what_is_not_certain_is_not_decided() {
+fn an_uncertain_result_is_an_error() {
     for (text, part) in [
         ("i = 5 AND s = 'STRASSE'", "s = 'STRASSE'"),
         ("s < 'x'", "s < 'x'"),
@@ -138,7 +138,7 @@ fn what_is_not_certain_is_not_decided() {
     ] {
         assert_eq!(value(text).unwrap_err().part, part, "{text}");
     }
-    // Unless the other side decides alone.
+    // The error is ignored if the other operand determines the result.
     assert_eq!(value("s = 'STRASSE' AND i = 4"), Ok(Some(false)));
 }
 
@@ -150,7 +150,7 @@ fn patterns_are_compared_character_by_character() {
         ("s LIKE 'STRASSE'", Ok(Some(false))),
         ("s NOT LIKE '%x%'", Ok(Some(true))),
         ("s LIKE '%a%e%'", Ok(Some(true))),
-        // Two letters are one under no collation here.
+        // LIKE never matches two letters with one character.
         ("s LIKE '%ss%'", Ok(Some(false))),
         ("p LIKE 'ab'", Ok(Some(false))),
         ("p LIKE 'ab__'", Ok(Some(true))),
@@ -166,68 +166,68 @@ fn patterns_are_compared_character_by_character() {
 }
 
 #[test]
-fn what_is_not_supported_is_refused_with_its_place() {
+fn unsupported_syntax_is_rejected_with_its_position() {
     for (text, at, words) in [
         ("i = ", 3, "missing"),
         ("", 0, "missing"),
         ("i / 2 = 2", 2, "`/` is not supported"),
-        ("i + NULL = 2", 4, "computing with `NULL`"),
-        ("s + 1 = 2", 0, "computing with `s`"),
-        ("y - 1 = 2", 0, "computing with `y`"),
+        ("i + NULL = 2", 4, "arithmetic on `NULL`"),
+        ("s + 1 = 2", 0, "arithmetic on `s`"),
+        ("y - 1 = 2", 0, "arithmetic on `y`"),
         ("f DIV 2 = 2", 0, "integers only"),
         ("i * 1.000000000000000000001 * i * 1.000000000000000000001 > 1", 0, "are supported"),
-        ("at < SYSDATE()", 5, "`SYSDATE` gives another value"),
-        ("at < UTC_DATE", 5, "`UTC_DATE` gives another value"),
+        ("at < SYSDATE()", 5, "`SYSDATE` is nondeterministic"),
+        ("at < UTC_DATE", 5, "`UTC_DATE` is nondeterministic"),
         ("d < d + INTERVAL 1 DAY", 8, "added to NOW()"),
         ("d < NOW() - INTERVAL 1 LIGHTYEAR", 12, "MONTH, QUARTER or YEAR"),
-        ("ts < CURDATE()", 0, "not with a day"),
+        ("ts < CURDATE()", 0, "not with CURDATE()"),
         ("RAND() < 0.5", 0, "depend on the row alone"),
         ("LENGTH() = 1", 7, "not supported"),
         ("LENGTH(s, 1) = 1", 0, "2 arguments"),
         ("LENGTH(i) = 1", 7, "this type"),
         ("LENGTH(e) = 1", 7, "this type"),
         ("LOWER(x) = 'a'", 6, "text only"),
-        ("LENGTH(s) = '1'", 0, "columns only"),
+        ("LENGTH(s) = '1'", 0, "only be compared with a column"),
         ("LEFT(s, i) = 'a'", 8, "integer literal"),
         ("ROUND(f) = 1", 0, "exact numbers"),
-        ("YEAR(i) = 1", 5, "no such part"),
-        ("HOUR(d) = 1", 5, "no such part"),
-        ("IFNULL(i, 'a') = 1", 10, "not of one type"),
-        ("IFNULL(u, i) = 1", 10, "not of one type"),
-        ("IFNULL(f, 0) = 1", 10, "not of one type"),
+        ("YEAR(i) = 1", 5, "has the requested part"),
+        ("HOUR(d) = 1", 5, "has the requested part"),
+        ("IFNULL(i, 'a') = 1", 10, "have different types"),
+        ("IFNULL(u, i) = 1", 10, "have different types"),
+        ("IFNULL(f, 0) = 1", 10, "have different types"),
         ("GREATEST(s, s) = 'a'", 0, "numbers only"),
-        ("IF(i = 1, 'a', 'b') = 'a'", 0, "no argument is a column"),
+        ("IF(i = 1, 'a', 'b') = 'a'", 0, "one argument must be a column"),
         ("i = 1 i", 6, "`i` is not supported"),
         ("MD5(s) > 'a'", 0, "`MD5`"),
-        ("i LIKE '5'", 0, "only a string"),
-        ("d LIKE '2024%'", 0, "only a string"),
+        ("i LIKE '5'", 0, "LIKE must be a string"),
+        ("d LIKE '2024%'", 0, "LIKE must be a string"),
         ("s LIKE 'a\\\\'", 0, "escape character at the end"),
-        ("s LIKE p", 7, "literal string"),
+        ("s LIKE p", 7, "require a string literal"),
         ("s LIKE 'a' ESCAPE '%'", 18, "ESCAPE takes"),
         ("s LIKE 'a' ESCAPE ''", 18, "ESCAPE takes"),
-        ("'a' LIKE 'a'", 0, "only a column"),
+        ("'a' LIKE 'a'", 0, "LIKE must be a column"),
         ("i = 0x10", 4, "`0x10`"),
         ("i << 1", 2, "`<`"),
         ("(i = 1", 6, "`)` is missing"),
         ("i IN 1", 5, "`(` is missing"),
         ("i BETWEEN 1 2", 12, "AND is missing"),
-        ("s = 'a", 4, "without end"),
+        ("s = 'a", 4, "unterminated string"),
         ("s = _latin1'a'", 4, "_latin1"),
         ("i = 1; DROP TABLE t", 5, "`;`"),
         ("nobody = 1", 0, "no column `nobody`"),
         ("i = 1 OR nobody IS NULL", 9, "no column `nobody`"),
-        ("i", 0, "neither true nor false"),
-        ("s AND i", 0, "neither true nor false"),
+        ("i", 0, "is not a condition"),
+        ("s AND i", 0, "is not a condition"),
         ("j = 'a'", 0, "Json"),
-        ("ts > '2024-01-01'", 0, "Timestamp"),
+        ("ts > '2024-01-01'", 0, "TIMESTAMP column"),
         ("d = '2024-02-30'", 0, "YYYY-MM-DD"),
         ("s = 5", 0, "without a conversion"),
         ("s = p", 0, "without a conversion"),
-        ("i = 'five'", 0, "form of a number"),
+        ("i = 'five'", 0, "is not a number"),
         ("y = 24", 0, "1901"),
         ("i IN (1, 'a')", 9, "mixed"),
-        ("i IN (1, u)", 9, "of literals"),
-        ("'a' = 'a'", 0, "columns only"),
+        ("i IN (1, u)", 9, "only literals"),
+        ("'a' = 'a'", 0, "only be compared with a column"),
         ("i = 1e3", 4, "1e3"),
     ] {
         let error = Expression::parse(text).and_then(|e| e.bind(&table())).expect_err(text);

@@ -1,4 +1,4 @@
-//! Strings under their collation, as far as we know it exactly.
+//! Compares strings under a collation, in the cases where the source's result is certain.
 use std::cmp::Ordering;
 
 use crate::charset::equality_is_bytes;
@@ -9,19 +9,20 @@ use crate::model::Column;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Collation {
     rule: Rule,
-    /// Trailing spaces do not count.
+    /// Whether trailing spaces are ignored (PAD SPACE).
     pads: bool,
     coding: Option<Coding>,
-    /// Bytes of the charset above ASCII are in the order of its `_bin` collation.
+    /// Whether the `_bin` collation of the character set sorts non-ASCII characters by their bytes.
     ordered: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
     Bytes,
-    /// What differs here differs for the source; printable ASCII is equal but for letter case.
+    /// Strings with different folded forms are different. Printable ASCII characters equal only themselves
+    /// and their other case.
     Fold(Fold, CaseOf),
-    /// No name is known: only what is the same is equal.
+    /// The collation is unknown, so only identical strings are known to be equal.
     Unknown,
 }
 
@@ -31,22 +32,21 @@ enum CaseOf {
     Ignored,
 }
 
-/// Why an answer is not certain.
-pub(super) const ORDER: &str = "the order of such strings under the column's collation is not known exactly; compare with = or \
-                                <>, numbers, dates, or a column with a _bin collation";
+pub(super) const ORDER: &str = "the order of these strings under the column's collation is not known exactly; use = or <>, or compare \
+ numbers, dates or a column with a _bin collation";
 pub(super) const EQUALITY: &str = "whether these strings are equal under the column's collation is not known exactly; compare numbers or a column with \
      a _bin collation";
 
-/// Neither the rows' definition nor the source's present one names a collation.
+/// Neither the tracked definition nor the source's current definition specifies a collation.
 pub(super) const UNKNOWN: &str =
     "the column's collation is not known for this row; compare numbers or dates, or remove the filter";
 
 impl Collation {
-    /// Byte strings.
+    /// The collation of binary strings.
     pub const BINARY: Self =
         Self { rule: Rule::Bytes, pads: false, coding: Some(Coding::Bytes), ordered: true };
 
-    /// Of a column of characters; an error for collations that we know nothing of.
+    /// Returns the comparison rules of a character column. Fails if its collation is not supported.
     pub fn of(column: &Column) -> Result<Self, String> {
         let charset = column.charset.as_deref();
         let coding = charset.and_then(Coding::of);
@@ -68,14 +68,14 @@ impl Collation {
         Ok(Self { rule, pads, coding, ordered })
     }
 
-    /// The same for names of members, which are text of ours.
+    /// Adapts the rules to ENUM labels, which the table model stores as UTF-8.
     pub fn of_members(mut self) -> Self {
         self.ordered &= self.coding == Some(Coding::Utf8);
         self.coding = Some(Coding::Utf8);
         self
     }
 
-    /// A literal as the column would store it.
+    /// Encodes a literal in the column's character set, or returns `None` if it cannot be converted.
     pub fn encoded(&self, text: &str) -> Option<Vec<u8>> {
         match self.coding {
             Some(coding) => coding.encode(text),
@@ -83,6 +83,7 @@ impl Collation {
         }
     }
 
+    /// Returns whether two strings are equal under the collation. Fails if the result is not certain.
     pub fn equal(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
         let (a, b) = (self.trimmed(a), self.trimmed(b));
         if a == b {
@@ -106,12 +107,12 @@ impl Collation {
         }
     }
 
-    /// How bytes are characters.
+    /// Returns the encoding of the column's character set, if it is supported.
     pub fn coding(&self) -> Option<Coding> {
         self.coding
     }
 
-    /// Whether two single characters are equal; blanks count.
+    /// Returns whether LIKE treats two characters as equal. Spaces are significant.
     pub fn equal_character(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
         if a == b && self.rule != Rule::Unknown {
             return Ok(true);
@@ -123,6 +124,7 @@ impl Collation {
         }
     }
 
+    /// Orders two strings under the collation. Fails if the result is not certain.
     pub fn order(&self, a: &[u8], b: &[u8]) -> Result<Ordering, &'static str> {
         let (a, b) = (self.trimmed(a), self.trimmed(b));
         match self.rule {
@@ -130,7 +132,7 @@ impl Collation {
             Rule::Bytes if !(self.ordered || a.is_ascii() && b.is_ascii()) => Err(ORDER),
             Rule::Bytes if self.pads => Ok(padded(a, b)),
             Rule::Bytes => Ok(a.cmp(b)),
-            // Letters, digits and blanks: in every collation of the list a blank is before digits, digits before letters.
+            // Every supported collation sorts the space before digits, and digits before letters.
             Rule::Fold(_, case) if plain(a) && plain(b) => {
                 let order = a.to_ascii_lowercase().cmp(&b.to_ascii_lowercase());
                 if order == Ordering::Equal && case == CaseOf::Counts { Err(ORDER) } else { Ok(order) }
@@ -148,7 +150,7 @@ impl Collation {
     }
 }
 
-/// The shorter one is as if spaces followed it.
+/// Compares two byte strings as if the shorter were padded with spaces.
 fn padded(a: &[u8], b: &[u8]) -> Ordering {
     let length = a.len().max(b.len());
     let at = |bytes: &[u8], i: usize| bytes.get(i).copied().unwrap_or(b' ');

@@ -1,8 +1,7 @@
-//! An expression as a tree; columns are names here.
+//! The syntax tree of an expression, with unresolved column names.
 use super::function::Function;
 use super::now::Now;
 
-/// What stands between two operands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Op {
     Equal,
@@ -15,7 +14,6 @@ pub(super) enum Op {
     NullSafe,
 }
 
-/// Joins two truth values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Logic {
     And,
@@ -23,7 +21,7 @@ pub(super) enum Logic {
     Xor,
 }
 
-/// What `IS` asks for.
+/// The value for which `IS` tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Is {
     Null,
@@ -31,18 +29,17 @@ pub(super) enum Is {
     False,
 }
 
-/// Computes a number of two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Arithmetic {
     Add,
     Subtract,
     Multiply,
-    /// `DIV`: the whole part of a quotient.
+    /// Integer division with `DIV`.
     Divide,
     Remainder,
 }
 
-/// A part of the text, with the bytes that it takes.
+/// A subexpression and its byte range in the text.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Tree {
     pub kind: Kind,
@@ -53,7 +50,7 @@ pub(super) struct Tree {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Kind {
     Column(String),
-    /// As written, with its sign.
+    /// A numeric literal as written, including its sign.
     Number(String),
     Text(String),
     Null,

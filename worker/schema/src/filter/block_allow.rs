@@ -3,7 +3,7 @@
 use super::pattern::{FilterError, Pattern};
 use crate::name::TableName;
 
-/// Schemas that are never copied, whatever the rules say.
+/// Databases that are never migrated, regardless of the rules.
 const SYSTEM_SCHEMAS: [&str; 7] = [
     "mysql",
     "sys",
@@ -14,7 +14,7 @@ const SYSTEM_SCHEMAS: [&str; 7] = [
     "dm_heartbeat",
 ];
 
-/// True for the servers' own schemas.
+/// Returns whether `schema` is a system database, which is never migrated.
 pub fn is_system_schema(schema: &str) -> bool {
     SYSTEM_SCHEMAS.iter().any(|s| s.eq_ignore_ascii_case(schema))
 }
@@ -41,45 +41,46 @@ pub struct BlockAllowRules {
     pub ignore_tables: Vec<TablePattern>,
 }
 
-/// Which entry of the block-allow-list decides about a table; indexes are places in the lists as written.
+/// Why the block-allow list includes or excludes a table. Indexes are positions in the lists of the task
+/// file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AllowReason {
-    /// A schema of the server's own.
+    /// The table is in a system database.
     System,
-    /// `do-dbs` is not empty and does not name it.
+    /// `do-dbs` is not empty and does not match the database.
     NotInDoDbs,
-    /// `ignore-dbs` names it.
+    /// An entry of `ignore-dbs` matches the database.
     IgnoreDb(usize),
-    /// `do-tables` names it.
+    /// An entry of `do-tables` matches the table.
     DoTable(usize),
-    /// `ignore-tables` names it.
+    /// An entry of `ignore-tables` matches the table.
     IgnoreTable(usize),
-    /// `do-tables` is not empty and does not name it.
+    /// `do-tables` is not empty and does not match the table.
     NotInDoTables,
-    /// Nothing is against it.
+    /// No entry excludes the table.
     Allowed,
 }
 
 impl AllowReason {
-    /// Whether the table is copied.
+    /// Returns whether the table is migrated.
     pub fn allows(self) -> bool {
         matches!(self, AllowReason::Allowed | AllowReason::DoTable(_))
     }
 }
 
-/// An entry that decides nothing about the tables that there are.
+/// An entry of the block-allow list that affects no existing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdleEntry {
     /// The list's key in the file.
     pub list: &'static str,
-    /// Place in the list as written.
+    /// The position of the entry in its list.
     pub index: usize,
-    /// Another list decides before this one is asked: it can never count.
+    /// The list that takes precedence, so that this entry has no effect.
     pub overruled_by: Option<&'static str>,
 }
 
-/// Compiled block-allow-list. Both parts of a table rule must match in the same rule (DM matches them apart when
-/// one of them is a regular expression).
+/// A compiled block-allow list. The database and table patterns of the same rule must both match. DM matches
+/// them separately if one of them is a regular expression.
 #[derive(Debug, Clone)]
 pub struct BlockAllowList {
     do_dbs: Vec<Pattern>,
@@ -109,8 +110,8 @@ impl BlockAllowList {
         })
     }
 
-    /// Do the lists of schemas let it pass? Of its tables [`BlockAllowList::allows_table`] decides, and of statements about the
-    /// schema itself [`super::databases`].
+    /// Returns whether `do-dbs` and `ignore-dbs` allow a database. Use [`BlockAllowList::allows_table`] for
+    /// its tables, and [`super::databases`] for statements on the database itself.
     pub fn allows_schema(&self, schema: &str) -> bool {
         if is_system_schema(schema) {
             return false;
@@ -122,23 +123,23 @@ impl BlockAllowList {
         }
     }
 
-    /// Is this table copied?
+    /// Returns whether a table is migrated.
     pub fn allows_table(&self, schema: &str, table: &str) -> bool {
         self.reason(schema, table).allows()
     }
 
-    /// Whether `do-tables` selects tables of a schema with a wildcard or a regular expression.
+    /// Returns whether `do-tables` selects tables of a database with a wildcard or a regular expression.
     pub fn selects_by_pattern(&self, schema: &str) -> bool {
         self.allows_schema(schema) && self.do_tables.iter().any(|(s, t)| s.matches(schema) && !t.is_exact())
     }
 
-    /// Names of tables of a schema that the lists may be thinking of.
+    /// Returns an example table name for each table rule that applies to a database.
     pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
         let lists = self.do_tables.iter().chain(&self.ignore_tables);
         lists.filter(move |(s, _)| s.matches(schema)).filter_map(|(_, table)| table.sample())
     }
 
-    /// Entries that decide about none of these tables of the source.
+    /// Returns the entries that affect none of these source tables.
     pub fn idle(&self, tables: &[TableName]) -> Vec<IdleEntry> {
         let mut idle = Vec::new();
         let mut note = |list: &'static str, index: usize, matched: bool, by: Option<&'static str>| {
@@ -170,7 +171,7 @@ impl BlockAllowList {
         idle
     }
 
-    /// What decides about a table.
+    /// Returns why a table is included or excluded.
     pub fn reason(&self, schema: &str, table: &str) -> AllowReason {
         let hit = |list: &[(Pattern, Pattern)]| {
             list.iter().position(|(s, t)| s.matches(schema) && t.matches(table))
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn rules() {
+    fn lists_select_databases_and_tables() {
         let l = list(&["shop*", "~^log[0-9]$"], &[], &[], &[("shop1", "tmp_*")]);
         assert!(l.allows_table("SHOP1", "t"));
         assert!(!l.allows_table("shop1", "tmp_a"));
@@ -248,14 +249,14 @@ mod tests {
             assert!(!l.allows_table(schema, table), "{schema}.{table}");
         }
 
-        // do-tables wins over ignore-tables
+        // `do-tables` takes precedence over `ignore-tables`.
         let l = list(&[], &[("a", "t1")], &[], &[("a", "*")]);
         assert!(l.allows_table("a", "t1"));
         assert!(!l.allows_table("a", "t2"));
     }
 
     #[test]
-    fn entries_that_decide_nothing_are_found() {
+    fn unused_entries_are_found() {
         let tables =
             [TableName::new("shop", "t1"), TableName::new("log", "t2"), TableName::new("mysql", "user")];
         let found = |l: BlockAllowList| {

@@ -1,4 +1,4 @@
-//! What rules about tables mean for their databases.
+//! Derives the target databases of a source database from the rules for its tables.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ use super::block_allow::BlockAllowList;
 use super::pattern::{FilterError, Pattern};
 use super::router::Router;
 
-/// Names that no rule is made for: what decides about all of them decides about every table.
+/// Unrelated table names. A rule that matches all of them is assumed to match every table.
 const ANY: [&str; 4] = ["orders", "T1", "_x9_y", "zz-top"];
 
-/// The databases of the target to which the tables of a source database go, as far as rules tell: none where no table of it is
-/// migrated, several where its tables part. What a statement on the database itself means for a task.
+/// Returns the target databases to which the rules route the tables of a source database. A statement on the
+/// source database applies to these. The result is empty if none of its tables is migrated.
 pub fn databases(allow: &BlockAllowList, router: &Router, schema: &str) -> Result<Vec<String>, FilterError> {
     let mut names: BTreeSet<String> = ANY.iter().map(ToString::to_string).collect();
     names.extend(allow.samples(schema));
@@ -19,7 +19,7 @@ pub fn databases(allow: &BlockAllowList, router: &Router, schema: &str) -> Resul
     for name in names.iter().filter(|name| allow.allows_table(schema, name)) {
         match router.route(schema, name) {
             Ok(target) => drop(found.insert(target.schema)),
-            // Perhaps there is no such table.
+            // The sample table may not exist, so this is an error only if no name can be routed.
             Err(error) => ambiguous = Some(error),
         }
     }
@@ -29,7 +29,7 @@ pub fn databases(allow: &BlockAllowList, router: &Router, schema: &str) -> Resul
     }
 }
 
-/// Whether a `table-pattern` is about every table of a schema, as `*` is.
+/// Returns whether a `table-pattern` matches every table, as `*` does.
 pub(super) fn is_about_all(pattern: &Pattern) -> bool {
     ANY.iter().all(|name| pattern.matches(name))
 }
@@ -39,7 +39,8 @@ mod tests {
     use super::*;
     use crate::filter::{BlockAllowRules, RouteRule, TablePattern};
 
-    /// `do-tables`, `ignore-tables` as `schema.table`; routes as `schema.table > schema`.
+    /// Returns the target databases, or the error, as text. Table rules have the form `schema.table`, and
+    /// routes `schema.table > schema`.
     fn of(schema: &str, allow: &[&str], ignore: &[&str], routes: &[&str], case_sensitive: bool) -> String {
         let tables = |list: &[&str]| {
             list.iter()
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_goes_where_its_tables_go() {
+    fn a_database_is_routed_like_its_tables() {
         for (schema, allow, ignore, routes, want) in [
             ("a", &[][..], &[][..], &[][..], "a"),
             ("mysql", &[], &[], &[], ""),

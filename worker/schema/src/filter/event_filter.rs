@@ -10,41 +10,41 @@ use crate::ddl::DdlKind;
 /// What a rule does with the events that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FilterAction {
-    /// Everything else is skipped.
+    /// Only matching events are replicated.
     Do,
-    /// They are skipped.
+    /// Matching events are skipped.
     Ignore,
-    /// They stop the task.
+    /// Matching events stop the task.
     Error,
 }
 
-/// One rule as written.
+/// An event filter rule from the task file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventRule {
-    /// Its name in the task file.
+    /// The name of the rule in the task file.
     pub name: String,
     /// `schema-pattern`.
     pub schema_pattern: String,
-    /// `table-pattern`; empty: every table of the schema, and the schema itself.
+    /// `table-pattern`. An empty pattern matches the database itself and all its tables.
     pub table_pattern: String,
-    /// Of [`EVENT_NAMES`], in lower case; the first that covers an event decides.
+    /// Lower-case names from [`EVENT_NAMES`]. The first name that applies to an event decides.
     pub events: Vec<String>,
-    /// Regular expressions, unanchored, without case.
+    /// Unanchored, case-insensitive regular expressions for the statement text.
     pub sql_patterns: Vec<String>,
-    /// Action.
+    /// The action for matching events.
     pub action: FilterAction,
 }
 
-/// What becomes of an event; the text is the name of the rule that decided.
+/// The result of filtering an event. The string is the name of the deciding rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict<'a> {
-    /// No rule has anything against it.
+    /// The event is replicated.
     Keep,
-    /// It is not replicated.
+    /// The event is not replicated.
     Skip(&'a str),
-    /// It stops the task.
+    /// The event stops the task.
     Refuse(&'a str),
-    /// The rule names types of changes that only the table's definition could tell, and it is not known.
+    /// The rule lists event types that depend on the table definition, which is unknown.
     Unknown(&'a str),
 }
 
@@ -70,7 +70,7 @@ impl EventFilter {
                 return Err(FilterError::Rule { index, what: "schema-pattern is empty" });
             }
             if rule.events.iter().any(|e| !EVENT_NAMES.contains(&e.as_str())) {
-                return Err(FilterError::Rule { index, what: "an event type is not known" });
+                return Err(FilterError::Rule { index, what: "`events` contains an unknown event type" });
             }
             let sql =
                 RegexSetBuilder::new(&rule.sql_patterns).case_insensitive(true).build().map_err(|e| {
@@ -90,12 +90,12 @@ impl EventFilter {
         Ok(EventFilter { rules: rules.iter().enumerate().map(compile).collect::<Result<_, _>>()? })
     }
 
-    /// No rules.
+    /// Returns whether the filter has no rules.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// Names of the rules about a table (or, with an empty table, a schema), in their order.
+    /// Returns the names of the rules that match a table, or a database if `table` is empty, in order.
     pub fn about(&self, schema: &str, table: &str) -> impl Iterator<Item = &str> {
         self.matching(schema, table).map(|c| c.rule.name.as_str())
     }
@@ -107,8 +107,10 @@ impl EventFilter {
         })
     }
 
-    /// Decides about one change. `texts` are forms of the statement, any of which a pattern may match; none for rows.
-    /// `event` is `None` for a statement of which only the text is known.
+    /// Decides whether a change of a table is replicated.
+    ///
+    /// `texts` are the forms of the statement that a `sql-pattern` may match, and are empty for row changes.
+    /// `event` is `None` if only the text of the statement is known.
     pub fn decide(
         &self,
         schema: &str,
@@ -120,11 +122,11 @@ impl EventFilter {
         verdict.unwrap_or(Verdict::Keep)
     }
 
-    /// Decides about a statement on a whole schema. A rule with a `table-pattern` counts too where a person can have meant it: one about
-    /// every table, or one that names statements on schemas.
+    /// Decides whether a CREATE, ALTER or DROP DATABASE is replicated. A rule with a `table-pattern` also
+    /// applies if it matches every table or mentions database statements.
     pub fn decide_schema(&self, schema: &str, kind: DdlKind, texts: &[&str]) -> Verdict<'_> {
         let event = |name| EventTypes::ddl(&[name]);
-        let (event, of_tables) = match kind {
+        let (event, table_event) = match kind {
             DdlKind::CreateDatabase => {
                 (event("create database"), Some((event("create table"), "CREATE TABLE")))
             }
@@ -133,15 +135,15 @@ impl EventFilter {
         };
         for rule in self.rules.iter().filter(|rule| rule.schema.matches(schema) && rule.is_about_schemas()) {
             let verdict = rule.verdict(Some(&event), texts);
-            let of_tables = of_tables.as_ref().filter(|_| match rule.rule.action {
-                // Whoever lets tables be made needs their schema.
+            let table_event = table_event.as_ref().filter(|_| match rule.rule.action {
+                // A rule that allows CREATE TABLE also needs the database to be created.
                 FilterAction::Do => kind == DdlKind::CreateDatabase && verdict.is_some(),
-                // Whoever keeps tables does not want to lose them with their schema.
+                // A rule that blocks DROP TABLE must also keep DROP DATABASE from removing the tables.
                 FilterAction::Ignore | FilterAction::Error => {
                     kind == DdlKind::DropDatabase && verdict.is_none()
                 }
             });
-            let verdict = match of_tables {
+            let verdict = match table_event {
                 Some((event, text)) => rule.verdict(Some(event), &[*text]),
                 None => verdict,
             };
@@ -154,6 +156,8 @@ impl EventFilter {
 }
 
 impl Compiled {
+    /// Returns whether the rule applies to database DDL: it matches every table, or mentions `database` or
+    /// `schema`.
     fn is_about_schemas(&self) -> bool {
         let names = |text: &String| {
             let text = text.to_lowercase();
@@ -163,7 +167,7 @@ impl Compiled {
             || self.rule.events.iter().chain(&self.rule.sql_patterns).any(names)
     }
 
-    /// `None`: it has nothing against the change, and the next rule is asked.
+    /// Applies the rule to a change. Returns `None` if the change passes, so that the next rule is checked.
     fn verdict(&self, event: Option<&EventTypes>, texts: &[&str]) -> Option<Verdict<'_>> {
         let (rule, name) = (&self.rule, self.rule.name.as_str());
         let covered = match event {

@@ -74,7 +74,7 @@ pub const EVENT_NAMES: &[&str] = &[
     "alter ttl remove",
 ];
 
-/// Names that no event of this version has.
+/// Event types that are accepted in `events` but never match.
 pub const NEVER: [&str; 6] = [
     "create view",
     "drop view",
@@ -84,7 +84,7 @@ pub const NEVER: [&str; 6] = [
     "alter ttl remove",
 ];
 
-/// Names that need the table's definition before and after the statement.
+/// Event types that can only be detected by comparing the table definitions before and after the statement.
 pub(super) const COMPARED: [&str; 9] = [
     "value range decrease",
     "precision decrease",
@@ -97,7 +97,7 @@ pub(super) const COMPARED: [&str; 9] = [
     "incompatible ddl changes",
 ];
 
-/// The class `incompatible ddl changes`.
+/// The event types that `incompatible ddl changes` includes.
 const INCOMPATIBLE: &[&str] = &[
     "value range decrease",
     "precision decrease",
@@ -128,17 +128,17 @@ const INCOMPATIBLE: &[&str] = &[
     "modify schema charset and collation",
 ];
 
-/// One change with all names that it goes by.
+/// All event types that apply to one change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventTypes {
     pub(super) ddl: bool,
     names: Vec<&'static str>,
-    /// Names that need the definitions were left out: those are not known.
+    /// Whether event types may be missing because the table definitions are unknown.
     pub(super) uncompared: bool,
 }
 
 impl EventTypes {
-    /// A change of rows: `insert`, `update` or `delete`.
+    /// Creates the event type of a row change: `insert`, `update` or `delete`.
     pub fn dml(name: &'static str) -> Self {
         EventTypes { ddl: false, names: vec![name], uncompared: false }
     }
@@ -153,7 +153,8 @@ impl EventTypes {
         }
     }
 
-    /// Whether an entry of `events` covers it, `None` if the entry says nothing about it.
+    /// Returns whether an entry of `events` includes or excludes this change, or `None` if the entry does not
+    /// apply to it.
     pub(super) fn covered_by(&self, entry: &str) -> Option<bool> {
         match entry {
             "all" => Some(true),
@@ -174,8 +175,9 @@ impl EventTypes {
         }
     }
 
-    /// What a statement does, one entry for each specification of an ALTER TABLE. Empty for what is no DDL of tables or
-    /// schemas. `models` are the table's definitions before and after the statement.
+    /// Returns the event types of a statement, with one entry per clause of an ALTER TABLE. The result is
+    /// empty unless the statement is table or database DDL. `models` are the table definitions before and
+    /// after the statement.
     pub fn of_statement(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
         let one = |names: &[&'static str]| vec![EventTypes::ddl(names)];
         match part.kind {
@@ -205,9 +207,10 @@ impl EventTypes {
     }
 }
 
+/// Returns the event types of each clause of an ALTER TABLE.
 fn alter(sql: &str, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
-    let whole = || vec![EventTypes::ddl(&["alter table"])];
-    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return whole() };
+    let unclassified = || vec![EventTypes::ddl(&["alter table"])];
+    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return unclassified() };
     let mut c = Cursor::new(&tokens);
     while !c.at_end() && !c.eat_word("TABLE") {
         c.take();
@@ -230,9 +233,10 @@ fn alter(sql: &str, models: Option<(&TableModel, &TableModel)>) -> Vec<EventType
     if all.len() > 1 {
         all.iter_mut().for_each(|event| event.add("multi schema change"));
     }
-    if all.is_empty() { whole() } else { all }
+    if all.is_empty() { unclassified() } else { all }
 }
 
+/// Adds the event types of the ALTER TABLE clause at the cursor to `event`.
 fn specification(c: &mut Cursor<'_, '_>, event: &mut EventTypes, models: Option<(&TableModel, &TableModel)>) {
     const INDEX: [&str; 6] = ["INDEX", "KEY", "UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"];
     const OPTIONS: [(&[&str], &str); 16] = [
@@ -310,6 +314,7 @@ fn specification(c: &mut Cursor<'_, '_>, event: &mut EventTypes, models: Option<
     }
 }
 
+/// Adds `drop unique key` to `event` if the dropped index was unique.
 fn dropped_key(event: &mut EventTypes, name: Option<&str>, models: Option<(&TableModel, &TableModel)>) {
     match (models, name) {
         (Some((before, _)), Some(name)) => {
@@ -321,10 +326,12 @@ fn dropped_key(event: &mut EventTypes, name: Option<&str>, models: Option<(&Tabl
     }
 }
 
+/// Adds the event types that follow from comparing column `old` before the statement with column `new` after
+/// it.
 fn compare(event: &mut EventTypes, old: &str, new: &str, models: Option<(&TableModel, &TableModel)>) {
     let columns = models.and_then(|(before, after)| {
-        let place = |m: &TableModel, n: &str| m.columns.iter().position(|c| c.is_named(n));
-        let (i, j) = (place(before, old)?, place(after, new)?);
+        let position = |m: &TableModel, n: &str| m.columns.iter().position(|c| c.is_named(n));
+        let (i, j) = (position(before, old)?, position(after, new)?);
         Some((&before.columns[i], &after.columns[j], i != j && before.columns.len() == after.columns.len()))
     });
     let Some((a, b, moved)) = columns else {
@@ -354,7 +361,7 @@ fn compare(event: &mut EventTypes, old: &str, new: &str, models: Option<(&TableM
     facts.into_iter().filter(|(holds, _)| *holds).for_each(|(_, name)| event.add(name));
 }
 
-/// Some value of the column before has no place in it after, as far as types tell.
+/// Returns whether the type of column `a` allows a value that the type of column `b` cannot hold.
 fn narrower(a: &Column, b: &Column) -> bool {
     use TypeKind::*;
     let rank = |kind| match kind {

@@ -8,22 +8,22 @@ use crate::name::TableName;
 /// The name from which a value is taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum NamePart {
-    /// The table's name at the source.
+    /// The name of the source table.
     Table,
-    /// Its schema.
+    /// The name of the source database.
     Schema,
     /// The source's id.
     Source,
 }
 
-/// One column as written.
+/// An extraction rule from the task file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExtractRule {
-    /// What is looked at.
+    /// The name to which the regular expression is applied.
     pub from: NamePart,
-    /// Not anchored, with letter case.
+    /// An unanchored, case-sensitive regular expression.
     pub regexp: String,
-    /// The column at the target.
+    /// The target column that receives the value.
     pub column: String,
 }
 
@@ -32,9 +32,9 @@ pub struct ExtractRule {
 pub struct Extracted {
     /// The column's name.
     pub column: String,
-    /// What the groups hold, one after the other.
+    /// The concatenated capture groups.
     pub value: String,
-    /// The name did not match at all, so the value is empty.
+    /// Whether the name did not match, in which case the value is empty.
     pub missed: bool,
 }
 
@@ -51,6 +51,7 @@ impl Extractor {
         Ok(Extractor { rule: rule.clone(), regexp })
     }
 
+    /// Computes the value of the target column from the name of a source table or the source ID.
     pub fn of(&self, table: &TableName, source: &str) -> Extracted {
         let name = match self.rule.from {
             NamePart::Table => &table.table,

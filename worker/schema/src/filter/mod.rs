@@ -1,4 +1,4 @@
-//! Which tables are copied, under which name, and which of their events.
+//! Decides which tables and events are migrated, and under which names.
 
 mod block_allow;
 mod databases;

@@ -1,21 +1,22 @@
-//! Names that tools for online schema changes give to their tables.
+//! Recognises the tables of online schema change tools by their names.
 
 use regex::Regex;
 
 use super::FilterError;
 
-/// What a name says of a table.
+/// The role of a table in an online schema change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnlineRole<'n> {
-    /// A table like any other.
+    /// An ordinary table.
     Real,
-    /// It is to take the place of the table of this name.
+    /// A shadow table that will replace the named table.
     Shadow(&'n str),
-    /// Nobody needs it once the change of the table of this name is done.
+    /// An auxiliary table that is not needed after the change of the named table.
     Trash(&'n str),
 }
 
-/// The rules of a task: regular expressions of whole names, whose one group is the name of the changed table.
+/// A task's regular expressions for shadow and trash tables. The capture group of each is the name of the
+/// altered table.
 #[derive(Debug, Clone, Default)]
 pub struct OnlineNames {
     shadow: Vec<Regex>,
@@ -23,13 +24,13 @@ pub struct OnlineNames {
 }
 
 impl OnlineNames {
-    /// Compiles them.
+    /// Compiles the rules for shadow tables and trash tables.
     pub fn new(shadow: &[String], trash: &[String]) -> Result<Self, FilterError> {
         let compiled = |rules: &[String]| rules.iter().map(|r| compile(r)).collect::<Result<Vec<_>, _>>();
         Ok(Self { shadow: compiled(shadow)?, trash: compiled(trash)? })
     }
 
-    /// Shadow rules come first where a name fits both.
+    /// Returns the role of a table in an online schema change. Shadow rules take precedence over trash rules.
     pub fn role<'n>(&self, table: &'n str) -> OnlineRole<'n> {
         let real = |rules: &[Regex]| {
             let found = rules.iter().find_map(|r| r.captures(table))?;
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn own_rules_take_the_place_of_the_tools_names() {
+    fn custom_rules_replace_the_default_names() {
         let names = names("^(.+)__shadow$", "^(.+)__trash$");
         assert_eq!(names.role("t__shadow"), OnlineRole::Shadow("t"));
         assert_eq!(names.role("t__trash"), OnlineRole::Trash("t"));

@@ -3,23 +3,23 @@
 use regex::{Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-/// A rule that cannot be used, or a table that several rules claim.
+/// An invalid rule, or a table that matches several route rules.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
-    /// The regular expression after `~` is wrong.
+    /// A regular expression is invalid.
     #[error("pattern {pattern:?} is not a valid regular expression: {reason}")]
     Regex {
-        /// As written.
+        /// The pattern from the task file.
         pattern: String,
-        /// What the regular-expression compiler says.
+        /// The error from the regular expression compiler.
         reason: String,
     },
     /// A rule without a schema pattern or target.
     #[error("rule {index}: {what}")]
     Rule {
-        /// Place in the list, from 0.
+        /// The zero-based position of the rule.
         index: usize,
-        /// What is missing.
+        /// The description of the error.
         what: &'static str,
     },
     /// Several route rules of the same level match one table.
@@ -29,9 +29,9 @@ pub enum FilterError {
         schema: String,
         /// Source table, empty for a schema.
         table: String,
-        /// One rule.
+        /// The first matching rule.
         first: String,
-        /// Another.
+        /// The second matching rule.
         second: String,
     },
 }
@@ -78,12 +78,13 @@ impl Pattern {
 }
 
 impl Pattern {
-    /// Whether the pattern is a plain name.
+    /// Returns whether the pattern is a literal name.
     pub fn is_exact(&self) -> bool {
         matches!(self.kind, Kind::Exact(_))
     }
 
-    /// A name that matches, to try what other rules say of it; `None` where none was found.
+    /// Returns an example of a matching name, with which other rules can be tested, or `None` if none is
+    /// found.
     pub fn sample(&self) -> Option<String> {
         let name = match &self.kind {
             Kind::Exact(exact) => exact.clone(),
@@ -93,9 +94,10 @@ impl Pattern {
     }
 }
 
+/// Builds a short string that is likely to match a parsed regular expression.
 fn sample(hir: &Hir) -> String {
-    /// Names of databases and tables are no longer.
-    const LONGEST: u32 = 64;
+    /// The maximum length of a database or table name.
+    const MAX_NAME_CHARS: u32 = 64;
     match hir.kind() {
         HirKind::Empty | HirKind::Look(_) => String::new(),
         HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).into_owned(),
@@ -106,7 +108,7 @@ fn sample(hir: &Hir) -> String {
         }
         HirKind::Class(Class::Bytes(_)) => String::new(),
         HirKind::Repetition(part) => {
-            let times = part.min.max(part.max.unwrap_or(1).min(1)).min(LONGEST);
+            let times = part.min.max(part.max.unwrap_or(1).min(1)).min(MAX_NAME_CHARS);
             sample(&part.sub).repeat(times as usize)
         }
         HirKind::Capture(part) => sample(&part.sub),
@@ -115,7 +117,8 @@ fn sample(hir: &Hir) -> String {
     }
 }
 
-/// `*` any run, `?` one character, `[..]` one of a class, `[!..]` none of it; everything else stands for itself.
+/// Converts a wildcard pattern to an anchored regular expression. `*` matches any text, `?` one character,
+/// `[..]` a character of a class, and `[!..]` any other character.
 fn wildcard_to_regex(text: &str) -> String {
     let mut out = String::from("(?s)^");
     let mut rest = text;

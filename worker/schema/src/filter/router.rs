@@ -9,7 +9,7 @@ use crate::name::TableName;
 pub struct RouteRule {
     /// `schema-pattern`.
     pub schema_pattern: String,
-    /// `table-pattern`; empty for a rule about whole schemas.
+    /// `table-pattern`, which is empty in a database-level rule.
     pub table_pattern: String,
     /// `target-schema`.
     pub target_schema: String,
@@ -33,7 +33,7 @@ impl RouteRule {
 #[derive(Debug, Clone)]
 pub struct Router {
     rules: Vec<(Pattern, Option<Pattern>, RouteRule)>,
-    /// Of each rule.
+    /// The column extractors of each rule.
     extractors: Vec<Vec<Extractor>>,
 }
 
@@ -62,9 +62,10 @@ impl Router {
         })
     }
 
-    /// The target name of a source table; with an empty table what a rule about whole schemas makes of it.
+    /// Returns the target name of a source table, or of a database if `table` is empty.
     ///
-    /// Table rules win over schema rules. Without a match the name stays. Two matches of one level are an error.
+    /// Table rules take precedence over database rules, and a name that matches no rule is unchanged. Two
+    /// matching rules of the same level are an error.
     pub fn route(&self, schema: &str, table: &str) -> Result<TableName, FilterError> {
         let best = self.decides(schema, table)?.and_then(|index| self.rules.get(index)).map(|(_, _, r)| r);
         Ok(match best {
@@ -78,7 +79,7 @@ impl Router {
         })
     }
 
-    /// Place of the rule that names a table; `None` when none matches.
+    /// Returns the index of the rule that routes a table, or `None` if no rule matches.
     pub fn decides(&self, schema: &str, table: &str) -> Result<Option<usize>, FilterError> {
         let mut best: Option<(usize, &RouteRule)> = None;
         for level_has_table in [true, false] {
@@ -109,19 +110,20 @@ impl Router {
         Ok(best.map(|(index, _)| index))
     }
 
-    /// Names of tables of a schema that the rules may be thinking of.
+    /// Returns an example table name for each table rule that applies to a database.
     pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
         let of_schema = self.rules.iter().filter(move |(s, ..)| s.matches(schema));
         of_schema.filter_map(|(_, table, _)| table.as_ref().and_then(Pattern::sample))
     }
 
-    /// Columns that the rule of a table adds at the target; `source` is the source's id.
+    /// Returns the columns and values that a table's route adds on the target. `source` is the source ID.
     pub fn extracted(&self, name: &TableName, source: &str) -> Result<Vec<Extracted>, FilterError> {
         let rule = self.decides(&name.schema, &name.table)?.and_then(|index| self.extractors.get(index));
         Ok(rule.into_iter().flatten().map(|extractor| extractor.of(name, source)).collect())
     }
 
-    /// Whether any rule may give a source table this name at the target; with an empty table, a place in this schema.
+    /// Returns whether any rule may route a source table to `target`, or into that database if `target` has
+    /// no table.
     pub fn leads_to(&self, target: &TableName) -> bool {
         self.rules.iter().any(|(_, tables, rule)| {
             let keeps_name = rule.target_table.is_empty() || rule.table_pattern.is_empty();
@@ -134,7 +136,7 @@ impl Router {
         })
     }
 
-    /// [`Router::route`] of a name.
+    /// Returns the target name of a source table or database. See [`Router::route`].
     pub fn route_name(&self, name: &TableName) -> Result<TableName, FilterError> {
         self.route(&name.schema, &name.table)
     }
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn routes() {
+    fn table_rules_take_precedence_over_database_rules() {
         let router = Router::new(
             &[rule("db*", "t_*", "all", "t"), rule("db*", "", "all", ""), rule("x", "y", "z", "")],
             false,
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_rules() {
+    fn incomplete_rules_are_rejected() {
         assert!(Router::new(&[rule("", "t", "x", "")], false).is_err());
         assert!(Router::new(&[rule("a", "t", "", "")], false).is_err());
     }

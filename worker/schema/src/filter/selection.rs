@@ -1,9 +1,9 @@
-//! Which tables a partial copy takes: dumpling's `--database`, `--tables-list` and `--filter`.
+//! Selects the tables of a partial load, like Dumpling's `--database`, `--tables-list` and `--filter`.
 
 use super::block_allow::{BlockAllowList, TablePattern, is_system_schema};
 use super::pattern::{FilterError, Pattern};
 
-/// Tables of a copy, where they are others than those of the block-allow-list.
+/// The tables to load, if they differ from those of the block-allow list.
 #[derive(Debug, Clone, Default)]
 pub struct CopySelection {
     databases: Vec<Pattern>,
@@ -11,8 +11,10 @@ pub struct CopySelection {
 }
 
 impl CopySelection {
-    /// `databases`: only tables of these; none: of all. `rules` take the place of the block-allow-list: the last one that matches a table
-    /// says whether it is copied, and one that none matches is not.
+    /// Compiles a selection that is limited to `databases`, unless that list is empty.
+    ///
+    /// `rules` replace the block-allow list. The last matching rule decides whether a table is copied, and a
+    /// table without a matching rule is excluded.
     pub fn new(
         databases: &[String],
         rules: Option<&[(bool, TablePattern)]>,
@@ -28,7 +30,7 @@ impl CopySelection {
         })
     }
 
-    /// Whether a table is copied; `list` is the task's own.
+    /// Returns whether a table is copied. `list` is the task's block-allow list.
     pub fn takes(&self, list: &BlockAllowList, schema: &str, table: &str) -> bool {
         if is_system_schema(schema)
             || !(self.databases.is_empty() || self.databases.iter().any(|p| p.matches(schema)))
@@ -65,6 +67,6 @@ mod tests {
         let one = CopySelection::new(&["LOG".to_owned()], Some(&rules), false).unwrap();
         assert!(one.takes(&list, "log", "x") && !one.takes(&list, "other", "x"));
         let named = CopySelection::new(&[], Some(&rules[2..]), false).unwrap();
-        assert!(!named.takes(&list, "shop", "a"), "what no rule names is left out");
+        assert!(!named.takes(&list, "shop", "a"), "a table without a matching rule must be excluded");
     }
 }

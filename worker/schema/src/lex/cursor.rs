@@ -1,4 +1,4 @@
-//! A place in a list of tokens, with the small questions parsers ask.
+//! A cursor over tokens, with the lookahead that the parsers need.
 
 use std::borrow::Cow;
 
@@ -12,78 +12,78 @@ pub struct Cursor<'t, 'a> {
 }
 
 impl<'t, 'a> Cursor<'t, 'a> {
-    /// At the first token.
+    /// Creates a cursor at the first token.
     pub fn new(tokens: &'t [Token<'a>]) -> Self {
         Cursor { tokens, at: 0 }
     }
 
-    /// The next token.
+    /// Returns the next token without consuming it.
     pub fn peek(&self) -> Option<&'t Token<'a>> {
         self.tokens.get(self.at)
     }
 
-    /// The token after `ahead` others.
+    /// Returns the token `ahead` positions after the next token.
     pub fn peek_at(&self, ahead: usize) -> Option<&'t Token<'a>> {
         self.tokens.get(self.at + ahead)
     }
 
-    /// Takes the next token.
+    /// Consumes and returns the next token.
     pub fn take(&mut self) -> Option<&'t Token<'a>> {
         let token = self.tokens.get(self.at)?;
         self.at += 1;
         Some(token)
     }
 
-    /// Index of the next token.
+    /// Returns the index of the next token.
     pub fn index(&self) -> usize {
         self.at
     }
 
-    /// Goes to a token by index.
+    /// Moves the cursor to the token at `index`, or to the end.
     pub fn go_to(&mut self, index: usize) {
         self.at = index.min(self.tokens.len());
     }
 
-    /// No token left.
+    /// Returns whether all tokens are consumed.
     pub fn at_end(&self) -> bool {
         self.at >= self.tokens.len()
     }
 
-    /// The next token is this word.
+    /// Returns whether the next token is this keyword.
     pub fn is_word(&self, word: &str) -> bool {
         self.peek().is_some_and(|t| t.is_word(word))
     }
 
-    /// The next tokens are these words.
+    /// Returns whether the next tokens are these keywords, in order.
     pub fn is_words(&self, words: &[&str]) -> bool {
         words.iter().enumerate().all(|(i, w)| self.peek_at(i).is_some_and(|t| t.is_word(w)))
     }
 
-    /// The next token is one of these words.
+    /// Returns whether the next token is one of these keywords.
     pub fn is_any_word(&self, words: &[&str]) -> bool {
         words.iter().any(|w| self.is_word(w))
     }
 
-    /// The next token is this character.
+    /// Returns whether the next token is this punctuation character.
     pub fn is_punct(&self, c: char) -> bool {
         self.peek().is_some_and(|t| t.is_punct(c))
     }
 
-    /// Takes this word if it is next.
+    /// Consumes the next token if it is this keyword, and returns whether it was.
     pub fn eat_word(&mut self, word: &str) -> bool {
         let hit = self.is_word(word);
         self.at += usize::from(hit);
         hit
     }
 
-    /// Takes one of these words if it is next.
+    /// Consumes the next token if it is one of these keywords, and returns whether it was.
     pub fn eat_any_word(&mut self, words: &[&str]) -> bool {
         let hit = self.is_any_word(words);
         self.at += usize::from(hit);
         hit
     }
 
-    /// Takes all these words if they are next.
+    /// Consumes the next tokens if they are these keywords, and returns whether they were.
     pub fn eat_words(&mut self, words: &[&str]) -> bool {
         let hit = self.is_words(words);
         if hit {
@@ -92,21 +92,21 @@ impl<'t, 'a> Cursor<'t, 'a> {
         hit
     }
 
-    /// Takes this character if it is next.
+    /// Consumes the next token if it is this punctuation character, and returns whether it was.
     pub fn eat_punct(&mut self, c: char) -> bool {
         let hit = self.is_punct(c);
         self.at += usize::from(hit);
         hit
     }
 
-    /// Takes an identifier if one is next.
+    /// Consumes the next token if it is an identifier, and returns it without quotes.
     pub fn eat_identifier(&mut self) -> Option<Cow<'a, str>> {
         let name = self.peek()?.identifier()?;
         self.at += 1;
         Some(name)
     }
 
-    /// Takes a whole number if one is next.
+    /// Consumes the next token if it is an unsigned integer, and returns its value.
     pub fn eat_number(&mut self) -> Option<u64> {
         let token = self.peek().filter(|t| t.kind == TokenKind::Number)?;
         let value = token.text.parse().ok()?;
@@ -114,7 +114,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         Some(value)
     }
 
-    /// Takes a parenthesised run if "(" is next; false when it has no end.
+    /// Skips a parenthesised group if one follows. Returns false if the group is not closed.
     pub fn skip_parens(&mut self) -> bool {
         if !self.is_punct('(') {
             return true;
@@ -171,12 +171,12 @@ impl<'t, 'a> Cursor<'t, 'a> {
         }
     }
 
-    /// End of the token that was taken last, in bytes.
+    /// Returns the byte offset at which the last consumed token ends.
     pub fn end_of_last(&self) -> usize {
         self.at.checked_sub(1).and_then(|i| self.tokens.get(i)).map_or(0, |t| t.end)
     }
 
-    /// The tokens from one index up to another as text on one line.
+    /// Returns the text of the tokens `from..to`, with each gap between tokens reduced to one space.
     pub fn text(&self, from: usize, to: usize) -> String {
         let tokens = self.tokens.get(from..to).unwrap_or_default();
         let mut out = String::new();
@@ -189,7 +189,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         out
     }
 
-    /// Byte offset of the next token, or of the end of the last.
+    /// Returns the byte offset of the next token, or the end of the last token if none is left.
     pub fn offset(&self) -> usize {
         self.peek().map(|t| t.start).or_else(|| self.tokens.last().map(|t| t.end)).unwrap_or(0)
     }

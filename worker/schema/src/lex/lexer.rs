@@ -1,17 +1,17 @@
-//! From text to tokens.
+//! Splits SQL text into tokens.
 
 use std::{borrow::Cow, ops::Range};
 
 use super::token::{Token, TokenKind};
 use crate::sql_mode::SqlMode;
 
-/// Text that cannot be cut into tokens.
+/// The reason why SQL text cannot be tokenised.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {offset}: {what}")]
 pub struct LexError {
     /// Byte offset in the statement.
     pub offset: usize,
-    /// What is wrong there.
+    /// The description of the error.
     pub what: &'static str,
 }
 
@@ -19,22 +19,22 @@ pub struct LexError {
 /// sandbox line); servers treat them as plain comments, and so do we.
 const MAX_COMMENT_VERSION: u32 = 400_000;
 
-/// Cuts a statement into tokens.
+/// Splits a statement into tokens.
 ///
-/// Plain comments vanish; `/*! .. */`, `/*!NNNNN .. */` and `/*M! .. */` are opened: their content is lexed as if the
-/// marks were blanks.
+/// Ordinary comments are skipped. The content of executable comments (`/*! .. */`, `/*!NNNNN .. */` and `/*M!
+/// .. */`) is tokenised as if their markers were spaces.
 pub fn tokenize(sql: &str, mode: SqlMode) -> Result<Vec<Token<'_>>, LexError> {
     tokens_and_comments(sql, mode).map(|(tokens, _)| tokens)
 }
 
-/// Where the two marks of an executable comment stand.
+/// The byte ranges of the two markers of an executable comment.
 pub(crate) struct ExecutableComment {
     /// `/*!` with its version.
     pub open: Range<usize>,
     pub close: Range<usize>,
 }
 
-/// As [`tokenize`], with the comments that it has opened.
+/// Works like [`tokenize`], and also returns the executable comments whose content was tokenised.
 pub(crate) fn tokens_and_comments(
     sql: &str,
     mode: SqlMode,
@@ -44,9 +44,11 @@ pub(crate) fn tokens_and_comments(
     Ok((lexer.tokens, lexer.comments))
 }
 
-/// The statement as its server executed it, for any other server: where an executable comment was executed its marks
-/// become blanks, and what was a comment stays one everywhere. `mariadb`: which server wrote it to its binlog; both write
-/// those that they did not execute for their version as plain comments.
+/// Resolves executable comments, so that any server reads the statement as the source did.
+///
+/// The markers of executed comments become spaces, and the other executable comments become ordinary
+/// comments. `mariadb` is the family of the source. Both families log a comment that they skipped because of
+/// its version as an ordinary comment.
 pub fn open_comments(sql: &str, mode: SqlMode, mariadb: bool) -> Result<Cow<'_, str>, LexError> {
     if !sql.contains("/*") {
         return Ok(Cow::Borrowed(sql));
@@ -68,12 +70,12 @@ struct Lexer<'a> {
     at: usize,
     mode: SqlMode,
     tokens: Vec<Token<'a>>,
-    /// The mark of the executable comment we are in.
+    /// The opening marker of the current executable comment.
     open_comment: Option<Range<usize>>,
-    /// `/*M! .. */` is a plain comment.
+    /// Whether `/*M! .. */` is an ordinary comment.
     plain_m: bool,
     comments: Vec<ExecutableComment>,
-    /// The `!` or `M!` of comments that are not opened.
+    /// The `!` or `M!` of the executable comments that were skipped.
     unopened: Vec<Range<usize>>,
 }
 
@@ -99,7 +101,7 @@ impl<'a> Lexer<'a> {
             }
         }
         match &self.open_comment {
-            Some(open) => Err(LexError { offset: open.start, what: "executable comment without end" }),
+            Some(open) => Err(LexError { offset: open.start, what: "unterminated executable comment" }),
             None => Ok(()),
         }
     }
@@ -108,12 +110,12 @@ impl<'a> Lexer<'a> {
         self.bytes.get(self.at + ahead).copied().unwrap_or(0)
     }
 
-    /// Skips one blank or comment; false when a token starts here.
+    /// Skips one whitespace character or comment. Returns false if a token starts here.
     fn skip_blank_or_comment(&mut self) -> Result<bool, LexError> {
         match self.peek(0) {
             b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c => self.at += 1,
             b'#' => self.skip_line(),
-            // "--" starts a comment only before a blank, a control character or the end.
+            // "--" starts a comment only before a space, a control character or the end of the text.
             b'-' if self.peek(1) == b'-' && self.peek(2) <= b' ' => self.skip_line(),
             b'/' if self.peek(1) == b'*' => return self.comment().map(|()| true),
             b'*' if self.peek(1) == b'/' => {
@@ -132,6 +134,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Enters the executable comment that starts here, or skips an ordinary block comment.
     fn comment(&mut self) -> Result<(), LexError> {
         let start = self.at;
         let mark = match (self.peek(2), self.peek(3)) {
@@ -161,14 +164,15 @@ impl<'a> Lexer<'a> {
             }
             self.at += 1;
         }
-        Err(LexError { offset: start, what: "comment without end" })
+        Err(LexError { offset: start, what: "unterminated comment" })
     }
 
     fn push(&mut self, kind: TokenKind, start: usize) {
         self.tokens.push(Token { kind, start, end: self.at, text: &self.sql[start..self.at] });
     }
 
-    /// True directly after "." that follows an identifier: what comes is a name, even when it starts with a digit.
+    /// Returns whether an identifier and a dot directly precede this byte. The next token is then an
+    /// identifier, even if it starts with a digit.
     fn after_qualifier(&self) -> bool {
         let mut last = self.tokens.iter().rev();
         matches!(
@@ -228,7 +232,7 @@ impl<'a> Lexer<'a> {
         !self.mode.no_backslash_escapes()
     }
 
-    /// True when a name ended right before this byte.
+    /// Returns whether an identifier ends directly before this byte.
     fn after_name(&self) -> bool {
         self.tokens.last().is_some_and(|t| {
             t.end == self.at
@@ -236,7 +240,7 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// True when only blanks separate the word just read from a string.
+    /// Returns whether a string literal follows, with only whitespace before it.
     fn introduces(&self) -> bool {
         let rest = self.sql[self.at..].trim_start();
         rest.starts_with('\'')
@@ -254,21 +258,24 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    /// `x'..'` and `b'..'`: the servers refuse anything but digits there.
+    /// Scans the quoted part of `x'..'` or `b'..'`, in which the servers accept only digits.
     fn digits_in_quotes(&mut self, start: usize, kind: TokenKind) -> Result<(), LexError> {
         self.at += 1;
         while self.peek(0).is_ascii_hexdigit() {
             self.at += 1;
         }
         if self.peek(0) != b'\'' {
-            return Err(LexError { offset: start, what: "a literal in digits that has others" });
+            return Err(LexError {
+                offset: start,
+                what: "invalid character in a hexadecimal or bit literal",
+            });
         }
         self.at += 1;
         self.push(kind, start);
         Ok(())
     }
 
-    /// Passes a quoted run; a doubled quote stays inside it.
+    /// Advances past a quoted string or identifier. A doubled quote does not end it.
     fn quoted(&mut self, quote: u8, backslash: bool) -> Result<(), LexError> {
         let start = self.at;
         self.at += 1;
@@ -287,7 +294,7 @@ impl<'a> Lexer<'a> {
                 self.at += 1;
             }
         }
-        Err(LexError { offset: start, what: "quoted text without end" })
+        Err(LexError { offset: start, what: "unterminated string or quoted identifier" })
     }
 
     fn word(&mut self) {
@@ -312,7 +319,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A number, or an identifier that starts with digits (`1abc`).
+    /// Scans a number, or an identifier that starts with digits (`1abc`).
     fn number_or_word(&mut self, start: usize) {
         if self.peek(0) == b'0' && matches!(self.peek(1), b'x' | b'b') {
             let kind = if self.peek(1) == b'x' { TokenKind::Hex } else { TokenKind::Bit };
@@ -341,7 +348,8 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// Bytes of an unquoted identifier: ASCII letters, digits, `$`, `_`, and everything of a multi-byte character.
+/// Returns whether a byte can be part of an unquoted identifier: an ASCII letter, a digit, `$`, `_`, or a
+/// byte of a multi-byte character.
 pub(super) fn is_word_byte(c: u8) -> bool {
     c.is_ascii_alphanumeric() || c == b'_' || c == b'$' || c >= 0x80
 }

@@ -1,22 +1,22 @@
-//! One token and its place in the text.
+//! Tokens and their positions in the text.
 
 use std::borrow::Cow;
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenKind {
     /// Unquoted identifier or keyword.
     Word,
-    /// Identifier in back quotes, or in double quotes under ANSI_QUOTES.
+    /// An identifier in backticks, or in double quotes under ANSI_QUOTES.
     QuotedIdent,
-    /// String literal; `backslash` says whether backslashes escape in it.
+    /// A string literal.
     Str {
-        /// False under NO_BACKSLASH_ESCAPES.
+        /// Whether a backslash is an escape character, which it is not under NO_BACKSLASH_ESCAPES.
         backslash: bool,
     },
     /// Charset introducer of the string that follows, such as `_utf8mb4`.
     Introducer,
-    /// Number, unsigned.
+    /// An unsigned number.
     Number,
     /// `x'..'` or `0x..`.
     Hex,
@@ -29,28 +29,28 @@ pub enum TokenKind {
 /// A token with its byte span in the lexed text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Token<'a> {
-    /// What it is.
+    /// The kind of token.
     pub kind: TokenKind,
     /// First byte.
     pub start: usize,
     /// One past the last byte.
     pub end: usize,
-    /// The text between, quotes included.
+    /// The text of the token, including its quotes.
     pub text: &'a str,
 }
 
 impl<'a> Token<'a> {
-    /// True for this unquoted word, whatever its case.
+    /// Returns whether the token is this unquoted word, ignoring case.
     pub fn is_word(&self, word: &str) -> bool {
         self.kind == TokenKind::Word && self.text.eq_ignore_ascii_case(word)
     }
 
-    /// True for this character.
+    /// Returns whether the token is this punctuation character.
     pub fn is_punct(&self, c: char) -> bool {
         self.kind == TokenKind::Punct(c)
     }
 
-    /// The identifier that this token can stand for, without quotes.
+    /// Returns the text without quotes if the token can be an identifier.
     pub fn identifier(&self) -> Option<Cow<'a, str>> {
         match self.kind {
             TokenKind::Word | TokenKind::Introducer => Some(Cow::Borrowed(self.text)),
@@ -68,7 +68,7 @@ impl<'a> Token<'a> {
         }
     }
 
-    /// The value of a string literal, quotes and escapes resolved.
+    /// Returns the value of a string literal, with quotes and escape sequences resolved.
     pub fn string_value(&self) -> Option<Cow<'a, str>> {
         let TokenKind::Str { backslash } = self.kind else { return None };
         // A national literal starts with N.
@@ -93,7 +93,7 @@ impl<'a> Token<'a> {
                     Some('t') => out.push('\t'),
                     Some('b') => out.push('\u{8}'),
                     Some('Z') => out.push('\u{1a}'),
-                    // The servers leave these to LIKE, everywhere.
+                    // The servers keep the backslash in these sequences, even outside LIKE patterns.
                     Some(c @ ('%' | '_')) => out.extend(['\\', c]),
                     Some(other) => out.push(other),
                     None => {}

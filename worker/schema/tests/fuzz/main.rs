@@ -1,4 +1,5 @@
-//! Statements of the corpus, damaged at random, and all kinds of deep nesting: never a panic, never a deep recursion.
+//! Checks that randomly mutated corpus statements and deeply nested statements cause no panic or stack
+//! overflow.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "../../../binlog/tests/fuzz/harness.rs"]
@@ -23,9 +24,9 @@ fn all_statements() -> Vec<String> {
     statements
 }
 
-/// Reads it in every way there is.
+/// Passes a statement to every parser.
 fn read(sql: &str, mode: SqlMode) {
-    // An error is a fine answer to a damaged statement.
+    // Errors are expected for malformed statements.
     let _ = lex::tokenize(sql, mode);
     if let Ok(statements) = ddl::parse(sql, mode, "d") {
         for statement in &statements {
@@ -45,7 +46,8 @@ fn read(sql: &str, mode: SqlMode) {
     let _ = table.apply_alter(sql, mode);
 }
 
-/// Exchanges, drops and doubles words; deeper nesting and open quotes come in between.
+/// Randomly swaps, removes and duplicates words, and inserts unbalanced parentheses, quotes and words of
+/// `other`.
 fn words(rng: &mut StdRng, sql: &str, other: &str) -> String {
     const PIECES: [&str; 16] = [
         "(", ")", "'", "\"", "`", "/*!50100", "*/", "--\u{20}", "#", ";", ",", ".", "\\", "\0", "x'",

@@ -1,7 +1,7 @@
-//! Both servers are asked for the weight of every character under every collation that conflict tokens know, and what
-//! [`Fold`] keeps has to follow from the weights.
+//! Verifies [`Fold`] against the weights that MySQL and MariaDB report for every character, under every
+//! collation that conflict tokens support.
 //!
-//! `RAFT_DM_WRITE_FOLDS=1` writes `src/collation/folds.tsv` anew from the servers' answers.
+//! `RAFT_DM_WRITE_FOLDS=1` regenerates `src/collation/folds.tsv` from the servers.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::weights::{Kept, Weights, charset, is_ideograph, kept_of, table_text, unit, units};
 
-/// Of each family of folds: a collation with primary weights only, and who has it.
+/// For each fold, a collation with only primary weights and the server that has it.
 const FAMILIES: [(Fold, &str, Flavor); 7] = [
     (Fold::Uca900, "utf8mb4_0900_ai_ci", Flavor::MySql),
     (Fold::Uca1400, "utf8mb4_uca1400_ai_ci", Flavor::MariaDb),
@@ -25,7 +25,7 @@ const FAMILIES: [(Fold, &str, Flavor); 7] = [
     (Fold::German1, "latin1_german1_ci", Flavor::MySql),
 ];
 
-/// Signs that may melt with the letter before them.
+/// Ranges of marks that may form a contraction with the preceding letter.
 const MARKS: [(u32, u32); 10] = [
     (0xb7, 0xb7),
     (0x300, 0x36f),
@@ -50,8 +50,8 @@ async fn folds_follow_from_the_weights() -> Result<()> {
     tokio::try_join!(my.fill(), maria.fill())?;
     let mut columns = Vec::new();
     for (_, collation, flavor) in FAMILIES {
-        let asked = if flavor == Flavor::MySql { &mut my } else { &mut maria };
-        columns.push(kept_of(&asked.weights(collation).await?, unit(collation)));
+        let oracle = if flavor == Flavor::MySql { &mut my } else { &mut maria };
+        columns.push(kept_of(&oracle.weights(collation).await?, unit(collation)));
     }
     let table = table_text(&columns);
     if std::env::var_os("RAFT_DM_WRITE_FOLDS").is_some() {
@@ -59,12 +59,12 @@ async fn folds_follow_from_the_weights() -> Result<()> {
     }
     ensure!(
         table == include_str!("../../src/collation/folds.tsv"),
-        "the servers' weights give another table"
+        "folds.tsv does not match the servers' weights"
     );
     let (one, two) = tokio::try_join!(my.judge(), maria.judge())?;
     let never: Vec<_> = names().filter(|n| !one.contains(n) && !two.contains(n)).collect();
     ensure!(never.is_empty(), "no server has {never:?}");
-    // It would be seen: 'á' is 'a', 'ß' is one letter or two, and what UCA 9 knows UCA 4 does not.
+    // Negative controls: 'á' equals 'a', 'ß' is one letter or two, and UCA 4 lacks characters of UCA 9.
     for (fold, collation) in [
         (Fold::Ascii, "utf8mb4_general_ci"),
         (Fold::General, "utf8mb4_unicode_520_ci"),
@@ -82,7 +82,7 @@ fn names() -> impl Iterator<Item = &'static str> {
     COLLATIONS.iter().flat_map(|(_, names)| names.iter().copied())
 }
 
-/// One server, and what it was asked already.
+/// A connection to a server that reports collation weights.
 struct Asked {
     conn: Conn,
     flavor: Flavor,
@@ -95,7 +95,7 @@ impl Asked {
         Ok(Asked { conn, flavor: database.flavor() })
     }
 
-    /// All characters of the first three planes that have some, and the tags.
+    /// Creates a table with the characters below U+32000 and the tag characters.
     async fn fill(&mut self) -> Result<()> {
         for sql in [
             "CREATE DATABASE w",
@@ -113,7 +113,7 @@ impl Asked {
         Ok(())
     }
 
-    /// Weights in hexadecimal, of the characters that the charset has.
+    /// Returns the hexadecimal weights of all characters in the collation's character set.
     async fn weights(&mut self, collation: &str) -> Result<Weights> {
         let charset = charset(collation);
         let text = format!("CONVERT(c USING {charset})");
@@ -135,7 +135,7 @@ impl Asked {
         }
     }
 
-    /// Tries every collation that the server has; gives them.
+    /// Verifies every listed collation that the server has, and returns their names.
     async fn judge(&mut self) -> Result<Vec<&'static str>> {
         let mut had = Vec::new();
         for (fold, names) in COLLATIONS {
@@ -154,7 +154,7 @@ impl Asked {
         let weights = self.weights(collation).await?;
         ensure!(weights.len() >= 128, "{} characters", weights.len());
         let kept = |n: u32| fold_text(fold, collation, &char::from_u32(n).unwrap().to_string());
-        // Equal characters keep the same.
+        // Equal characters must have the same folded form.
         let mut by_weight: HashMap<&str, (u32, String)> = HashMap::new();
         for (n, weight) in &weights {
             let (other, text) = by_weight.entry(weight).or_insert_with(|| (*n, kept(*n)));
@@ -164,7 +164,7 @@ impl Asked {
                 kept(*n)
             );
         }
-        // Accents and case come after the letters: they only tell more apart.
+        // Accent and case weights follow the primary weights, so they only distinguish more strings.
         let levels = collation.contains("_as_") || collation.ends_with("_cs");
         if levels && charset(collation).starts_with("utf8") {
             let letters = collation.replace("_as_", "_ai_").replace("_cs", "_ci");
@@ -178,8 +178,8 @@ impl Asked {
         self.random_pairs(fold, collation).await
     }
 
-    /// Characters of several weights keep what each of these keeps; so do texts of two characters whose weights are not
-    /// those of the two.
+    /// Verifies that expansions (one character with several weights) and contractions (two characters with
+    /// combined weights) fold according to their weights.
     async fn expansions(&mut self, fold: Fold, collation: &str, weights: &Weights) -> Result<()> {
         let unit = unit(collation);
         let kept = |n: u32| fold_text(fold, collation, &char::from_u32(n).unwrap().to_string());
@@ -198,7 +198,7 @@ impl Asked {
                 all.of(weight)
             );
         }
-        // (The others differ from these in padding or in the charset.)
+        // The other collations differ from these only in padding or character set.
         if !FAMILIES.iter().any(|(_, name, _)| *name == collation) || unit == 0 {
             return Ok(());
         }
@@ -223,8 +223,8 @@ impl Asked {
                      WHERE ({x}) AND ({y}) AND {both} <> {apart}",
                     both = w(text)
                 );
-                let melted: Vec<(String, String)> = self.conn.query(sql).await?;
-                for (text, weight) in &melted {
+                let contractions: Vec<(String, String)> = self.conn.query(sql).await?;
+                for (text, weight) in &contractions {
                     let ours = fold_text(fold, collation, text);
                     let theirs = all.of(weight);
                     ensure!(ours == theirs, "{text:?} keeps {ours:?}, its weights {theirs:?}");
@@ -234,7 +234,7 @@ impl Asked {
         Ok(())
     }
 
-    /// The servers compare longer texts.
+    /// Verifies that random strings that the server finds equal have the same folded form.
     async fn random_pairs(&mut self, fold: Fold, collation: &str) -> Result<()> {
         const ALPHABET: [&str; 40] = [
             "a", "A", "á", "Ä", "å", "æ", "ae", "s", "ss", "ß", "ẞ", "S", "o", "ø", "ö", "œ", "oe", "1", "١",
@@ -254,13 +254,14 @@ impl Asked {
             texts.iter().enumerate().map(|(n, (a, b))| format!("({n},'{a}','{b}')")).collect();
         self.conn.query_drop(format!("INSERT INTO pairs VALUES {}", rows.join(","))).await?;
         let as_charset = |c| format!("CONVERT({c} USING {})", charset(collation));
-        let there = |c| format!("CONVERT({} USING utf8mb4) COLLATE utf8mb4_bin = {c}", as_charset(c));
+        let is_representable =
+            |c| format!("CONVERT({} USING utf8mb4) COLLATE utf8mb4_bin = {c}", as_charset(c));
         let sql = format!(
             "SELECT n FROM pairs WHERE {} = {} COLLATE {collation} AND {} AND {}",
             as_charset("a"),
             as_charset("b"),
-            there("a"),
-            there("b")
+            is_representable("a"),
+            is_representable("b")
         );
         let equal: Vec<usize> = self.conn.query(sql).await?;
         ensure!(!equal.is_empty(), "no pair is equal");
@@ -273,11 +274,11 @@ impl Asked {
     }
 }
 
-/// Through the bytes that a column of the collation's charset has.
+/// Returns the folded form of `text` in a column with this collation.
 fn fold_text(fold: Fold, collation: &str, text: &str) -> String {
     let mut kept = Vec::new();
     match charset(collation) {
-        // The oracle has no table of gbk: what is above ASCII is as good as any two bytes, and kept.
+        // The test has no gbk conversion table. Any non-ASCII bytes will do, because folding keeps them.
         "gbk" => text.chars().for_each(|c| match c {
             '\0'..='\x7f' => fold.push(Coding::Gbk, &[c as u8], &mut kept),
             _ => kept.extend_from_slice(c.to_string().as_bytes()),

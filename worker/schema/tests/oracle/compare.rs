@@ -1,9 +1,9 @@
-//! Models in a form in which our reading of a statement equals our reading of SHOW CREATE TABLE after it.
+//! Compares a model that was built from DDL with the model of the server's SHOW CREATE TABLE.
 use dm_schema::lex::{TokenKind, tokenize};
 use dm_schema::{Column, Key, SqlMode, TableModel, TypeKind};
 use dm_tests::Flavor;
 
-/// The first difference between what we follow and what the server shows.
+/// Describes the first difference between the tracked model and the server's definition.
 pub fn difference(ours: &TableModel, shown: &TableModel, flavor: Flavor) -> Option<String> {
     if ours.columns.len() != shown.columns.len() {
         let names = |m: &TableModel| m.columns.iter().map(|c| c.name.clone()).collect::<Vec<_>>();
@@ -42,7 +42,7 @@ fn column(c: &Column, flavor: Flavor) -> String {
         (kind, charset) = (LongText, Some("utf8mb4".to_owned()));
     }
     let (length, decimals) = match kind {
-        // Widths that are shown only, and sizes that the family tells.
+        // Ignore display widths, and lengths that the type implies.
         kind if kind.is_integer() || kind == Year => (None, None),
         TinyBlob | Blob | MediumBlob | LongBlob | TinyText | Text | MediumText | LongText => (None, None),
         Decimal => (c.ty.length.or(Some(10)), c.ty.decimals.or(Some(0))),
@@ -97,7 +97,7 @@ enum Value {
     None,
     Text(String),
     Number(f64),
-    /// An expression or a literal in bits: that there is one is all that is compared.
+    /// An expression or a bit literal, of which only the presence is compared.
     Other,
 }
 
@@ -131,7 +131,7 @@ impl Value {
                 let value = last.string_value().unwrap_or_default().into_owned();
                 match value.parse() {
                     Ok(number) if numeric => Value::Number(number),
-                    // The server fills it up.
+                    // The server pads a BINARY default with zero bytes.
                     _ if column.ty.kind == TypeKind::Binary => {
                         Value::Text(value.trim_end_matches('\0').to_owned())
                     }

@@ -1,4 +1,4 @@
-//! The files of the corpus, read.
+//! Parses the corpus files.
 use dm_schema::SqlMode;
 
 const FILES: [(&str, &str); 6] = [
@@ -10,28 +10,29 @@ const FILES: [(&str, &str); 6] = [
     ("objects", include_str!("../../corpus/objects.txt")),
 ];
 
-/// One statement and what is expected of it. Both sides that read it have no use for a part of it.
+/// A statement and its expected classification. Each test that includes this module uses only some fields.
 #[allow(dead_code)]
 pub struct Case {
     /// File and line.
     pub place: String,
     /// Statements that must have run before.
     pub setup: Vec<String>,
-    /// One of the servers must accept it.
+    /// Whether at least one server must accept the statement.
     pub demanded: bool,
     pub mode: SqlMode,
     /// Kinds and classes, one for each statement after splitting.
     pub kinds: Vec<String>,
-    /// The names in each of them.
+    /// The table names of each statement after splitting.
     pub names: Vec<Vec<String>>,
     pub sql: String,
 }
 
-/// All of them, in order.
+/// Returns the cases of all corpus files, in order.
 pub fn corpus() -> Vec<Case> {
     FILES.iter().flat_map(|(file, text)| read(file, text)).collect()
 }
 
+/// Parses the cases of one corpus file.
 fn read(file: &str, text: &str) -> Vec<Case> {
     let (mut setup, mut servers) = (Vec::new(), false);
     let mut cases = Vec::new();
@@ -50,7 +51,7 @@ fn read(file: &str, text: &str) -> Vec<Case> {
         let flag = |c| parts[0].contains(c);
         let bit = |c, bit| if flag(c) { bit } else { 0 };
         let bits = bit('A', SqlMode::ANSI_QUOTES) | bit('N', SqlMode::NO_BACKSLASH_ESCAPES);
-        // A statement with a line comment in its middle goes on in the next line.
+        // A corpus line cannot contain a line break, so add the text that follows this line comment.
         let mut sql = parts[3].to_owned();
         if sql.ends_with("-- c2") {
             sql.push_str("\n t (a INT)");

@@ -1,6 +1,6 @@
-//! Expressions that compute, with edge values.
+//! Expressions with arithmetic and functions on boundary values.
 
-/// By hand; all of them are taken.
+/// A fixed list of expressions, all of which must be supported.
 pub const COMPUTED: &[&str] = &[
     "i + 1 = 2",
     "i - 1 < 0",

@@ -1,6 +1,6 @@
-//! Columns with their values, and expressions about them.
+//! The test columns, their values, and conditions on them.
 
-/// Values of columns, as literals; every column goes with every one of its expressions.
+/// A test column with its stored values and the literals with which it is compared.
 pub struct Column {
     pub name: &'static str,
     pub definition: &'static str,
@@ -168,11 +168,11 @@ pub const COLUMNS: &[Column] = &[
         &["'10:00:00'", "'-838:59:59'", "'100:00:00.25'", "'00:00:00'", "NULL"],
         &["'10:00:00'", "'-00:00:01'", "'100:00:00.25'", "'838:59:59'", "NULL"],
     ),
-    // (Only what is computed of it is asked.)
+    // This column is only used as a function argument.
     column("dz", "DATE", &["'0000-00-00'", "'2024-00-00'", "'2024-02-00'", "'2024-02-29'", "NULL"], &[]),
 ];
 
-/// Expressions about several columns, and about the logic.
+/// Expressions with several columns or logical operators.
 pub const MORE: &[&str] = &[
     "i = 1 AND u = 1",
     "i = 1 OR u = 1",

@@ -1,4 +1,4 @@
-//! Expressions that compute, drawn.
+//! Generates random expressions with arithmetic and functions.
 
 const NUMBERS: [&str; 17] = [
     "i",
@@ -23,7 +23,7 @@ const STRINGS: [&str; 10] = ["s9", "sg", "su", "sb", "sn", "ch", "tx", "l1", "lb
 const TEXTS: [&str; 9] = ["'a'", "'A'", "''", "'a '", "'ab'", "'1'", "'b'", "'a-b'", "'é'"];
 const OPERATORS: [&str; 7] = ["=", "<>", "<", "<=", ">", ">=", "<=>"];
 
-/// Draws expressions, the same ones in each run.
+/// A generator of random expressions with a fixed seed.
 pub struct Draw(u64);
 
 impl Draw {

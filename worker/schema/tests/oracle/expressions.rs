@@ -1,4 +1,4 @@
-//! Both servers evaluate expressions of filters over rows, and we the same over the rows' values.
+//! Compares the results of filter expressions with those of MySQL and MariaDB for the same rows.
 use anyhow::{Context, Result};
 use dm_binlog::Value;
 use dm_schema::{Expression, SqlMode, TableDefaults, TableModel};
@@ -11,11 +11,11 @@ use super::expression_corpus::{COLUMNS, MORE, PATTERNS};
 use super::expression_draw::Draw;
 
 const OPERATORS: [&str; 8] = ["=", "<>", "!=", "<", "<=", ">", ">=", "<=>"];
-/// Of 1000 answers, at most so many may be "undecided"; fewer are measured.
+/// The maximum number of evaluations per 1000 that may fail as uncertain.
 const MOST_UNDECIDED: usize = 140;
-/// Expressions that are drawn; those that we refuse are not compared.
+/// The number of random expressions. Unsupported expressions are not compared.
 const DRAWN: usize = 4000;
-/// At least so many of them are taken.
+/// The minimum number of random expressions that must be supported.
 const LEAST_TAKEN: usize = 1000;
 
 fn all() -> Vec<String> {
@@ -28,7 +28,7 @@ fn all() -> Vec<String> {
             }
             all.push(format!("{literal} {} {name}", OPERATORS[(n + 4) % 8]));
         }
-        // (Of other types it is refused.)
+        // LIKE is rejected for columns other than strings.
         let strings = column.literals.iter().all(|l| l.starts_with('\'') || *l == "NULL");
         let moment = ["da", "dt", "d3", "ti", "dz"].contains(&name);
         for (n, pattern) in PATTERNS.iter().enumerate().filter(|_| strings && !moment) {
@@ -63,7 +63,7 @@ fn names(text: &str, flavor: Flavor) -> String {
     text.replace("@0900@", ci).replace("@nopad_bin@", nopad).replace("@as_cs@", cs)
 }
 
-/// As the decoder of row events gives it.
+/// Converts a query result to the value that the binlog decoder would return.
 fn logged<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Value<'a>> {
     use dm_schema::TypeKind::*;
     let fsp = column.ty.length.unwrap_or(0) as u8;
@@ -82,7 +82,7 @@ fn logged<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Value<'a>> {
                 column.ty.labels.iter().position(|l| l.as_bytes() == b.as_slice()).context("no member")?;
             Value::Enum(at as u16 + 1)
         }
-        // (Trailing zeros are not logged.)
+        // The binlog omits trailing zero bytes.
         (Binary, Sql::Bytes(b)) => Value::Bytes(&b[..b.iter().rposition(|b| *b != 0).map_or(0, |i| i + 1)]),
         (_, Sql::Bytes(b)) => Value::Bytes(b),
         (Date, Sql::Date(y, m, d, ..)) => Value::Date { y: *y, m: *m, d: *d },
@@ -101,7 +101,7 @@ fn logged<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Value<'a>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expressions_are_what_the_servers_make_of_them() -> Result<()> {
+async fn expression_results_match_the_servers() -> Result<()> {
     let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
     let (mysql, mariadb) = tokio::try_join!(
         Database::start(Flavor::MySql, options.clone()),
@@ -129,7 +129,7 @@ async fn compared(database: &Database) -> Result<()> {
     conn.query_drop(format!("CREATE TABLE t (id INT PRIMARY KEY, {})", columns.join(", "))).await?;
     let rows = COLUMNS.iter().map(|c| c.values.len()).max().unwrap_or(0);
     for row in 0..rows {
-        // (Another step for each column, so that values meet.)
+        // Use a different stride for each column to vary the combinations of values.
         let values: Vec<&str> = COLUMNS
             .iter()
             .enumerate()
@@ -144,7 +144,7 @@ async fn compared(database: &Database) -> Result<()> {
     let list: Vec<String> = model
         .columns
         .iter()
-        // As stored, not in the session's character set.
+        // Read the stored bytes without conversion to the session's character set.
         .map(|c| match c.charset.as_deref() {
             Some("latin1") => format!("CAST({} AS BINARY) AS {}", c.name, c.name),
             _ => c.name.clone(),
@@ -154,22 +154,22 @@ async fn compared(database: &Database) -> Result<()> {
     let (mut answers, mut undecided, mut wrong) = (0, 0, Vec::new());
     let mut expressions = all();
     expressions.extend(COMPUTED.iter().map(|e| (*e).to_owned()));
-    let sure = expressions.len();
+    let fixed_count = expressions.len();
     let mut draw = Draw::new();
     expressions.extend((0..DRAWN).map(|n| draw.condition(n % 3)));
-    let (mut taken, mut errors, mut decided) = (0, 0, 0);
+    let (mut supported, mut errors, mut decided) = (0, 0, 0);
     for (number, text) in expressions.iter().enumerate() {
         let bound =
             Expression::parse(text).and_then(|e| e.bind(&model)).map_err(|e| anyhow::anyhow!("{text}: {e}"));
         let bound = match bound {
             Ok(bound) => {
-                taken += usize::from(number >= sure);
+                supported += usize::from(number >= fixed_count);
                 bound
             }
-            Err(_) if number >= sure => continue,
-            // One column of one's own type is no truth value for us.
+            Err(_) if number >= fixed_count => continue,
+            // A bare column is not supported as a condition.
             Err(error) if text == "dc" => {
-                anyhow::ensure!(error.to_string().contains("neither true"));
+                anyhow::ensure!(error.to_string().contains("is not a condition"));
                 continue;
             }
             Err(error) => {
@@ -181,7 +181,7 @@ async fn compared(database: &Database) -> Result<()> {
         let theirs: Vec<Result<Option<i64>, String>> =
             match conn.query::<Option<i64>, _>(format!("{select} ORDER BY id")).await {
                 Ok(all) => all.into_iter().map(Ok).collect(),
-                // Such as an overflow of one row.
+                // A single row may have caused the error, such as an overflow, so query each row separately.
                 Err(mysql_async::Error::Server(_)) => {
                     let mut each = Vec::new();
                     for id in 0..rows {
@@ -208,7 +208,7 @@ async fn compared(database: &Database) -> Result<()> {
             match (bound.value(&values), theirs) {
                 (Err(_), Err(_)) => errors += 1,
                 (Err(_), Ok(_)) => undecided += 1,
-                // Where one side decides, we do not care for an overflow in the other.
+                // If one operand determines the result, an overflow in the other is ignored.
                 (Ok(_), Err(_)) if text.contains(" AND ") || text.contains(" OR ") => decided += 1,
                 (Ok(ours), Ok(theirs)) if ours == theirs.map(|n| n == 1) => {}
                 (ours, theirs) => {
@@ -220,13 +220,13 @@ async fn compared(database: &Database) -> Result<()> {
     }
     conn.disconnect().await?;
     println!(
-        "{flavor:?}: {} expressions, {taken} of {DRAWN} drawn ones taken, {answers} answers, {undecided} undecided, {errors} \
+        "{flavor:?}: {} expressions, {supported} of {DRAWN} random ones supported, {answers} answers, {undecided} undecided, {errors} \
          errors on both sides, {decided} of the server only",
-        sure + taken
+        fixed_count + supported
     );
     wrong.dedup();
     assert!(wrong.is_empty(), "{flavor:?}: {} wrong:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(taken >= LEAST_TAKEN && errors > 0, "{taken} taken, {errors} errors");
+    assert!(supported >= LEAST_TAKEN && errors > 0, "{supported} taken, {errors} errors");
     assert!(
         expressions.len() > 900 && undecided * 1000 <= answers * MOST_UNDECIDED,
         "{undecided} of {answers}"

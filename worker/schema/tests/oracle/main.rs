@@ -1,5 +1,5 @@
-//! Both servers judge the corpus: what they accept we read, under other names it does the same, and after each change
-//! our model is what they show.
+//! Runs the corpus on real servers. Every statement that a server accepts must parse, have the same effect
+//! under rewritten names, and produce a model that matches SHOW CREATE TABLE.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod collations;
@@ -26,7 +26,8 @@ use mysql_async::{Conn, Row};
 use compare::difference;
 use corpus::{Case, corpus};
 
-/// Connections at a time. The first also has the statements that name schemas, one after the other.
+/// The number of concurrent connections. The first also runs all statements that name a database,
+/// sequentially.
 const CONNECTIONS: usize = 6;
 
 /// Schemas that statements of the corpus name.
@@ -105,14 +106,14 @@ async fn run(database: &Database, cases: &Arc<Vec<Case>>) -> Result<Outcome> {
     Ok(all)
 }
 
-/// The statement or what it stands on names a schema, so that it can't have one of its own.
+/// Returns whether the statement or its setup names a database, so that it cannot run in a private database.
 fn names_schemas(case: &Case) -> bool {
     case.names.iter().flatten().any(|n| !n.starts_with("d."))
         || case.sql.contains("`d`")
         || case.setup.iter().any(|s| s.contains("x."))
 }
 
-/// Where a statement is sent to be compared with the one that stayed.
+/// Returns the name under which the rewritten copy of a statement runs.
 fn moved(name: &TableName) -> TableName {
     let add = |part: &str| if part.is_empty() { String::new() } else { format!("{part}_moved") };
     TableName::new(add(&name.schema), add(&name.table))
@@ -130,14 +131,14 @@ struct Judge {
 }
 
 impl Judge {
-    /// True when the server accepts the statement.
+    /// Runs and verifies one corpus case. Returns whether the server accepted the statement.
     async fn case(&mut self, index: usize, case: &Case) -> Result<bool> {
-        // In a schema of its own nothing needs to be removed before the next.
+        // A private database needs no clean-up before the next case.
         let shared = names_schemas(case);
         let schema = if shared { "d".to_owned() } else { format!("c{index}") };
         let parsed = parse(&case.sql, case.mode, &schema);
         never_panics(case);
-        // (A table whose rows follow leaves the session in the middle of a transaction.)
+        // CREATE TABLE ... START TRANSACTION would leave a transaction open.
         if !parsed.as_ref().map_or(true, |all| all.iter().all(|s| s.kind.is_ddl() && !s.rows_follow)) {
             return Ok(false);
         }
@@ -154,7 +155,7 @@ impl Judge {
         self.drop(&format!("USE {schema}")).await?;
         for sql in &case.setup {
             if let Err(error) = self.drop(sql).await {
-                // A type or clause of the other family only; the statements on it are for that.
+                // The setup uses syntax of the other server family, which tests this case.
                 return if case.demanded { Ok(false) } else { Err(error) };
             }
             for statement in parse(sql, SqlMode::default(), &schema)? {
@@ -176,10 +177,12 @@ impl Judge {
         if !accepted {
             return Ok(false);
         }
-        let statements = parsed.context("the server accepts it, we do not")?;
+        let statements = parsed.context("the server accepts the statement, but the parser rejects it")?;
         for statement in &statements {
             let sql = quote_names(&statement.rewrite(moved)).into_owned();
-            self.drop(&sql).await.with_context(|| format!("refused under other names: {sql}"))?;
+            self.drop(&sql)
+                .await
+                .with_context(|| format!("the server rejects the rewritten statement: {sql}"))?;
         }
         for name in statements.iter().flat_map(|s| &s.tables) {
             self.same(name).await?;
@@ -206,7 +209,7 @@ impl Judge {
 
     async fn drop(&mut self, sql: &str) -> Result<()> {
         let mut result = self.conn.query_drop(sql).await;
-        // NOWAIT meets the server's own threads now and then.
+        // NOWAIT occasionally conflicts with the server's background threads.
         for _ in 0..50 {
             match &result {
                 Err(mysql_async::Error::Server(e)) if e.code == 1205 => {
@@ -218,26 +221,26 @@ impl Judge {
         result.with_context(|| sql.to_owned())
     }
 
-    /// SHOW CREATE of a table or schema; None where there is none.
+    /// Returns the SHOW CREATE output of a table or database, or `None` if it does not exist.
     async fn shown(&mut self, name: Option<&TableName>) -> Result<Option<String>> {
         let Some(name) = name else { return Ok(None) };
         let what = if name.is_schema() { "DATABASE" } else { "TABLE" };
         match self.conn.query_first::<Row, _>(format!("SHOW CREATE {what} {name}")).await {
             Ok(row) => Ok(row.and_then(|r| r.get(1))),
-            // No such table, no such schema.
+            // The table or database does not exist.
             Err(mysql_async::Error::Server(e)) if [1146, 1049].contains(&e.code) => Ok(None),
             Err(error) => Err(error).with_context(|| format!("SHOW CREATE {what} {name}")),
         }
     }
 
-    /// The object and the one under the other name differ in names only.
+    /// Verifies that an object and its renamed copy differ only in their names.
     async fn same(&mut self, name: &TableName) -> Result<()> {
         let stayed = self.shown(Some(name)).await?;
         let moved_one = self.shown(Some(&moved(name))).await?;
         let plain = |sql: Option<String>, schema: &str| -> Result<Option<String>> {
             let Some(sql) = sql else { return Ok(None) };
             let all = parse(&sql, SqlMode::default(), schema)?;
-            // Names that the server makes of the table's.
+            // The server derives these constraint names from the table name.
             let text = all[0].rewrite(back).replace("_moved_ibfk_", "_ibfk_").replace("_moved_chk_", "_chk_");
             Ok(Some(text))
         };
@@ -246,8 +249,8 @@ impl Judge {
         Ok(())
     }
 
-    /// Our model after the statement is what the server shows, whether it began with what the server showed or with the
-    /// statements that made the table.
+    /// Verifies that the model after the statement matches the server's definition. The model starts once
+    /// from the earlier SHOW CREATE TABLE and once from the setup statements.
     async fn model(&mut self, statement: &DdlStatement, before: Option<String>, case: &Case) -> Result<()> {
         let subject = statement.subject().context("no subject")?;
         let row: Option<(String, String)> =
@@ -262,20 +265,23 @@ impl Judge {
                 let mut models = vec![before];
                 models.extend(self.followed(subject, case, &defaults)?);
                 for model in &mut models {
-                    model.apply_alter(statement.canonical(), mode).context("the change can't be followed")?;
+                    model
+                        .apply_alter(statement.canonical(), mode)
+                        .context("cannot apply the statement to the model")?;
                 }
                 models
             }
             _ => return Ok(()),
         };
         let name = models.first().context("no model")?.name.clone();
-        let after = self.shown(Some(&name)).await?.context("there is no such table after it")?;
+        let after = self.shown(Some(&name)).await?.context("the table does not exist after the statement")?;
         let shown = self.read(&shown(&after), &name, &TableDefaults::default())?;
         for (followed, mut ours) in models.into_iter().enumerate() {
             self.printed(&ours)?;
             let mut shown = shown.clone();
             if followed == 0 && statement.kind != DdlKind::CreateTable {
-                // Which keys the server made for foreign keys, and so may drop, was not shown.
+                // SHOW CREATE TABLE does not reveal which indexes the server created for foreign keys and may
+                // drop implicitly.
                 let certain = |k: &Key| k.unique || k.special;
                 ours.keys.retain(certain);
                 shown.keys.retain(certain);
@@ -287,7 +293,7 @@ impl Judge {
         self.printed(&shown)
     }
 
-    /// Printed and read again, it is the same.
+    /// Verifies that a model is unchanged after it is printed and parsed again.
     fn printed(&self, model: &TableModel) -> Result<()> {
         let text = model.to_create();
         let again = self.read(&text, &model.name, &TableDefaults::default())?;
@@ -303,7 +309,8 @@ impl Judge {
         TableModel::parse_create(sql, mode, &name.schema, defaults).with_context(|| sql.to_owned())
     }
 
-    /// The table as the statements of the setup leave it; `None` where they make it in another way.
+    /// Builds a table's model from the setup statements. Returns `None` if they use more than CREATE TABLE,
+    /// ALTER TABLE and index DDL on it.
     fn followed(
         &self,
         name: &TableName,
@@ -330,7 +337,7 @@ impl Judge {
     }
 }
 
-/// Every reader, whatever the servers say.
+/// Checks that the model parsers do not panic on a statement, even if the servers reject it.
 fn never_panics(case: &Case) {
     let defaults = TableDefaults::default();
     let _ = TableModel::parse_create(&case.sql, case.mode, "d", &defaults);

@@ -1,5 +1,5 @@
-//! Words that one family reserves and the other does not: a source uses them as plain names, and what we write for the target has
-//! to be taken there.
+//! Checks that the target accepts DDL whose identifiers are reserved words only in the target's server
+//! family.
 use anyhow::{Context, Result};
 use dm_schema::SqlMode;
 use dm_schema::ddl::{parse, quote_names};
@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::corpus::{Case, corpus};
 
-/// Reserved by MySQL alone, and by MariaDB alone.
+/// Words that only MySQL reserves.
 const BY_MYSQL: [&str; 12] = [
     "rank",
     "groups",
@@ -25,12 +25,13 @@ const BY_MYSQL: [&str; 12] = [
     "grouping",
     "first_value",
 ];
+/// Words that only MariaDB reserves.
 const BY_MARIADB: [&str; 6] =
     ["offset", "parse_vcol_expr", "do_domain_ids", "returning", "stats_persistent", "page_checksum"];
-/// Names of the corpus that take them, in this order: columns, keys and partitions.
+/// The column, key and partition names of the corpus that the reserved words replace, in order.
 const NAMES: [&str; 12] = ["a", "b", "c", "id", "n", "k", "p0", "i", "u", "g", "uq", "p1"];
 
-/// The statement with these words in the place of its names.
+/// Replaces the identifiers in `NAMES` with `words`. Returns `None` if the statement has none of them.
 fn with_words(sql: &str, mode: SqlMode, words: &[&str]) -> Option<String> {
     let mut out = String::new();
     let mut at = 0;
@@ -45,7 +46,7 @@ fn with_words(sql: &str, mode: SqlMode, words: &[&str]) -> Option<String> {
     (at > 0).then(|| out + &sql[at..])
 }
 
-/// Whether a server takes a statement in a schema of its own, after others.
+/// Runs the setup and the statements in a new database. The inner result holds the server's first error.
 async fn takes(
     conn: &mut Conn,
     schema: &str,
@@ -66,12 +67,13 @@ fn written(sql: &str, mode: SqlMode, schema: &str) -> Result<Vec<String>> {
     Ok(parse(sql, mode, schema)?.iter().map(|s| quote_names(s.canonical()).into_owned()).collect())
 }
 
-/// Statements that the source takes with words that only the target reserves.
+/// Checks that the target accepts the corpus statements that the source accepts with `words` as identifiers.
+/// Returns how many were checked.
 async fn follow(source: &mut Conn, target: &mut Conn, cases: &[Case], words: &[&str]) -> Result<usize> {
     let (mut followed, mut wrong) = (0, Vec::new());
     for (number, case) in cases.iter().enumerate() {
         let named = case.names.iter().flatten().all(|n| n.starts_with("d."));
-        // Every second one is as good as all: each costs both servers a schema.
+        // Test every second case, because each case creates a database on both servers.
         if case.mode != SqlMode::default() || !named || case.sql.contains("`d`") || number % 2 == 1 {
             continue;
         }
@@ -90,7 +92,7 @@ async fn follow(source: &mut Conn, target: &mut Conn, cases: &[Case], words: &[&
             prepared.extend(written(text, SqlMode::default(), &schema)?);
         }
         let error = takes(target, &schema, &prepared, &written(&sql, case.mode, &schema)?).await?.err();
-        // What it does not take under any names says nothing.
+        // Ignore statements that the target also rejects with ordinary names.
         let plain = format!("plain_{schema}");
         if let Some(error) = error
             && takes(target, &plain, &case.setup, std::slice::from_ref(&case.sql)).await?.is_ok()

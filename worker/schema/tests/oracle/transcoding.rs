@@ -1,4 +1,4 @@
-//! Each character that is converted here comes out as the servers convert it.
+//! Compares the conversion of every character to UTF-8 with that of the servers.
 use anyhow::Result;
 use dm_schema::Transcoder;
 use dm_tests::{Database, DatabaseOptions, Flavor};
@@ -28,7 +28,7 @@ async fn every_character_is_converted_as_the_servers_do() -> Result<()> {
                  SELECT CAST(CONVERT(c USING {charset}) AS BINARY), CAST(CONVERT(CONVERT(c USING {charset}) USING utf8mb4) AS BINARY) FROM ({codes}) codes"
             );
             let pairs = conn.query::<(Option<Vec<u8>>, Option<Vec<u8>>), _>(sql).await?;
-            // What is no character for the server becomes NULL, a question mark, or half of a surrogate pair.
+            // The server converts an invalid character to NULL, a question mark or half of a surrogate pair.
             let known = pairs
                 .into_iter()
                 .filter_map(|(stored, text)| Some((stored?, String::from_utf8(text?).ok()?)));

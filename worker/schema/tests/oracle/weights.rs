@@ -1,4 +1,4 @@
-//! Weights of characters as a server prints them, and what is kept of them.
+//! Derives folded forms from the collation weights that a server reports.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ pub fn charset(collation: &str) -> &str {
     collation.split('_').next().unwrap_or_default()
 }
 
-/// Digits of one weight; 0 where a character has one, of whatever length.
+/// Returns the number of hexadecimal digits per weight, or 0 if every character has a single weight.
 pub fn unit(collation: &str) -> usize {
     if charset(collation).starts_with("utf8") { UNIT } else { 0 }
 }
@@ -29,14 +29,14 @@ pub fn is_ideograph(n: u32) -> bool {
     (0x4e00..=0x9fa5).contains(&n)
 }
 
-/// What characters of some weights keep.
+/// The folded forms of known weight sequences.
 pub struct Kept<'w> {
     pub unit: usize,
     pub known: HashMap<Vec<&'w str>, String>,
 }
 
 impl<'w> Kept<'w> {
-    /// A text of several weights keeps what each of them keeps.
+    /// Returns the concatenated folded forms of the weights in a weight string.
     pub fn of(&self, weight: &'w str) -> String {
         let units = units(weight, self.unit);
         let (mut kept, mut at) = (String::new(), 0);
@@ -50,7 +50,8 @@ impl<'w> Kept<'w> {
     }
 }
 
-/// What each character keeps when only ASCII letters, digits and ideographs are told apart.
+/// Returns the folded form of every character, keeping only the weights of ASCII letters, digits and
+/// ideographs.
 pub fn kept_of(weights: &Weights, unit: usize) -> BTreeMap<u32, String> {
     let mut known = HashMap::new();
     for n in (0x30..=0x39).chain(0x61..=0x7a).chain(0x4e00..=0x9fa5) {
@@ -61,6 +62,7 @@ pub fn kept_of(weights: &Weights, unit: usize) -> BTreeMap<u32, String> {
     weights.iter().map(|(n, weight)| (*n, kept.of(weight))).collect()
 }
 
+/// Formats the content of `folds.tsv`.
 pub fn table_text(columns: &[BTreeMap<u32, String>]) -> String {
     let own = |n: u32| n < 0x80 || is_ideograph(n);
     let codes: BTreeSet<u32> = columns

@@ -1,8 +1,8 @@
 use super::*;
 
-/// Where `~` stands before a word, it is a name.
+/// `~` marks the words that are identifiers.
 #[test]
-fn names_and_nothing_else() {
+fn only_identifiers_are_quoted() {
     for sql in [
         "CREATE TABLE `d`.`t` (~rank INT NOT NULL DEFAULT 1, ~groups VARCHAR(9) CHARACTER SET latin1 COLLATE latin1_bin COMMENT 'rank', \
          ~system INT AS (~rank + 1) STORED, ~type ENUM('rank') DEFAULT 'rank', PRIMARY KEY (~rank), KEY ~type (~type), \
@@ -41,12 +41,12 @@ fn names_and_nothing_else() {
         }
         let plain = sql.replace('~', "");
         assert_eq!(quote_names(&plain), expected);
-        assert_eq!(quote_names(&expected), expected, "once more");
+        assert_eq!(quote_names(&expected), expected, "quoting must be idempotent");
     }
 }
 
 #[test]
-fn names_in_expressions() {
+fn identifiers_in_expressions_are_quoted() {
     for (expression, expected) in [
         ("rank + 1 > groups AND NOT system", "`rank` + 1 > `groups` AND NOT `system`"),
         ("CASE rank WHEN 1 THEN of ELSE rows END", "CASE `rank` WHEN 1 THEN `of` ELSE `rows` END"),
@@ -87,7 +87,7 @@ fn names_in_expressions() {
 }
 
 #[test]
-fn a_name_beside_one_in_quotes_stays_its_own() {
+fn adjacent_identifiers_stay_separate() {
     assert_eq!(quote_names("ALTER TABLE `t` CHANGE`a`b INT"), "ALTER TABLE `t` CHANGE`a` `b` INT");
     assert_eq!(quote_names("ALTER TABLE `t` CHANGE a`b` INT"), "ALTER TABLE `t` CHANGE `a` `b` INT");
 }

@@ -21,7 +21,8 @@ fn statement(sql: &str) -> DdlStatement {
     parse(sql, SqlMode::default(), "d").unwrap().remove(0)
 }
 
-/// Types of a statement about `t`, comma between the names of one specification, bar between specifications.
+/// Returns the event types of a statement on `t`. Commas separate the types of one clause, and `|` separates
+/// clauses.
 fn types(sql: &str) -> String {
     let create = "CREATE TABLE t (a INT NOT NULL AUTO_INCREMENT, b VARCHAR(20) DEFAULT 'x', c DECIMAL(10,4), e \
                   ENUM('p','q'), PRIMARY KEY (a), UNIQUE KEY u (b), KEY k (c))";
@@ -49,7 +50,7 @@ fn types(sql: &str) -> String {
 }
 
 #[test]
-fn statements_have_the_types_that_their_specifications_say() {
+fn event_types_follow_from_the_clauses() {
     for (sql, want) in [
         ("CREATE DATABASE x", "create database"),
         ("CREATE TABLE t2 (a INT)", "create table"),
@@ -112,10 +113,10 @@ fn the_first_entry_and_the_first_rule_decide() {
 }
 
 #[test]
-fn statements_on_a_schema_obey_every_rule_that_can_be_meant_for_them() {
+fn database_ddl_obeys_every_applicable_rule() {
     use DdlKind::{AlterDatabase as Alter, CreateDatabase as Create, DropDatabase as Drop};
     use FilterAction::*;
-    // Which of CREATE, ALTER and DROP DATABASE run.
+    // Returns which of CREATE, ALTER and DROP DATABASE are replicated.
     let runs = |table: &str, events: &[&str], sql: &[&str], action| {
         let filter = EventFilter::new(&[rule("zoo", table, events, sql, action)], false).unwrap();
         let kinds = [(Create, "CREATE"), (Alter, "ALTER"), (Drop, "DROP")];
@@ -137,12 +138,12 @@ fn statements_on_a_schema_obey_every_rule_that_can_be_meant_for_them() {
         assert_eq!(runs(table, &["all dml"], &[], Ignore), "CREATE ALTER DROP", "{table}");
         assert_eq!(runs(table, &["incompatible ddl changes"], &[], Error), "CREATE", "{table}");
     }
-    assert_eq!(runs("t1", &["all ddl"], &[], Ignore), "CREATE ALTER DROP", "it is about one table");
-    assert_eq!(runs("t1", &["drop schema"], &[], Ignore), "CREATE ALTER", "it can mean nothing else");
+    assert_eq!(runs("t1", &["all ddl"], &[], Ignore), "CREATE ALTER DROP", "the rule covers one table");
+    assert_eq!(runs("t1", &["drop schema"], &[], Ignore), "CREATE ALTER", "the rule names database DDL");
 }
 
 #[test]
-fn what_only_the_definition_could_tell_is_not_guessed() {
+fn event_types_that_need_the_definition_are_not_guessed() {
     let modify = statement("ALTER TABLE t MODIFY b VARCHAR(10)");
     let event = EventTypes::of_statement(&modify, None).remove(0);
     let f = |events: &[&str]| {
@@ -163,7 +164,7 @@ fn bad_rules_are_errors() {
 }
 
 proptest! {
-    /// For one rule, `Do` and `Ignore` with the same events split what there is between them.
+    /// With the same `events`, a `Do` rule keeps exactly the changes that an `Ignore` rule skips.
     #[test]
     fn do_and_ignore_are_opposites(events in prop::collection::vec(prop::sample::select(EVENT_NAMES), 0..5), which in 0usize..3) {
         let event = EventTypes::dml(["insert", "update", "delete"][which]);

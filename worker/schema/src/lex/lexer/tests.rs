@@ -6,7 +6,7 @@ fn texts(sql: &str, bits: u64) -> Vec<&str> {
 }
 
 #[test]
-fn executable_comments_are_as_their_server_took_them() {
+fn executable_comments_are_resolved_as_on_the_source() {
     let mode = SqlMode::default();
     let opened = |sql: &str, mariadb: bool| open_comments(sql, mode, mariadb).unwrap().into_owned();
     assert_eq!(opened("a/*!80023 b */c", false), "a         b   c");
@@ -69,7 +69,7 @@ fn string_values() {
 }
 
 #[test]
-fn unterminated() {
+fn unterminated_quotes_and_comments_are_rejected() {
     for sql in ["'a", "`a", "/* a", "/*! a", "'a\\"] {
         assert!(tokenize(sql, SqlMode::default()).is_err(), "{sql}");
     }
