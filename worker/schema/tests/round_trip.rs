@@ -1,5 +1,5 @@
-//! Values of every type, from the binlog of a real server through SQL text into a real server, under the strict session
-//! of the target protocol; rows without a key are found by their very bytes.
+//! Replicates values of every type from the binlog of a real server into a real server, in the strict session
+//! of the target protocol. Rows without a key must be matched by their exact bytes.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use anyhow::{Context, Result, ensure};
@@ -18,7 +18,7 @@ const STRICT: &str = "SET NAMES binary, time_zone='+00:00', \
     sql_mode='STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
 const READER: &str = "SET NAMES binary, time_zone='+00:00', sql_mode='ALLOW_INVALID_DATES'";
 
-/// Columns that both servers know.
+/// Columns that both server families support.
 const COLUMNS: &str = "ti TINYINT, tu TINYINT UNSIGNED, si SMALLINT, su SMALLINT UNSIGNED, mi MEDIUMINT, \
     mu MEDIUMINT UNSIGNED, i INT, iu INT UNSIGNED, bi BIGINT, bu BIGINT UNSIGNED, de DECIMAL(30,10), dz DECIMAL(5,0), \
     f FLOAT, fm FLOAT(7,2), d DOUBLE, b1 BIT(1), b64 BIT(64), y YEAR, da DATE, t0 TIME, t2 TIME(2), t6 TIME(6), \
@@ -31,7 +31,7 @@ const COLUMNS: &str = "ti TINYINT, tu TINYINT UNSIGNED, si SMALLINT, su SMALLINT
     gen INT GENERATED ALWAYS AS (i + 1) VIRTUAL, gst INT GENERATED ALWAYS AS (i + 2) STORED, \
     upd TIMESTAMP(3) NULL DEFAULT NULL ON UPDATE CURRENT_TIMESTAMP(3)";
 
-/// SET lists for rows; what is not set is NULL.
+/// The SET list of each test row. Other columns are NULL.
 const ROWS: [&str; 12] = [
     "ti=-128, tu=255, si=-32768, su=65535, mi=-8388608, mu=16777215, i=-2147483648+1, iu=4294967295, \
      bi=-9223372036854775808, bu=18446744073709551615",
@@ -69,7 +69,7 @@ async fn model(conn: &mut Conn, name: &TableName) -> Result<TableModel> {
     Ok(model)
 }
 
-/// All events of a finished binlog file.
+/// Splits a complete binlog file into its events.
 fn events(file: &[u8]) -> Vec<&[u8]> {
     let (mut out, mut at) = (Vec::new(), 4);
     while at + 19 <= file.len() {
@@ -80,7 +80,7 @@ fn events(file: &[u8]) -> Vec<&[u8]> {
     out
 }
 
-/// Runs `work` at the source and returns the bytes of the one binlog file that it filled.
+/// Runs `work` on the source and returns the content of a binlog file with only these statements.
 async fn logged(db: &Database, work: &[String]) -> Result<Vec<u8>> {
     let mut conn = db.conn().await?;
     conn.query_drop("FLUSH BINARY LOGS").await?;
@@ -101,14 +101,14 @@ fn flavor(db: &Database) -> dm_binlog::Flavor {
     }
 }
 
-/// Applies every row change of a binlog file to the target, each of which must hit exactly one row. Updates that are to go
-/// `together` become one statement at the end, as far as they can.
+/// Applies every row change of a binlog file to the target and checks the affected rows. With
+/// `merge_updates`, the updates that can be merged are applied as one statement at the end.
 async fn replay(
     db: &Database,
     file: &[u8],
     target: &mut Conn,
     tables: &[(TableModel, RowWriter)],
-    together: bool,
+    merge_updates: bool,
 ) -> Result<u64> {
     let mut decoder = Decoder::new(flavor(db));
     let (mut pieces, mut merged) = (Pieces::default(), Vec::new());
@@ -130,10 +130,10 @@ async fn replay(
                 (Some(before), None) => RowChange::Delete { before },
                 (None, None) => continue,
             };
-            if together {
-                let piece = writer.pieces(&mut pieces, change)?;
-                if piece.merges_with(merged.first().unwrap_or(&piece), &pieces) {
-                    merged.push(piece);
+            if merge_updates {
+                let encoded = writer.pieces(&mut pieces, change)?;
+                if encoded.merges_with(merged.first().unwrap_or(&encoded), &pieces) {
+                    merged.push(encoded);
                     continue;
                 }
             }
@@ -158,7 +158,7 @@ async fn replay(
             changes += 1;
         }
     }
-    if together {
+    if merge_updates {
         let mut sql = Vec::new();
         let expect = tables[0].1.statement(&mut sql, &pieces, &merged);
         ensure!(String::from_utf8_lossy(&sql).contains("END END"), "only {} rows go together", merged.len());
@@ -168,7 +168,7 @@ async fn replay(
     Ok(changes)
 }
 
-/// All rows, sorted, as the exact text of the load's select list.
+/// Returns the sorted rows of a table, in the exact text that the load reads.
 async fn content(conn: &mut Conn, model: &TableModel) -> Result<Vec<Vec<Option<Vec<u8>>>>> {
     let writer = LoadWriter::new(model, model)?;
     let rows: Vec<Row> = conn.query(format!("SELECT {} FROM {}", writer.select_list(), model.name)).await?;
@@ -240,7 +240,7 @@ async fn every_type((from, to): Pair) -> Result<()> {
         ]),
         _ => {}
     }
-    // Inserted, then every row changed into the next one's values, then half of them deleted.
+    // Insert the rows, update each to the values of the next row, and delete half of them.
     let mut work = Vec::new();
     for table in ["k", "n"] {
         work.extend(
@@ -252,7 +252,7 @@ async fn every_type((from, to): Pair) -> Result<()> {
     assert_eq!(changes as usize, 2 * rows.len());
     same(&mut reader, &mut target, &tables, &targets).await?;
 
-    // The load's way, from the same rows.
+    // Copy the same rows with the INSERT of the load.
     for ((source_model, _), target_model) in tables.iter().zip(&targets) {
         let into = target_model.renamed(TableName::new("ld", target_model.name.table.clone()));
         let load = LoadWriter::new(source_model, &into)?;
@@ -265,15 +265,16 @@ async fn every_type((from, to): Pair) -> Result<()> {
         assert_eq!(target.get_warnings(), 0);
         compare(&mut reader, &mut target, source_model, &into).await?;
 
-        // The same rows as lines.
+        // Copy them with LOAD DATA.
         let into = target_model.renamed(TableName::new("ln", target_model.name.table.clone()));
-        let lines = LoadWriter::new(source_model, &into)?.lines().context("no lines")?;
+        let lines =
+            LoadWriter::new(source_model, &into)?.lines().context("the table does not support LOAD DATA")?;
         let mut text = Vec::new();
         for row in content(&mut reader, source_model).await? {
             lines.row(&mut text, &row)?;
         }
         target.set_infile_handler(async move { Ok(stream::iter([Ok(Bytes::from(text))]).boxed()) });
-        target.query_drop(lines.statement()).await.context("load the lines")?;
+        target.query_drop(lines.statement()).await.context("LOAD DATA failed")?;
         ensure!(target.get_warnings() == 0, "{:?}", target.query::<Row, _>("SHOW WARNINGS").await?);
         assert_eq!(target.affected_rows() as usize, rows.len());
         compare(&mut reader, &mut target, source_model, &into).await?;
@@ -292,7 +293,7 @@ async fn every_type((from, to): Pair) -> Result<()> {
     assert!(replay(&source, &file, &mut target, &tables, false).await? as usize >= 2 * rows.len());
     same(&mut reader, &mut target, &tables, &targets).await?;
 
-    // Many rows in one UPDATE, in groups of which some have only NULL for a column.
+    // Merge many rows into one UPDATE. Some groups of rows have only NULL in a column.
     let ids = 1000..1000 + 5 * rows.len();
     let work: Vec<String> = ids.clone().map(|id| format!("INSERT INTO src.k SET id={id}")).collect();
     replay(&source, &logged(&source, &work).await?, &mut target, &tables, false).await?;
@@ -321,7 +322,7 @@ async fn compare(reader: &mut Conn, target: &mut Conn, from: &TableModel, to: &T
     for (x, y) in a.iter().zip(&b) {
         for (i, (p, q)) in x.iter().zip(y).enumerate() {
             let text = |v: &Option<Vec<u8>>| v.as_ref().map(|v| String::from_utf8_lossy(v).into_owned());
-            // The servers blank JSON differently: MariaDB keeps the text, MySQL prints its own.
+            // The whitespace in JSON differs: MariaDB keeps the text, and MySQL reformats it.
             let json = p.is_some() && q.is_some() && names[i] == "js";
             let (p, q) = if json { (squeeze(p), squeeze(q)) } else { (p.clone(), q.clone()) };
             let (p, q) = (&p, &q);
@@ -331,7 +332,8 @@ async fn compare(reader: &mut Conn, target: &mut Conn, from: &TableModel, to: &T
     Ok(())
 }
 
-/// JSON without blanks and zeros, its characters in order: the servers sort keys, blank and print 2.50 differently.
+/// Returns the sorted bytes of a JSON text without spaces and zeros, because the servers differ in key order,
+/// whitespace and the format of 2.50.
 fn squeeze(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
     text.as_ref().map(|t| {
         let mut t: Vec<u8> = t.iter().copied().filter(|b| !matches!(b, b' ' | b'0')).collect();
@@ -365,14 +367,15 @@ async fn every_type_mysql_97() -> Result<()> {
     every_type((Server::MySql97, Server::MySql97)).await
 }
 
-/// Rows without a key that differ only in case, accent, trailing blank, sign of zero or NULL.
-async fn very_row(which: Flavor) -> Result<()> {
+/// Replicates changes of keyless rows that differ only in case, accent, trailing space, the sign of zero or
+/// NULL.
+async fn keyless_rows_are_matched_exactly(which: Flavor) -> Result<()> {
     let db = Database::start(which, DatabaseOptions::default()).await?;
     db.run(&["CREATE DATABASE src CHARACTER SET utf8mb4", "CREATE DATABASE dst CHARACTER SET utf8mb4"])
         .await?;
     db.run(&["CREATE TABLE src.n (v VARCHAR(10), c CHAR(5), l VARCHAR(10) CHARACTER SET latin1, f FLOAT, d DOUBLE)"])
         .await?;
-    // The latin1 column is utf8mb4 at the target: bytes differ, the value must not.
+    // The latin1 column is utf8mb4 on the target, so the same value has different bytes.
     db.run(&["CREATE TABLE dst.n (v VARCHAR(10), c CHAR(5), l VARCHAR(10), f FLOAT, d DOUBLE)"]).await?;
     let mut reader = strict(&db, READER).await?;
     let mut target = strict(&db, STRICT).await?;
@@ -391,7 +394,7 @@ async fn very_row(which: Flavor) -> Result<()> {
     let all = values.join(",");
     let insert = format!("INSERT INTO src.n VALUES {all}");
     let mut work = vec![insert.clone(), insert];
-    // One of each pair goes, one changes: the other of the pair must stay as it is.
+    // Every row exists twice. Delete one copy and update the other, so each change must affect only one row.
     let conditions: Vec<String> = values
         .iter()
         .map(|row| {
@@ -418,7 +421,7 @@ async fn very_row(which: Flavor) -> Result<()> {
     let file = logged(&db, &work).await?;
     let changes = replay(&db, &file, &mut target, &tables, false).await?;
     assert_eq!(changes as usize, 4 * values.len());
-    // latin1 and utf8mb4 bytes differ, so compare as the source's charset.
+    // The latin1 and utf8mb4 bytes differ, so convert both sides to utf8mb4.
     let list = |schema: &str| {
         format!(
             "SELECT CONCAT_WS('|', IFNULL(HEX(v),'-'), IFNULL(HEX(c),'-'), \
@@ -437,11 +440,11 @@ async fn very_row(which: Flavor) -> Result<()> {
 }
 
 #[tokio::test]
-async fn very_row_mariadb() -> Result<()> {
-    very_row(Flavor::MariaDb).await
+async fn keyless_rows_are_matched_exactly_mariadb() -> Result<()> {
+    keyless_rows_are_matched_exactly(Flavor::MariaDb).await
 }
 
 #[tokio::test]
-async fn very_row_mysql() -> Result<()> {
-    very_row(Flavor::MySql).await
+async fn keyless_rows_are_matched_exactly_mysql() -> Result<()> {
+    keyless_rows_are_matched_exactly(Flavor::MySql).await
 }

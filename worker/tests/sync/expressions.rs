@@ -187,7 +187,7 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
         .await?;
     for (expression, words) in [
         ("a / 2 = 2", "at byte 2: `/` is not supported"),
-        ("a < RAND()", "at byte 4: `RAND` gives another value"),
+        ("a < RAND()", "at byte 4: `RAND` is nondeterministic"),
         ("a = 1 AND nobody = 2", "at byte 10: d.t has no column `nobody`"),
         ("j = 'x'", "at byte 0: column j of type Json is not supported"),
     ] {
