@@ -136,7 +136,10 @@ impl Binder<'_> {
                 length: length.first().copied(),
             },
             _ => {
-                return Self::fail(argument, "the function supports text only, not binary strings".to_owned());
+                return Self::fail(
+                    argument,
+                    "the function supports text only, not binary strings".to_owned(),
+                );
             }
         };
         // A substring of a BINARY value is not padded.

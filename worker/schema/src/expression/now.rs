@@ -1,9 +1,13 @@
 //! Evaluates `NOW()` as the time of the row change, so that a replay has the same result.
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use chrono::{DateTime, Datelike, Months, Timelike, Utc};
+
 use super::temporal::packed;
 
 const DAY: i64 = 86_400;
+/// About 190,000 years: far beyond MySQL's dates, and within the range of `chrono` and of a packed DATETIME.
+const MAX_TIMESTAMP: i64 = 6_000_000_000_000;
 
 /// The time of the current row change, which the caller sets.
 #[derive(Debug, Default)]
@@ -69,7 +73,7 @@ impl Now {
         for &(amount, unit) in &self.shifts {
             seconds = match unit {
                 Unit::Seconds(size) => seconds.saturating_add(amount.saturating_mul(size)),
-                Unit::Months(size) => months_later(seconds, amount.saturating_mul(size)),
+                Unit::Months(size) => add_months(seconds, amount.saturating_mul(size)),
             };
         }
         moment_of(seconds, 0)
@@ -78,43 +82,44 @@ impl Now {
 
 /// Converts a Unix timestamp to a packed DATETIME.
 pub(super) fn moment_of(seconds: i64, micros: i64) -> i64 {
-    let (days, rest) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
-    packed(date_of(days), [rest / 3600, rest / 60 % 60, rest % 60], micros)
+    let time = clamped_datetime(seconds);
+    let date = [time.year().into(), time.month().into(), time.day().into()];
+    packed(date, [time.hour(), time.minute(), time.second()].map(i64::from), micros)
 }
 
-/// The last day of a month stays one where the other month is shorter.
-fn months_later(seconds: i64, months: i64) -> i64 {
-    let [year, month, day] = date_of(seconds.div_euclid(DAY));
-    // Beyond these there are no dates.
-    let months = (year * 12 + month - 1).saturating_add(months).clamp(0, 9999 * 12 + 11);
-    let (year, month) = (months / 12, months % 12 + 1);
-    let next = if month == 12 { days_of([year + 1, 1, 1]) } else { days_of([year, month + 1, 1]) };
-    let first = days_of([year, month, 1]);
-    (first + (day - 1).min(next - first - 1)) * DAY + seconds.rem_euclid(DAY)
+/// Adds months to a Unix timestamp, within MySQL's years 0 to 9999. A day that the resulting month lacks
+/// becomes the last day of that month.
+fn add_months(seconds: i64, months: i64) -> i64 {
+    let time = clamped_datetime(seconds);
+    let from = i64::from(time.year()) * 12 + i64::from(time.month0());
+    let to = from.saturating_add(months).clamp(0, 9999 * 12 + 11);
+    let distance = Months::new(u32::try_from(to.abs_diff(from)).unwrap_or(u32::MAX));
+    let shifted =
+        if to < from { time.checked_sub_months(distance) } else { time.checked_add_months(distance) };
+    // Both months are clamped to chrono's range, so the shift cannot fail.
+    shifted.unwrap_or(time).timestamp()
 }
 
-/// The day of the calendar so many days after 1970-01-01. Years begin in March here, so that a leap day is their last.
-fn date_of(days: i64) -> [i64; 3] {
-    let days = days + 719_468;
-    let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (number, shown) = (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
-    [year + era * 400 + i64::from(shown <= 2), shown, number]
-}
-
-fn days_of([year, month, day]: [i64; 3]) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, in_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let month = if month > 2 { month - 3 } else { month + 9 };
-    let of_year = (153 * month + 2) / 5 + day - 1;
-    era * 146_097 + in_era * 365 + in_era / 4 - in_era / 100 + of_year - 719_468
+/// Converts a Unix timestamp to a date and time, saturating at `MAX_TIMESTAMP` in both directions.
+fn clamped_datetime(seconds: i64) -> DateTime<Utc> {
+    DateTime::from_timestamp(seconds.clamp(-MAX_TIMESTAMP, MAX_TIMESTAMP), 0).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn midnight([year, month, day]: [i64; 3]) -> i64 {
+        format!("{year:04}-{month:02}-{day:02}T00:00:00Z").parse::<DateTime<Utc>>().unwrap().timestamp()
+    }
+
+    #[test]
+    fn huge_intervals_saturate() {
+        assert_eq!(add_months(0, i64::MAX), midnight([9999, 12, 1]));
+        assert_eq!(add_months(0, i64::MIN), midnight([0, 1, 1]));
+        assert!(moment_of(i64::MAX, 0) > packed([9999, 12, 31], [23, 59, 59], 999_999));
+        assert!(moment_of(i64::MIN, 0) < packed([0; 3], [0; 3], 0));
+    }
 
     #[test]
     fn timestamps_and_month_intervals_follow_the_calendar() {
@@ -127,11 +132,11 @@ mod tests {
             (47_540, [2100, 2, 28]),
             (47_541, [2100, 3, 1]),
         ] {
-            assert_eq!((date_of(days), days_of(date)), (date, days));
+            assert_eq!((moment_of(days * DAY, 0), midnight(date)), (packed(date, [0; 3], 0), days * DAY));
         }
         let leap = 19_782 * DAY + 5;
-        assert_eq!(months_later(leap, 12), days_of([2025, 2, 28]) * DAY + 5);
-        assert_eq!(months_later(leap, -1), days_of([2024, 1, 29]) * DAY + 5);
-        assert_eq!(months_later(days_of([2024, 12, 31]) * DAY, 2), days_of([2025, 2, 28]) * DAY);
+        assert_eq!(add_months(leap, 12), midnight([2025, 2, 28]) + 5);
+        assert_eq!(add_months(leap, -1), midnight([2024, 1, 29]) + 5);
+        assert_eq!(add_months(midnight([2024, 12, 31]), 2), midnight([2025, 2, 28]));
     }
 }

@@ -1,4 +1,5 @@
 //! Packs dates and times into integers that sort chronologically.
+use chrono::NaiveDate;
 use dm_binlog::Value;
 
 use super::function::Part;
@@ -57,13 +58,8 @@ pub(super) fn moment_literal(text: &str, fraction: Option<u32>) -> Option<i64> {
         None => (text, None),
     };
     let [year, month, day] = numbers(date, '-', [4, 2, 2])?;
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let longest = match month {
-        4 | 6 | 9 | 11 => 30,
-        2 => 28 + i64::from(leap),
-        _ => 31,
-    };
-    if year == 0 || !(1..=12).contains(&month) || !(1..=longest).contains(&day) {
+    let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?);
+    if year == 0 || date.is_none() {
         return None;
     }
     let (clock, micros) = match (rest, fraction) {
