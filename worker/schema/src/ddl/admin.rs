@@ -3,34 +3,36 @@
 use super::canonical::{Splicer, plain};
 use super::names::table_name;
 use super::source::Source;
-use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences};
+use super::statement::{
+    DdlClass, DdlKind, DdlStatement, Sequences, SkipReason, StoredObject, UnsupportedFeature,
+};
 use crate::lex::{Cursor, Token};
 
-/// The keywords and descriptions of the objects that are not replicated: DM's list, and the objects of newer
+/// The keywords of the objects that are not replicated: DM's list, and the objects of newer
 /// servers.
-const SKIPPED_OBJECTS: [(&str, &str); 22] = [
-    ("VIEW", "view"),
-    ("TRIGGER", "trigger"),
-    ("PROCEDURE", "stored procedure"),
-    ("FUNCTION", "stored function"),
-    ("EVENT", "event"),
-    ("USER", "user"),
-    ("ROLE", "role"),
-    ("SERVER", "server"),
-    ("TABLESPACE", "tablespace"),
-    ("LOGFILE", "tablespace"),
-    ("UNDO", "tablespace"),
-    ("RESOURCE", "resource group"),
-    ("SPATIAL", "spatial reference system"),
-    ("PACKAGE", "package"),
-    ("LIBRARY", "library"),
-    ("INSTANCE", "instance"),
-    ("CATALOG", "catalog"),
-    ("STATISTICS", "statistics"),
-    ("PREPARE", "prepared statement"),
-    ("MASKING", "masking policy"),
-    ("PUBLIC", "synonym"),
-    ("LOADABLE", "loadable function"),
+const SKIPPED_OBJECTS: [(&str, SkipReason); 22] = [
+    ("VIEW", SkipReason::StoredObject(StoredObject::View)),
+    ("TRIGGER", SkipReason::StoredObject(StoredObject::Trigger)),
+    ("PROCEDURE", SkipReason::StoredObject(StoredObject::Procedure)),
+    ("FUNCTION", SkipReason::StoredObject(StoredObject::Function)),
+    ("EVENT", SkipReason::StoredObject(StoredObject::Event)),
+    ("USER", SkipReason::Other("user")),
+    ("ROLE", SkipReason::Other("role")),
+    ("SERVER", SkipReason::Other("server")),
+    ("TABLESPACE", SkipReason::Other("tablespace")),
+    ("LOGFILE", SkipReason::Other("tablespace")),
+    ("UNDO", SkipReason::Other("tablespace")),
+    ("RESOURCE", SkipReason::Other("resource group")),
+    ("SPATIAL", SkipReason::Other("spatial reference system")),
+    ("PACKAGE", SkipReason::StoredObject(StoredObject::Package)),
+    ("LIBRARY", SkipReason::Other("library")),
+    ("INSTANCE", SkipReason::Other("instance")),
+    ("CATALOG", SkipReason::Other("catalog")),
+    ("STATISTICS", SkipReason::Other("statistics")),
+    ("PREPARE", SkipReason::Other("prepared statement")),
+    ("MASKING", SkipReason::Other("masking policy")),
+    ("PUBLIC", SkipReason::Other("synonym")),
+    ("LOADABLE", SkipReason::StoredObject(StoredObject::Function)),
 ];
 
 /// Classifies a CREATE, ALTER, DROP or RENAME of an object other than a permanent table, an index or a
@@ -40,7 +42,7 @@ pub(super) fn object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str
         let mut after = c.clone();
         after.take();
         if after.is_any_word(&["TABLE", "TABLES", "SEQUENCE"]) {
-            return plain(DdlKind::Skip("temporary table"), source.sql);
+            return plain(DdlKind::Skip(SkipReason::Other("temporary table")), source.sql);
         }
     }
     // Clauses such as ALGORITHM, DEFINER and SQL SECURITY may precede the keyword of the object.
@@ -50,8 +52,8 @@ pub(super) fn object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str
             c.go_to(c.index() + ahead + 1);
             return sequence(source, c, verb);
         }
-        if let Some((_, what)) = SKIPPED_OBJECTS.iter().find(|(word, _)| token.is_word(word)) {
-            return plain(DdlKind::Skip(what), source.sql);
+        if let Some((_, reason)) = SKIPPED_OBJECTS.iter().find(|(word, _)| token.is_word(word)) {
+            return plain(DdlKind::Skip(*reason), source.sql);
         }
     }
     unknown(source)
@@ -87,13 +89,17 @@ pub(super) fn other(first: &Token<'_>, c: &Cursor<'_, '_>) -> DdlKind {
     match first.text.to_ascii_uppercase().as_str() {
         "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "CALL" | "SELECT" | "DO" | "WITH" | "TABLE"
         | "VALUES" | "EXECUTE" => DdlKind::StatementDml,
-        "GRANT" | "REVOKE" => DdlKind::Skip("grant"),
-        "FLUSH" => DdlKind::Skip("flush"),
-        "ANALYZE" | "OPTIMIZE" | "REPAIR" | "CHECK" | "CHECKSUM" => DdlKind::Skip("table maintenance"),
-        "INSTALL" | "UNINSTALL" => DdlKind::Skip("plugin or component"),
-        "SET" if c.is_any_word(&["PASSWORD", "ROLE", "DEFAULT", "RESOURCE"]) => DdlKind::Skip("user"),
-        "SET" => DdlKind::Unsupported("SET statement"),
-        "EXCHANGE" | "IMPORT" => DdlKind::Unsupported("import of table files"),
+        "GRANT" | "REVOKE" => DdlKind::Skip(SkipReason::Other("grant")),
+        "FLUSH" => DdlKind::Skip(SkipReason::Other("flush")),
+        "ANALYZE" | "OPTIMIZE" | "REPAIR" | "CHECK" | "CHECKSUM" => {
+            DdlKind::Skip(SkipReason::Other("table maintenance"))
+        }
+        "INSTALL" | "UNINSTALL" => DdlKind::Skip(SkipReason::Other("plugin or component")),
+        "SET" if c.is_any_word(&["PASSWORD", "ROLE", "DEFAULT", "RESOURCE"]) => {
+            DdlKind::Skip(SkipReason::Other("user"))
+        }
+        "SET" => DdlKind::Unsupported(UnsupportedFeature::SetStatement),
+        "EXCHANGE" | "IMPORT" => DdlKind::Unsupported(UnsupportedFeature::TableImport),
         _ => DdlKind::Unknown,
     }
 }

@@ -4,7 +4,7 @@ use super::canonical::Splicer;
 use super::create::{before_name, before_sequence, is_oracle_value};
 use super::names::{schema_name, table_name};
 use super::source::{DdlError, Source, skip_wait};
-use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences};
+use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences, UnsupportedFeature};
 use crate::lex::Cursor;
 use crate::name::TableName;
 
@@ -65,7 +65,7 @@ struct Facts {
     schema: String,
     neither: bool,
     repeatable: bool,
-    unsupported: Option<&'static str>,
+    unsupported: Option<UnsupportedFeature>,
     specifications: usize,
     sequences: Sequences,
     /// The name that a RENAME TO clause assigns to the table.
@@ -121,7 +121,7 @@ fn specification(
     } else if c.is_words(&["EXCHANGE", "PARTITION"]) || c.is_any_word(&["IMPORT", "DISCARD"]) {
         summary.neither = true;
     } else if c.is_word("UNION") {
-        summary.unsupported = Some("MERGE table");
+        summary.unsupported = Some(UnsupportedFeature::MergeTable);
     }
     names_in_item(source, c, splicer, summary)
 }
@@ -186,7 +186,7 @@ fn names_in_item(
             summary.sequences = Sequences::Default;
             continue;
         } else if is_oracle_value(c) {
-            summary.unsupported = Some("default from a sequence in Oracle's words");
+            summary.unsupported = Some(UnsupportedFeature::OracleSequenceSyntax);
         } else if before_name(c) {
             c.take();
         } else {

@@ -3,7 +3,7 @@
 use super::canonical::Splicer;
 use super::names::{schema_name, table_name};
 use super::source::{DdlError, Source, expect_end};
-use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences};
+use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences, UnsupportedFeature};
 use crate::lex::Cursor;
 
 pub(super) fn create_database(
@@ -83,7 +83,7 @@ pub(super) fn create_table(
             rows_follow = true;
             c.take();
         } else if depth == 0 && token.is_word("UNION") && kind == DdlKind::CreateTable {
-            kind = DdlKind::Unsupported("MERGE table");
+            kind = DdlKind::Unsupported(UnsupportedFeature::MergeTable);
         } else if let Some((words, opened)) = before_sequence(c) {
             c.go_to(c.index() + words);
             depth += opened;
@@ -92,7 +92,7 @@ pub(super) fn create_table(
             sequences = Sequences::Default;
             continue;
         } else if is_oracle_value(c) {
-            kind = DdlKind::Unsupported("default from a sequence in Oracle's words");
+            kind = DdlKind::Unsupported(UnsupportedFeature::OracleSequenceSyntax);
         } else if before_name(c) {
             c.take();
         }

@@ -33,7 +33,8 @@ pub use quoted::quote_names;
 pub use references::references;
 pub use source::DdlError;
 pub use specifications::Rewritten;
-pub use statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences, XaVerb};
-pub use stored_objects::StoredObject;
+pub use statement::{
+    DdlClass, DdlKind, DdlStatement, NewName, Sequences, SkipReason, StoredObject, UnsupportedFeature, XaVerb,
+};
 pub use table_objects::{TableObjects, drop_checks_as_constraints, without_condition};
 pub use unknown::UnknownDecision;

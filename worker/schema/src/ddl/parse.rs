@@ -6,7 +6,9 @@ use super::canonical::{compose, plain};
 use super::create::{create_database, create_index, create_table};
 use super::names::{schema_name, table_name};
 use super::source::{DdlError, Source, expect_end, skip_wait};
-use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences, XaVerb};
+use super::statement::{
+    DdlClass, DdlKind, DdlStatement, NewName, Sequences, SkipReason, UnsupportedFeature, XaVerb,
+};
 use crate::lex::{Cursor, Token, tokens_and_comments};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
@@ -21,7 +23,7 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
         tokens.pop();
     }
     if tokens.iter().any(|t| t.is_punct(';')) && !has_body(&tokens) {
-        return Ok(vec![plain(DdlKind::Unsupported("several statements in one event"), sql)]);
+        return Ok(vec![plain(DdlKind::Unsupported(UnsupportedFeature::MultipleStatements), sql)]);
     }
     let mut cursor = Cursor::new(&tokens);
     // MariaDB logs SET STATEMENT .. FOR as written; the variables concern the source only.
@@ -48,7 +50,9 @@ fn has_body(tokens: &[Token<'_>]) -> bool {
 }
 
 fn statement(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
-    let Some(first) = c.take() else { return Ok(vec![plain(DdlKind::Skip("empty statement"), source.sql)]) };
+    let Some(first) = c.take() else {
+        return Ok(vec![plain(DdlKind::Skip(SkipReason::Other("empty statement")), source.sql)]);
+    };
     let one = |kind| Ok(vec![plain(kind, source.sql)]);
     match first.text.to_ascii_uppercase().as_str() {
         "CREATE" => create(source, c),
@@ -89,7 +93,7 @@ fn xa(c: &Cursor<'_, '_>) -> DdlKind {
     VERBS
         .iter()
         .find(|(word, _)| c.is_word(word))
-        .map_or(DdlKind::Unsupported("XA statement"), |(_, verb)| DdlKind::Xa(*verb))
+        .map_or(DdlKind::Unsupported(UnsupportedFeature::XaStatement), |(_, verb)| DdlKind::Xa(*verb))
 }
 
 fn create(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {

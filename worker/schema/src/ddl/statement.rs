@@ -19,6 +19,64 @@ pub enum XaVerb {
     Rollback,
 }
 
+/// A type of stored object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum StoredObject {
+    View,
+    Trigger,
+    Procedure,
+    Function,
+    Event,
+    /// MariaDB's package of routines.
+    Package,
+}
+
+impl StoredObject {
+    /// All types, in the order of their discriminants.
+    pub const ALL: [Self; 6] =
+        [Self::View, Self::Trigger, Self::Procedure, Self::Function, Self::Event, Self::Package];
+
+    /// Returns the SQL keyword in lower case.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::View => "view",
+            Self::Trigger => "trigger",
+            Self::Procedure => "procedure",
+            Self::Function => "function",
+            Self::Event => "event",
+            Self::Package => "package",
+        }
+    }
+}
+
+/// Why a statement is not replicated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SkipReason {
+    /// The statement operates on a view, trigger, routine or event.
+    StoredObject(StoredObject),
+    /// Any other reason. The string only describes the statement for debugging.
+    Other(&'static str),
+}
+
+/// A feature that prevents a statement from being replicated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum UnsupportedFeature {
+    #[error("cannot replicate several statements in one event")]
+    MultipleStatements,
+    #[error("cannot replicate a SET statement")]
+    SetStatement,
+    #[error("cannot replicate this XA statement")]
+    XaStatement,
+    #[error("cannot replicate an import of table files")]
+    TableImport,
+    #[error("cannot replicate a MERGE table")]
+    MergeTable,
+    #[error("cannot replicate a default that uses a sequence in Oracle syntax (.NEXTVAL or .CURRVAL)")]
+    OracleSequenceSyntax,
+}
+
 /// The kind of a binlog statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlKind {
@@ -60,13 +118,13 @@ pub enum DdlKind {
     /// DML in statement format. The tables are those that it modifies, and are empty if they cannot be
     /// determined. The task must stop unless none of the tables is replicated.
     StatementDml,
-    /// Another statement that is not replicated, as in DM. The string describes the kind of object.
-    Skip(&'static str),
+    /// A statement that is not replicated, as in DM.
+    Skip(SkipReason),
     /// A statement that the parser does not recognise. See [`DdlStatement::decide_unknown`].
     Unknown,
     /// A statement that uses an unsupported feature. The task must stop unless a filter or a binlog operator
     /// skips the statement.
-    Unsupported(&'static str),
+    Unsupported(UnsupportedFeature),
 }
 
 impl DdlKind {

@@ -7,7 +7,7 @@ use dm_proto::{
 };
 use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName,
-    ddl::{DdlKind, parse},
+    ddl::{DdlKind, UnsupportedFeature, parse},
     on_one_line,
 };
 use dm_target::{Attachment, CheckpointUpdate, Resume};
@@ -105,7 +105,7 @@ fn only_create(create: &str, name: &TableName) -> Result<(), String> {
     match (statement.kind, statement.subject()) {
         (DdlKind::CreateTable, Some(subject)) if lower(subject) == lower(name) => Ok(()),
         (DdlKind::CreateTable, Some(subject)) => Err(format!("the statement defines table {subject}")),
-        (DdlKind::Unsupported("several statements in one event"), _) => {
+        (DdlKind::Unsupported(UnsupportedFeature::MultipleStatements), _) => {
             Err("the text contains more than one statement".to_owned())
         }
         _ => Err("the statement is not a CREATE TABLE with column definitions".to_owned()),

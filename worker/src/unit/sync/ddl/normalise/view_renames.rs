@@ -1,7 +1,7 @@
 //! Recognises views in RENAME TABLE. Views are not replicated.
 use dm_schema::{
     TableName,
-    ddl::{DdlKind, StoredObject},
+    ddl::{DdlKind, SkipReason, StoredObject},
 };
 
 use crate::{
@@ -19,7 +19,7 @@ pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Sta
     for part in statement.statements.iter_mut().filter(|part| part.kind == DdlKind::RenameTable) {
         let [old, new] = part.tables.as_slice() else { continue };
         if !tables.contains(old) && is_view(facts, old, new)? {
-            part.skip(StoredObject::View.name());
+            part.skip(SkipReason::StoredObject(StoredObject::View));
         } else {
             tables.push(new.clone());
         }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use dm_proto::error::Code;
 use dm_schema::{
     Dialect, SqlMode, TableName, charset,
-    ddl::{DdlKind, DdlStatement, parse},
+    ddl::{DdlKind, DdlStatement, SkipReason, parse},
     lex::{Cursor, tokenize},
 };
 use dm_target::{DdlClass, DdlObject, DdlStep, TxnId};
@@ -66,7 +66,7 @@ pub fn remove_read_only(statement: &mut Statement) -> Option<Note> {
     }
     // ALTER, DATABASE and the name.
     if other_tokens == 3 {
-        part.skip("READ ONLY option");
+        part.skip(SkipReason::Other("READ ONLY option"));
     } else {
         options.into_iter().rev().for_each(|option| part.cut(option));
     }

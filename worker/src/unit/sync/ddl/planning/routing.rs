@@ -80,7 +80,7 @@ pub fn plan(
                         "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
                     ));
                 }
-                DdlKind::Unsupported(reason) => return Err(refused(reason)),
+                DdlKind::Unsupported(feature) => return Err(refused(&feature.to_string())),
                 _ => return Err(refused("cannot replicate this kind of statement")),
             }
         }
