@@ -161,7 +161,7 @@ async fn replay(
     if merge_updates {
         let mut sql = Vec::new();
         let expect = tables[0].1.statement(&mut sql, &pieces, &merged);
-        ensure!(String::from_utf8_lossy(&sql).contains("END END"), "only {} rows go together", merged.len());
+        ensure!(String::from_utf8_lossy(&sql).contains("END END"), "only {} rows were merged", merged.len());
         target.query_drop(sql).await?;
         ensure!((target.affected_rows(), target.get_warnings()) == (expect.rows, 0));
     }
