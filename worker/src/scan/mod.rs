@@ -1,5 +1,41 @@
 //! Reads the rows of tables from a consistent snapshot.
+//!
+//! A caller opens a [`Snapshot`], reads each [`TableDefinition`] in it, splits the tables into key ranges with a
+//! [`ChunkPlan`], and reads each range with a [`RowReader`]. A [`Throttle`] limits the rate, and [`Progress`] counts
+//! the rows. This module writes nothing, and does not know where the rows go.
+mod chunks;
+mod definitions;
+mod key_range;
+mod progress;
+mod row_reader;
+mod snapshot;
+mod throttle;
 
-/// The sequences of a source, without those of the server.
-pub const SEQUENCES: &str =
-    "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE'";
+use std::time::Duration;
+
+use dm_proto::error::Code;
+
+use crate::connection::QueryTimeout;
+
+pub use self::{
+    chunks::{CHUNK_BYTES, ChunkPlan},
+    definitions::{
+        DatabaseList, TableDefinition, list_tables, lock_definition, parse_definition, show_create,
+        table_changed_error,
+    },
+    progress::{Progress, within_limit},
+    row_reader::{RowQuery, RowReader, text_values},
+    snapshot::{
+        Snapshot, end_of_binlog,
+        read_lock::{ReadLock, lock_of_all, without_transactions},
+        table_fingerprints::TableFingerprints,
+        unlocked::GRANT_LOCK_WORKAROUND,
+    },
+    throttle::Throttle,
+};
+
+/// The timeout for a short statement on the source.
+pub const QUERY_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(30)).with_code(Code::LoadFailed);
+/// The timeout for a statement that may scan an entire index or table on the source.
+const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(600)).with_code(Code::LoadFailed);

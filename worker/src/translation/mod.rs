@@ -1,21 +1,18 @@
 //! Builds the translation from a source to its target, and applies it to statements and to the load's definitions.
 mod rename;
 
-use std::collections::{BTreeSet, HashSet};
-
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
     Dialect, Extracted, ServerVersion, SqlMode, TableModel, TableName, Unnamed, becomes_innodb,
-    charset::default_collation, collation::KnownCollations, is_transactional, quote_string, with_innodb,
+    charset::default_collation, collation::KnownCollations, is_transactional, with_innodb,
 };
 use dm_target::{DdlTracking, Feature, Profile};
 use tracing::warn;
 
+use crate::{context::SubtaskContext, failure::Failure, rules::Rules, transaction::text::short};
+
 pub use self::rename::{SESSION, rename};
-use crate::{
-    catalog::Ask, context::SubtaskContext, failure::Failure, rules::Rules, transaction::text::short,
-};
 
 /// What servers leave out of the definitions that they print. Those with another default print it.
 const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
@@ -93,31 +90,6 @@ pub fn preview(
 
 fn routed(create: &str, source: &TableName, to: &TableName, rules: &Rules) -> Result<String, Failure> {
     rename(&UNNAMED.write_into(create, SqlMode::default()), source, to, rules)
-}
-
-/// Returns those of the tables that the target has, and whose definitions are therefore not needed. The query reads only
-/// names, so it waits for no table lock.
-pub async fn existing_tables(
-    target: &mut impl Ask,
-    profile: &Profile,
-    tables: &[&TableName],
-) -> mysql_async::Result<HashSet<TableName>> {
-    let schemas: BTreeSet<String> =
-        tables.iter().map(|t| format!("LOWER({})", quote_string(&t.schema))).collect();
-    if schemas.is_empty() {
-        return Ok(HashSet::new());
-    }
-    let query = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE LOWER(TABLE_SCHEMA) IN ({})",
-        Vec::from_iter(schemas).join(", ")
-    );
-    let key = |schema: &str, table: &str| match profile.folds_names {
-        true => TableName::new(schema.to_lowercase(), table.to_lowercase()),
-        false => TableName::new(schema, table),
-    };
-    let listed: Vec<(String, String)> = target.rows(query).await?;
-    let listed: HashSet<TableName> = listed.iter().map(|(schema, table)| key(schema, table)).collect();
-    Ok(tables.iter().filter(|t| listed.contains(&key(&t.schema, &t.table))).map(|t| (*t).clone()).collect())
 }
 
 /// A table to which a route adds columns is missing.

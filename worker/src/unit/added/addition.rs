@@ -4,7 +4,10 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-use crate::{failure::Failure, rules::Rules, unit::rules_of};
+use crate::{
+    failure::Failure,
+    rules::{Rules, stored::rules_of},
+};
 
 /// Two sets of rules, one after the other.
 pub struct Addition {

@@ -5,19 +5,21 @@ use dm_target::{Attachment, CheckpointUpdate, Resume};
 use tracing::{info, warn};
 
 use super::{
-    followed::{AddedTo, Former},
     obstacles::CATCH_UP,
     verdict::{ADDED_TABLES, GoesOn, Verdict},
 };
 use crate::{
+    checkpoint::{
+        DmTables,
+        followed::{AddedTo, Former},
+        same_source,
+    },
     context::SubtaskContext,
     failure::Failure,
-    source, target,
-    unit::{
-        rules_text,
-        sync::{DmTables, same_source, short},
-        target_failure,
-    },
+    rules::stored::rules_text,
+    source,
+    target::{self, errors::target_failure},
+    transaction::text::short,
 };
 
 /// Another text once anything has been applied, also a part of a transaction.

@@ -8,7 +8,7 @@ use dm_schema::{
 
 /// Told by the statements, in their order.
 #[derive(Debug, Default)]
-pub struct Made {
+pub struct CreatedTables {
     tables: BTreeSet<TableName>,
     /// By `CREATE TABLE IF NOT EXISTS`, at this time: they may have been there before.
     perhaps: BTreeMap<TableName, u32>,
@@ -18,7 +18,7 @@ pub struct Made {
     fresh: BTreeSet<String>,
 }
 
-impl Made {
+impl CreatedTables {
     /// `doubt`: when it was executed, if its event does not say that it has changed anything. `had`: whether the target has all
     /// rows of the table from before.
     pub fn take(&mut self, part: &DdlStatement, doubt: Option<u32>, had: impl Fn(&TableName) -> bool) {
@@ -88,12 +88,12 @@ mod tests {
 
     use super::*;
 
-    fn made(statements: &[&str]) -> Made {
+    fn made(statements: &[&str]) -> CreatedTables {
         executed(statements, Some(100))
     }
 
-    fn executed(statements: &[&str], doubt: Option<u32>) -> Made {
-        let mut made = Made::default();
+    fn executed(statements: &[&str], doubt: Option<u32>) -> CreatedTables {
+        let mut made = CreatedTables::default();
         for sql in statements {
             for part in parse(sql, SqlMode::default(), "b").unwrap() {
                 made.take(&part, doubt, |name| name.schema == "a");

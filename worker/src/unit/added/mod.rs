@@ -4,7 +4,6 @@
 //! No new ones are those that the part of the binlog makes which the task has still to read, or that the target has under another
 //! name.
 mod addition;
-mod followed;
 mod go_on;
 mod made;
 mod obstacles;
@@ -12,7 +11,8 @@ mod verdict;
 
 pub use self::{
     addition::{Addition, Changed, changed_by},
-    followed::{AddedTo, Followed, Former},
     go_on::{store_rules, to_load},
     verdict::{ADDED_TABLES, GoesOn, Verdict},
 };
+
+pub use crate::checkpoint::followed::Former; // SHIM

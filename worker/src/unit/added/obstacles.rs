@@ -1,31 +1,54 @@
 //! What keeps added tables from being loaded while the task's other tables stand at an earlier position of the binlog.
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use dm_dial::Query as _;
-use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_proto::{
+    config::SubtaskConfig,
+    error::{Code, Scope},
+};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, ddl::DdlStatement};
 use mysql_async::Conn;
 
 use super::addition::{Addition, Changed, changed_by};
 use crate::{
-    catalog,
+    catalog::{self, Occupancy},
+    checkpoint::reload_advice::load_anew,
+    connection::QueryTimeout,
     context::foreign_key_checks,
     failure::{Failure, from_mysql},
     rules::Rules,
     source::SourceIdentity,
-    unit::{
-        load::{Found, look},
-        reload_advice::load_anew,
-        sync::short,
-    },
+    transaction::text::short,
 };
 
 /// The remedy where the obstacle is in the part of the binlog that the task has still to read.
 pub const CATCH_UP: &str = "Please start the task with its former block-allow-list, wait until `query-status` says `synced`, and add the tables then.";
 
+const OCCUPANCY_TIMEOUT: QueryTimeout =
+    QueryTimeout::target(Duration::from_secs(30)).with_code(Code::LoadFailed);
+
 pub struct Obstacle {
     pub why: String,
-    pub remedy: String,
+    pub remedy: Remedy,
+}
+
+/// What the operator can do about an [`Obstacle`].
+pub enum Remedy {
+    /// Load all tables of the task again.
+    ReloadTask,
+    Other(String),
+}
+
+impl Remedy {
+    /// Returns the text for the workaround of an error.
+    pub fn into_text(self) -> String {
+        match self {
+            Self::ReloadTask => load_anew().to_owned(),
+            Self::Other(text) => text,
+        }
+    }
 }
 
 /// The added tables, each with its name at the target.
@@ -58,22 +81,25 @@ impl<'a> Candidates<'a> {
         let why = format!(
             "the task has still to execute a statement that concerns {added} and tables that it had before: {sql}"
         );
-        Some(Obstacle { why, remedy: CATCH_UP.to_owned() })
+        Some(Obstacle { why, remedy: Remedy::Other(CATCH_UP.to_owned()) })
     }
 
     /// A setting of the task under which the load would leave a table out, or the stream would write over what it has copied. `all`: the
     /// source's tables.
     pub fn setting(&self, subtask: &SubtaskConfig, all: &[TableName]) -> Result<Option<Obstacle>, Failure> {
         if let Some(name) = self.targets.keys().find(|name| !self.rules.newer.copies(name)) {
-            let remedy =
-                "Please name the added tables in `extra-args` of the `mydumpers` block, too.".to_owned();
+            let remedy = Remedy::Other(
+                "Please name the added tables in `extra-args` of the `mydumpers` block, too.".to_owned(),
+            );
             return Ok(Some(Obstacle { why: format!("`extra-args` leaves {name} out of the copy"), remedy }));
         }
         let fed = self.rules.former.feeders(all.iter().filter(|_| subtask.syncer.safe_mode))?;
         Ok(self.targets.values().find(|to| fed.iter().any(|(_, fed)| same(fed, to))).map(|to| Obstacle {
             why: format!("in safe mode earlier changes of another shard could replace copied rows of {to}"),
-            remedy: "Please take `safe-mode` out of the task until it is `synced` with the added tables."
-                .to_owned(),
+            remedy: Remedy::Other(
+                "Please take `safe-mode` out of the task until it is `synced` with the added tables."
+                    .to_owned(),
+            ),
         }))
     }
 
@@ -95,7 +121,7 @@ impl<'a> Candidates<'a> {
         let mut acting = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
         Ok(acting.find(|(a, b, _)| joins(a, b) || joins(b, a)).map(|(child, parent, _)| Obstacle {
             why: format!("the target acts on a foreign key of {child} to {parent}, and both have to be copied at one moment"),
-            remedy: load_anew().to_owned(),
+            remedy: Remedy::ReloadTask,
         }))
     }
 
@@ -112,7 +138,7 @@ impl<'a> Candidates<'a> {
         let fed = self.rules.former.feeders(all.iter())?;
         let mut filled = BTreeSet::new();
         for (name, to) in &self.targets {
-            if look(target, &to.quoted()).await? != Found::Rows {
+            if target_occupancy(target, to).await? != Occupancy::HasRows {
                 continue;
             }
             let merged =
@@ -122,25 +148,22 @@ impl<'a> Candidates<'a> {
             } else if met.contains(name) || !has_key(target, to).await? {
                 let why =
                     format!("{to} may have rows of {name} from an earlier time among those of other tables");
-                return Ok(Some(Obstacle { why, remedy: load_anew().to_owned() }));
+                return Ok(Some(Obstacle { why, remedy: Remedy::ReloadTask }));
             }
         }
         let filled = Vec::from_iter(filled).join(", ");
         Ok((!filled.is_empty()).then(|| Obstacle {
             why: format!("the target has rows in {}", short(&filled)),
-            remedy: format!("If these rows are an earlier copy, please execute this at the target first: DROP TABLE {filled};"),
+            remedy: Remedy::Other(format!("If these rows are an earlier copy, please execute this at the target first: DROP TABLE {filled};")),
         }))
     }
 }
 
 /// Without one, rows that a load has left there which was given up would come a second time, unseen.
 async fn has_key(target: &mut Conn, table: &TableName) -> Result<bool, Failure> {
-    let shown =
-        target.query_first::<mysql_async::Row, _>(format!("SHOW CREATE TABLE {}", table.quoted())).await;
-    let shown = shown
-        .map_err(|e| from_mysql(&e, Scope::Downstream, format!("fail to read the definition of {table}")))?;
-    let create: Vec<u8> = shown.and_then(|row| row.get_opt(1)?.ok()).unwrap_or_default();
-    let create = dm_schema::shown(&create).into_owned();
+    let message = format!("cannot read the definition of table {table} from the target");
+    let create = catalog::show_create(target, "TABLE", &table.quoted()).await;
+    let create = create.map_err(|e| from_mysql(&e, Scope::Downstream, message))?.unwrap_or_default();
     let model =
         TableModel::parse_create(&create, SqlMode::default(), &table.schema, &TableDefaults::default());
     Ok(model.is_ok_and(|model| model.identity_key().is_some()))
@@ -149,4 +172,10 @@ async fn has_key(target: &mut Conn, table: &TableName) -> Result<bool, Failure> 
 /// Whether two names may mean one table of the target.
 pub fn same(a: &TableName, b: &TableName) -> bool {
     a.schema.eq_ignore_ascii_case(&b.schema) && a.table.eq_ignore_ascii_case(&b.table)
+}
+
+/// Checks whether a target table exists and contains rows.
+pub async fn target_occupancy(conn: &mut Conn, table: &TableName) -> Result<Occupancy, Failure> {
+    let message = format!("cannot check whether table {table} is empty on the target");
+    OCCUPANCY_TIMEOUT.query(&message, catalog::table_occupancy(conn, &table.quoted())).await
 }

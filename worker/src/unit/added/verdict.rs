@@ -1,43 +1,38 @@
 //! What becomes of rules that differ from those by which a task has run.
 use std::collections::BTreeSet;
 
-use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
-use dm_schema::{TableName, ddl::DdlKind, quote_string};
+use dm_schema::{TableName, ddl::DdlKind};
 use dm_target::ExecutedSet;
 use mysql_async::Conn;
 
 use super::{
     addition::Addition,
-    followed::Former,
-    made::Made,
-    obstacles::{Candidates, Obstacle, same},
+    made::CreatedTables,
+    obstacles::{Candidates, Obstacle, Remedy, same, target_occupancy},
 };
 use crate::{
+    catalog::{self, Occupancy},
+    checkpoint::{followed::Former, statements_since},
     failure::{Failure, from_mysql},
-    rules::Rules,
-    source::{SourceIdentity, binlog_end},
-    unit::{
-        copy_rules_text,
-        load::{Found, look},
-        rules_of,
-        sync::statements_since,
+    rules::{
+        Rules,
+        stored::{copy_rules_text, rules_of},
     },
+    source::{SourceIdentity, binlog_end},
 };
 
 /// Name of the pre-check; in `ignore-checking-items` it says that the target has the rows.
 pub const ADDED_TABLES: &str = "added_tables";
 /// Tables that a message names.
 const MOST_NAMES: usize = 20;
-const BASE_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE IN \
-     ('BASE TABLE', 'SYSTEM VERSIONED')";
 
 /// A table whose rows so far are under one name at the target, while what changes would go to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Moved {
+struct ReroutedTable {
     source: TableName,
     from: TableName,
     to: TableName,
@@ -48,7 +43,7 @@ struct Moved {
 struct Added {
     /// Never copied.
     tables: BTreeSet<TableName>,
-    moved: Vec<Moved>,
+    moved: Vec<ReroutedTable>,
     /// Never copied, and gone since: the stream has to pass over their last changes, which only the record of a load tells it.
     removed: BTreeSet<TableName>,
 }
@@ -63,7 +58,7 @@ impl Added {
                     added.tables.insert(name.clone());
                 }
                 Some(from) if !same(&from, &to) => {
-                    added.moved.push(Moved { source: name.clone(), from, to });
+                    added.moved.push(ReroutedTable { source: name.clone(), from, to });
                 }
                 _ => {}
             }
@@ -99,9 +94,8 @@ impl GoesOn<'_> {
         };
         let rules = Addition { former: rules_of(before)?, newer: Rules::new(self.subtask)? };
         let doing = "fail to list the source's tables";
-        let names: Vec<(String, String)> =
-            source.query(BASE_TABLES).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
-        let names: Vec<TableName> = names.iter().map(|(s, t)| TableName::new(s, t)).collect();
+        let names =
+            catalog::list_base_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
         let mut added = Added::between(self.former, &rules.former, &rules.newer, &names)?;
         let loads = self.subtask.task_mode == TaskMode::All
             && self.former.certain
@@ -152,7 +146,8 @@ impl GoesOn<'_> {
         added: &mut Added,
     ) -> Result<Option<Obstacle>, Failure> {
         let until = binlog_end(source).await?.unwrap_or_default().at.position;
-        let (mut made, mut created, mut obstacle) = (Made::default(), Made::default(), None);
+        let (mut made, mut created, mut obstacle) =
+            (CreatedTables::default(), CreatedTables::default(), None);
         let had = |name: &TableName| candidates.rules.former.migrates(name);
         let mut removed = BTreeSet::new();
         statements_since(self.source, identity, self.executed, &until, |statement, at| {
@@ -183,15 +178,15 @@ impl GoesOn<'_> {
     async fn left_behind(
         &self,
         target: &mut Conn,
-        table: &Moved,
+        table: &ReroutedTable,
         now: &Rules,
         names: &[TableName],
     ) -> Result<Option<String>, Failure> {
         let (from, to) = (&table.from, &table.to);
-        if look(target, &from.quoted()).await? != Found::Rows {
+        if target_occupancy(target, from).await? != Occupancy::HasRows {
             return Ok(None);
         }
-        if look(target, &to.quoted()).await? == Found::Nothing {
+        if target_occupancy(target, to).await? == Occupancy::Missing {
             let schema = TableName::schema_only(to.schema.as_str());
             return Ok(Some(format!("CREATE DATABASE IF NOT EXISTS {schema}; RENAME TABLE {from} TO {to};")));
         }
@@ -208,16 +203,17 @@ impl GoesOn<'_> {
         &self,
         tables: &BTreeSet<TableName>,
         obstacle: Option<Obstacle>,
-        moved: &[(Moved, String)],
+        moved: &[(ReroutedTable, String)],
     ) -> Option<Failure> {
         let (task, source) = (&self.subtask.task, &self.subtask.source_id);
         let (mut said, mut remedies) = (Vec::new(), Vec::new());
         if !tables.is_empty() {
             said.push(format!("rows that these tables have were never copied: {}", list(tables.iter())));
         }
+        let advises_reload = matches!(obstacle, Some(Obstacle { remedy: Remedy::ReloadTask, .. }));
         if let Some(Obstacle { why, remedy }) = obstacle {
             said.push(format!("they can't be loaded now, since {why}"));
-            remedies.push(remedy);
+            remedies.push(remedy.into_text());
         } else if !tables.is_empty() {
             let mode = match self.subtask.task_mode {
                 TaskMode::Incremental => "`task-mode: incremental` and the place of their copy as `meta`",
@@ -252,7 +248,8 @@ impl GoesOn<'_> {
             "task {task} has run on source {source} by other rules, and its target would lack rows: {}",
             said.join("; ")
         );
-        Some(Failure::new(Code::TablesAdded, message).workaround(remedies.join(" ")))
+        let (failure, text) = (Failure::new(Code::TablesAdded, message), remedies.join(" "));
+        Some(if advises_reload { failure.reload_workaround(text) } else { failure.workaround(text) })
     }
 }
 
@@ -283,15 +280,8 @@ fn entries(tables: &BTreeSet<TableName>) -> String {
 
 /// When the server says that the table was made, or last copied.
 async fn made_at(conn: &mut Conn, name: &TableName) -> Result<Option<u64>, Failure> {
-    let sql = format!(
-        "SELECT CAST(UNIX_TIMESTAMP(CREATE_TIME) AS UNSIGNED) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-        quote_string(&name.schema),
-        quote_string(&name.table)
-    );
-    let doing = format!("fail to ask when {name} was made");
-    let at: Option<Option<u64>> =
-        conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
-    Ok(at.flatten())
+    let message = format!("cannot read the creation time of table {name} from the source");
+    catalog::table_create_time(conn, name).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))
 }
 
 #[cfg(test)]
@@ -314,7 +304,7 @@ mod tests {
         let added = Added::between(&former, &one, &both, &names).unwrap();
         assert_eq!(added.tables, BTreeSet::from([TableName::new("b", "t")]));
         let (source, to) = (TableName::new("a", "t"), TableName::new("m", "t"));
-        assert_eq!(added.moved, [Moved { from: source.clone(), source, to }]);
+        assert_eq!(added.moved, [ReroutedTable { from: source.clone(), source, to }]);
         assert_eq!(Added::between(&former, &both, &both, &names).unwrap(), Added::default());
         assert!(Added::between(&former, &both, &one, &names).unwrap().tables.is_empty());
     }

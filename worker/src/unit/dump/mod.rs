@@ -2,7 +2,7 @@
 //!
 //! Names and form of the files are those that mydumper, myloader and DM know; nothing is written to the target. They are
 //! written into a folder of this attempt, which gets its name when everything is in: what has that name is whole.
-mod folder;
+mod directory;
 mod table;
 
 use std::time::Duration;
@@ -14,18 +14,30 @@ use dm_proto::{
 use dm_schema::TableName;
 use tracing::info;
 
-use self::{folder::Folder, table::TableDump};
-use super::{
-    UnitEnd,
-    load::{LoadTable, Plan, Progress, Snapshot, list, lock_of_all},
-};
+use self::{directory::DumpWriter, table::TableDump};
 use crate::{
+    catalog::TableSize,
     context::SubtaskContext,
     failure::{Failure, Next},
     rules::Rules,
+    scan::{DatabaseList, Progress, Snapshot, TableDefinition, list_tables, lock_of_all},
+    unit::UnitEnd,
 };
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+
+/// The databases and tables to dump.
+#[derive(Default)]
+struct DumpPlan {
+    databases: DatabaseList,
+    tables: Vec<DumpTable>,
+}
+
+struct DumpTable {
+    source: TableName,
+    definition: TableDefinition,
+    rows_estimate: u64,
+}
 
 /// Dumps the source's tables. A dump that was cut begins anew: its snapshot is gone.
 pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
@@ -49,7 +61,7 @@ pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
 }
 
 async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Failure> {
-    let folder = Folder::prepare(context).await?;
+    let folder = DumpWriter::prepare(context).await?;
     let rules = Rules::new(&context.subtask)?;
     let flavor = context.identity.flavor;
     let wanted = |name: &TableName| Ok(rules.copies(name));
@@ -61,17 +73,17 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
             "Please grant RELOAD (or FLUSH_TABLES) on the source to the account of the source configuration, then execute `resume-task`.",
         ));
     }
-    let started = folder::now();
+    let started = directory::now();
     let at = snapshot.at.clone();
     info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %folder, "snapshot opened for a dump");
     progress.set_snapshot(snapshot.shown());
     let mut plan = plan(&mut snapshot, &rules).await?;
     plan.tables.sort_by_key(|table| !lock.has(&table.source));
-    for (database, _, create) in &plan.databases {
-        folder.write_definition(database, None, create).await?;
+    for database in plan.databases.iter() {
+        folder.write_definition(&database.source, None, &database.create).await?;
     }
     for table in &plan.tables {
-        table.check_creatable().map_err(|failure| {
+        table.definition.check_creatable(&table.source, &table.source).map_err(|failure| {
             failure.workaround("Please store each member in one row on the source, or exclude the table. Then resume the task.")
         })?;
     }
@@ -82,9 +94,11 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
         .collect();
     let writing = async {
         for (table, index) in plan.tables.iter().zip(shown) {
-            folder.write_definition(&table.source.schema, Some(&table.source.table), &table.create).await?;
+            folder
+                .write_definition(&table.source.schema, Some(&table.source.table), &table.definition.create)
+                .await?;
             progress.begin(index);
-            TableDump::new(context, &folder, table, rules.condition())?
+            TableDump::new(context, &folder, &table.source, &table.definition.model, rules.condition())?
                 .write(&mut snapshot.conn, flavor, progress, index)
                 .await?;
             progress.read_whole(index);
@@ -102,16 +116,18 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
 
 /// All tables that are to be copied, under their own names: routes are for whoever loads the files, and the
 /// tables of online schema changes are tables like any other here.
-async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<Plan, Failure> {
-    let mut plan = Plan::default();
+async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
+    let mut plan = DumpPlan::default();
     let (conn, before) = (&mut snapshot.conn, &snapshot.before);
-    let all = list(conn).await?;
+    let all = list_tables(conn).await?;
     before.are_in(&all)?;
-    for listed in all {
-        let name = &listed.source;
-        if rules.copies(name) {
-            let table = LoadTable::read(conn, before, rules, &listed, name.clone()).await?;
-            plan.add(conn, table).await?;
+    for TableSize { name, rows, .. } in all {
+        if rules.copies(&name) {
+            let definition = TableDefinition::read(conn, before, &name).await?;
+            // Reject ambiguous routes, as a load does.
+            rules.extracted(&name)?;
+            plan.databases.read_if_missing(conn, &name.schema, &name.schema).await?;
+            plan.tables.push(DumpTable { source: name, definition, rows_estimate: rows });
         }
     }
     if plan.tables.is_empty() {
@@ -124,6 +140,6 @@ async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<Plan, Failure> {
     }
     let migrated = |schema: &str| rules.databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
     let own_name = |schema: &str| Ok(migrated(schema)?.then(|| schema.to_owned()).into_iter().collect());
-    plan.add_databases(conn, own_name).await?;
+    plan.databases.read_remaining(conn, own_name).await?;
     Ok(plan)
 }

@@ -1,20 +1,19 @@
 //! One table's rows, as INSERT statements in files.
 use dm_binlog::Flavor;
-use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{LoadWriter, TableName};
+use dm_schema::{LoadWriter, TableModel, TableName};
 use mysql_async::Conn;
 
-use super::folder::{DataFile, Folder};
+use super::directory::{DataFile, DumpWriter};
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
-    unit::load::{LoadTable, Progress, ROW_DEADLINE, WRONG_CONDITION, text_values, unhindered},
+    failure::{Failure, Next},
+    scan::{Progress, RowQuery, RowReader, text_values},
 };
 
 /// Writes a table.
 pub struct TableDump<'a> {
-    folder: &'a Folder,
+    folder: &'a DumpWriter,
     source: &'a TableName,
     writer: LoadWriter,
     /// What holds for the rows that are wanted.
@@ -33,18 +32,19 @@ pub struct TableDump<'a> {
 impl<'a> TableDump<'a> {
     pub fn new(
         context: &SubtaskContext,
-        folder: &'a Folder,
-        table: &'a LoadTable,
+        folder: &'a DumpWriter,
+        source: &'a TableName,
+        model: &TableModel,
         condition: Option<String>,
     ) -> Result<Self, Failure> {
         // The database is that into which the file is loaded.
-        let mut target = table.model.clone();
-        target.name = TableName::new("", &table.source.table);
-        let writer = LoadWriter::new(&table.model, &target).map_err(|e| unwritable(&table.source, &e))?;
+        let mut target = model.clone();
+        target.name = TableName::new("", &source.table);
+        let writer = LoadWriter::new(model, &target).map_err(|e| unwritable(source, &e))?;
         let settings = &context.subtask.mydumper;
         Ok(Self {
             folder,
-            source: &table.source,
+            source,
             writer,
             condition,
             file_bytes: settings.file_bytes,
@@ -66,22 +66,17 @@ impl<'a> TableDump<'a> {
         index: usize,
     ) -> Result<(), Failure> {
         let source = self.source;
-        let wanted = self.condition.as_ref().map(|c| format!(" WHERE {c}")).unwrap_or_default();
-        let sql = format!("SELECT {}{} FROM {source}{wanted}", unhindered(flavor), self.writer.select_list());
-        let failed = |e: &mysql_async::Error| {
-            let failure = from_mysql(e, Scope::Upstream, format!("read {source}"));
-            match e {
-                mysql_async::Error::Server(e) if matches!(e.code, 1054 | 1064) => {
-                    failure.workaround(WRONG_CONDITION)
-                }
-                _ => failure,
-            }
+        let condition = self.condition.take();
+        let query = RowQuery {
+            flavor,
+            table: source,
+            select_list: self.writer.select_list().to_owned(),
+            range: "",
+            filters: condition.as_slice(),
+            timeout_code: Code::DumpFailed,
         };
-        let asked = tokio::time::timeout(ROW_DEADLINE, conn.query_iter(sql)).await;
-        let mut result = asked.map_err(|_| silent(source))?.map_err(|e| failed(&e))?;
-        loop {
-            let next = tokio::time::timeout(ROW_DEADLINE, result.next()).await;
-            let Some(row) = next.map_err(|_| silent(source))?.map_err(|e| failed(&e))? else { break };
+        let mut rows = RowReader::start(conn, query).await?;
+        while let Some(row) = rows.next_row().await? {
             let values = text_values(&row, source)?;
             self.bytes += values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
             let first = self.rows == 0;
@@ -94,7 +89,7 @@ impl<'a> TableDump<'a> {
                 self.end_statement(progress, index).await?;
             }
         }
-        drop(result);
+        drop(rows);
         self.end_statement(progress, index).await?;
         match self.file.take() {
             Some(file) => file.close().await,
@@ -130,11 +125,4 @@ fn unwritable(table: &TableName, error: &dm_schema::WriteError) -> Failure {
         .cause(error)
         .next(Next::Person)
         .workaround("Please exclude the table with block-allow-list, or mend the value at the source.")
-}
-
-fn silent(table: &TableName) -> Failure {
-    Failure::new(Code::DumpFailed, format!("read {table}"))
-        .scope(Scope::Upstream)
-        .cause(format!("no row within {ROW_DEADLINE:?}"))
-        .next(Next::Unreachable)
 }

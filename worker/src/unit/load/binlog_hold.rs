@@ -2,14 +2,15 @@
 use std::time::{Duration, Instant};
 
 use dm_dial::Query as _;
+use dm_proto::error::Scope;
 use dm_replication::{BinlogClient, StartAt};
 use mysql_async::{Conn, Row};
 use tracing::warn;
 
-use super::deadline::{ANSWER, within};
 use crate::{
     context::SubtaskContext,
-    failure::Failure,
+    failure::{Failure, from_mysql},
+    scan::QUERY_TIMEOUT,
     source::{self, ServerLocation, hold_binlog},
     status::NeededBinlog,
 };
@@ -39,16 +40,15 @@ impl BinlogHold {
     }
 
     async fn begin(&mut self, context: &SubtaskContext, since: &ServerLocation) -> Result<(), Failure> {
+        let message = "cannot list the binlog files on the source";
         let asking = async {
             let mut conn = source::connect(&context.source).await?;
             let found = first_file(&mut conn, &since.at.position.file).await;
             // It was only read from.
             drop(conn.disconnect().await);
-            found.map_err(|e| {
-                crate::failure::from_mysql(&e, dm_proto::error::Scope::Upstream, "list the source's binlogs")
-            })
+            found.map_err(|e| from_mysql(&e, Scope::Upstream, message))
         };
-        let (file, keeps) = within("list the source's binlogs", ANSWER, asking).await?;
+        let (file, keeps) = QUERY_TIMEOUT.run(message, asking).await?;
         self.expires = keeps.and_then(|time| Instant::now().checked_add(time));
         self.stream = Some(hold_binlog(&context.source, &context.identity, &file).await?);
         // The stream that follows the load begins no earlier.

@@ -1,28 +1,30 @@
 //! Which tables are loaded, where to, and in which chunks; stored in the target before the first row is read.
+use std::collections::{HashMap, VecDeque};
 
 use dm_binlog::Flavor;
-use dm_schema::{TableName, quote_identifier};
+use dm_schema::{Extracted, TableModel, TableName};
+use dm_target::LoadChunk;
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
 
-use super::{
-    chunks::ChunkPlan,
-    snapshot::Snapshot,
-    source_tables::{Listed, list, schemas, show_create},
-    table::LoadTable,
-    turns::Turns,
+use crate::{
+    catalog::TableSize,
+    failure::Failure,
+    rules::Rules,
+    scan::{CHUNK_BYTES, ChunkPlan, DatabaseList, Snapshot, TableDefinition, TableFingerprints, list_tables},
 };
-use crate::{failure::Failure, rules::Rules};
 
 /// So many open tables slow no connection down.
 const FEW: usize = 100;
+const LONG_ROW: u64 = 1024;
+/// Tables whose definitions at the target are read in one round trip.
+pub const AHEAD: usize = 100;
 
 /// Everything that will be read, in order.
 #[derive(Default)]
-pub struct Plan {
-    /// Source databases, each with its `SHOW CREATE DATABASE` and its name at the target.
-    pub databases: Vec<(String, String, String)>,
+pub struct LoadPlan {
+    pub databases: DatabaseList,
     pub tables: Vec<LoadTable>,
     /// See [`Rules::feeders`].
     pub feeders: Vec<(TableName, TableName)>,
@@ -30,16 +32,16 @@ pub struct Plan {
     pub before: Vec<(TableName, u64)>,
 }
 
-impl Plan {
+impl LoadPlan {
     /// Lists the tables as the snapshot sees them, and cuts them, several at once.
     pub async fn make(snapshot: &mut Snapshot, flavor: Flavor, rules: &Rules) -> Result<Self, Failure> {
         let mut plan = Self::default();
-        let all = list(&mut snapshot.conn).await?;
+        let all = list_tables(&mut snapshot.conn).await?;
         snapshot.before.are_in(&all)?;
-        plan.feeders = rules.feeders(all.iter().map(|listed| &listed.source))?;
+        plan.feeders = rules.feeders(all.iter().map(|listed| &listed.name))?;
         let mut copied = Vec::new();
         for listed in all {
-            copied.extend(rules.copied_as(&listed.source)?.map(|target| (listed, target)));
+            copied.extend(rules.copied_as(&listed.name)?.map(|target| (listed, target)));
         }
         for table in read_tables(snapshot, rules, &copied).await? {
             plan.add(&mut snapshot.conn, table).await?;
@@ -49,7 +51,7 @@ impl Plan {
         plan.cut(snapshot, flavor).await?;
         // Statistics may be far off.
         plan.share(snapshot, |table| table.chunks.len() > 1).await?;
-        plan.add_databases(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
+        plan.databases.read_remaining(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
         Ok(plan)
     }
 
@@ -72,14 +74,17 @@ impl Plan {
 
     async fn cut(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
         let tables = &self.tables;
-        let left = Mutex::new(Turns::new(tables));
+        let left = Mutex::new(TableQueue::new(tables));
         let cutting = snapshot.conns().enumerate().map(async |(reader, conn)| {
             let mut cut = Vec::new();
             loop {
                 let next = left.lock().take(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(cut) };
-                let LoadTable { source, model, row_bytes, .. } = &tables[index];
-                cut.push((index, ChunkPlan::make(conn, flavor, &source.quoted(), model, *row_bytes).await?));
+                let LoadTable { source, definition, row_bytes, .. } = &tables[index];
+                cut.push((
+                    index,
+                    ChunkPlan::make(conn, flavor, &source.quoted(), &definition.model, *row_bytes).await?,
+                ));
             }
         });
         let mut cut: Vec<_> = try_join_all(cutting).await?.into_iter().flatten().collect();
@@ -87,26 +92,6 @@ impl Plan {
         let mut next = 0;
         for (table, (_, cut)) in self.tables.iter_mut().zip(cut) {
             table.take_chunks(cut, &mut next);
-        }
-        Ok(())
-    }
-
-    /// Adds what the source has of databases beside those of the tables: where there is none yet, the stream may bring the first one.
-    /// `targets` says as what they are made.
-    pub async fn add_databases(
-        &mut self,
-        conn: &mut Conn,
-        targets: impl Fn(&str) -> Result<Vec<String>, Failure>,
-    ) -> Result<(), Failure> {
-        for schema in schemas(conn).await? {
-            let is_new =
-                |target: &String| !self.databases.iter().any(|(s, t, _)| *s == schema && t == target);
-            let missing: Vec<String> = targets(&schema)?.into_iter().filter(is_new).collect();
-            if missing.is_empty() {
-                continue;
-            }
-            let create = show_create(conn, "DATABASE", &quote_identifier(&schema)).await?;
-            self.databases.extend(missing.into_iter().map(|target| (schema.clone(), target, create.clone())));
         }
         Ok(())
     }
@@ -124,11 +109,7 @@ impl Plan {
 
     /// Adds a table, with its database where that is new.
     pub async fn add(&mut self, conn: &mut Conn, table: LoadTable) -> Result<(), Failure> {
-        let (source, target) = (&table.source.schema, &table.target.schema);
-        if !self.databases.iter().any(|(s, t, _)| s == source && t == target) {
-            let create = show_create(conn, "DATABASE", &quote_identifier(source)).await?;
-            self.databases.push((source.clone(), target.clone(), create));
-        }
+        self.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
         self.tables.push(table);
         Ok(())
     }
@@ -138,7 +119,7 @@ impl Plan {
 async fn read_tables(
     snapshot: &mut Snapshot,
     rules: &Rules,
-    copied: &[(Listed, TableName)],
+    copied: &[(TableSize, TableName)],
 ) -> Result<Vec<LoadTable>, Failure> {
     let (before, readers) = (&std::mem::take(&mut snapshot.before), 1 + snapshot.more.len());
     let reading = snapshot.conns().enumerate().map(async |(reader, conn)| {
@@ -151,4 +132,139 @@ async fn read_tables(
     });
     let mut read = try_join_all(reading).await?;
     Ok((0..copied.len()).filter_map(|index| read[index % readers].next()).collect())
+}
+
+/// A range of a table that is still to be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chunk {
+    /// Unique within the source.
+    pub id: u64,
+    pub condition: String,
+    /// So many pieces of it were written before; their rows come again.
+    pub pieces: u32,
+    /// Its rows may be at the target already, or others in their place.
+    pub replace: bool,
+}
+
+/// One source table of the load.
+pub struct LoadTable {
+    pub source: TableName,
+    pub target: TableName,
+    pub definition: TableDefinition,
+    /// Columns that only the target has.
+    pub extracted: Vec<Extracted>,
+    pub rows_estimate: u64,
+    /// Of an average row, by the statistics too.
+    pub row_bytes: u64,
+    pub chunks: Vec<Chunk>,
+    /// Rows that are at the target since an earlier attempt.
+    pub rows_before: u64,
+    /// Its plain keys are made once its rows are in.
+    pub keys_later: bool,
+    /// Its rows change while they are read.
+    pub moves: bool,
+    /// Its rows take the place of those that the target has.
+    pub replaces: bool,
+    /// The only connection of the snapshot that has opened it; `None`: all have.
+    pub reader: Option<usize>,
+}
+
+impl LoadTable {
+    /// Creates a table without chunks and without size estimates.
+    pub fn new(source: TableName, target: TableName, definition: TableDefinition) -> Self {
+        Self {
+            source,
+            target,
+            definition,
+            extracted: Vec::new(),
+            rows_estimate: 0,
+            row_bytes: 0,
+            chunks: Vec::new(),
+            rows_before: 0,
+            keys_later: false,
+            moves: false,
+            replaces: false,
+            reader: None,
+        }
+    }
+
+    /// Reads a table's definition from the snapshot, and assigns the table to the first reader. `conn` holds the
+    /// table's metadata lock until the snapshot closes.
+    pub async fn read(
+        conn: &mut Conn,
+        fingerprints: &TableFingerprints,
+        rules: &Rules,
+        size: &TableSize,
+        target: TableName,
+    ) -> Result<Self, Failure> {
+        let definition = TableDefinition::read(conn, fingerprints, &size.name).await?;
+        Ok(Self {
+            extracted: rules.extracted(&size.name)?,
+            rows_estimate: size.rows,
+            row_bytes: size.row_bytes,
+            reader: Some(0),
+            ..Self::new(size.name.clone(), target, definition)
+        })
+    }
+
+    /// Returns the parsed definition of the source table.
+    pub fn model(&self) -> &TableModel {
+        &self.definition.model
+    }
+
+    /// Servers read the lines of `LOAD DATA` byte by byte: from this length on they parse a statement faster.
+    pub fn has_long_rows(&self) -> bool {
+        // The statistics of a small table count its empty pages, too.
+        self.row_bytes >= LONG_ROW && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
+    }
+
+    /// Cuts it anew; its chunks get the numbers from `next` on.
+    pub async fn cut(&mut self, conn: &mut Conn, flavor: Flavor, next: &mut u64) -> Result<(), Failure> {
+        let cut = ChunkPlan::make(conn, flavor, &self.source.quoted(), self.model(), self.row_bytes).await?;
+        self.take_chunks(cut, next);
+        Ok(())
+    }
+
+    pub fn take_chunks(&mut self, cut: ChunkPlan, next: &mut u64) {
+        self.chunks = (*next..)
+            .zip(cut.conditions)
+            .map(|(id, condition)| Chunk { id, condition, pieces: 0, replace: false })
+            .collect();
+        *next += self.chunks.len() as u64;
+    }
+
+    /// The chunks' records for the target.
+    pub fn records(&self) -> impl Iterator<Item = LoadChunk> {
+        self.chunks.iter().map(|chunk| LoadChunk {
+            id: chunk.id,
+            schema: self.source.schema.clone(),
+            table: self.source.table.clone(),
+            bounds: chunk.condition.clone().into_bytes(),
+        })
+    }
+}
+
+/// Places in the plan of the tables that nobody has taken, by [`LoadTable::reader`].
+pub struct TableQueue(HashMap<Option<usize>, VecDeque<usize>>);
+
+impl TableQueue {
+    pub fn new(tables: &[LoadTable]) -> Self {
+        let mut left: HashMap<_, VecDeque<_>> = HashMap::new();
+        for (place, table) in tables.iter().enumerate() {
+            left.entry(table.reader).or_default().push_back(place);
+        }
+        Self(left)
+    }
+
+    /// The first table that this connection may read, and those that wait behind it.
+    pub fn coming(&mut self, reader: usize) -> &mut VecDeque<usize> {
+        let first =
+            |of: &Option<usize>| self.0.get(of).and_then(VecDeque::front).copied().unwrap_or(usize::MAX);
+        let of = std::cmp::min_by_key(None, Some(reader), first);
+        self.0.entry(of).or_default()
+    }
+
+    pub fn take(&mut self, reader: usize) -> Option<usize> {
+        self.coming(reader).pop_front()
+    }
 }

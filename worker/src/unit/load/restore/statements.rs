@@ -11,7 +11,7 @@ const READ: usize = 256 << 10;
 
 /// Where text stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum LexerState {
     #[default]
     Plain,
     /// In quotes of this kind.
@@ -22,7 +22,7 @@ pub(super) enum State {
     Line,
 }
 
-impl State {
+impl LexerState {
     /// After one more byte; `last` is the one before it.
     pub(super) fn step(self, byte: u8, last: u8) -> Self {
         match (self, byte) {
@@ -40,21 +40,21 @@ impl State {
 }
 
 /// Reads a file statement by statement; holds one of them.
-pub struct Statements {
+pub struct StatementReader {
     path: PathBuf,
     file: File,
     text: Vec<u8>,
     /// So much of the text is looked at, and how it stands there.
     seen: usize,
-    state: State,
+    state: LexerState,
     /// Bytes before the text.
     before: u64,
 }
 
-impl Statements {
+impl StatementReader {
     pub async fn open(path: PathBuf) -> Result<Self, Failure> {
         let file = File::open(&path).await.map_err(|e| unreadable(&path, &e))?;
-        Ok(Self { path, file, text: Vec::new(), seen: 0, state: State::default(), before: 0 })
+        Ok(Self { path, file, text: Vec::new(), seen: 0, state: LexerState::default(), before: 0 })
     }
 
     /// Where the next statement begins, in bytes.
@@ -67,7 +67,7 @@ impl Statements {
         loop {
             while let Some(&byte) = self.text.get(self.seen) {
                 let last = self.seen.checked_sub(1).map_or(0, |at| self.text[at]);
-                if self.state == State::Plain && byte == b';' {
+                if self.state == LexerState::Plain && byte == b';' {
                     let rest = self.text.split_off(self.seen + 1);
                     let mut statement = std::mem::replace(&mut self.text, rest);
                     self.before += statement.len() as u64;
@@ -152,9 +152,10 @@ impl<'t> Insert<'t> {
 
     /// Rows of values in a text that may end anywhere.
     pub fn count(text: &[u8]) -> u64 {
-        let (mut state, mut last, mut depth, mut rows, mut values) = (State::default(), 0, 0_u32, 0, false);
+        let (mut state, mut last, mut depth, mut rows, mut values) =
+            (LexerState::default(), 0, 0_u32, 0, false);
         for (at, &byte) in text.iter().enumerate() {
-            if state == State::Plain {
+            if state == LexerState::Plain {
                 match byte {
                     b'(' => {
                         rows += u64::from(depth == 0 && values);
@@ -283,7 +284,7 @@ mod tests {
         let path = scratch.path().join("t.sql");
         let read = async |text: &str| {
             std::fs::write(&path, text).unwrap();
-            let mut statements = Statements::open(path.clone()).await.unwrap();
+            let mut statements = StatementReader::open(path.clone()).await.unwrap();
             let mut found = Vec::new();
             loop {
                 match statements.next().await {

@@ -1,0 +1,95 @@
+//! How a table is cut into ranges that are read one after another.
+use dm_binlog::Flavor;
+use dm_dial::Query as _;
+use dm_schema::TableModel;
+use mysql_async::{Conn, Row, Value};
+
+use super::{
+    SCAN_TIMEOUT,
+    key_range::{KeyBound, KeyRange, SplitKey},
+    row_reader::unhindered,
+};
+use crate::failure::Failure;
+
+/// A chunk is about this many bytes, by the server's own estimate of the row length.
+pub const CHUNK_BYTES: u64 = 8 << 20;
+const MIN_ROWS: u64 = 1_000;
+const MAX_ROWS: u64 = 50_000;
+
+/// The ranges of one table, all known before the first is read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChunkPlan {
+    /// Of each range: ` WHERE ..`, or nothing where the table is one chunk. Every row that there is or will be fits exactly one.
+    pub conditions: Vec<String>,
+}
+
+impl ChunkPlan {
+    /// Cuts a table into chunks of about [`CHUNK_BYTES`].
+    pub async fn make(
+        conn: &mut Conn,
+        flavor: Flavor,
+        source: &str,
+        model: &TableModel,
+        row_bytes: u64,
+    ) -> Result<Self, Failure> {
+        Self::cut(conn, flavor, source, model, Self::rows(row_bytes)).await
+    }
+
+    /// Rows of this length that make one chunk.
+    pub fn rows(row_bytes: u64) -> u64 {
+        (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_ROWS, MAX_ROWS)
+    }
+
+    /// Walks the key inside the snapshot, so that the ranges follow the real distribution of its values.
+    async fn cut(
+        conn: &mut Conn,
+        flavor: Flavor,
+        source: &str,
+        model: &TableModel,
+        rows: u64,
+    ) -> Result<Self, Failure> {
+        let Some(key) = SplitKey::of(model) else { return Ok(Self { conditions: vec![String::new()] }) };
+        let mut conditions = Vec::new();
+        let mut remaining = KeyRange::full(key);
+        while let Some(bound) = find_split_point(conn, flavor, source, &remaining, rows).await? {
+            let (chunk, rest) = remaining.split_at(bound);
+            conditions.push(chunk.where_clause());
+            remaining = rest;
+        }
+        conditions.push(remaining.where_clause());
+        Ok(Self { conditions })
+    }
+}
+
+/// Returns the key of the row that follows the first `rows` rows of `range`, or `None` if there is no such row.
+async fn find_split_point(
+    conn: &mut Conn,
+    flavor: Flavor,
+    quoted_table: &str,
+    range: &KeyRange,
+    rows: u64,
+) -> Result<Option<KeyBound>, Failure> {
+    let columns = range.key().list();
+    let sql = format!(
+        "SELECT {}{columns} FROM {quoted_table}{} ORDER BY {columns} LIMIT 1 OFFSET {rows}",
+        unhindered(flavor),
+        range.where_clause_without_nulls()
+    );
+    let message = format!("cannot split source table {quoted_table} into chunks");
+    let row: Option<Row> = SCAN_TIMEOUT.query(&message, conn.query_first(sql)).await?;
+    let Some(row) = row else { return Ok(None) };
+    let values: Vec<&[u8]> = (0..row.len()).map_while(|i| bytes(&row, i)).collect();
+    let incomplete = || Failure::internal(format!("{message}: a value of the key ({columns}) is incomplete"));
+    range.key().bound(&values).ok_or_else(incomplete).map(Some)
+}
+
+fn bytes(row: &Row, index: usize) -> Option<&[u8]> {
+    match row.as_ref(index) {
+        Some(Value::Bytes(bytes)) => Some(bytes),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

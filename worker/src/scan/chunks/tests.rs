@@ -1,0 +1,130 @@
+//! Whatever the key, every row is in exactly one chunk.
+use dm_schema::{SqlMode, TableDefaults, TableName};
+use dm_tests::{Database, DatabaseOptions};
+
+use super::*;
+use crate::{connection::source_of, scan::show_create, source::reader};
+
+/// Columns with a key, and the values of row `i` of 300. Rows that come after the table is cut: `i` is 0 and 301.
+const TABLES: &[(&str, &str)] = &[
+    ("id BIGINT UNSIGNED PRIMARY KEY", "CAST(i AS UNSIGNED) * i * 200000000000000"),
+    ("`we``ird` INT PRIMARY KEY", "(i - 150) * 7"),
+    ("d DECIMAL(30, 10) PRIMARY KEY", "(i - 150) / 7"),
+    ("s VARCHAR(40) COLLATE utf8mb4_general_ci PRIMARY KEY", "CONCAT('é''\\\\ ', i * 7919 % 307)"),
+    ("s VARCHAR(40) COLLATE utf8mb4_bin PRIMARY KEY", "CONCAT(CHAR(65 + i % 58 USING utf8mb4), i)"),
+    ("s CHAR(9) CHARACTER SET latin1 COLLATE latin1_german1_ci PRIMARY KEY", "CONCAT('ä ', i)"),
+    ("s VARCHAR(9) CHARACTER SET utf16 PRIMARY KEY", "CONCAT('ж', i)"),
+    ("b VARBINARY(20) PRIMARY KEY", "UNHEX(LEFT(SHA2(i, 256), 40))"),
+    ("b BINARY(12) PRIMARY KEY", "UNHEX(CONCAT(LPAD(HEX(i), 4, '0'), '00'))"),
+    ("d DATE PRIMARY KEY", "'2020-02-01' + INTERVAL i DAY"),
+    ("d DATETIME(6) PRIMARY KEY", "'2020-02-01 10:00:00.5' + INTERVAL i * 777777 MICROSECOND"),
+    (
+        "t TIMESTAMP(3) NOT NULL DEFAULT '2020-01-01', UNIQUE (t)",
+        "'2020-02-01 10:00:00.5' + INTERVAL i SECOND",
+    ),
+    ("t TIME PRIMARY KEY", "SEC_TO_TIME((i - 150) * 5000)"),
+    // One value of the first column holds everything: the second has to cut.
+    (
+        "a INT, s VARCHAR(9) COLLATE utf8mb4_general_ci, n INT, PRIMARY KEY (a, s, n)",
+        "7, IF(i % 2, 'a', 'A'), i",
+    ),
+    ("d DATE, b VARBINARY(9), PRIMARY KEY (d, b)", "'2020-02-01' + INTERVAL i DIV 100 DAY, i"),
+    // The better key stands second.
+    ("e ENUM('x', 'y'), n INT NOT NULL, PRIMARY KEY (e, n), UNIQUE (n)", "1 + i % 2, i"),
+    ("n INT, v INT, UNIQUE (n)", "IF(i % 3, i, NULL), i"),
+    ("n INT NOT NULL, v INT, UNIQUE (n, v)", "i DIV 3, NULL"),
+];
+/// These stay whole.
+const WHOLE: &[(&str, &str)] = &[
+    ("n INT, KEY (n)", "i"),
+    ("f DOUBLE PRIMARY KEY", "i / 3"),
+    ("s VARCHAR(40) NOT NULL, UNIQUE (s(10))", "i"),
+];
+const ROWS_PER_CHUNK: u64 = 20;
+
+async fn number(conn: &mut Conn, sql: String) -> u64 {
+    let number: Option<u64> = conn.query_first(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
+    number.unwrap()
+}
+
+async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
+    let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
+    let mut writer = source.conn().await.unwrap();
+    writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
+    let mut conn = reader(&source_of(&source)).await.unwrap();
+    for (number_of_table, (columns, values)) in TABLES.iter().chain(WHOLE).enumerate() {
+        let name = TableName::new("d", format!("t{number_of_table}"));
+        let table = name.quoted();
+        let fill = |from: u32, to: u32| {
+            format!(
+                "INSERT INTO {table} WITH RECURSIVE n AS (SELECT {from} AS i UNION ALL SELECT i + 1 FROM n WHERE i < {to}) \
+                 SELECT {values} FROM n"
+            )
+        };
+        for sql in [format!("CREATE TABLE {table} ({columns}) ENGINE=InnoDB"), fill(1, 300)] {
+            writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
+        }
+        let create = show_create(&mut conn, "TABLE", &table).await.unwrap();
+        let model =
+            TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+        let plan = ChunkPlan::cut(&mut conn, family, &table, &model, ROWS_PER_CHUNK).await.unwrap();
+        let chunks = plan.conditions.len();
+        if number_of_table < TABLES.len() {
+            assert!(chunks >= 9, "{columns}: {chunks} chunks: {:?}", plan.conditions);
+        } else {
+            assert_eq!(plan.conditions, [""], "{columns}");
+        }
+        // Beyond the old minimum and maximum.
+        for sql in [fill(0, 0), fill(301, 301)] {
+            writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
+        }
+        let mut read = 0;
+        for condition in &plan.conditions {
+            read += number(&mut conn, format!("SELECT COUNT(*) FROM {table}{condition}")).await;
+        }
+        assert_eq!(read, 302, "{columns}: rows in all chunks: {:?}", plan.conditions);
+        let fits = plan.conditions.iter().map(|c| c.strip_prefix(" WHERE ").unwrap_or("TRUE"));
+        let fits: Vec<String> = fits.map(|c| format!("(({c}) IS TRUE)")).collect();
+        let astray = format!("SELECT COUNT(*) FROM {table} WHERE {} <> 1", fits.join(" + "));
+        assert_eq!(number(&mut conn, astray).await, 0, "{columns}: rows that are not in exactly one chunk");
+    }
+}
+
+#[tokio::test]
+async fn mariadb_is_cut_by_any_key() {
+    is_cut(dm_tests::Flavor::MariaDb, Flavor::MariaDb).await;
+}
+
+#[tokio::test]
+async fn mysql_is_cut_by_any_key() {
+    is_cut(dm_tests::Flavor::MySql, Flavor::MySql).await;
+}
+
+#[test]
+fn a_table_without_servers_is_cut_by_any_key() {
+    let cut = |columns: &str| {
+        let create = format!("CREATE TABLE `t` ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4");
+        let model = TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default());
+        SplitKey::of(&model.unwrap())
+    };
+    let key = cut("`a` int NOT NULL, `s` varchar(9) NOT NULL, PRIMARY KEY (`a`,`s`)").unwrap();
+    let bound = |a: &str, s: &str| key.bound(&[a.as_bytes(), s.as_bytes()]).unwrap();
+    let (low, high) = (bound("1", "x"), bound("2", "y"));
+    let full = KeyRange::full(key);
+    assert_eq!(full.where_clause(), "");
+    let middle = full.clone().split_at(low.clone()).1.split_at(high.clone()).0;
+    assert_eq!(full.split_at(high).0.split_at(low).1, middle);
+    assert_eq!(
+        middle.where_clause(),
+        " WHERE (`a` > 1 OR (`a` = 1 AND `s` > _utf8mb4 X'78')) AND (`a` < 2 OR (`a` = 2 AND `s` <= _utf8mb4 X'79'))"
+    );
+    let key = cut("`a` int DEFAULT NULL, UNIQUE KEY `a` (`a`)").unwrap();
+    let bound = key.bound(&[b"5"]).unwrap();
+    let full = KeyRange::full(key);
+    assert_eq!(full.where_clause_without_nulls(), " WHERE `a` IS NOT NULL");
+    let (first, last) = full.split_at(bound);
+    assert_eq!(first.where_clause_without_nulls(), " WHERE `a` IS NOT NULL AND `a` <= 5");
+    assert_eq!(first.where_clause(), " WHERE (`a` <= 5 OR `a` IS NULL)");
+    assert_eq!(last.where_clause(), " WHERE `a` > 5");
+    assert!(cut("`f` float NOT NULL, PRIMARY KEY (`f`)").is_none());
+}

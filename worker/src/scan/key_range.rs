@@ -1,0 +1,176 @@
+//! The key by which a table is cut: its columns, and comparisons with a row of it as the source's own order has them.
+use std::sync::Arc;
+
+use dm_schema::{Column, Key, TableModel, TypeKind, quote_identifier};
+
+/// A value of a [`SplitKey`], as one SQL literal per column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyBound(Vec<String>);
+
+/// The rows of a table whose key is greater than `lower` and at most `upper`.
+///
+/// A missing bound is unlimited, so the first and the last range also cover rows that are inserted later. Rows with a
+/// NULL key belong to the range without a lower bound.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyRange {
+    key: Arc<SplitKey>,
+    lower: Option<KeyBound>,
+    upper: Option<KeyBound>,
+}
+
+impl KeyRange {
+    /// Returns the range that contains every row of the table.
+    pub fn full(key: SplitKey) -> Self {
+        Self { key: Arc::new(key), lower: None, upper: None }
+    }
+
+    pub fn key(&self) -> &SplitKey {
+        &self.key
+    }
+
+    /// Splits the range into the rows up to and including `bound`, and the rows after it. The bound must be in the range.
+    pub fn split_at(self, bound: KeyBound) -> (Self, Self) {
+        let first = Self { key: Arc::clone(&self.key), lower: self.lower, upper: Some(bound.clone()) };
+        (first, Self { key: self.key, lower: Some(bound), upper: self.upper })
+    }
+
+    /// Returns the ` WHERE ...` clause that selects the range, or an empty string for the full range.
+    pub fn where_clause(&self) -> String {
+        let upper = self.upper_condition().map(|upper| match self.contains_null() {
+            true => format!("({upper} OR {} IS NULL)", self.key.columns[0].quoted),
+            false => upper,
+        });
+        join_conditions(self.lower_condition(), upper)
+    }
+
+    /// Returns [`Self::where_clause`] without the rows whose key is NULL, because NULL cannot be a bound.
+    pub fn where_clause_without_nulls(&self) -> String {
+        let lower = match self.contains_null() {
+            true => Some(format!("{} IS NOT NULL", self.key.columns[0].quoted)),
+            false => self.lower_condition(),
+        };
+        join_conditions(lower, self.upper_condition())
+    }
+
+    fn contains_null(&self) -> bool {
+        self.key.nulls && self.lower.is_none()
+    }
+
+    fn lower_condition(&self) -> Option<String> {
+        self.lower.as_ref().map(|bound| self.key.compare(bound, ">", ">"))
+    }
+
+    fn upper_condition(&self) -> Option<String> {
+        self.upper.as_ref().map(|bound| self.key.compare(bound, "<", "<="))
+    }
+}
+
+/// Joins the conditions of a range's bounds into a ` WHERE ...` clause, which is empty if there are none.
+fn join_conditions(lower: Option<String>, upper: Option<String>) -> String {
+    match (lower, upper) {
+        (None, None) => String::new(),
+        (Some(condition), None) | (None, Some(condition)) => format!(" WHERE {condition}"),
+        (Some(lower), Some(upper)) => format!(" WHERE {lower} AND {upper}"),
+    }
+}
+
+/// How a value that was read as text is written into a condition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Literal {
+    Number,
+    /// Dates and times.
+    Quoted,
+    Bytes,
+    /// Bytes of this character set; the column's own collation decides the comparison.
+    Text(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct KeyColumn {
+    quoted: String,
+    literal: Literal,
+}
+
+/// The leading columns of a unique key whose order a condition can express exactly.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SplitKey {
+    columns: Vec<KeyColumn>,
+    /// The only column may be NULL: such rows belong to the first chunk.
+    nulls: bool,
+}
+
+impl SplitKey {
+    /// The best key of the table: the primary key, else a unique one; without NULLs where there is one.
+    pub fn of(model: &TableModel) -> Option<Self> {
+        let keys: Vec<Self> = model.unique_keys().filter_map(|key| Self::from_key(model, key)).collect();
+        keys.iter().find(|k| !k.nulls).or(keys.first()).cloned()
+    }
+
+    fn from_key(model: &TableModel, key: &Key) -> Option<Self> {
+        let mut columns = Vec::new();
+        for part in &key.parts {
+            // Part of a value does not say where the whole one stands.
+            let column = part.column.as_deref().filter(|_| part.prefix.is_none());
+            let Some(column) = column.and_then(|name| model.column(name)) else { break };
+            let Some(literal) = literal(column) else { break };
+            if column.nullable && !columns.is_empty() {
+                break;
+            }
+            columns.push(KeyColumn { quoted: quote_identifier(&column.name), literal });
+            if column.nullable {
+                return Some(Self { columns, nulls: true });
+            }
+        }
+        (!columns.is_empty()).then_some(Self { columns, nulls: false })
+    }
+
+    /// Its columns, for a select list or an order.
+    pub fn list(&self) -> String {
+        self.columns.iter().map(|c| c.quoted.as_str()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Converts key values from the text protocol into a bound. Returns `None` unless there is one value per column.
+    pub fn bound(&self, values: &[&[u8]]) -> Option<KeyBound> {
+        let literals = self.columns.iter().zip(values).map(|(column, value)| column.write(value));
+        (values.len() == self.columns.len()).then(|| KeyBound(literals.collect()))
+    }
+
+    /// Column by column, which the servers answer from the key; a comparison of whole rows they do not.
+    fn compare(&self, bound: &KeyBound, before_last: &str, last: &str) -> String {
+        let mut pairs = self.columns.iter().zip(&bound.0).rev();
+        let Some((column, value)) = pairs.next() else { return String::new() };
+        let mut text = format!("{} {last} {value}", column.quoted);
+        for (column, value) in pairs {
+            let name = &column.quoted;
+            text = format!("({name} {before_last} {value} OR ({name} = {value} AND {text}))");
+        }
+        text
+    }
+}
+
+impl KeyColumn {
+    fn write(&self, value: &[u8]) -> String {
+        let hex = || value.iter().map(|b| format!("{b:02x}")).collect::<String>();
+        match &self.literal {
+            Literal::Number => String::from_utf8_lossy(value).into_owned(),
+            Literal::Quoted => format!("'{}'", String::from_utf8_lossy(value)),
+            Literal::Bytes => format!("X'{}'", hex()),
+            Literal::Text(charset) => format!("_{charset} X'{}'", hex()),
+        }
+    }
+}
+
+/// `None` for types whose text does not name the value exactly, or whose order is not that of their literals.
+fn literal(column: &Column) -> Option<Literal> {
+    use TypeKind::*;
+    let kind = column.ty.kind;
+    match kind {
+        Decimal | Year => Some(Literal::Number),
+        _ if kind.is_integer() => Some(Literal::Number),
+        Date | Time | DateTime | Timestamp => Some(Literal::Quoted),
+        _ if kind.is_binary() => Some(Literal::Bytes),
+        Uuid | Inet4 | Inet6 => Some(Literal::Text("utf8mb4".to_owned())),
+        _ if kind.is_text() => column.charset.clone().map(Literal::Text),
+        _ => None,
+    }
+}

@@ -1,0 +1,55 @@
+//! Opens a snapshot on MariaDB, which reports the exact binlog position without a lock or a privilege.
+use std::iter;
+
+use dm_binlog::{BinlogLocation, BinlogPosition};
+use dm_dial::Query as _;
+use futures::future::try_join_all;
+use mysql_async::Conn;
+
+use super::{Snapshot, begin, no_binlog, source_error, table_fingerprints::TableFingerprints};
+use crate::{failure::Failure, scan::QUERY_TIMEOUT};
+
+/// MariaDB: so often all connections are opened anew, until none of the source's commits has come between two of them.
+const TOGETHER: usize = 50;
+
+pub async fn open(mut conn: Conn, mut more: Vec<Conn>) -> Result<Snapshot, Failure> {
+    let mut positions = Vec::new();
+    for _ in 0..TOGETHER {
+        let opening = iter::once(&mut conn).chain(&mut more).map(begin_mariadb);
+        positions = QUERY_TIMEOUT.run("open the snapshot", try_join_all(opening)).await?;
+        if positions.iter().all(|position| position == &positions[0]) {
+            break;
+        }
+    }
+    let mut others = positions.iter().skip(1);
+    more.retain(|_| others.next() == positions.first());
+    let position = positions.into_iter().next().ok_or_else(no_binlog)?;
+    let at = QUERY_TIMEOUT.run("open the snapshot", with_gtids(&mut conn, position)).await?;
+    let method = "MariaDB consistent snapshot, no lock";
+    Ok(Snapshot { conn, more, at, until: None, method, before: TableFingerprints::default() })
+}
+
+/// Begins a snapshot, and gives its position.
+async fn begin_mariadb(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
+    begin(conn).await?;
+    let rows: Vec<(String, String)> = conn
+        .query("SHOW STATUS LIKE 'binlog_snapshot_%'")
+        .await
+        .map_err(|e| source_error(&e, "read the snapshot's binlog position"))?;
+    let find = |name: &str| {
+        rows.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v.clone()).unwrap_or_default()
+    };
+    let (file, pos) = (find("Binlog_snapshot_file"), find("Binlog_snapshot_position"));
+    let pos: u64 = pos.parse().map_err(|_| no_binlog())?;
+    if file.is_empty() { Err(no_binlog()) } else { Ok(BinlogPosition { file, pos }) }
+}
+
+/// MariaDB: the GTIDs before a position.
+pub async fn with_gtids(conn: &mut Conn, position: BinlogPosition) -> Result<BinlogLocation, Failure> {
+    let gtids: Option<Option<String>> = conn
+        .exec_first("SELECT BINLOG_GTID_POS(?, ?)", (&position.file, position.pos))
+        .await
+        .map_err(|e| source_error(&e, "read the GTID position of the snapshot"))?;
+    let gtids = gtids.flatten().ok_or_else(no_binlog)?;
+    Ok(BinlogLocation { position, gtids })
+}

@@ -1,0 +1,239 @@
+//! Streams the chunks from the snapshot's connections into batches for the target.
+mod batches;
+mod chunk_queue;
+mod chunk_reader;
+
+use std::{collections::HashSet, sync::Arc};
+
+use dm_binlog::BinlogLocation;
+use dm_schema::TableName;
+use dm_target::Attachment;
+use futures::future::try_join_all;
+use mysql_async::Conn;
+use tokio::sync::{
+    Mutex,
+    mpsc::{self, UnboundedSender},
+    watch,
+};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument as _, info};
+
+use self::{
+    batches::ChunkBatch,
+    chunk_queue::{ChunkQueue, Job},
+    chunk_reader::{ChunkReader, TableCopy},
+};
+use super::{
+    deferred_indexes::CopiedTable,
+    errors::target_error,
+    manifest::LoadManifest,
+    overwrite::TargetWriters,
+    plan::{LoadPlan, LoadTable},
+};
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    guards::loops::{LoopGuard, Marker},
+    rules::Rules,
+    scan::{Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
+};
+
+/// What was read.
+#[derive(Default)]
+struct CopyTotals {
+    rows: u64,
+    bytes: u64,
+}
+
+/// What the readers share.
+pub struct Copier<'a> {
+    pub context: &'a SubtaskContext,
+    pub attachment: &'a Attachment,
+    pub progress: &'a Progress,
+    /// The target's `max_allowed_packet`.
+    pub max_packet: usize,
+    pub throttle: &'a Throttle<'a>,
+    pub rules: &'a Rules,
+    /// Keeps tables as they are until they are read.
+    pub lock: &'a ReadLock,
+    /// Hears of every table that is read whole; closed at the end.
+    pub whole: UnboundedSender<CopiedTable>,
+    /// So many of the plan's first tables are there at the target.
+    pub created: watch::Receiver<usize>,
+}
+
+impl Copier<'_> {
+    /// Copies all chunks, waits until the target has committed them, and closes the snapshot.
+    ///
+    /// If the manifest has tables that change while they are read, returns the binlog position at the end of the copy.
+    pub async fn run(
+        self,
+        snapshot: Snapshot,
+        plan: &Arc<LoadPlan>,
+        manifest: &LoadManifest,
+    ) -> Result<Option<BinlogLocation>, Failure> {
+        let (conns, CopyTotals { rows, bytes }) = tokio::select! {
+            copied = self.read_chunks(snapshot.into_conns(), plan) => copied?,
+            failure = self.throttle.watch() => return Err(failure),
+        };
+        self.lock.all_read();
+        self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;
+        // Read the binlog position while the snapshot still blocks ALTER TABLE.
+        let end = match manifest.tables.iter().any(|table| table.moves) {
+            true => Some(end_of_binlog(self.context).await?),
+            false => None,
+        };
+        Snapshot::close(conns).await?;
+        info!(rows, bytes, tables = plan.tables.len(), "all rows are copied");
+        Ok(end)
+    }
+
+    /// Reads every chunk, each on one of the connections, and gives these back; `submit` holds the readers back when too many bytes
+    /// are in flight.
+    async fn read_chunks(
+        &self,
+        conns: Vec<Conn>,
+        plan: &Arc<LoadPlan>,
+    ) -> Result<(Vec<Conn>, CopyTotals), Failure> {
+        for (table, rows) in &plan.before {
+            let index = self.progress.add_table(&table.schema, &table.table, *rows);
+            self.progress.add_before(index, *rows);
+            self.progress.read_whole(index);
+        }
+        let show = |t: &LoadTable| {
+            let index = self.progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate);
+            if t.keys_later {
+                self.progress.lacks_keys(index);
+            }
+            index
+        };
+        let shown = plan.tables.iter().map(show).collect();
+        let shared = self.shared_tables(plan, conns.len())?;
+        // LOAD DATA costs the target less than INSERT.
+        let lines =
+            self.context.profile.load_data == Some(true) && !self.context.lessons.loads_with_statements();
+        let jobs = Mutex::new(ChunkQueue::new(self.context, self.rules, plan, shown, shared, lines));
+        let reading = conns.into_iter().enumerate().map(|(reader, conn)| self.read(reader, conn, &jobs));
+        let (conns, parts): (Vec<Conn>, Vec<CopyTotals>) = try_join_all(reading).await?.into_iter().unzip();
+        let sum = |sum: CopyTotals, part: CopyTotals| CopyTotals {
+            rows: sum.rows + part.rows,
+            bytes: sum.bytes + part.bytes,
+        };
+        Ok((conns, parts.into_iter().fold(CopyTotals::default(), sum)))
+    }
+
+    /// Tables of the target into which several connections write at once: they are more than one reader's share, or others feed them.
+    fn shared_tables(&self, plan: &LoadPlan, readers: usize) -> Result<HashSet<TableName>, Failure> {
+        let writers = TargetWriters::new(self.context, plan.feeders.clone())?;
+        let chunks: usize = plan.tables.iter().map(|t| t.chunks.len()).sum();
+        let is_large = |t: &LoadTable| t.chunks.len() > 1 && t.chunks.len() * readers > chunks;
+        let shared = plan.tables.iter().filter(|t| is_large(t) || !writers.only(&t.source, &t.target));
+        Ok(shared.map(|t| t.target.clone()).collect())
+    }
+
+    /// One reader.
+    async fn read(
+        &self,
+        reader: usize,
+        mut conn: Conn,
+        jobs: &Mutex<ChunkQueue<'_>>,
+    ) -> Result<(Conn, CopyTotals), Failure> {
+        let (mut copied, mut opened, mut created) = (CopyTotals::default(), None, self.created.clone());
+        loop {
+            let there = *created.borrow_and_update();
+            let job = jobs.lock().await.next(reader, opened, there).await?;
+            let (table, chunk) = match job {
+                Job::None => return Ok((conn, copied)),
+                Job::Later => {
+                    // Bounded by the deadlines of the statements that create tables.
+                    created
+                        .changed()
+                        .await
+                        .map_err(|_| Failure::internal("nobody creates the load's tables"))?;
+                    continue;
+                }
+                Job::Begun(table) => {
+                    self.progress.add_before(table.index, table.table().rows_before);
+                    self.progress.begin(table.index);
+                    if table.table().chunks.is_empty() {
+                        self.is_whole(&table);
+                        continue;
+                    }
+                    (table, 0)
+                }
+                Job::Chunk(table, chunk) => (table, chunk),
+            };
+            if opened.replace(table.index) != Some(table.index) && table.table().reader.is_none() {
+                let LoadTable { source, definition, .. } = table.table();
+                definition.lock_and_verify(&mut conn, source).await?;
+            }
+            conn = self.chunk(conn, &table, chunk, &mut copied).await?;
+            if table.was_last() {
+                self.is_whole(&table);
+            }
+        }
+    }
+
+    fn is_whole(&self, copy: &TableCopy) {
+        let (table, index) = (copy.table(), copy.index);
+        self.progress.read_whole(index);
+        self.lock.is_read(&table.source);
+        // Who listens ends before us only with an error, which is told there.
+        let _ =
+            self.whole.send(CopiedTable { source: table.source.clone(), index, rows: table.rows_estimate });
+    }
+
+    async fn chunk(
+        &self,
+        conn: Conn,
+        table: &Arc<TableCopy>,
+        chunk: usize,
+        copied: &mut CopyTotals,
+    ) -> Result<Conn, Failure> {
+        let LoadTable { source, target, .. } = table.table();
+        let origin = LoopGuard::new(self.context).check(source, target, &Marker::default())?;
+        let origins = Marker { origins: [origin].into(), ..Marker::default() }.encode();
+        let (pieces, mut read) = mpsc::channel(1);
+        let reader = ChunkReader {
+            table: Arc::clone(table),
+            chunk,
+            flavor: self.context.identity.flavor,
+            max_packet: self.max_packet,
+            growth: self.attachment.distance().growth(),
+            begins_small: self.attachment.stats().packets == 0,
+            pieces,
+        };
+        // A task for each, so that they turn rows into text on as many cores.
+        let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
+        while let Some(piece) = read.recv().await {
+            self.submit(table.index, piece, &origins, copied).await?;
+        }
+        let (conn, last) =
+            reading.await.map_err(|e| Failure::internal(format!("the reader of {source}: {e}")))??;
+        if self.lock.has(source) {
+            self.lock.is_held().await?;
+        }
+        self.submit(table.index, last, &origins, copied).await?;
+        Ok(conn)
+    }
+
+    async fn submit(
+        &self,
+        table: usize,
+        ChunkBatch { mut batch, rows, bytes }: ChunkBatch,
+        origins: &[u8],
+        copied: &mut CopyTotals,
+    ) -> Result<(), Failure> {
+        let context = self.context;
+        batch.origins = origins.to_vec();
+        self.throttle.pass(rows, bytes).await;
+        if let Some(piece) = &batch.chunk {
+            self.attachment.room_for_piece(piece.chunk).await;
+        }
+        let submitted = self.attachment.submit(batch).await;
+        submitted.map_err(|e| target_error(context, &e))?;
+        self.progress.add_read(table, rows, bytes);
+        (copied.rows, copied.bytes) = (copied.rows + rows, copied.bytes + bytes);
+        Ok(())
+    }
+}

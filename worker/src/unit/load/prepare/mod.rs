@@ -1,0 +1,153 @@
+//! The first phase of a load: opens the snapshot, and stores a new or updated plan on the target.
+mod foreign_key_groups;
+mod new_load;
+mod nontransactional;
+mod resume;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_binlog::{BinlogLocation, BinlogPosition};
+use dm_schema::TableName;
+use dm_target::{Attachment, LoadState, Resume, ResumePoint};
+use tracing::info;
+
+use self::{
+    new_load::NewLoadPlanner,
+    nontransactional::NontransactionalTables,
+    resume::{ResumePlanner, remembered},
+};
+use super::{
+    binlog_hold::BinlogHold,
+    manifest::{LoadManifest, ManifestTable, SnapshotPoint},
+    plan::LoadPlan,
+};
+use crate::{
+    checkpoint::followed::AddedTo,
+    context::SubtaskContext,
+    failure::Failure,
+    guards::loops::LoopGuard,
+    rules::{Rules, stored::copy_rules_text},
+    scan::{Progress, ReadLock, Snapshot, Throttle},
+    source::{ServerLocation, SourceProof},
+};
+
+/// A load that is ready to copy rows.
+pub struct PreparedLoad {
+    pub snapshot: Snapshot,
+    pub plan: Arc<LoadPlan>,
+    pub manifest: LoadManifest,
+    pub read_lock: ReadLock,
+    pub binlog_hold: BinlogHold,
+}
+
+/// Prepares a new load, or the rest of an interrupted load.
+pub struct Preparer<'a> {
+    pub context: &'a SubtaskContext,
+    pub attachment: &'a Attachment,
+    pub rules: &'a Rules,
+    pub progress: &'a Progress,
+    pub throttle: &'a Throttle<'a>,
+    /// Whether loaded rows may replace target rows that have the same key.
+    pub replaces: bool,
+    /// Set if the load copies only tables that were added to an existing task.
+    pub added: Option<&'a AddedTo>,
+}
+
+impl Preparer<'_> {
+    /// Opens a snapshot and plans what to read from it. The plan is stored on the target before this returns.
+    pub async fn run(&self, resume: &Resume) -> Result<PreparedLoad, Failure> {
+        let Self { context, attachment, rules, progress, throttle, replaces, added } = *self;
+        let interrupted = match resume.load.as_ref().filter(|state| self.goes_on_with(state)) {
+            Some(state) => Some((state, remembered(context, &state.note).await?)),
+            None => None,
+        };
+        let previous = interrupted.as_ref().map(|(state, manifest)| (*state, manifest));
+
+        // The source must keep its binlog during the wait for the InnoDB purge too.
+        let first_point =
+            previous.and_then(|(_, manifest)| manifest.snapshots.first()).map(|first| first.point.clone());
+        let binlog_hold = match stream_position(resume)?.or(first_point) {
+            Some(since) => Some(BinlogHold::open(context, &since).await),
+            None => None,
+        };
+        throttle.purged().await?;
+
+        let loops = LoopGuard::new(context);
+        let wanted = |name: &TableName| loops.copies(rules, name);
+        let nontransactional = NontransactionalTables::classify(context, rules, replaces, previous).await?;
+        let readers = context.subtask.mydumper.threads;
+        let mut snapshot = Snapshot::open(context, readers, wanted, &nontransactional.lock).await?;
+        let (at, readers) = (&snapshot.at, 1 + snapshot.more.len());
+        info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, readers, "snapshot opened");
+        progress.set_snapshot(snapshot.shown());
+        let start = SnapshotPoint::new(context, at);
+        let binlog_hold = match binlog_hold {
+            Some(hold) => hold,
+            None => BinlogHold::open(context, &start.point).await,
+        };
+        progress.set_expiry(binlog_hold.expires);
+        let mut points = vec![start];
+        points.extend(snapshot.until.as_ref().map(|end| SnapshotPoint::new(context, end)));
+
+        let (manifest, mut plan) = match interrupted {
+            Some((state, manifest)) => {
+                let planner =
+                    ResumePlanner { context, attachment, rules, nontransactional: &nontransactional, state };
+                let (manifest, mut plan) = planner.plan(manifest, points, &mut snapshot).await?;
+                plan.share(&mut snapshot, |table| table.chunks.len() > 1).await?;
+                throttle.begins_with(plan.kept());
+                (manifest, plan)
+            }
+            None => {
+                let nontransactional = &nontransactional;
+                let planner =
+                    NewLoadPlanner { context, attachment, rules, nontransactional, replaces, added };
+                planner.plan(points, &mut snapshot).await?
+            }
+        };
+        nontransactional.mark(&mut plan)?;
+        apply_manifest(&manifest, &mut plan);
+        Ok(PreparedLoad {
+            snapshot,
+            plan: Arc::new(plan),
+            manifest,
+            read_lock: nontransactional.lock,
+            binlog_hold,
+        })
+    }
+
+    /// Whether these are the records of this load, and not of an earlier one of the task.
+    fn goes_on_with(&self, state: &LoadState) -> bool {
+        let own = |note: LoadManifest| {
+            note.added.as_ref() == self.added && note.rules == Some(copy_rules_text(&self.context.subtask))
+        };
+        state.planned
+            && !state.finished
+            && (self.added.is_none() || LoadManifest::parse(&state.note).is_ok_and(own))
+    }
+}
+
+/// Marks in the plan which tables replace existing rows and which have deferred indexes, as the manifest records it.
+fn apply_manifest(note: &LoadManifest, plan: &mut LoadPlan) {
+    let later = note.tables.iter().filter(|t| t.keys_later).map(ManifestTable::source);
+    let later: BTreeSet<_> = later.collect();
+    let replacing = note.tables.iter().filter(|t| t.replaces).map(ManifestTable::source);
+    let replacing: BTreeSet<_> = replacing.collect();
+    for table in &mut plan.tables {
+        table.replaces = replacing.contains(&table.source);
+        // One that was altered since the plan may need them for a foreign key.
+        table.keys_later = later.contains(&table.source) && table.model().foreign_keys.is_empty();
+    }
+}
+
+/// The binlog file from which on a stream that has begun needs the source's binlog.
+fn stream_position(resume: &Resume) -> Result<Option<ServerLocation>, Failure> {
+    let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
+    let position = match &resume.resume_point {
+        ResumePoint::Position(position) => position.clone(),
+        ResumePoint::Gtid(_) => SourceProof::parse(&checkpoint.position_proof)?
+            .map(|proof| BinlogPosition::new(proof.reached.map_or(proof.file, |reached| reached.file), 4)),
+    };
+    let at = position.map(|position| BinlogLocation { position, gtids: String::new() });
+    Ok(at.map(|at| ServerLocation { server: checkpoint.source_identity.clone(), at }))
+}

@@ -1,0 +1,110 @@
+//! ENUM values of index 0 in a dump's statements: a server without strict mode stores them for what is no member, and a strict one
+//! refuses them.
+use dm_schema::{TableModel, TypeKind};
+
+use super::statements::{LexerState, starts};
+
+/// How a column's value of index 0 is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Zero {
+    /// It is no ENUM.
+    Never,
+    /// `0`, or as it reads: `''`.
+    Read,
+    /// `0`; `''` is a member.
+    Number,
+}
+
+/// Finds them in the statements of one table.
+pub struct EnumZeroCounter<'m> {
+    model: &'m TableModel,
+    any: bool,
+}
+
+impl<'m> EnumZeroCounter<'m> {
+    pub fn new(model: &'m TableModel) -> Self {
+        Self { model, any: model.columns.iter().any(|c| c.ty.kind == TypeKind::Enum) }
+    }
+
+    /// How many there are in what comes behind the table's name in an INSERT.
+    pub fn count(&self, rest: &[u8]) -> u64 {
+        if !self.any {
+            return 0;
+        }
+        let mut columns = Vec::new();
+        let (mut state, mut last, mut depth, mut values) = (LexerState::default(), 0, 0_u32, false);
+        let (mut begin, mut place, mut count) = (0, 0, 0);
+        for (at, &byte) in rest.iter().enumerate() {
+            if state == LexerState::Plain {
+                match byte {
+                    b'(' => {
+                        depth += 1;
+                        if depth == 1 {
+                            (begin, place) = (at + 1, 0);
+                        }
+                    }
+                    b',' | b')' if depth == 1 => {
+                        let item = rest[begin..at].trim_ascii();
+                        match values {
+                            false => columns.push(self.zero_of(item)),
+                            true => {
+                                let zero = columns.get(place).copied().unwrap_or(Zero::Never);
+                                let read = zero == Zero::Read && matches!(item, b"''" | b"\"\"");
+                                count += u64::from(read || (zero != Zero::Never && item == b"0"));
+                            }
+                        }
+                        (begin, place) = (at + 1, place + 1);
+                        depth -= u32::from(byte == b')');
+                    }
+                    b')' => depth = depth.saturating_sub(1),
+                    b'V' | b'v' if depth == 0 && !values => {
+                        values = starts(&rest[at..], b"VALUES");
+                        if columns.is_empty() {
+                            let written = self.model.columns.iter().filter(|c| !c.is_generated());
+                            columns = written.map(|c| self.zero_of(c.name.as_bytes())).collect();
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            state = state.step(byte, last);
+            last = byte;
+        }
+        count
+    }
+
+    fn zero_of(&self, name: &[u8]) -> Zero {
+        let name = String::from_utf8_lossy(name);
+        let name = match name.strip_prefix('`').and_then(|n| n.strip_suffix('`')) {
+            Some(quoted) => quoted.replace("``", "`"),
+            None => name.into_owned(),
+        };
+        match self.model.column(&name) {
+            Some(column) if column.ty.kind == TypeKind::Enum => {
+                let empty = column.ty.labels.iter().any(|label| label.trim_end().is_empty());
+                if empty { Zero::Number } else { Zero::Read }
+            }
+            _ => Zero::Never,
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use dm_schema::{SqlMode, TableDefaults};
+
+    use super::*;
+
+    #[test]
+    fn values_that_are_no_member_are_counted() {
+        let create =
+            "CREATE TABLE t (a TEXT, e ENUM('x','y'), g INT AS (1), f ENUM('','0'), `q``q` ENUM('z'))";
+        let model =
+            TableModel::parse_create(create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+        let count = |text: &str| EnumZeroCounter::new(&model).count(text.as_bytes());
+        assert_eq!(count(" VALUES ('','','',''),('0','x','0','z'),(0,0,0,0)"), 5);
+        assert_eq!(count("(`q``q`,`a`,f)VALUES( '' ,'(\\'',''),\n(\"\",'',0)"), 3);
+        assert_eq!(count(" VALUES (CONCAT('',''),1,'',NULL)"), 0);
+    }
+}
