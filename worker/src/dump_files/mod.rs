@@ -1,4 +1,7 @@
-//! The format of a dump. The first is mydumper's, and has no number; a later one names itself in `metadata`.
+//! The location, file names and format version of a dump directory.
+//!
+//! The first format is mydumper's, which has no version number. A later format states its number in
+//! `metadata`.
 use std::{
     io::ErrorKind,
     path::{Path, PathBuf},
@@ -12,20 +15,20 @@ use crate::{
     failure::{Failure, Next},
 };
 
-/// The file that is written last.
+/// The name of the file that a dump writes last.
 pub const METADATA: &str = "metadata";
 const FORMAT: u64 = 1;
-/// Begins the line that has the number.
+/// The prefix of the `metadata` line that contains the format version.
 const LINE: &str = "raft-dm format:";
 
-/// Refuses a dump of a later format: it is neither loaded nor replaced.
-pub async fn check_format(folder: &Path) -> Result<(), Failure> {
-    let path = folder.join(METADATA);
+/// Fails if the directory contains a dump in a newer format. Such a dump is neither loaded nor replaced.
+pub async fn check_format(directory: &Path) -> Result<(), Failure> {
+    let path = directory.join(METADATA);
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
         Err(e) => {
-            let message = format!("fail to read {}", path.display());
+            let message = format!("cannot read dump file {}", path.display());
             return Err(Failure::new(Code::DumpFailed, message).cause(e).next(Next::Person));
         }
     };
@@ -33,31 +36,35 @@ pub async fn check_format(folder: &Path) -> Result<(), Failure> {
     match text.lines().find_map(|line| line.strip_prefix(LINE)?.trim().parse::<u64>().ok()) {
         Some(found) if found > FORMAT => {
             let message =
-                format!("the dump in {} was written by a later version: run that one", folder.display());
-            Err(Failure::new(Code::LaterFormat, message)
-                .cause(format!("it has format {found}, and this dm-worker reads up to {FORMAT}")))
+                format!("the dump in {} was written by a later version: run that one", directory.display());
+            Err(Failure::new(Code::LaterFormat, message).cause(format!(
+                "the dump has format {found}, but this dm-worker supports formats up to {FORMAT}"
+            )))
         }
         _ => Ok(()),
     }
 }
 
-/// `dir` as it is written; where a task has several sources `<dir>.<source>`, since one worker may have them all.
+/// Returns the subtask's dump directory: the configured `dir`, or `<dir>.<source>` if the task has several
+/// sources, because one worker may serve all of them.
 pub fn folder_of(context: &SubtaskContext) -> PathBuf {
     folder(context, "")
 }
 
-/// The folder as earlier versions named it, with the task's name: files may lie there.
+/// Returns the dump directory that earlier releases used, whose name includes the task name.
 pub fn former_folder_of(context: &SubtaskContext) -> PathBuf {
     folder(context, &format!(".{}", file_name(&context.task)))
 }
 
-fn folder(context: &SubtaskContext, task: &str) -> PathBuf {
-    let path = format!("{}{task}", context.subtask.loader.dir.trim_end_matches('/'));
+/// Builds the path `<dir><suffix>`, followed by `.<source>` if the task has several sources.
+fn folder(context: &SubtaskContext, suffix: &str) -> PathBuf {
+    let path = format!("{}{suffix}", context.subtask.loader.dir.trim_end_matches('/'));
     let source = file_name(&context.source_id);
     PathBuf::from(if context.others.is_empty() { path } else { format!("{path}.{source}") })
 }
 
-/// A database's or table's name in a file name: what would end it, or means something to a file system, as `%XX`.
+/// Escapes a database or table name for use in a file name. Dots and characters that are special to a file
+/// system become `%XX`.
 pub fn file_name(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for c in name.chars() {
@@ -70,7 +77,7 @@ pub fn file_name(name: &str) -> String {
     out
 }
 
-/// A name as dumpling and this program write it: bytes that mean something in file names are `%XX`.
+/// Decodes the `%XX` escapes that dumpling and this program use in file names.
 pub fn decoded(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     let mut rest = name;
@@ -96,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_leave_the_folder() {
+    fn an_escaped_name_cannot_leave_the_directory() {
         assert_eq!(file_name("../a.b%"), "%2E%2E%2Fa%2Eb%25");
         assert_eq!(file_name("größe_1"), "größe_1");
     }

@@ -1,4 +1,4 @@
-//! How a table is cut into ranges that are read one after another.
+//! Splits a table into chunks, which are key ranges of about the same size.
 use dm_binlog::Flavor;
 use dm_dial::Query as _;
 use dm_schema::TableModel;
@@ -11,47 +11,49 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// A chunk is about this many bytes, by the server's own estimate of the row length.
+/// The approximate size of a chunk, based on the server's estimate of the row length.
 pub const CHUNK_BYTES: u64 = 8 << 20;
 const MIN_ROWS: u64 = 1_000;
 const MAX_ROWS: u64 = 50_000;
 
-/// The ranges of one table, all known before the first is read.
+/// The key ranges of one table. All ranges are computed before the first is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkPlan {
-    /// Of each range: ` WHERE ..`, or nothing where the table is one chunk. Every row that there is or will be fits exactly one.
+    /// The ` WHERE ...` clause of each range, or one empty string if the table is a single chunk. Every
+    /// existing or future row matches exactly one clause.
     pub conditions: Vec<String>,
 }
 
 impl ChunkPlan {
-    /// Cuts a table into chunks of about [`CHUNK_BYTES`].
+    /// Splits a table into chunks of about [`CHUNK_BYTES`]. A table without a usable key is a single chunk.
     pub async fn make(
         conn: &mut Conn,
         flavor: Flavor,
-        source: &str,
+        quoted_table: &str,
         model: &TableModel,
         row_bytes: u64,
     ) -> Result<Self, Failure> {
-        Self::cut(conn, flavor, source, model, Self::rows(row_bytes)).await
+        Self::cut(conn, flavor, quoted_table, model, Self::rows(row_bytes)).await
     }
 
-    /// Rows of this length that make one chunk.
+    /// Returns the number of rows in a chunk, given the average row length.
     pub fn rows(row_bytes: u64) -> u64 {
         (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_ROWS, MAX_ROWS)
     }
 
-    /// Walks the key inside the snapshot, so that the ranges follow the real distribution of its values.
+    /// Splits a table into chunks of about `rows` rows. Walks the key in the snapshot, so that the ranges
+    /// follow the real distribution of its values.
     async fn cut(
         conn: &mut Conn,
         flavor: Flavor,
-        source: &str,
+        quoted_table: &str,
         model: &TableModel,
         rows: u64,
     ) -> Result<Self, Failure> {
         let Some(key) = SplitKey::of(model) else { return Ok(Self { conditions: vec![String::new()] }) };
         let mut conditions = Vec::new();
         let mut remaining = KeyRange::full(key);
-        while let Some(bound) = find_split_point(conn, flavor, source, &remaining, rows).await? {
+        while let Some(bound) = find_split_point(conn, flavor, quoted_table, &remaining, rows).await? {
             let (chunk, rest) = remaining.split_at(bound);
             conditions.push(chunk.where_clause());
             remaining = rest;
@@ -83,6 +85,7 @@ async fn find_split_point(
     range.key().bound(&values).ok_or_else(incomplete).map(Some)
 }
 
+/// Returns the bytes of a column value, or `None` for NULL.
 fn bytes(row: &Row, index: usize) -> Option<&[u8]> {
     match row.as_ref(index) {
         Some(Value::Bytes(bytes)) => Some(bytes),

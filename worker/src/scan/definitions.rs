@@ -1,4 +1,4 @@
-//! The tables of the source, and their definitions as it prints them.
+//! Reads the definitions of source tables and databases in a snapshot.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, quote_identifier};
@@ -85,12 +85,12 @@ impl TableDefinition {
         }
         let columns = self.unreadable.join(", ");
         let message = format!(
-            "the definition of {source} cannot be read exactly: in {columns}, the source prints `?` for a member or default that may \
-             have another character, and no row reveals it"
+            "cannot read the exact definition of source table {source}: in {columns}, the source prints \
+             `?` in an ENUM or SET member or a default, and no row reveals the real character"
         );
         Err(Failure::new(Code::ValueNotRepresentable, message).scope(Scope::Upstream).workaround(format!(
-            "Please create {target} on the target with the true members, in the order of the source, or store each member in one row \
-             on the source. Then resume the task."
+            "Create {target} on the target with the real members in the source's order, or store each \
+             member in one row on the source. Then resume the task."
         )))
     }
 }
@@ -164,10 +164,12 @@ pub async fn list_tables(conn: &mut Conn) -> Result<Vec<TableSize>, Failure> {
     SCAN_TIMEOUT.query("cannot list the tables on the source", catalog::list_table_sizes(conn)).await
 }
 
-/// From now on, until the connection's snapshot is closed, the source lets nobody change its definition. One that was made after
-/// the snapshot is noticed where so many `rows` are read.
+/// Takes a table's metadata lock, which blocks DDL on the table until the connection's snapshot closes.
+///
+/// Reads up to `rows` rows. A table that was created after the snapshot is detected only if `rows` is at
+/// least 1.
 pub async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u8) -> Result<(), Failure> {
-    let doing = format!("open {source}");
+    let message = format!("cannot open table {source} on the source");
     let opening = async {
         let sql = format!("SELECT HIGH_PRIORITY 1 FROM {} LIMIT {rows}", source.quoted());
         match conn.query_drop(sql).await {
@@ -177,20 +179,24 @@ pub async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u8) -> R
             {
                 Err(table_changed_error(source))
             }
-            Err(e) => Err(failed(&e, &doing)),
+            Err(e) => Err(failed(&e, &message)),
         }
     };
-    QUERY_TIMEOUT.run(&doing, opening).await
+    QUERY_TIMEOUT.run(&message, opening).await
 }
 
-/// The model of a definition as the source prints it.
+/// Parses the output of `SHOW CREATE TABLE` into a table model.
 pub fn parse_definition(create: &str, source: &TableName) -> Result<TableModel, Failure> {
     TableModel::parse_create(create, SqlMode::default(), &source.schema, &TableDefaults::default()).map_err(
         |e| {
-            Failure::new(Code::LoadFailed, format!("cannot read the definition of {}: {e}", source.quoted()))
-                .workaround(
-                    "Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.",
-                )
+            Failure::new(
+                Code::LoadFailed,
+                format!("cannot parse the definition of table {}: {e}", source.quoted()),
+            )
+            .workaround(
+                "Exclude the table with block-allow-list, or report a bug with the output of `SHOW \
+                     CREATE TABLE`.",
+            )
         },
     )
 }
@@ -209,14 +215,16 @@ pub async fn show_create(conn: &mut Conn, kind: &str, quoted_name: &str) -> Resu
     })
 }
 
-/// What was listed and is gone was dropped meanwhile: another attempt lists the tables anew.
-fn failed(error: &mysql_async::Error, doing: &str) -> Failure {
-    let failure = from_mysql(error, Scope::Upstream, doing);
+/// Converts the error of a query about a definition into a failure. A missing object was dropped after it was
+/// listed, so the failure is retryable: the next attempt lists the tables again.
+fn failed(error: &mysql_async::Error, message: &str) -> Failure {
+    let failure = from_mysql(error, Scope::Upstream, message);
     if is_missing_object(error) { failure.next(Next::Retry) } else { failure }
 }
 
-/// Asks for another snapshot.
+/// Returns the retryable failure for a table that DDL has changed. The next attempt opens a new snapshot.
 pub fn table_changed_error(name: &TableName) -> Failure {
-    let message = format!("{name} was made, altered or dropped since the snapshot was opened");
+    let message =
+        format!("source table {name} was created, altered or dropped after the snapshot was opened");
     Failure::new(Code::LoadFailed, message).scope(Scope::Upstream).next(Next::Retry)
 }

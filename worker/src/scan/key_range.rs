@@ -1,4 +1,4 @@
-//! The key by which a table is cut: its columns, and comparisons with a row of it as the source's own order has them.
+//! Ranges of a table's key, and the SQL conditions that select them in the source's sort order.
 use std::sync::Arc;
 
 use dm_schema::{Column, Key, TableModel, TypeKind, quote_identifier};
@@ -52,14 +52,17 @@ impl KeyRange {
         join_conditions(lower, self.upper_condition())
     }
 
+    /// Returns whether rows with a NULL key belong to the range.
     fn contains_null(&self) -> bool {
         self.key.nulls && self.lower.is_none()
     }
 
+    /// Returns the SQL condition `key > lower`, if the range has a lower bound.
     fn lower_condition(&self) -> Option<String> {
         self.lower.as_ref().map(|bound| self.key.compare(bound, ">", ">"))
     }
 
+    /// Returns the SQL condition `key <= upper`, if the range has an upper bound.
     fn upper_condition(&self) -> Option<String> {
         self.upper.as_ref().map(|bound| self.key.compare(bound, "<", "<="))
     }
@@ -74,14 +77,14 @@ fn join_conditions(lower: Option<String>, upper: Option<String>) -> String {
     }
 }
 
-/// How a value that was read as text is written into a condition.
+/// The kind of SQL literal that represents a column's values in a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Literal {
     Number,
     /// Dates and times.
     Quoted,
     Bytes,
-    /// Bytes of this character set; the column's own collation decides the comparison.
+    /// A string in this character set. The column's own collation decides the comparison.
     Text(String),
 }
 
@@ -95,21 +98,24 @@ struct KeyColumn {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitKey {
     columns: Vec<KeyColumn>,
-    /// The only column may be NULL: such rows belong to the first chunk.
+    /// Whether the key is a single nullable column.
     nulls: bool,
 }
 
 impl SplitKey {
-    /// The best key of the table: the primary key, else a unique one; without NULLs where there is one.
+    /// Chooses the key by which to split a table: the primary key, or else a unique key, preferably one that
+    /// is NOT NULL. Returns `None` if no key is usable.
     pub fn of(model: &TableModel) -> Option<Self> {
         let keys: Vec<Self> = model.unique_keys().filter_map(|key| Self::from_key(model, key)).collect();
         keys.iter().find(|k| !k.nulls).or(keys.first()).cloned()
     }
 
+    /// Takes the leading columns of `key` that a condition can compare exactly. Returns `None` if there are
+    /// none.
     fn from_key(model: &TableModel, key: &Key) -> Option<Self> {
         let mut columns = Vec::new();
         for part in &key.parts {
-            // Part of a value does not say where the whole one stands.
+            // A prefix index does not order the full values.
             let column = part.column.as_deref().filter(|_| part.prefix.is_none());
             let Some(column) = column.and_then(|name| model.column(name)) else { break };
             let Some(literal) = literal(column) else { break };
@@ -124,7 +130,7 @@ impl SplitKey {
         (!columns.is_empty()).then_some(Self { columns, nulls: false })
     }
 
-    /// Its columns, for a select list or an order.
+    /// Returns the quoted column names, separated by commas, for a select list or `ORDER BY`.
     pub fn list(&self) -> String {
         self.columns.iter().map(|c| c.quoted.as_str()).collect::<Vec<_>>().join(",")
     }
@@ -135,20 +141,25 @@ impl SplitKey {
         (values.len() == self.columns.len()).then(|| KeyBound(literals.collect()))
     }
 
-    /// Column by column, which the servers answer from the key; a comparison of whole rows they do not.
-    fn compare(&self, bound: &KeyBound, before_last: &str, last: &str) -> String {
+    /// Builds the condition that compares the key with `bound`. The last column uses `last_operator`, and the
+    /// others use `operator`.
+    ///
+    /// The columns are compared one by one, because servers do not use the index for a comparison of row
+    /// constructors.
+    fn compare(&self, bound: &KeyBound, operator: &str, last_operator: &str) -> String {
         let mut pairs = self.columns.iter().zip(&bound.0).rev();
         let Some((column, value)) = pairs.next() else { return String::new() };
-        let mut text = format!("{} {last} {value}", column.quoted);
+        let mut text = format!("{} {last_operator} {value}", column.quoted);
         for (column, value) in pairs {
             let name = &column.quoted;
-            text = format!("({name} {before_last} {value} OR ({name} = {value} AND {text}))");
+            text = format!("({name} {operator} {value} OR ({name} = {value} AND {text}))");
         }
         text
     }
 }
 
 impl KeyColumn {
+    /// Formats a value from the text protocol as an SQL literal for this column.
     fn write(&self, value: &[u8]) -> String {
         let hex = || value.iter().map(|b| format!("{b:02x}")).collect::<String>();
         match &self.literal {
@@ -160,7 +171,8 @@ impl KeyColumn {
     }
 }
 
-/// `None` for types whose text does not name the value exactly, or whose order is not that of their literals.
+/// Returns the kind of literal for a column. Returns `None` if the text of a value is inexact, or if the
+/// values sort differently from their literals.
 fn literal(column: &Column) -> Option<Literal> {
     use TypeKind::*;
     let kind = column.ty.kind;

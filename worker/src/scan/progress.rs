@@ -1,4 +1,4 @@
-//! What the load has done so far: rows and bytes per table, rate and time left.
+//! Tracks the progress of a load or dump: rows and bytes per table, rate and remaining time.
 use std::time::{Duration, Instant};
 
 use dm_proto::worker::{LoadLimit, LoadProgress, TableProgress};
@@ -9,31 +9,33 @@ struct Table {
     schema: String,
     table: String,
     estimate: u64,
-    /// At the target since an earlier attempt.
+    /// The rows that earlier attempts have written.
     before: u64,
     read_rows: u64,
     read_bytes: u64,
     read_whole: bool,
-    /// Keys are made once its rows are in.
+    /// Whether the table's deferred indexes are still missing.
     lacks_keys: bool,
-    /// When its first rows were asked for, or later, when they were the next ones to come to the target.
+    /// When reading started or, if that is later, when the table's rows became the next to be committed.
     began: Option<Instant>,
-    /// How long it took, as of the first report in which it was finished.
+    /// The duration of the copy, as of the first report in which the table was finished.
     took: Option<Duration>,
 }
 
 #[derive(Default)]
 struct Inner {
     snapshot: String,
-    /// When the source may purge the binlogs that the stream will need.
+    /// When the source may purge the binlog that replication will need.
     expires: Option<Instant>,
     tables: Vec<Table>,
-    /// The table whose keys are being made.
+    /// The names of the tables whose indexes are being built.
     keys_of: Option<String>,
 }
 
-/// Filled by the reader; what is committed is counted by the target's connections over all tables and attributed here
-/// in reading order (off by at most the bytes in flight while it runs, exact once drained).
+/// The progress counters, which the readers update.
+///
+/// Committed rows are known only as a total, which is attributed to the tables in reading order. The error is
+/// at most the data in flight, so the figures are exact once all writes have finished.
 #[derive(Default)]
 pub struct Progress {
     inner: Mutex<Inner>,
@@ -44,17 +46,18 @@ impl Progress {
         Self::default()
     }
 
-    /// Says how the snapshot was taken, and where it stands.
+    /// Sets the text that describes the snapshot's locking method and binlog position.
     pub fn set_snapshot(&self, text: String) {
         self.inner.lock().snapshot = text;
     }
 
-    /// Says until when the source keeps its binlogs by itself.
+    /// Sets the time at which the source's retention period for the needed binlog ends.
     pub fn set_expiry(&self, expires: Option<Instant>) {
         self.inner.lock().expires = expires;
     }
 
-    /// Adds a table with the row count that the server's statistics estimate; returns its index.
+    /// Adds a table with its estimated row count, and returns the index by which the other methods identify
+    /// it.
     pub fn add_table(&self, schema: &str, table: &str, estimate: u64) -> usize {
         let mut inner = self.inner.lock();
         inner.tables.push(Table {
@@ -66,21 +69,22 @@ impl Progress {
         inner.tables.len() - 1
     }
 
-    /// Reading a table begins now: the time before, for the snapshot and the definitions, is in no rate.
+    /// Starts a table's timer. The time spent on the snapshot and the definitions does not count towards any
+    /// rate.
     pub fn begin(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.began = Some(Instant::now());
         }
     }
 
-    /// Rows of a table that an earlier attempt has brought.
+    /// Counts rows of a table that an earlier attempt has written.
     pub fn add_before(&self, index: usize, rows: u64) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.before += rows;
         }
     }
 
-    /// Rows of a table that were read and handed to the target's queue.
+    /// Counts rows of a table that were read and queued for writing.
     pub fn add_read(&self, index: usize, rows: u64, bytes: u64) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.read_rows += rows;
@@ -88,28 +92,28 @@ impl Progress {
         }
     }
 
-    /// The last row of the table was read: the estimate becomes the count.
+    /// Records that a table's last row was read, so that the real row count replaces the estimate.
     pub fn read_whole(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.read_whole = true;
         }
     }
 
-    /// Some of the table's keys come after its rows.
+    /// Records that a table has deferred indexes. The table is not finished until they are built.
     pub fn lacks_keys(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.lacks_keys = true;
         }
     }
 
-    /// The table has all its keys.
+    /// Records that a table's deferred indexes have been built.
     pub fn has_keys(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.lacks_keys = false;
         }
     }
 
-    /// Says of which table of the target the keys are being made.
+    /// Sets or clears the names of the target tables whose indexes are being built.
     pub fn set_keys_of(&self, table: Option<String>) {
         self.inner.lock().keys_of = table;
     }
@@ -118,31 +122,33 @@ impl Progress {
         self.inner.lock().keys_of.is_some()
     }
 
-    /// The form that goes into a report; `committed` rows are at the target.
+    /// Builds the progress report, given the total number of rows that this attempt has committed.
     pub fn report(&self, committed: u64) -> LoadProgress {
         let mut inner = self.inner.lock();
-        let kept = inner.expires.map(|at| kept_for(at.saturating_duration_since(Instant::now())));
-        let keys = inner.keys_of.as_ref().map(|table| format!("; the keys of {table} are being made"));
-        let snapshot = inner.snapshot.clone() + &kept.unwrap_or_default() + &keys.unwrap_or_default();
+        let retention = inner.expires.map(|at| kept_for(at.saturating_duration_since(Instant::now())));
+        let indexing =
+            inner.keys_of.as_ref().map(|table| format!("; building the secondary indexes of {table}"));
+        let snapshot =
+            inner.snapshot.clone() + &retention.unwrap_or_default() + &indexing.unwrap_or_default();
         let mut report = LoadProgress { snapshot, ..LoadProgress::default() };
         let began = inner.tables.iter().find_map(|t| t.began);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();
-        let (mut left, mut all_new) = (committed, 0);
-        let mut waits = false;
+        let (mut unattributed, mut all_new) = (committed, 0);
+        let mut earlier_unfinished = false;
         for table in &mut inner.tables {
-            // Its rows are read, but rows of earlier tables are still on their way: that is not its time.
-            if waits && left == 0 && table.began.is_some() {
+            // Do not count the time during which the table's rows wait behind those of earlier tables.
+            if earlier_unfinished && unattributed == 0 && table.began.is_some() {
                 table.began = Some(Instant::now());
             }
-            let shown = table.report(left);
-            waits |= !shown.finished;
-            let new = shown.rows_done - table.before;
-            left -= new;
+            let table_report = table.report(unattributed);
+            earlier_unfinished |= !table_report.finished;
+            let new = table_report.rows_done - table.before;
+            unattributed -= new;
             all_new += new;
-            report.rows_total += shown.rows_total;
-            report.rows_done += shown.rows_done;
-            report.bytes_done += shown.bytes_done;
-            report.tables.push(shown);
+            report.rows_total += table_report.rows_total;
+            report.rows_done += table_report.rows_done;
+            report.bytes_done += table_report.bytes_done;
+            report.tables.push(table_report);
         }
         estimate(&mut report, rate(all_new, elapsed));
         report
@@ -150,7 +156,8 @@ impl Progress {
 }
 
 impl Table {
-    /// With so many rows at the target that belong to this table or to later ones.
+    /// Builds the table's report. `committed` is the number of committed rows that belong to this table or to
+    /// later tables.
     fn report(&mut self, committed: u64) -> TableProgress {
         let done = self.read_rows.min(committed);
         let bytes = match self.read_rows {
@@ -175,7 +182,8 @@ impl Table {
     }
 }
 
-/// A load goes on no faster than its limit, however fast it was so far, and only after the `pause` that pays for its last rows.
+/// Caps the report's rate at `limit` and recomputes the remaining time, including the throttle's current
+/// `pause`.
 pub fn within_limit(mut report: LoadProgress, limit: &LoadLimit, pause: Duration) -> LoadProgress {
     let by_bytes = limit.bytes_per_second as f64 * report.rows_done as f64 / report.bytes_done.max(1) as f64;
     let limits = [limit.rows_per_second as f64, by_bytes].into_iter().filter(|limit| *limit > 0.0);
@@ -186,33 +194,33 @@ pub fn within_limit(mut report: LoadProgress, limit: &LoadLimit, pause: Duration
     report
 }
 
-/// The time left at so many rows a second. In reading order: each table waits for those before it.
+/// Sets the report's rate and remaining times. Each table is assumed to wait for the tables before it.
 fn estimate(report: &mut LoadProgress, rate: f64) {
     report.rows_per_second = rate;
     if rate <= 0.0 {
         return;
     }
-    let mut before = 0;
+    let mut remaining_rows = 0;
     for table in &mut report.tables {
-        before += table.rows_total - table.rows_done;
+        remaining_rows += table.rows_total - table.rows_done;
         if !table.finished {
-            table.eta_seconds = (before as f64 / rate).ceil() as u64;
+            table.eta_seconds = (remaining_rows as f64 / rate).ceil() as u64;
         }
     }
-    report.eta_seconds = (before as f64 / rate).ceil() as u64;
+    report.eta_seconds = (remaining_rows as f64 / rate).ceil() as u64;
 }
 
-/// How long the source would still keep its binlogs without the load's own connection.
-fn kept_for(left: Duration) -> String {
-    let hours = left.as_secs() / 3600;
+/// Formats how long the source would keep the binlog if the load did not hold it.
+fn kept_for(remaining: Duration) -> String {
+    let hours = remaining.as_secs() / 3600;
     match (hours / 24, hours % 24) {
-        (0, 0) => format!("; its binlogs since then expire in {} min", left.as_secs() / 60),
-        (0, hours) => format!("; its binlogs since then expire in {hours} h"),
-        (days, hours) => format!("; its binlogs since then expire in {days} d {hours} h"),
+        (0, 0) => format!("; the binlog at this position expires in {} min", remaining.as_secs() / 60),
+        (0, hours) => format!("; the binlog at this position expires in {hours} h"),
+        (days, hours) => format!("; the binlog at this position expires in {days} d {hours} h"),
     }
 }
 
-/// Rows per second; no time at all counts as a millisecond.
+/// Returns the rows per second. A duration below one millisecond counts as one millisecond.
 fn rate(rows: u64, time: Duration) -> f64 {
     rows as f64 / time.as_secs_f64().max(0.001)
 }
@@ -222,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_estimate_that_was_too_low_never_shows_more_than_everything() {
+    fn a_low_estimate_is_raised_to_the_rows_read() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 10);
         progress.add_read(t, 25, 100);
@@ -233,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_left_has_the_pause_behind_a_large_piece() {
+    fn the_remaining_time_includes_the_throttle_pause() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 60_000);
         progress.add_read(t, 50_000, 100);
@@ -244,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_attempt_has_brought_is_done_and_in_no_rate() {
+    fn rows_of_earlier_attempts_count_as_done_but_not_in_the_rate() {
         let progress = Progress::new();
         let tables = [progress.add_table("d", "a", 70), progress.add_table("d", "b", 100)];
         progress.add_before(tables[0], 70);
@@ -259,19 +267,19 @@ mod tests {
     }
 
     #[test]
-    fn the_retention_left_is_shown() {
+    fn the_remaining_binlog_retention_is_reported() {
         let progress = Progress::new();
         progress.set_snapshot("here".to_owned());
         assert_eq!(progress.report(0).snapshot, "here");
         for (seconds, shown) in [(2_600_000, "30 d 2 h"), (7300, "2 h"), (59, "0 min")] {
             progress.set_expiry(Instant::now().checked_add(Duration::from_secs(seconds)));
             let text = progress.report(0).snapshot;
-            assert_eq!(text, format!("here; its binlogs since then expire in {shown}"));
+            assert_eq!(text, format!("here; the binlog at this position expires in {shown}"));
         }
     }
 
     #[test]
-    fn only_committed_rows_count_and_a_finished_table_says_what_was_there() {
+    fn only_committed_rows_count_and_the_real_total_replaces_the_estimate() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 1000);
         progress.add_read(t, 20, 100);
@@ -283,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_finished_with_its_keys() {
+    fn a_table_is_finished_only_after_its_indexes_are_built() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 20);
         progress.lacks_keys(t);
@@ -292,14 +300,15 @@ mod tests {
         progress.set_keys_of(Some("`d`.`t`".to_owned()));
         let report = progress.report(20);
         assert!(
-            !report.tables[0].finished && report.snapshot.ends_with("the keys of `d`.`t` are being made")
+            !report.tables[0].finished
+                && report.snapshot.ends_with("building the secondary indexes of `d`.`t`")
         );
         progress.has_keys(t);
         assert!(progress.report(20).tables[0].finished);
     }
 
     #[test]
-    fn a_table_waits_for_those_before_it_and_a_finished_one_keeps_its_rate() {
+    fn a_table_waits_for_earlier_tables_and_keeps_its_final_rate() {
         let progress = Progress::new();
         let tables = [progress.add_table("d", "a", 50), progress.add_table("d", "b", 1000)];
         let idle = progress.report(0);

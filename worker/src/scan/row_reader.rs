@@ -83,8 +83,10 @@ impl<'a> RowReader<'a> {
     }
 }
 
-/// What stands behind SELECT where rows are read. MySQL ends a statement at `max_execution_time`; a full load must not be cut by it.
-/// Whoever waits to write to a table without transactions, perhaps for our own lock, goes last.
+/// Returns the modifiers that follow `SELECT` in a table scan.
+///
+/// The hint keeps MySQL's `max_execution_time` from aborting the scan. `HIGH_PRIORITY` lets the scan overtake
+/// pending writes to a non-transactional table, which may be waiting for this worker's own lock.
 pub fn unhindered(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => "/*+ MAX_EXECUTION_TIME(0) */ HIGH_PRIORITY ",
@@ -92,14 +94,14 @@ pub fn unhindered(flavor: Flavor) -> &'static str {
     }
 }
 
-/// A row's values as the source printed them; `None` is NULL.
+/// Returns a row's values as the text protocol sent them, with `None` for NULL.
 pub fn text_values<'a>(row: &'a Row, table: &TableName) -> Result<Vec<Option<&'a [u8]>>, Failure> {
     let value = |i| match row.as_ref(i) {
         Some(Value::NULL) => Ok(None),
         Some(Value::Bytes(bytes)) => Ok(Some(bytes.as_slice())),
-        other => {
-            Err(Failure::internal(format!("column {i} of {table} came as {other:?} in the text protocol")))
-        }
+        other => Err(Failure::internal(format!(
+            "the source returned the non-text value {other:?} for column {i} of table {table}"
+        ))),
     };
     (0..row.len()).map(value).collect()
 }

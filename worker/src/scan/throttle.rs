@@ -1,4 +1,5 @@
-//! How fast a load may go: bounds that a person sets, also while it runs, and what the databases can take.
+//! Throttles reading by the operator's rate limit, the target's latency and the source's InnoDB history list
+//! length.
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
@@ -22,14 +23,15 @@ use crate::{
     source, target,
 };
 
-/// How often a wait looks whether the bound is another one.
+/// How often a waiting reader checks whether the rate limit has changed.
 const LOOK: Duration = Duration::from_millis(200);
-/// How often the databases are asked.
+/// How often the source and the target are probed.
 const ASK: Duration = Duration::from_secs(1);
-/// Longest wait for the source to clean up before a new snapshot is opened: something else may keep it from that.
+/// The longest wait for the InnoDB purge before a new snapshot. Another client's transaction may block the
+/// purge.
 const PURGE: Duration = Duration::from_secs(600);
 
-/// What was handed over and is not paid for by time yet.
+/// The rows and bytes that were sent ahead of the rate limit.
 struct Debt {
     at: Instant,
     rows: f64,
@@ -37,61 +39,64 @@ struct Debt {
 }
 
 impl Debt {
-    /// How long nothing more may be handed over.
+    /// Reduces the debt by what `limit` has allowed since the last call, and returns how long to wait before
+    /// sending more.
     fn wait(&mut self, now: Instant, limit: &LoadLimit) -> Duration {
-        let passed = now.saturating_duration_since(self.at).as_secs_f64();
+        let elapsed = now.saturating_duration_since(self.at).as_secs_f64();
         self.at = now;
-        let left = |owed: f64, per_second: u64| match per_second {
+        let remaining = |debt: f64, per_second: u64| match per_second {
             0 => (0.0, 0.0),
             per_second => {
-                let owed = (owed - passed * per_second as f64).max(0.0);
-                (owed, owed / per_second as f64)
+                let debt = (debt - elapsed * per_second as f64).max(0.0);
+                (debt, debt / per_second as f64)
             }
         };
-        let (rows, for_rows) = left(self.rows, limit.rows_per_second);
-        let (bytes, for_bytes) = left(self.bytes, limit.bytes_per_second);
+        let (rows, for_rows) = remaining(self.rows, limit.rows_per_second);
+        let (bytes, for_bytes) = remaining(self.bytes, limit.bytes_per_second);
         (self.rows, self.bytes) = (rows, bytes);
         Duration::try_from_secs_f64(for_rows.max(for_bytes)).unwrap_or(Duration::MAX)
     }
 }
 
-/// What a person has said last; before, what the task file says.
+/// Returns the rate limit that the operator last set at run time, or else the limit in the task
+/// configuration.
 fn limit(context: &SubtaskContext) -> LoadLimit {
-    let said = context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
-    said.unwrap_or(LoadLimit {
+    let requested = context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
+    requested.unwrap_or(LoadLimit {
         rows_per_second: context.subtask.loader.max_rows_per_second,
         bytes_per_second: context.subtask.loader.max_bytes_per_second,
     })
 }
 
-/// Shared by the readers of one load.
+/// The throttle that all readers of a subtask share.
 pub struct Throttle<'a> {
     context: &'a SubtaskContext,
     owed: Mutex<Debt>,
-    /// The target is slow for everybody.
+    /// Whether the target's latency is above `max-target-latency`.
     held: watch::Sender<bool>,
-    /// Rows that this attempt began with: they are not copied again.
+    /// The rows that earlier attempts have copied, and that are not copied again.
     kept: AtomicU64,
-    /// Rows are read from a snapshot of the source.
+    /// Whether the rows come from a snapshot of the source rather than from files.
     snapshot: bool,
 }
 
 impl<'a> Throttle<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
-        let owed = Mutex::new(Debt { at: Instant::now(), rows: 0.0, bytes: 0.0 });
+        let debt = Mutex::new(Debt { at: Instant::now(), rows: 0.0, bytes: 0.0 });
         let snapshot = !context.subtask.task_mode.reads_files();
-        Self { context, owed, held: watch::Sender::new(false), kept: AtomicU64::new(0), snapshot }
+        Self { context, owed: debt, held: watch::Sender::new(false), kept: AtomicU64::new(0), snapshot }
     }
 
-    /// The limit, and how long nothing more may be handed over under it.
+    /// Returns the current rate limit, and how long readers must wait under it.
     pub fn state(&self) -> (LoadLimit, Duration) {
         let limit = limit(self.context);
         (limit, self.owed.lock().wait(Instant::now(), &limit))
     }
 
-    /// Waits until so much more may be handed to the target.
+    /// Waits until the target's latency and the rate limit allow another batch, then counts the batch against
+    /// the limit.
     pub async fn pass(&self, rows: u64, bytes: u64) {
-        // The sender lives as long as this.
+        // The wait cannot fail, because `self` owns the sender.
         drop(self.held.subscribe().wait_for(|held| !held).await);
         loop {
             let (_, wait) = self.state();
@@ -100,18 +105,21 @@ impl<'a> Throttle<'a> {
             }
             tokio::time::sleep(wait.min(LOOK)).await;
         }
-        let mut owed = self.owed.lock();
-        owed.rows += rows as f64;
-        owed.bytes += bytes as f64;
+        let mut debt = self.owed.lock();
+        debt.rows += rows as f64;
+        debt.bytes += bytes as f64;
     }
 
-    /// So many rows are at the target for good since earlier attempts.
+    /// Records how many rows earlier attempts have copied, so that [`Self::monitor`] can detect retries
+    /// without progress.
     pub fn begins_with(&self, rows: u64) {
         self.kept.store(rows, Ordering::Release);
     }
 
-    /// Lets go of the load while the target answers slowly. Ends with a failure where the source keeps too much for the load's
-    /// snapshot: only closing it helps, and the load goes on from another one. For ever, where the task sets no bound.
+    /// Probes both servers, and blocks the readers while the target responds slowly.
+    ///
+    /// Returns a failure if the source's history list exceeds its limit, because only closing the snapshot
+    /// lets the source purge it. Never returns if the task sets neither limit.
     pub async fn watch(&self) -> Failure {
         let settings = &self.context.subtask.loader;
         if settings.max_target_latency.is_none() && settings.max_history_length == 0 {
@@ -119,89 +127,94 @@ impl<'a> Throttle<'a> {
         }
         loop {
             tokio::time::sleep(ASK).await;
-            if let Some(most) = settings.max_target_latency {
-                let slow = match self.answers_within(most).await {
-                    Ok(answers) => !answers,
+            if let Some(maximum) = settings.max_target_latency {
+                let slow = match self.answers_within(maximum).await {
+                    Ok(responsive) => !responsive,
                     Err(failure) => return failure,
                 };
                 if self.held.send_replace(slow) != slow {
-                    warn!(slow, bound = ?most, "the target's latency has crossed its bound: above it the load is held back");
+                    warn!(slow, bound = ?maximum, "the target's latency crossed `max-target-latency`; the load waits while the latency \
+                     is higher");
                 }
             }
             match self.history().await {
                 Ok(length) if settings.max_history_length > 0 && length > settings.max_history_length => {
                     let message = format!(
-                        "the source's history list has {length} entries, more than `max-history-length`: the load closes its \
-                         snapshot, and goes on from a new one"
+                        "the source's InnoDB history list has {length} entries, more than \
+                         `max-history-length`, so the load closes its snapshot to resume from a new one"
                     );
                     let failure = Failure::new(Code::LoadFailed, message).scope(Scope::Upstream);
                     if !self.context.lessons.gives_up_snapshot(self.kept.load(Ordering::Acquire)) {
                         return failure.next(Next::Retry);
                     }
-                    // The attempt before came no further, and neither would the next one.
+                    // The previous attempt made no progress, so another retry would make none either.
                     return failure.next(Next::Person).workaround(
-                        "Please raise `max-history-length`: a table, or a part of it, takes longer to read than it allows. Then execute `resume-task`.",
+                        "A table or chunk takes longer to read than the limit allows, so raise \
+                         `max-history-length`. Then run `resume-task`.",
                     );
                 }
                 Ok(_) => {}
-                // Its own connections say whether the load can go on.
+                // The readers' own connections decide whether the source is still reachable.
                 Err(failure) if failure.next == Next::Unreachable => {
-                    warn!(%failure, "the length of the source's history list can't be read");
+                    warn!(%failure, "cannot read the InnoDB history list length from the source");
                 }
                 Err(failure) => return failure,
             }
         }
     }
 
-    /// On a connection of its own, as another client of the target would see it. An error where it would never answer.
-    async fn answers_within(&self, most: Duration) -> Result<bool, Failure> {
+    /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would
+    /// experience it. Fails on connection errors that waiting cannot fix.
+    async fn answers_within(&self, maximum: Duration) -> Result<bool, Failure> {
         let mut conn = match target::connect(&self.context.subtask).await {
             Err(failure) if failure.next == Next::Unreachable => return Ok(false),
             conn => conn?,
         };
-        let answer = tokio::time::timeout(most, conn.query_drop("SELECT 1")).await;
-        drop(tokio::time::timeout(most, conn.disconnect()).await);
-        Ok(matches!(answer, Ok(Ok(()))))
+        let response = tokio::time::timeout(maximum, conn.query_drop("SELECT 1")).await;
+        drop(tokio::time::timeout(maximum, conn.disconnect()).await);
+        Ok(matches!(response, Ok(Ok(()))))
     }
 
-    /// Waits until the source has cleaned up behind a former snapshot.
+    /// Waits until the source's history list is at most half of `max-history-length`, or until
+    /// [`PURGE_TIMEOUT`] has passed.
     pub async fn purged(&self) -> Result<(), Failure> {
-        let most = self.context.subtask.loader.max_history_length;
-        if most == 0 {
+        let maximum = self.context.subtask.loader.max_history_length;
+        if maximum == 0 {
             return Ok(());
         }
-        let begun = Instant::now();
-        while begun.elapsed() < PURGE {
+        let started_at = Instant::now();
+        while started_at.elapsed() < PURGE {
             let length = self.history().await?;
-            if length <= most / 2 {
+            if length <= maximum / 2 {
                 return Ok(());
             }
-            info!(length, "waiting for the source to shorten its history list");
+            info!(length, "waiting for the source to purge its InnoDB history list");
             tokio::time::sleep(ASK).await;
         }
         Ok(())
     }
 
-    /// Old versions of rows that the source keeps for open snapshots; 0 where nobody wants to know.
+    /// Returns the length of the source's InnoDB history list, which holds old row versions for open
+    /// snapshots. Returns 0 if no limit applies.
     async fn history(&self) -> Result<u64, Failure> {
         if self.context.subtask.loader.max_history_length == 0 || !self.snapshot {
             return Ok(0);
         }
-        let doing = "read the length of the source's history list";
+        let message = "cannot read the InnoDB history list length from the source";
         let sql = match self.context.identity.flavor {
             Flavor::MariaDb => "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
             Flavor::MySql => {
                 "SELECT NAME, COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'trx_rseg_history_len'"
             }
         };
-        let asking = async {
+        let query = async {
             let mut conn: Conn = source::connect(&self.context.source).await?;
             let found: Result<Option<(String, u64)>, _> = conn.query_first(sql).await;
-            // It was only read from.
+            // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
-            found.map_err(|e| from_mysql(&e, Scope::Upstream, doing))
+            found.map_err(|e| from_mysql(&e, Scope::Upstream, message))
         };
-        Ok(QUERY_TIMEOUT.run(doing, asking).await?.map_or(0, |(_, length)| length))
+        Ok(QUERY_TIMEOUT.run(message, query).await?.map_or(0, |(_, length)| length))
     }
 }
 
@@ -210,16 +223,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_pays_for_what_was_handed_over() {
+    fn debt_decreases_with_time() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let limit = |rows_per_second, bytes_per_second| LoadLimit { rows_per_second, bytes_per_second };
-        let mut owed = Debt { at: start, rows: 1000.0, bytes: 6000.0 };
-        assert_eq!(owed.wait(after(0), &limit(100, 0)), Duration::from_secs(10));
-        // Nothing is owed for what had no bound.
-        assert_eq!(owed.wait(after(4), &limit(100, 1000)), Duration::from_secs(6));
-        // Another bound counts at once.
-        assert_eq!(owed.wait(after(4), &limit(600, 0)), Duration::from_secs(1));
-        assert_eq!(owed.wait(after(5), &limit(600, 0)), Duration::ZERO);
+        let mut debt = Debt { at: start, rows: 1000.0, bytes: 6000.0 };
+        assert_eq!(debt.wait(after(0), &limit(100, 0)), Duration::from_secs(10));
+        // No debt remains for the bytes, which had no limit.
+        assert_eq!(debt.wait(after(4), &limit(100, 1000)), Duration::from_secs(6));
+        // A new limit applies immediately.
+        assert_eq!(debt.wait(after(4), &limit(600, 0)), Duration::from_secs(1));
+        assert_eq!(debt.wait(after(5), &limit(600, 0)), Duration::ZERO);
     }
 }

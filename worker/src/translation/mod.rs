@@ -1,4 +1,4 @@
-//! Builds the translation from a source to its target, and applies it to statements and to the load's definitions.
+//! Translates the source's DDL statements and table definitions into the target's dialect.
 mod rename;
 
 use dm_binlog::Flavor;
@@ -14,10 +14,10 @@ use crate::{context::SubtaskContext, failure::Failure, rules::Rules, transaction
 
 pub use self::rename::{SESSION, rename};
 
-/// What servers leave out of the definitions that they print. Those with another default print it.
+/// The collation that servers omit from the definitions they print. A server with another default prints it.
 const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
 
-/// The translation of the statements in a subtask's binlog.
+/// Returns the dialect that translates the statements in a subtask's binlog.
 pub fn of(context: &SubtaskContext) -> Dialect {
     let source = &context.identity;
     let mut dialect = between(source.flavor, &context.profile);
@@ -25,12 +25,12 @@ pub fn of(context: &SubtaskContext) -> Dialect {
     dialect
 }
 
-/// The translation of printed definitions. The source's version does not matter: a server prints only what is in effect,
-/// and a dump may come from another version.
+/// Returns the dialect that translates `SHOW CREATE` output. The source's version does not matter: a server
+/// prints only what is in effect, and a dump may come from another version.
 pub fn between(source: Flavor, target: &Profile) -> Dialect {
     let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
     let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
-    // The one that all versions of MySQL and MariaDB agree on.
+    // All versions of MySQL and MariaDB have the same default collation for latin1.
     dialect.other_defaults = target
         .default_collations
         .get("latin1")
@@ -46,25 +46,26 @@ pub fn between(source: Flavor, target: &Profile) -> Dialect {
     dialect
 }
 
-/// The statement in the target's dialect, for tables that take part in transactions.
+/// Translates a statement into the target's dialect, and replaces non-transactional engines with InnoDB. Logs
+/// a warning for each substitution or omission.
 pub fn translate(dialect: &Dialect, sql: &str) -> String {
     let warned = |from: &str, to: &str| {
-        warn!(from, to, "the target does not know a collation of the source and gets the closest one");
+        warn!(from, to, "the target does not support a collation of the source; using the closest collation");
     };
     let adapted = dialect.adapt(sql, |what| log_omission(what, sql));
     let sql = dialect.translate(&adapted, warned);
-    let of = sql.lines().next().unwrap_or_default();
-    let replaced = |what: &str| warn!(what, statement = %short(of), "the target's table is InnoDB, the source's has no transactions");
+    let first_line = sql.lines().next().unwrap_or_default();
+    let replaced = |what: &str| warn!(what, statement = %short(first_line), "using InnoDB on the target for a non-transactional source table");
     with_innodb(&sql, replaced).into_owned()
 }
 
-/// Logs a part of a statement that the translation has left out.
+/// Logs a part of a statement that the translation has omitted.
 pub fn log_omission(what: &str, sql: &str) {
     let first_line = sql.lines().next().unwrap_or_default();
-    warn!(what, statement = %short(first_line), "a part of the definition is left out: the target does not have it");
+    warn!(what, statement = %short(first_line), "omitting a part of the definition that the target does not support");
 }
 
-/// The target's definition for one that the source has printed.
+/// Converts the source's `SHOW CREATE` output into the statement that creates the object on the target.
 pub fn as_made(
     create: &str,
     source: &TableName,
@@ -75,7 +76,7 @@ pub fn as_made(
     Ok(translate(dialect, &routed(create, source, to, rules)?))
 }
 
-/// The same text as [`as_made`], without log lines. Omissions are reported to the caller instead.
+/// Returns the same statement as [`target_definition`], but passes omissions to `omitted` and logs nothing.
 pub fn preview(
     create: &str,
     (source, to): (&TableName, &TableName),
@@ -88,29 +89,34 @@ pub fn preview(
     Ok(with_innodb(&dialect.translate(&adapted, |_, _| {}), |_| {}).into_owned())
 }
 
+/// Rewrites a definition with explicit collations and with the target's names.
 fn routed(create: &str, source: &TableName, to: &TableName, rules: &Rules) -> Result<String, Failure> {
     rename(&UNNAMED.write_into(create, SqlMode::default()), source, to, rules)
 }
 
-/// A table to which a route adds columns is missing.
+/// Returns the failure for a missing target table to which a route adds columns. The operator must create
+/// such a table.
 pub fn no_extract_target(source: &TableName, target: &TableName, extracted: &[Extracted]) -> Failure {
     let columns = extracted.iter().map(|e| e.column.as_str()).collect::<Vec<_>>().join(", ");
     Failure::new(
         Code::ExtractTarget,
-        format!("{target} does not exist at the target, and a route adds columns to the rows of {source}: {columns}"),
+        format!("table {target} does not exist on the target, and cannot be created automatically because a route \
+         adds columns to the rows of {source}: {columns}"),
     )
     .scope(Scope::Downstream)
     .workaround(format!(
-        "Please create {target} at the target like {source}, with the columns {columns} in it and usually in its primary key, then execute `resume-task`."
+        "Create {target} on the target like {source}, with the additional columns {columns}, which \
+         usually belong in the primary key. Then run `resume-task`."
     ))
 }
 
-/// Why a table has no place in a consistent snapshot, or none in a target that keeps every row exactly once.
+/// Returns the reason why a table cannot be migrated exactly, such as system versioning or its storage
+/// engine. Returns `None` for a supported table.
 pub fn unfit(model: &TableModel) -> Option<String> {
     if model.system_versioned {
-        return Some("it is system-versioned, and its history can't be replicated".to_owned());
+        return Some("the table is system-versioned, and its history cannot be replicated".to_owned());
     }
     let engine = model.engine.as_deref()?;
     let own = is_transactional(engine) || becomes_innodb(engine);
-    (!own).then(|| format!("the rows of its engine {engine} are not its own"))
+    (!own).then(|| format!("the table's engine {engine} does not store its own rows"))
 }

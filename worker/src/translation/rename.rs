@@ -1,17 +1,18 @@
-//! Definitions that a server has printed, under the names of the target.
+//! Applies the task's routes to `SHOW CREATE` output.
 use dm_proto::error::Code;
 use dm_schema::{SqlMode, TableName, ddl};
 
 use crate::{failure::Failure, rules::Rules};
 
-/// How definitions are executed that a server has printed.
+/// The session settings under which `SHOW CREATE` output is executed on the target.
 pub const SESSION: [&str; 3] = [
     "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'",
     "SET NAMES utf8mb4",
     "SET default_storage_engine = InnoDB",
 ];
 
-/// The same definition with the names of the target, also those of tables that its foreign keys refer to.
+/// Rewrites a definition with the target's names, including the names of the tables that its foreign keys
+/// reference.
 pub fn rename(
     create: &str,
     source: &TableName,
@@ -24,10 +25,11 @@ pub fn rename(
     let statements =
         ddl::parse(create, SqlMode::default(), &source.schema).map_err(|e| broken(e.to_string()))?;
     let [statement] = statements.as_slice() else {
-        return Err(broken(format!("{} statements in one definition", statements.len())));
+        return Err(broken(format!("expected one statement, but found {}", statements.len())));
     };
     match source.is_schema() {
-        // A route of tables may lead to another one.
+        // Use `target` directly, because a table route may lead to another database than the database's own
+        // route.
         true => Ok(statement.rewrite(|_| target.clone())),
         false => rules.rewritten(statement),
     }
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_move_and_nothing_else() {
+    fn only_table_names_are_rewritten() {
         let task = TaskConfig::parse(
             "name: t\ntask-mode: all\ntarget-database:\n  host: h\n  port: 1\n  user: u\nmysql-instances:\n  \
              - source-id: s\n    route-rules: [r]\nroutes:\n  r:\n    schema-pattern: d\n    target-schema: e\n",

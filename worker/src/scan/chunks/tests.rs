@@ -1,11 +1,12 @@
-//! Whatever the key, every row is in exactly one chunk.
+//! Checks for each type of key that every row belongs to exactly one chunk.
 use dm_schema::{SqlMode, TableDefaults, TableName};
 use dm_tests::{Database, DatabaseOptions};
 
 use super::*;
 use crate::{connection::source_of, scan::show_create, source::reader};
 
-/// Columns with a key, and the values of row `i` of 300. Rows that come after the table is cut: `i` is 0 and 301.
+/// Column definitions with a key, and the values of row `i` of 300. Rows 0 and 301 are inserted after the
+/// table is split.
 const TABLES: &[(&str, &str)] = &[
     ("id BIGINT UNSIGNED PRIMARY KEY", "CAST(i AS UNSIGNED) * i * 200000000000000"),
     ("`we``ird` INT PRIMARY KEY", "(i - 150) * 7"),
@@ -23,18 +24,17 @@ const TABLES: &[(&str, &str)] = &[
         "'2020-02-01 10:00:00.5' + INTERVAL i SECOND",
     ),
     ("t TIME PRIMARY KEY", "SEC_TO_TIME((i - 150) * 5000)"),
-    // One value of the first column holds everything: the second has to cut.
+    // All rows have the same value in the first column, so the later columns must split the table.
     (
         "a INT, s VARCHAR(9) COLLATE utf8mb4_general_ci, n INT, PRIMARY KEY (a, s, n)",
         "7, IF(i % 2, 'a', 'A'), i",
     ),
     ("d DATE, b VARBINARY(9), PRIMARY KEY (d, b)", "'2020-02-01' + INTERVAL i DIV 100 DAY, i"),
-    // The better key stands second.
+    // The second key is the usable one.
     ("e ENUM('x', 'y'), n INT NOT NULL, PRIMARY KEY (e, n), UNIQUE (n)", "1 + i % 2, i"),
     ("n INT, v INT, UNIQUE (n)", "IF(i % 3, i, NULL), i"),
     ("n INT NOT NULL, v INT, UNIQUE (n, v)", "i DIV 3, NULL"),
 ];
-/// These stay whole.
 const WHOLE: &[(&str, &str)] = &[
     ("n INT, KEY (n)", "i"),
     ("f DOUBLE PRIMARY KEY", "i / 3"),
@@ -52,8 +52,8 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
     let mut writer = source.conn().await.unwrap();
     writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
     let mut conn = reader(&source_of(&source)).await.unwrap();
-    for (number_of_table, (columns, values)) in TABLES.iter().chain(WHOLE).enumerate() {
-        let name = TableName::new("d", format!("t{number_of_table}"));
+    for (table_index, (columns, values)) in TABLES.iter().chain(WHOLE).enumerate() {
+        let name = TableName::new("d", format!("t{table_index}"));
         let table = name.quoted();
         let fill = |from: u32, to: u32| {
             format!(
@@ -69,12 +69,12 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
             TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
         let plan = ChunkPlan::cut(&mut conn, family, &table, &model, ROWS_PER_CHUNK).await.unwrap();
         let chunks = plan.conditions.len();
-        if number_of_table < TABLES.len() {
+        if table_index < TABLES.len() {
             assert!(chunks >= 9, "{columns}: {chunks} chunks: {:?}", plan.conditions);
         } else {
             assert_eq!(plan.conditions, [""], "{columns}");
         }
-        // Beyond the old minimum and maximum.
+        // Insert rows beyond the previous minimum and maximum.
         for sql in [fill(0, 0), fill(301, 301)] {
             writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
         }
@@ -85,29 +85,33 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
         assert_eq!(read, 302, "{columns}: rows in all chunks: {:?}", plan.conditions);
         let fits = plan.conditions.iter().map(|c| c.strip_prefix(" WHERE ").unwrap_or("TRUE"));
         let fits: Vec<String> = fits.map(|c| format!("(({c}) IS TRUE)")).collect();
-        let astray = format!("SELECT COUNT(*) FROM {table} WHERE {} <> 1", fits.join(" + "));
-        assert_eq!(number(&mut conn, astray).await, 0, "{columns}: rows that are not in exactly one chunk");
+        let misplaced = format!("SELECT COUNT(*) FROM {table} WHERE {} <> 1", fits.join(" + "));
+        assert_eq!(
+            number(&mut conn, misplaced).await,
+            0,
+            "{columns}: rows that are not in exactly one chunk"
+        );
     }
 }
 
 #[tokio::test]
-async fn mariadb_is_cut_by_any_key() {
+async fn mariadb_tables_are_split_by_any_key() {
     is_cut(dm_tests::Flavor::MariaDb, Flavor::MariaDb).await;
 }
 
 #[tokio::test]
-async fn mysql_is_cut_by_any_key() {
+async fn mysql_tables_are_split_by_any_key() {
     is_cut(dm_tests::Flavor::MySql, Flavor::MySql).await;
 }
 
 #[test]
-fn a_table_without_servers_is_cut_by_any_key() {
-    let cut = |columns: &str| {
+fn key_ranges_render_as_where_clauses() {
+    let split_key = |columns: &str| {
         let create = format!("CREATE TABLE `t` ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4");
         let model = TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default());
         SplitKey::of(&model.unwrap())
     };
-    let key = cut("`a` int NOT NULL, `s` varchar(9) NOT NULL, PRIMARY KEY (`a`,`s`)").unwrap();
+    let key = split_key("`a` int NOT NULL, `s` varchar(9) NOT NULL, PRIMARY KEY (`a`,`s`)").unwrap();
     let bound = |a: &str, s: &str| key.bound(&[a.as_bytes(), s.as_bytes()]).unwrap();
     let (low, high) = (bound("1", "x"), bound("2", "y"));
     let full = KeyRange::full(key);
@@ -118,7 +122,7 @@ fn a_table_without_servers_is_cut_by_any_key() {
         middle.where_clause(),
         " WHERE (`a` > 1 OR (`a` = 1 AND `s` > _utf8mb4 X'78')) AND (`a` < 2 OR (`a` = 2 AND `s` <= _utf8mb4 X'79'))"
     );
-    let key = cut("`a` int DEFAULT NULL, UNIQUE KEY `a` (`a`)").unwrap();
+    let key = split_key("`a` int DEFAULT NULL, UNIQUE KEY `a` (`a`)").unwrap();
     let bound = key.bound(&[b"5"]).unwrap();
     let full = KeyRange::full(key);
     assert_eq!(full.where_clause_without_nulls(), " WHERE `a` IS NOT NULL");
@@ -126,5 +130,5 @@ fn a_table_without_servers_is_cut_by_any_key() {
     assert_eq!(first.where_clause_without_nulls(), " WHERE `a` IS NOT NULL AND `a` <= 5");
     assert_eq!(first.where_clause(), " WHERE (`a` <= 5 OR `a` IS NULL)");
     assert_eq!(last.where_clause(), " WHERE `a` > 5");
-    assert!(cut("`f` float NOT NULL, PRIMARY KEY (`f`)").is_none());
+    assert!(split_key("`f` float NOT NULL, PRIMARY KEY (`f`)").is_none());
 }

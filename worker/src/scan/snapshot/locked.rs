@@ -1,8 +1,8 @@
-//! A snapshot of a MySQL source, opened while the source stands still.
+//! Opens a snapshot on MySQL while a lock blocks writes.
 //!
-//! Under `FLUSH TABLES WITH READ LOCK` nothing can commit: the backup lock does not stop that. Managed servers refuse it. With the tables
-//! locked that will be read, others go on, and nothing that concerns the load is committed between its position and its view. Without any
-//! lock see `unlocked.rs`.
+//! `FLUSH TABLES WITH READ LOCK` blocks all commits, which the backup lock does not, but managed servers
+//! reject it. `LOCK TABLES` blocks only writes to the tables that will be read, which is enough for an exact
+//! position. If neither is allowed, see `unlocked.rs`.
 use std::{iter, time::Duration};
 
 use dm_binlog::BinlogLocation;
@@ -26,101 +26,111 @@ use crate::{
     source::connect,
 };
 
-/// How long a lock may wait for running statements before it is given up and tried again.
+/// How long one lock attempt waits for running statements.
 const LOCK_WAIT_SECONDS: u32 = 5;
 const LOCK_ATTEMPTS: u32 = 6;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_secs(2);
-/// All attempts, and the pauses between them.
+/// The timeout for all lock attempts, including the delays between them.
 const LOCK_DEADLINE: QueryTimeout = QueryTimeout::source(Duration::from_secs(60)).with_code(Code::LoadFailed);
-/// How long the source may stand still under our lock.
+/// How long the lock may block writes on the source.
 const LOCK_HELD: QueryTimeout = QueryTimeout::source(Duration::from_secs(5)).with_code(Code::LoadFailed);
-/// The same, as the source sees it when we are frozen or cut off: it ends our session and the lock with it.
+/// If the worker is frozen or disconnected for this long, the source closes the session, which releases the
+/// lock.
 const LOCK_HELD_SECONDS: u32 = 10;
 
-/// What stands still.
+/// The lock that blocks writes while the snapshot is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lock {
     Everything,
     Tables,
 }
 
-/// Opens it over these connections, in the first way that the task and the source allow. Tables of `plain` stay as they are in it until
-/// that is released.
+/// Opens a snapshot on the given connections, with the first locking method that the task and the source
+/// allow. Also acquires `read_lock`, which stays held afterwards.
 pub async fn open(
     context: &SubtaskContext,
     conn: Conn,
-    more: Vec<Conn>,
-    before: &mut TableFingerprints,
-    plain: &ReadLock,
+    extra_conns: Vec<Conn>,
+    fingerprints: &mut TableFingerprints,
+    read_lock: &ReadLock,
 ) -> Result<Snapshot, Failure> {
-    let (locks, goes_without): (&[Lock], _) = match context.subtask.mydumper.consistency {
+    let (locks, allows_no_lock): (&[Lock], _) = match context.subtask.mydumper.consistency {
         Consistency::Auto => (&[Lock::Everything, Lock::Tables], true),
         Consistency::Flush => (&[Lock::Everything], false),
         Consistency::Lock => (&[Lock::Tables], false),
         Consistency::None => (&[], true),
     };
-    let mut refused = Vec::new();
+    let mut rejections = Vec::new();
     for &lock in locks {
         let mut locker = connect(&context.source).await?;
-        match LOCK_DEADLINE.run(&lock.failure_message(), lock.take(&mut locker, before)).await {
+        match LOCK_DEADLINE.run(&lock.failure_message(), lock.take(&mut locker, fingerprints)).await {
             Ok(()) => {
-                before.all_locked = lock == Lock::Tables;
-                return under(lock, locker, conn, more, context, plain).await;
+                fingerprints.all_locked = lock == Lock::Tables;
+                return under(lock, locker, conn, extra_conns, context, read_lock).await;
             }
             Err(failure) if failure.error.is(Code::DumpLockRefused) => {
-                tracing::info!(%failure, "the source refuses a lock for the snapshot");
-                refused.push(failure.error.raw_cause.to_string());
+                tracing::info!(%failure, "the source rejected a lock for the snapshot");
+                rejections.push(failure.error.raw_cause.to_string());
             }
             Err(failure) => return Err(failure),
         }
     }
-    if goes_without && context.gtid_mode() {
-        plain.take(&context.source).await?;
+    if allows_no_lock && context.gtid_mode() {
+        read_lock.take(&context.source).await?;
         return unlocked::open(context, conn).await;
     }
-    let without = match goes_without {
-        true => format!(", and gtid_mode is {}", context.identity.variable("gtid_mode")),
+    let gtid_detail = match allows_no_lock {
+        true => format!(
+            ", and a snapshot without a lock needs GTIDs (gtid_mode is {})",
+            context.identity.variable("gtid_mode")
+        ),
         false => String::new(),
     };
-    Err(Failure::new(Code::DumpLockRefused, format!("the source can't be locked for a snapshot{without}"))
-        .scope(Scope::Upstream)
-        .cause(refused.join("; "))
-        .workaround(grants(&context.source.from.user, locks)))
+    Err(Failure::new(
+        Code::DumpLockRefused,
+        format!("cannot lock the source for a consistent snapshot{gtid_detail}"),
+    )
+    .scope(Scope::Upstream)
+    .cause(rejections.join("; "))
+    .workaround(grants(&context.source.from.user, locks)))
 }
 
-/// The statements that help; a lock of the tables is the least that does.
+/// Returns the workaround that names the smallest privilege which allows one of `locks`.
 fn grants(user: &str, locks: &[Lock]) -> String {
     let privilege = if locks == [Lock::Everything] { "RELOAD" } else { "LOCK TABLES" };
     let also = if locks.is_empty() { " and remove `--consistency none` from the task" } else { "" };
     format!(
-        "Please execute 'GRANT {privilege} ON *.* TO {user};' at the source (with the account's host, as `SELECT CURRENT_USER()` shows it){also}, then execute `resume-task`."
+        "Run `GRANT {privilege} ON *.* TO {user};` on the source (with the account's host, as `SELECT \
+         CURRENT_USER()` shows it){also}, then run `resume-task`."
     )
 }
 
-/// Where the binlog ends. A task that ends with its copy does not need to know, and its account may not be told.
+/// Returns the end of the binlog. A task without replication gets an empty position instead of an error,
+/// because it needs no position and its account may lack the privilege.
 async fn place(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocation, Failure> {
     match mysql_position(conn).await {
         Err(_) if !context.subtask.task_mode.syncs() => Ok(BinlogLocation::default()),
-        place => place,
+        result => result,
     }
 }
 
-/// The view is made while nothing of it can change, and its place is read before anything can again. Past the deadline the connection
-/// is dropped, and with it the lock.
+/// Starts the snapshot and reads its binlog position while `locker` holds the lock, then releases the lock.
+/// On a timeout the connection is dropped, which also releases the lock.
 async fn under(
     lock: Lock,
     mut locker: Conn,
     mut conn: Conn,
-    mut more: Vec<Conn>,
+    mut extra_conns: Vec<Conn>,
     context: &SubtaskContext,
-    plain: &ReadLock,
+    read_lock: &ReadLock,
 ) -> Result<Snapshot, Failure> {
     let held = async {
-        // Not before: the global lock would wait for it.
-        plain.take(&context.source).await?;
+        // The global lock would wait for this lock, so this one is acquired second.
+        read_lock.take(&context.source).await?;
         let before = place(context, &mut locker).await?;
-        try_join_all(iter::once(&mut conn).chain(&mut more).map(begin)).await?;
-        // Other tables may go on: a place behind the GTIDs has nothing of ours between them.
+        try_join_all(iter::once(&mut conn).chain(&mut extra_conns).map(begin)).await?;
+        // Writes to other tables may continue. The position may then be later than the GTID set, but no
+        // transaction between the two changes a copied table.
         let after = place(context, &mut locker).await?;
         for sql in ["COMMIT", "UNLOCK TABLES"] {
             locker
@@ -130,17 +140,18 @@ async fn under(
         }
         Ok(BinlogLocation { gtids: before.gtids, ..after })
     };
-    let at = LOCK_HELD.run("open the snapshot under the read lock", held).await?;
-    // The lock is gone; how the connection ends changes nothing.
+    let at = LOCK_HELD.run("cannot open the snapshot while the source is locked", held).await?;
+    // The lock is already released, so an error on disconnect does not matter.
     drop(locker.disconnect().await);
     let method = match lock {
         Lock::Everything => "FLUSH TABLES WITH READ LOCK while the snapshot was opened",
         Lock::Tables => "LOCK TABLES ... READ while the snapshot was opened",
     };
-    Ok(Snapshot { conn, more, at, until: None, method, before: TableFingerprints::default() })
+    Ok(Snapshot { conn, more: extra_conns, at, until: None, method, before: TableFingerprints::default() })
 }
 
 impl Lock {
+    /// Returns the lock statement as messages show it, without table names.
     fn name(self) -> &'static str {
         match self {
             Self::Everything => "FLUSH TABLES WITH READ LOCK",
@@ -148,39 +159,46 @@ impl Lock {
         }
     }
 
+    /// Returns the error message for a failure to acquire this lock.
     fn failure_message(self) -> String {
         format!("cannot execute {} on the source", self.name())
     }
 
-    fn statement(self, before: &TableFingerprints) -> String {
+    /// Builds the SQL statement that acquires this lock for the fingerprinted tables.
+    fn statement(self, fingerprints: &TableFingerprints) -> String {
         match self {
             Self::Everything => self.name().to_owned(),
             Self::Tables => {
                 let tables: Vec<String> =
-                    before.names().map(|name| format!("{} READ", name.quoted())).collect();
+                    fingerprints.names().map(|name| format!("{} READ", name.quoted())).collect();
                 format!("LOCK TABLES {}", tables.join(", "))
             }
         }
     }
 
-    async fn take(self, conn: &mut Conn, before: &TableFingerprints) -> Result<(), Failure> {
-        if self == Self::Tables && before.names().next().is_none() {
+    /// Acquires the lock on `conn`, and retries while running statements block it. A missing privilege is
+    /// reported as [`Code::DumpLockRefused`].
+    async fn take(self, conn: &mut Conn, fingerprints: &TableFingerprints) -> Result<(), Failure> {
+        if self == Self::Tables && fingerprints.names().next().is_none() {
             return Ok(());
         }
-        // Without autocommit InnoDB locks the tables too: before MySQL 5.7 the server's own lock does not wait for open transactions.
+        // With autocommit off, InnoDB locks the tables too. Before MySQL 5.7, the server's own table lock
+        // does not wait for open transactions.
         let wait = format!(
             "SET SESSION autocommit = 0, lock_wait_timeout = {LOCK_WAIT_SECONDS}, innodb_lock_wait_timeout = {LOCK_WAIT_SECONDS}, \
              wait_timeout = {LOCK_HELD_SECONDS}, net_read_timeout = {LOCK_HELD_SECONDS}, net_write_timeout = {LOCK_HELD_SECONDS}"
         );
-        conn.query_drop(wait).await.map_err(|e| source_error(&e, "bound the wait for the read lock"))?;
-        let sql = self.statement(before);
+        conn.query_drop(wait)
+            .await
+            .map_err(|e| source_error(&e, "cannot set the lock timeouts on the source"))?;
+        let sql = self.statement(fingerprints);
         for attempt in 1..=LOCK_ATTEMPTS {
             match conn.query_drop(&sql).await {
                 Ok(()) => return Ok(()),
                 Err(mysql_async::Error::Server(e)) if matches!(e.code, 1205 | 1213) => {
                     tracing::warn!(
                         attempt,
-                        "{} waits for a running statement or transaction of the source",
+                        "{} is blocked by a running statement or transaction on the source",
                         self.name()
                     );
                     tokio::time::sleep(BETWEEN_ATTEMPTS).await;
@@ -188,14 +206,14 @@ impl Lock {
                 Err(mysql_async::Error::Server(e)) if matches!(e.code, 1044 | 1045 | 1142 | 1227) => {
                     return Err(Failure::new(
                         Code::DumpLockRefused,
-                        format!("no privilege for {}", self.name()),
+                        format!("the source account lacks the privilege for {}", self.name()),
                     )
                     .scope(Scope::Upstream)
                     .cause(format!("Error {} ({}): {}", e.code, e.state, e.message)));
                 }
-                // A table has gone since they were listed.
+                // A table was dropped after the tables were listed.
                 Err(e) if is_missing_object(&e) => {
-                    return Err(before
+                    return Err(fingerprints
                         .names()
                         .next()
                         .map_or_else(|| source_error(&e, &self.failure_message()), table_changed_error));
@@ -203,11 +221,19 @@ impl Lock {
                 Err(e) => return Err(source_error(&e, &self.failure_message())),
             }
         }
-        Err(Failure::new(Code::DumpFailed, format!(
-            "{} was not granted in {LOCK_ATTEMPTS} attempts of {LOCK_WAIT_SECONDS} s: a long statement or transaction runs on the source", self.name()
-        ))
+        Err(Failure::new(
+            Code::DumpFailed,
+            format!(
+                "cannot lock the source for a snapshot: a long statement or transaction blocked {} in \
+             {LOCK_ATTEMPTS} attempts of {LOCK_WAIT_SECONDS} s",
+                self.name()
+            ),
+        )
         .scope(Scope::Upstream)
-        .workaround("Please end the long-running statement or transaction (SHOW PROCESSLIST on the source); the load is tried again by itself.")
+        .workaround(
+            "Find the long-running statement or transaction with `SHOW PROCESSLIST` on the source, and end \
+         it. The load retries automatically.",
+        )
         .next(Next::Retry))
     }
 }
@@ -220,9 +246,9 @@ mod tests {
     use super::*;
     use crate::connection::source_of;
 
-    /// A worker that freezes, or is cut off, while it holds the global read lock: the source takes it back by itself.
+    /// The source must release the global read lock if the worker that holds it is frozen or disconnected.
     #[tokio::test]
-    async fn the_source_ends_a_read_lock_that_nobody_releases() {
+    async fn the_source_releases_an_abandoned_read_lock() {
         let source = Database::start(dm_tests::Flavor::MySql, DatabaseOptions::default()).await.unwrap();
         let mut frozen = connect(&source_of(&source)).await.unwrap();
         Lock::Everything.take(&mut frozen, &TableFingerprints::default()).await.unwrap();

@@ -9,33 +9,36 @@ use mysql_async::Conn;
 use super::{Snapshot, begin, no_binlog, source_error, table_fingerprints::TableFingerprints};
 use crate::{failure::Failure, scan::QUERY_TIMEOUT};
 
-/// MariaDB: so often all connections are opened anew, until none of the source's commits has come between two of them.
+/// The maximum number of attempts to start all connections' snapshots without a commit between them.
 const TOGETHER: usize = 50;
 
-pub async fn open(mut conn: Conn, mut more: Vec<Conn>) -> Result<Snapshot, Failure> {
+/// Starts a snapshot on all connections, and retries until they report the same binlog position. If they
+/// never do, keeps only the connections that agree with `conn`.
+pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>) -> Result<Snapshot, Failure> {
     let mut positions = Vec::new();
     for _ in 0..TOGETHER {
-        let opening = iter::once(&mut conn).chain(&mut more).map(begin_mariadb);
-        positions = QUERY_TIMEOUT.run("open the snapshot", try_join_all(opening)).await?;
+        let opening = iter::once(&mut conn).chain(&mut extra_conns).map(begin_mariadb);
+        positions = QUERY_TIMEOUT.run("cannot open a snapshot on the source", try_join_all(opening)).await?;
         if positions.iter().all(|position| position == &positions[0]) {
             break;
         }
     }
     let mut others = positions.iter().skip(1);
-    more.retain(|_| others.next() == positions.first());
+    extra_conns.retain(|_| others.next() == positions.first());
     let position = positions.into_iter().next().ok_or_else(no_binlog)?;
-    let at = QUERY_TIMEOUT.run("open the snapshot", with_gtids(&mut conn, position)).await?;
+    let at =
+        QUERY_TIMEOUT.run("cannot open a snapshot on the source", with_gtids(&mut conn, position)).await?;
     let method = "MariaDB consistent snapshot, no lock";
-    Ok(Snapshot { conn, more, at, until: None, method, before: TableFingerprints::default() })
+    Ok(Snapshot { conn, more: extra_conns, at, until: None, method, before: TableFingerprints::default() })
 }
 
-/// Begins a snapshot, and gives its position.
+/// Starts a consistent snapshot on one connection, and returns its binlog position.
 async fn begin_mariadb(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
     begin(conn).await?;
     let rows: Vec<(String, String)> = conn
         .query("SHOW STATUS LIKE 'binlog_snapshot_%'")
         .await
-        .map_err(|e| source_error(&e, "read the snapshot's binlog position"))?;
+        .map_err(|e| source_error(&e, "cannot read the snapshot's binlog position from the source"))?;
     let find = |name: &str| {
         rows.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v.clone()).unwrap_or_default()
     };
@@ -44,12 +47,12 @@ async fn begin_mariadb(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
     if file.is_empty() { Err(no_binlog()) } else { Ok(BinlogPosition { file, pos }) }
 }
 
-/// MariaDB: the GTIDs before a position.
+/// Returns a MariaDB binlog position together with the GTID position that corresponds to it.
 pub async fn with_gtids(conn: &mut Conn, position: BinlogPosition) -> Result<BinlogLocation, Failure> {
     let gtids: Option<Option<String>> = conn
         .exec_first("SELECT BINLOG_GTID_POS(?, ?)", (&position.file, position.pos))
         .await
-        .map_err(|e| source_error(&e, "read the GTID position of the snapshot"))?;
+        .map_err(|e| source_error(&e, "cannot read the snapshot's GTID position from the source"))?;
     let gtids = gtids.flatten().ok_or_else(no_binlog)?;
     Ok(BinlogLocation { position, gtids })
 }

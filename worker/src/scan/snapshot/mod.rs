@@ -1,4 +1,4 @@
-//! One consistent snapshot of the source, read over several connections, and the exact binlog position it stands at.
+//! A consistent snapshot of the source on several connections, and its binlog position.
 mod locked;
 mod mariadb;
 pub mod read_lock;
@@ -25,82 +25,83 @@ use crate::{
 /// An open snapshot: every read on its connections sees the source as it was at one moment.
 pub struct Snapshot {
     pub conn: Conn,
-    /// With the same view.
+    /// Further connections with the same read view.
     pub more: Vec<Conn>,
-    /// Everything up to here is in it, and nothing after.
+    /// The snapshot contains every transaction up to this position. Unless `upper_bound` is set, it contains
+    /// no later one.
     pub at: BinlogLocation,
-    /// Where the source could not be locked: the view is between `at` and here.
+    /// Set if the position is inexact because the source could not be locked. The read view is then between
+    /// `location` and this position.
     pub until: Option<BinlogLocation>,
-    /// Told to the user in the load's progress.
+    /// The locking method, as the progress report shows it.
     pub method: &'static str,
-    /// The tables from before it was opened.
+    /// The table definitions from before the snapshot was opened.
     pub before: TableFingerprints,
 }
 
 impl Snapshot {
-    /// Opens a snapshot whose position is exact, over up to so many connections.
+    /// Opens a snapshot on up to `readers` connections.
     ///
-    /// MariaDB's own consistent snapshot reports its position without any lock and without a privilege. For MySQL see [`locked`].
-    ///
-    /// `wanted` are the tables that will be read; to those of `lock` nobody writes from the snapshot's moment on.
+    /// `wanted` selects the tables that will be read. The function acquires `lock`, so its tables do not
+    /// change after the moment of the snapshot.
     pub async fn open(
         context: &SubtaskContext,
         readers: u32,
         wanted: impl Fn(&TableName) -> Result<bool, Failure> + Send,
         lock: &ReadLock,
     ) -> Result<Self, Failure> {
-        let mut before = TableFingerprints::read(context, readers, wanted).await?;
+        let mut fingerprints = TableFingerprints::read(context, readers, wanted).await?;
         let source = &context.source;
         let conn = reader(source).await?;
-        let more = try_join_all((1..readers).map(|_| reader(source))).await?;
+        let extra_conns = try_join_all((1..readers).map(|_| reader(source))).await?;
         let opened = match context.identity.flavor {
             Flavor::MariaDb => {
                 lock.take(source).await?;
-                mariadb::open(conn, more).await?
+                mariadb::open(conn, extra_conns).await?
             }
-            Flavor::MySql => locked::open(context, conn, more, &mut before, lock).await?,
+            Flavor::MySql => locked::open(context, conn, extra_conns, &mut fingerprints, lock).await?,
         };
-        Ok(Self { before, ..opened })
+        Ok(Self { before: fingerprints, ..opened })
     }
 
-    /// For people.
+    /// Describes the locking method and the binlog position for the progress report.
     pub fn shown(&self) -> String {
         format!("{}: {}, gtid-set: {}", self.method, self.at.position.text(), self.at.gtids)
     }
 
-    /// All connections.
+    /// Returns all connections, starting with `conn`.
     pub fn conns(&mut self) -> impl Iterator<Item = &mut Conn> + Send {
         iter::once(&mut self.conn).chain(&mut self.more)
     }
 
-    /// Every connection keeps these tables' definitions as they are: one that opened a table only when its turn comes would wait
-    /// behind an ALTER that waits for another one.
+    /// Takes the metadata locks of `tables` on every connection. A connection that opened a table later would
+    /// queue behind an `ALTER TABLE` that is itself waiting for another connection of the snapshot.
     pub async fn keep(&mut self, tables: &[TableName]) -> Result<(), Failure> {
-        let keeping = self.conns().map(async |conn| {
+        let locking = self.conns().map(async |conn| {
             for table in tables {
                 lock_definition(conn, table, 0).await?;
             }
             Ok::<_, Failure>(())
         });
-        try_join_all(keeping).await.map(drop)
+        try_join_all(locking).await.map(drop)
     }
 
-    /// In the order of [`Self::conns`].
+    /// Returns the connections in the order of [`Self::conns`].
     pub fn into_conns(self) -> Vec<Conn> {
         iter::once(self.conn).chain(self.more).collect()
     }
 
-    /// Ends the snapshot.
+    /// Closes the connections of a snapshot, which releases its read view and metadata locks.
     pub async fn close(conns: Vec<Conn>) -> Result<(), Failure> {
-        let doing = "close the snapshot's connections";
-        QUERY_TIMEOUT.query(doing, try_join_all(conns.into_iter().map(Conn::disconnect))).await.map(drop)
+        let message = "cannot close the snapshot's connections to the source";
+        QUERY_TIMEOUT.query(message, try_join_all(conns.into_iter().map(Conn::disconnect))).await.map(drop)
     }
 }
 
-/// Where the source's binlog ends now.
+/// Returns the current end of the source's binlog, with its GTIDs.
 pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, Failure> {
     let mut conn = connect(&context.source).await?;
-    let asking = async {
+    let query = async {
         match context.identity.flavor {
             Flavor::MariaDb => {
                 let end = binlog_end(&mut conn).await?.ok_or_else(no_binlog)?;
@@ -109,12 +110,13 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
             Flavor::MySql => mysql_position(&mut conn).await,
         }
     };
-    let end = QUERY_TIMEOUT.run("read the end of the binlog", asking).await?;
-    // It was only read from.
+    let end = QUERY_TIMEOUT.run("cannot read the current binlog position from the source", query).await?;
+    // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(end)
 }
 
+/// Starts a transaction with a consistent snapshot.
 async fn begin(conn: &mut Conn) -> Result<(), Failure> {
     let sql = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
     conn.query_drop(sql)
@@ -122,22 +124,24 @@ async fn begin(conn: &mut Conn) -> Result<(), Failure> {
         .map_err(|e| source_error(&e, "cannot start a consistent snapshot on the source"))
 }
 
+/// Reads the end of a MySQL server's binlog, and then its `gtid_executed`. The two reads are not atomic.
 async fn mysql_position(conn: &mut Conn) -> Result<BinlogLocation, Failure> {
     let end = binlog_end(conn).await?.ok_or_else(no_binlog)?;
     let gtids: Option<String> = conn
         .query_first("SELECT @@GLOBAL.gtid_executed")
         .await
-        .map_err(|e| source_error(&e, "read gtid_executed"))?;
+        .map_err(|e| source_error(&e, "cannot read gtid_executed from the source"))?;
     Ok(BinlogLocation { gtids: gtids.unwrap_or_default().replace(['\n', '\r'], ""), ..end.at })
 }
 
-fn source_error(error: &mysql_async::Error, doing: &str) -> Failure {
-    from_mysql(error, Scope::Upstream, doing)
+/// Converts the error of a query on the source into a failure with `message`.
+fn source_error(error: &mysql_async::Error, message: &str) -> Failure {
+    from_mysql(error, Scope::Upstream, message)
 }
 
 fn no_binlog() -> Failure {
     Failure::new(Code::DumpFailed, "the source reports no binlog position for a snapshot")
         .scope(Scope::Upstream)
         .next(Next::Person)
-        .workaround("Please turn the binlog of the source on (log_bin) and resume the task.")
+        .workaround("Enable the binlog on the source (`log_bin`), then resume the task.")
 }

@@ -1,4 +1,5 @@
-//! A lock that keeps tables as they are while their rows are read: their engines have no transactions, and no snapshot does it.
+//! Blocks writes to non-transactional tables while they are read, because a snapshot does not cover such
+//! tables.
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_dial::Query as _;
@@ -21,32 +22,34 @@ use crate::{
     source::reader,
 };
 
-/// Whoever holds up the lock is waited for so long; others wait behind it.
+/// How long to wait for the lock. Other sessions queue behind the request during this time.
 const LOCK_WAIT_SECONDS: u32 = 5;
-/// The source takes the lock back from a worker that is silent for so long.
+/// The source releases the lock if the worker sends nothing for this long.
 const SILENCE_SECONDS: u32 = 60;
 const PING: Duration = Duration::from_secs(10);
 
-/// Tables to which nobody can write until their rows are read.
+/// A `LOCK TABLES ... READ` lock that is held until all its tables have been read.
 #[derive(Default)]
 pub struct ReadLock {
     tables: BTreeSet<TableName>,
     conn: tokio::sync::Mutex<Option<Conn>>,
     left: Mutex<BTreeSet<TableName>>,
-    /// Nothing is left.
+    /// Cancelled when no table remains to be read.
     read: CancellationToken,
 }
 
 impl ReadLock {
+    /// Creates a lock for `tables` without acquiring it.
     pub fn of(tables: BTreeSet<TableName>) -> Self {
         Self { left: Mutex::new(tables.clone()), tables, ..Self::default() }
     }
 
+    /// Returns whether `table` is one of the tables to lock.
     pub fn has(&self, table: &TableName) -> bool {
         self.tables.contains(table)
     }
 
-    /// From now on nobody writes to them.
+    /// Acquires the lock on a dedicated connection. Does nothing if there are no tables.
     pub async fn take(&self, source: &SourceConfig) -> Result<(), Failure> {
         if self.tables.is_empty() {
             return Ok(());
@@ -60,65 +63,68 @@ impl ReadLock {
             conn.query_drop(wait).await?;
             conn.query_drop(format!("LOCK TABLES {}", list.join(", "))).await
         };
-        let doing = "lock tables without transactions for the time of their copy";
-        QUERY_TIMEOUT.run(doing, async { locking.await.map_err(|e| refused(&e, doing)) }).await?;
+        let message = "cannot lock the non-transactional tables on the source for the copy";
+        QUERY_TIMEOUT.run(message, async { locking.await.map_err(|e| refused(&e, message)) }).await?;
         *self.conn.lock().await = Some(conn);
         Ok(())
     }
 
-    /// The lock has been there without a break: a session that was lost does not come back.
+    /// Fails unless the lock has been held without interruption. A ping proves this, because a lost session
+    /// never reconnects.
     pub async fn is_held(&self) -> Result<(), Failure> {
-        let doing = "keep the lock of tables without transactions";
+        let message = "cannot verify the lock on the source's non-transactional tables";
         let mut held = self.conn.lock().await;
-        let conn = held.as_mut().ok_or_else(|| lost("it was released"))?;
-        let asking = async { conn.ping().await.map_err(|e| lost(&e.to_string())) };
-        QUERY_TIMEOUT.run(doing, asking).await.map_err(|failure| failure.next(Next::Retry))
+        let conn = held.as_mut().ok_or_else(|| lost("the lock was already released"))?;
+        let ping = async { conn.ping().await.map_err(|e| lost(&e.to_string())) };
+        QUERY_TIMEOUT.run(message, ping).await.map_err(|failure| failure.next(Next::Retry))
     }
 
-    /// The rows of a table are read.
+    /// Records that all rows of `table` have been read. After the last table, [`Self::hold`] releases the
+    /// lock.
     pub fn is_read(&self, table: &TableName) {
-        let mut left = self.left.lock();
-        left.remove(table);
-        if left.is_empty() {
+        let mut unread = self.left.lock();
+        unread.remove(table);
+        if unread.is_empty() {
             self.read.cancel();
         }
     }
 
-    /// Nothing more will be read.
+    /// Records that reading has ended, so that [`Self::hold`] releases the lock.
     pub fn all_read(&self) {
         self.read.cancel();
     }
 
-    /// Keeps the lock until everything is read, and releases it.
+    /// Keeps the lock's session alive until all tables have been read, then releases the lock. Fails if the
+    /// lock is lost.
     pub async fn hold(&self) -> Result<(), Failure> {
         if self.tables.is_empty() {
             return Ok(());
         }
-        let begun = tokio::time::Instant::now();
+        let started_at = tokio::time::Instant::now();
         while tokio::time::timeout(PING, self.read.cancelled()).await.is_err() {
             self.is_held().await?;
         }
         self.is_held().await?;
         if let Some(conn) = self.conn.lock().await.take() {
-            // The lock goes with the session, however that ends.
+            // Closing the session releases the lock, even if the disconnect fails.
             drop(conn.disconnect().await);
         }
         info!(
             tables = self.tables.len(),
-            seconds = begun.elapsed().as_secs(),
-            "tables without transactions are read: writes to them go on"
+            seconds = started_at.elapsed().as_secs(),
+            "finished reading the non-transactional tables and released their lock"
         );
         Ok(())
     }
 }
 
-/// The source's tables without transactions.
+/// Lists the source's non-transactional tables that `wanted` selects, each with its storage engine.
 pub async fn without_transactions(
     conn: &mut Conn,
     wanted: impl Fn(&TableName) -> Result<bool, Failure>,
 ) -> Result<Vec<(TableName, String)>, Failure> {
-    let doing = "list the source's tables without transactions";
-    let listed = SCAN_TIMEOUT.query(doing, catalog::list_non_innodb_tables(conn)).await?;
+    let message = "cannot list the non-transactional tables on the source";
+    let listed = SCAN_TIMEOUT.query(message, catalog::list_non_innodb_tables(conn)).await?;
     let mut found = Vec::new();
     for (name, engine) in listed {
         if becomes_innodb(&engine) && wanted(&name)? {
@@ -128,41 +134,46 @@ pub async fn without_transactions(
     Ok(found)
 }
 
-/// A lock of all of them, for files, which nothing changes later.
+/// Returns a lock, not yet acquired, for all wanted non-transactional tables. A dump must lock all of them,
+/// because nothing corrects its files afterwards.
 pub async fn lock_of_all(
     context: &SubtaskContext,
     wanted: impl Fn(&TableName) -> Result<bool, Failure>,
 ) -> Result<ReadLock, Failure> {
     let mut conn = reader(&context.source).await?;
     let found = without_transactions(&mut conn, wanted).await?;
-    // It was only read from.
+    // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(ReadLock::of(found.into_iter().map(|(name, _)| name).collect()))
 }
 
-fn lost(why: &str) -> Failure {
+/// Returns the retryable failure for a lock that was lost before its tables were read.
+fn lost(cause: &str) -> Failure {
     Failure::new(
         Code::DumpFailed,
-        "the lock of tables without transactions was lost while they were being read",
+        "lost the lock on the source's non-transactional tables while they were being read",
     )
     .scope(Scope::Upstream)
-    .cause(why)
+    .cause(cause)
     .next(Next::Retry)
 }
 
-fn refused(error: &mysql_async::Error, doing: &str) -> Failure {
-    let mysql_async::Error::Server(e) = error else { return from_mysql(error, Scope::Upstream, doing) };
+/// Classifies an error of `LOCK TABLES`. A missing privilege needs the operator, whereas a lock wait timeout
+/// or a dropped table is retried.
+fn refused(error: &mysql_async::Error, message: &str) -> Failure {
+    let mysql_async::Error::Server(e) = error else { return from_mysql(error, Scope::Upstream, message) };
     match e.code {
-        1044 | 1045 | 1142 | 1227 => Failure::new(Code::DumpLockRefused, doing)
+        1044 | 1045 | 1142 | 1227 => Failure::new(Code::DumpLockRefused, message)
             .scope(Scope::Upstream)
             .cause(format!("Error {} ({}): {}", e.code, e.state, e.message))
             .next(Next::Person)
             .workaround(
-                "Please grant LOCK TABLES on the source to the account of the source configuration, or convert the tables to InnoDB \
-                 there (ALTER TABLE .. ENGINE=InnoDB), then resume the task.",
+                "Grant LOCK TABLES to the source account, or convert the tables with `ALTER TABLE ... \
+                 ENGINE=InnoDB` on the source. Then resume the task.",
             ),
-        // Somebody writes, or a table has gone.
-        code if code == 1205 || is_missing_object_code(code) => from_mysql(error, Scope::Upstream, doing).next(Next::Retry),
-        _ => from_mysql(error, Scope::Upstream, doing),
+        code if code == 1205 || is_missing_object_code(code) => {
+            from_mysql(error, Scope::Upstream, message).next(Next::Retry)
+        }
+        _ => from_mysql(error, Scope::Upstream, message),
     }
 }

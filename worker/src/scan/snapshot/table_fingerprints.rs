@@ -1,7 +1,8 @@
-//! Whether tables are as they were when the snapshot was opened.
+//! Detects DDL that ran while the snapshot was being opened.
 //!
-//! Their definitions can only be kept from when they are read in it. What changes between is not in the snapshot's rows as the
-//! definitions say, and comes once more from the binlog.
+//! A table's metadata lock is held only from the time the table is first read in the snapshot. DDL before
+//! that would leave a definition that does not match the snapshot's rows, and the binlog would apply the DDL
+//! a second time.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
@@ -19,46 +20,48 @@ use crate::{
     source::reader,
 };
 
-/// Definitions from before the snapshot, each as a hash.
+/// The hashes of the table definitions from before the snapshot.
 #[derive(Debug, Default)]
 pub struct TableFingerprints {
     tables: BTreeMap<TableName, u64>,
-    /// Only these were locked while it was opened: of another one it may lack what its place has.
+    /// Whether only these tables were locked while the snapshot was opened. For any other table, the snapshot
+    /// may then lack changes from before its position.
     pub all_locked: bool,
 }
 
 impl TableFingerprints {
-    /// Of the tables that `wanted` takes, over so many connections.
+    /// Hashes the definitions of the tables that `wanted` selects, on `readers` concurrent connections.
     pub async fn read(
         context: &SubtaskContext,
         readers: u32,
         wanted: impl Fn(&TableName) -> Result<bool, Failure> + Send,
     ) -> Result<Self, Failure> {
-        // Sessions alike print definitions alike.
+        // Use the same session settings as the snapshot, because they affect how definitions are printed.
         let source = &context.source;
         let mut conn = reader(source).await?;
-        let mut more = try_join_all((0..readers.max(1)).map(|_| reader(source))).await?;
+        let mut hash_conns = try_join_all((0..readers.max(1)).map(|_| reader(source))).await?;
         let mut tables: BTreeMap<TableName, u64> = BTreeMap::new();
-        // Many definitions take their time: what has come or gone meanwhile is seen the second time.
+        // Reading many definitions takes time. The second pass finds the tables that were created or dropped
+        // during the first.
         for _ in 0..2 {
-            let mut there = BTreeSet::new();
+            let mut existing = BTreeSet::new();
             for TableSize { name: source, .. } in list_tables(&mut conn).await? {
                 if wanted(&source)? {
-                    there.insert(source);
+                    existing.insert(source);
                 }
             }
-            tables.retain(|name, _| there.contains(name));
-            there.retain(|name| !tables.contains_key(name));
-            tables.extend(hashes(&mut more, there).await?);
+            tables.retain(|name, _| existing.contains(name));
+            existing.retain(|name| !tables.contains_key(name));
+            tables.extend(hashes(&mut hash_conns, existing).await?);
         }
-        for conn in more.into_iter().chain([conn]) {
-            // It was only read from.
+        for conn in hash_conns.into_iter().chain([conn]) {
+            // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
         }
         Ok(Self { tables, all_locked: false })
     }
 
-    /// No table has gone.
+    /// Fails if a fingerprinted table is missing from `listed`.
     pub fn are_in(&self, listed: &[TableSize]) -> Result<(), Failure> {
         let listed: BTreeSet<&TableName> = listed.iter().map(|l| &l.name).collect();
         self.tables
@@ -67,34 +70,35 @@ impl TableFingerprints {
             .map_or(Ok(()), |name| Err(table_changed_error(name)))
     }
 
-    /// The tables that were there.
+    /// Returns the names of the fingerprinted tables.
     pub fn names(&self) -> impl Iterator<Item = &TableName> {
         self.tables.keys()
     }
 
-    /// Whether the table was there.
+    /// Returns whether the table existed before the snapshot.
     pub fn knows(&self, name: &TableName) -> bool {
         self.tables.contains_key(name)
     }
 
-    /// If the table was there, it had this definition.
+    /// Fails if `create` differs from the table's fingerprint. A new table is accepted unless the snapshot
+    /// was opened under `LOCK TABLES`.
     pub fn has(&self, name: &TableName, create: &str) -> Result<(), Failure> {
         let same = self.tables.get(name).map_or(!self.all_locked, |before| *before == hash(create));
         if same { Ok(()) } else { Err(table_changed_error(name)) }
     }
 }
 
-/// Of those that are still there.
+/// Hashes the definitions of the tables that still exist.
 async fn hashes(conns: &mut [Conn], names: BTreeSet<TableName>) -> Result<Vec<(TableName, u64)>, Failure> {
-    let left = Mutex::new(names.into_iter());
+    let remaining = Mutex::new(names.into_iter());
     let reading = conns.iter_mut().map(async |conn| {
-        let mut read = Vec::new();
+        let mut hashed = Vec::new();
         loop {
-            let next = left.lock().next();
-            let Some(name) = next else { return Ok::<_, Failure>(read) };
+            let next = remaining.lock().next();
+            let Some(name) = next else { return Ok::<_, Failure>(hashed) };
             match show_create(conn, "TABLE", &name.quoted()).await {
-                Ok(create) => read.push((name, hash(&create))),
-                // It has just gone.
+                Ok(create) => hashed.push((name, hash(&create))),
+                // The table was just dropped.
                 Err(failure) if failure.next == Next::Retry => {}
                 Err(failure) => return Err(failure),
             }
@@ -103,6 +107,7 @@ async fn hashes(conns: &mut [Conn], names: BTreeSet<TableName>) -> Result<Vec<(T
     Ok(try_join_all(reading).await?.into_iter().flatten().collect())
 }
 
+/// Hashes a `CREATE TABLE` statement without its `AUTO_INCREMENT` counter.
 fn hash(create: &str) -> u64 {
     xxh3_64(without_counter(create).as_bytes())
 }
@@ -119,16 +124,16 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn a_snapshot_opens_only_tables_that_were_there() {
+    async fn a_snapshot_opens_only_tables_that_existed_at_its_start() {
         for flavor in [Flavor::MariaDb, Flavor::MySql] {
             let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
             source.run(&["CREATE DATABASE d", "CREATE TABLE d.early (id INT PRIMARY KEY)"]).await.unwrap();
             let mut conn = reader(&source_of(&source)).await.unwrap();
             begin(&mut conn).await.unwrap();
             source.run(&["CREATE TABLE d.late (id INT PRIMARY KEY)"]).await.unwrap();
-            for (table, there) in [("early", true), ("late", false), ("gone", false)] {
+            for (table, existed) in [("early", true), ("late", false), ("gone", false)] {
                 let opened = lock_definition(&mut conn, &TableName::new("d", table), 1).await;
-                assert_eq!(opened.is_ok(), there, "{table}");
+                assert_eq!(opened.is_ok(), existed, "{table}");
             }
         }
     }

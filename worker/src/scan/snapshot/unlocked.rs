@@ -1,8 +1,9 @@
-//! A snapshot of a MySQL source that may not be locked.
+//! Opens a snapshot on a MySQL source that cannot be locked.
 //!
-//! What is in `gtid_executed` before the snapshot is opened is in it: the server adds a transaction after its engine has
-//! committed it. What is in it is in the binlog before the end that is asked for afterwards: there the server writes it first.
-//! In between the snapshot may stand anywhere; mostly there is nothing in between.
+//! The snapshot contains everything that was in `gtid_executed` beforehand, because the server adds a GTID
+//! after the engine has committed. It contains nothing beyond the end of the binlog afterwards, because the
+//! server writes the binlog first. The snapshot may be anywhere between these two bounds, but usually they
+//! are equal.
 use dm_binlog::{BinlogLocation, Flavor, GtidSet};
 use dm_proto::error::{Code, Scope};
 use mysql_async::Conn;
@@ -16,49 +17,56 @@ use crate::{
     source::{self, logged},
 };
 
-/// So often the snapshot is opened, until nothing lies in between.
+/// The maximum number of attempts to open the snapshot. The first half insists on an exact position.
 const ATTEMPTS: usize = 20;
-pub const GRANT_LOCK_WORKAROUND: &str = "Please grant LOCK TABLES, or RELOAD, on the source to the account of the source configuration, then execute `resume-task`.";
+pub const GRANT_LOCK_WORKAROUND: &str =
+    "Grant LOCK TABLES or RELOAD to the source account, then run `resume-task`.";
 
-/// Opens it on `conn`.
+/// Opens a snapshot on `conn` without a lock. If transactions commit during every attempt, the snapshot's
+/// position is a range, which never contains DDL.
 pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, Failure> {
-    let mut asker = source::connect(&context.source).await?;
+    let mut position_conn = source::connect(&context.source).await?;
     let mut between = 0;
     for attempt in 1..=ATTEMPTS {
         let opening = async {
-            let before = mysql_position(&mut asker).await?;
+            let before = mysql_position(&mut position_conn).await?;
             begin(&mut conn).await?;
-            Ok((before, mysql_position(&mut asker).await?))
+            Ok((before, mysql_position(&mut position_conn).await?))
         };
-        let (before, after) = QUERY_TIMEOUT.run("open the snapshot", opening).await?;
-        let set = GtidSet::parse(Flavor::MySql, &before.gtids)
-            .map_err(|e| Failure::new(Code::GtidUnparseable, "the source's GTIDs").cause(e))?;
+        let (before, after) = QUERY_TIMEOUT.run("cannot open a snapshot on the source", opening).await?;
+        let set = GtidSet::parse(Flavor::MySql, &before.gtids).map_err(|e| {
+            Failure::new(Code::GtidUnparseable, "cannot parse the source's gtid_executed").cause(e)
+        })?;
         let logged = logged(&context.source, &context.identity, set, &after.position).await?;
         between = logged.transactions;
-        // A definition from one side of a DDL would not fit rows from the other.
+        // A definition from one side of a DDL statement would not match rows from the other side.
         if logged.definitions || (between > 0 && attempt < ATTEMPTS / 2) {
             continue;
         }
-        // How it ends changes nothing.
-        drop(asker.disconnect().await);
+        // The connection only read, so an error on disconnect does not matter.
+        drop(position_conn.disconnect().await);
         let exact = between == 0;
-        info!(attempt, between, "the source can't be locked: a snapshot without a lock");
+        info!(attempt, between, "opened a snapshot without a lock because the source cannot be locked");
         return Ok(Snapshot {
             conn,
             more: Vec::new(),
-            // A transaction may have come between a position and its GTIDs: with the later one nothing is behind it.
+            // A transaction may commit between reading a position and reading its GTIDs. The later position
+            // is after all of these GTIDs.
             at: BinlogLocation { gtids: before.gtids, ..after.clone() },
             until: (!exact).then(|| BinlogLocation { gtids: logged.gtids.to_string(), ..after }),
             method: match exact {
-                true => "no lock, nothing was committed meanwhile",
-                false => "no lock, the stream writes again what was committed meanwhile",
+                true => "no lock, no concurrent commits",
+                false => "no lock, concurrent commits will be replayed from the binlog",
             },
             before: TableFingerprints::default(),
         });
     }
     Err(Failure::new(
         Code::DumpLockRefused,
-        format!("tables of the source are altered all the time, and it can't be locked for a snapshot ({between} transactions in the last attempt)"),
+        format!(
+            "cannot open a consistent snapshot: the source cannot be locked, and DDL keeps running on it \
+         ({between} concurrent transactions in the last attempt)"
+        ),
     )
     .scope(Scope::Upstream)
     .next(Next::Retry)

@@ -1,4 +1,4 @@
-//! The tables that newer rules add to former ones, and what a statement of the source has to do with them.
+//! Determines which tables a change of rules adds, and whether a DDL statement affects them.
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
@@ -9,39 +9,41 @@ use crate::{
     rules::{Rules, stored::rules_of},
 };
 
-/// Two sets of rules, one after the other.
+/// A task's rules before and after a change.
 pub struct Addition {
     pub former: Rules,
     pub newer: Rules,
 }
 
-/// Whose rows or definitions a statement changes.
+/// The tables whose rows or definitions a statement changes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Changed<'s> {
-    /// Of no added table.
+    /// The statement changes no added table.
     Others,
-    /// Of added tables, and of no others that are migrated.
+    /// The statement changes added tables, and no other migrated table.
     Added,
-    /// Of this added table and of others: once the table is copied, the statement can neither be left out nor executed.
+    /// The statement changes this added table and other migrated tables. Once the added table is copied, the
+    /// statement can be neither skipped nor executed.
     Both(&'s TableName),
 }
 
 impl Addition {
-    /// From their stored texts.
-    pub fn of(former: &str, newer: &str) -> Result<Self, Failure> {
-        Ok(Self { former: rules_of(former)?, newer: rules_of(newer)? })
+    /// Parses both sets of rules from their stored texts.
+    pub fn of(previous: &str, newer: &str) -> Result<Self, Failure> {
+        Ok(Self { former: rules_of(previous)?, newer: rules_of(newer)? })
     }
 
-    /// Whether a table is added, or a database as a whole.
+    /// Returns whether the change adds this table, or this entire database.
     pub fn has(&self, name: &TableName) -> bool {
         self.newer.migrates(name) && !self.former.migrates(name)
     }
 
-    /// `now`: the rules by which the stream runs; `copied`: the added tables that the load has found.
+    /// Classifies a statement by whether it changes added tables, other migrated tables, or both. `copied`
+    /// lists the added tables that the load has found.
     pub fn changed<'s>(
         &self,
         statement: &'s [DdlStatement],
-        now: &Rules,
+        current_rules: &Rules,
         copied: impl Iterator<Item = &'s TableName> + Clone,
     ) -> Changed<'s> {
         let (mut added, mut others) = (None, false);
@@ -49,7 +51,7 @@ impl Addition {
             for name in changed_by(part) {
                 if self.has(name) {
                     added = Some(name);
-                } else if now.migrates(name) {
+                } else if current_rules.migrates(name) {
                     others = true;
                 }
                 if part.kind == DdlKind::DropDatabase {
@@ -65,7 +67,7 @@ impl Addition {
     }
 }
 
-/// The tables, or the database, whose rows or definitions a statement changes.
+/// Returns the tables, or the database, whose rows or definitions a statement changes.
 pub fn changed_by(part: &DdlStatement) -> Vec<&TableName> {
     if part.canonical().to_ascii_uppercase().contains("EXCHANGE PARTITION") {
         return part.tables.iter().collect();

@@ -1,4 +1,5 @@
-//! Which tables the part of the binlog makes that a task has still to read: of those all rows come with it.
+//! Tracks the tables that the unread part of the binlog creates. They need no load, because the binlog
+//! contains all their rows.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::{
@@ -6,22 +7,30 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-/// Told by the statements, in their order.
+/// The tables that a sequence of DDL statements creates.
 #[derive(Debug, Default)]
 pub struct CreatedTables {
     tables: BTreeSet<TableName>,
-    /// By `CREATE TABLE IF NOT EXISTS`, at this time: they may have been there before.
+    /// The tables of `CREATE TABLE IF NOT EXISTS`, which may have existed before, each with the statement's
+    /// time.
     perhaps: BTreeMap<TableName, u32>,
-    /// These are gone, or were when the part began.
+    /// The tables that are known to have been absent at some point.
     dropped: BTreeSet<TableName>,
-    /// The same for all tables of a database.
+    /// The databases that are known to have been empty at some point.
     fresh: BTreeSet<String>,
 }
 
 impl CreatedTables {
-    /// `doubt`: when it was executed, if its event does not say that it has changed anything. `had`: whether the target has all
-    /// rows of the table from before.
-    pub fn take(&mut self, part: &DdlStatement, doubt: Option<u32>, had: impl Fn(&TableName) -> bool) {
+    /// Records the next DDL statement.
+    ///
+    /// `uncertain_at` is the statement's time, if its event does not show whether it had any effect.
+    /// `is_migrated` returns whether the target already has all earlier rows of a table.
+    pub fn take(
+        &mut self,
+        part: &DdlStatement,
+        uncertain_at: Option<u32>,
+        is_migrated: impl Fn(&TableName) -> bool,
+    ) {
         let Some(name) = part.tables.first() else { return };
         match part.kind {
             DdlKind::CreateDatabase if !part.if_not_exists => {
@@ -34,7 +43,7 @@ impl CreatedTables {
             }
             DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateTableSelect => {
                 let absent = self.fresh.contains(&name.schema) || self.dropped.contains(name);
-                match doubt.filter(|_| part.if_not_exists && !absent) {
+                match uncertain_at.filter(|_| part.if_not_exists && !absent) {
                     None => {
                         self.perhaps.remove(name);
                         self.tables.insert(name.clone());
@@ -50,13 +59,13 @@ impl CreatedTables {
                 self.dropped.insert(name.clone());
             }
             _ => {
-                // When it was made can't be seen any more.
+                // After other DDL, the table's `CREATE_TIME` no longer shows when it was created.
                 self.perhaps.remove(name);
                 if let Some(new) = &part.new_name {
-                    let whole = self.tables.contains(name) || had(name);
+                    let complete = self.tables.contains(name) || is_migrated(name);
                     self.forget(name);
                     self.forget(&new.name);
-                    if whole {
+                    if complete {
                         self.tables.insert(new.name.clone());
                     }
                 }
@@ -64,18 +73,23 @@ impl CreatedTables {
         }
     }
 
+    /// Removes a table from the created and the possibly created tables.
     fn forget(&mut self, name: &TableName) {
         self.tables.remove(name);
         self.perhaps.remove(name);
     }
 
-    /// `made`: when the server says that the table was made.
-    pub fn has(&self, name: &TableName, made: Option<u64>) -> bool {
-        let since = self.perhaps.get(name).is_some_and(|at| made.is_some_and(|made| made >= u64::from(*at)));
+    /// Returns whether the recorded statements created the table. For `CREATE TABLE IF NOT EXISTS`, the
+    /// server's `create_time` decides.
+    pub fn has(&self, name: &TableName, create_time: Option<u64>) -> bool {
+        let since = self
+            .perhaps
+            .get(name)
+            .is_some_and(|at| create_time.is_some_and(|create_time| create_time >= u64::from(*at)));
         since || self.tables.contains(name)
     }
 
-    /// Whether [`Self::has`] needs that time.
+    /// Returns whether [`Self::contains`] needs the table's creation time to decide.
     pub fn may_have(&self, name: &TableName) -> bool {
         self.perhaps.contains_key(name)
     }
@@ -92,14 +106,14 @@ mod tests {
         executed(statements, Some(100))
     }
 
-    fn executed(statements: &[&str], doubt: Option<u32>) -> CreatedTables {
-        let mut made = CreatedTables::default();
+    fn executed(statements: &[&str], uncertain_at: Option<u32>) -> CreatedTables {
+        let mut created = CreatedTables::default();
         for sql in statements {
             for part in parse(sql, SqlMode::default(), "b").unwrap() {
-                made.take(&part, doubt, |name| name.schema == "a");
+                created.take(&part, uncertain_at, |name| name.schema == "a");
             }
         }
-        made
+        created
     }
 
     fn has(statements: &[&str], table: &str) -> bool {
@@ -107,11 +121,11 @@ mod tests {
     }
 
     #[test]
-    fn a_table_comes_whole_if_the_binlog_makes_it() {
+    fn a_table_created_in_the_binlog_needs_no_load() {
         assert!(has(&["CREATE TABLE t (a INT)"], "t"));
         assert!(has(&["CREATE TABLE x (a INT)", "RENAME TABLE x TO t"], "t"));
         assert!(has(&["CREATE TABLE t LIKE old"], "t"));
-        // It is at the target under its former name.
+        // The target has the table under its previous name.
         assert!(has(&["RENAME TABLE a.t TO b.t"], "t"));
         assert!(has(&["ALTER TABLE a.t RENAME TO b.t"], "t"));
         assert!(has(
@@ -122,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_was_there_before_does_not() {
+    fn a_table_that_existed_before_needs_a_load() {
         assert!(!has(&[], "t"));
         assert!(!has(&["ALTER TABLE t ADD x INT"], "t"));
         assert!(!has(&["RENAME TABLE old TO t"], "t"));
@@ -131,23 +145,23 @@ mod tests {
         assert!(!has(&["CREATE DATABASE IF NOT EXISTS b"], "t"));
     }
 
-    /// Applications do so each time they start.
+    /// Many applications run this statement at every start.
     #[test]
-    fn the_server_says_whether_create_if_not_exists_has_made_it() {
+    fn the_creation_time_decides_for_create_if_not_exists() {
         let name = TableName::new("b", "t");
-        let made_then = made(&["CREATE TABLE IF NOT EXISTS t (a INT)"]);
-        assert!(made_then.may_have(&name));
+        let created = made(&["CREATE TABLE IF NOT EXISTS t (a INT)"]);
+        assert!(created.may_have(&name));
         for (at, expected) in [(Some(99), false), (Some(100), true), (None, false)] {
-            assert_eq!(made_then.has(&name, at), expected, "{at:?}");
+            assert_eq!(created.has(&name, at), expected, "{at:?}");
         }
         let altered = made(&["CREATE TABLE IF NOT EXISTS t (a INT)", "ALTER TABLE t ADD x INT"]);
-        assert!(!altered.has(&name, Some(101)), "the server tells when it was altered");
+        assert!(!altered.has(&name, Some(101)), "the server reports the time of the ALTER TABLE");
     }
 
-    /// Newer servers say in the event that it has changed something.
+    /// Newer servers record in the event that the statement had an effect.
     #[test]
-    fn what_has_surely_been_executed_has_made_it() {
-        let made = executed(&["CREATE TABLE IF NOT EXISTS t (a INT)", "ALTER TABLE t ADD x INT"], None);
-        assert!(made.has(&TableName::new("b", "t"), None));
+    fn a_statement_with_a_known_effect_creates_the_table() {
+        let created = executed(&["CREATE TABLE IF NOT EXISTS t (a INT)", "ALTER TABLE t ADD x INT"], None);
+        assert!(created.has(&TableName::new("b", "t"), None));
     }
 }

@@ -1,8 +1,8 @@
-//! Tables that a task takes in by other rules than those by which it has run. Their rows up to now were never copied, and the stream
-//! brings only what changes: they are loaded first, or the rules are refused.
+//! Handles tables that changed rules add to an existing task. Their rows were never copied, and the binlog
+//! contains only changes, so either the tables are loaded first or the rules are rejected.
 //!
-//! No new ones are those that the part of the binlog makes which the task has still to read, or that the target has under another
-//! name.
+//! A table does not count as added if the unread part of the binlog creates it, or if the target has it under
+//! another name.
 mod addition;
 mod go_on;
 mod made;

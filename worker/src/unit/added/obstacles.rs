@@ -1,4 +1,5 @@
-//! What keeps added tables from being loaded while the task's other tables stand at an earlier position of the binlog.
+//! Finds reasons why added tables cannot be loaded while the task's other tables are at an earlier binlog
+//! position.
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -23,12 +24,14 @@ use crate::{
     transaction::text::short,
 };
 
-/// The remedy where the obstacle is in the part of the binlog that the task has still to read.
-pub const CATCH_UP: &str = "Please start the task with its former block-allow-list, wait until `query-status` says `synced`, and add the tables then.";
+/// The workaround for an obstacle in the unread part of the binlog.
+pub const CATCH_UP: &str = "Start the task with its previous block-allow-list, wait until `query-status` reports `synced`, and then \
+ add the tables.";
 
 const OCCUPANCY_TIMEOUT: QueryTimeout =
     QueryTimeout::target(Duration::from_secs(30)).with_code(Code::LoadFailed);
 
+/// A reason why the added tables cannot be loaded.
 pub struct Obstacle {
     pub why: String,
     pub remedy: Remedy,
@@ -51,13 +54,14 @@ impl Remedy {
     }
 }
 
-/// The added tables, each with its name at the target.
+/// The added tables, each with its name on the target.
 pub struct Candidates<'a> {
     pub rules: &'a Addition,
     targets: BTreeMap<TableName, TableName>,
 }
 
 impl<'a> Candidates<'a> {
+    /// Resolves the target name of each added table under the new rules.
     pub fn new(rules: &'a Addition, tables: &BTreeSet<TableName>) -> Result<Self, Failure> {
         let mut targets = BTreeMap::new();
         for name in tables {
@@ -66,7 +70,8 @@ impl<'a> Candidates<'a> {
         Ok(Self { rules, targets })
     }
 
-    /// A statement that the stream would execute over rows which were copied after it.
+    /// Returns an obstacle if replication would execute this statement on rows that were copied after it ran
+    /// on the source.
     pub fn statement(&self, statement: &[DdlStatement]) -> Option<Obstacle> {
         let merged_with = |name: &TableName| {
             let target = self.rules.former.target_of(name).ok()??;
@@ -78,32 +83,41 @@ impl<'a> Candidates<'a> {
             Changed::Added => return None,
         };
         let sql = short(&statement.iter().map(DdlStatement::canonical).collect::<Vec<_>>().join("; "));
-        let why = format!(
-            "the task has still to execute a statement that concerns {added} and tables that it had before: {sql}"
+        let reason = format!(
+            "a DDL statement that is not yet replicated affects both {added} and previously migrated \
+             tables: {sql}"
         );
-        Some(Obstacle { why, remedy: Remedy::Other(CATCH_UP.to_owned()) })
+        Some(Obstacle { why: reason, remedy: Remedy::Other(CATCH_UP.to_owned()) })
     }
 
-    /// A setting of the task under which the load would leave a table out, or the stream would write over what it has copied. `all`: the
-    /// source's tables.
-    pub fn setting(&self, subtask: &SubtaskConfig, all: &[TableName]) -> Result<Option<Obstacle>, Failure> {
+    /// Returns an obstacle if a task setting would exclude an added table from the load, or would let
+    /// replication overwrite its copied rows.
+    pub fn setting(
+        &self,
+        subtask: &SubtaskConfig,
+        source_tables: &[TableName],
+    ) -> Result<Option<Obstacle>, Failure> {
         if let Some(name) = self.targets.keys().find(|name| !self.rules.newer.copies(name)) {
             let remedy = Remedy::Other(
-                "Please name the added tables in `extra-args` of the `mydumpers` block, too.".to_owned(),
+                "Also list the added tables in `extra-args` of the `mydumpers` block.".to_owned(),
             );
-            return Ok(Some(Obstacle { why: format!("`extra-args` leaves {name} out of the copy"), remedy }));
+            return Ok(Some(Obstacle { why: format!("`extra-args` excludes {name} from the copy"), remedy }));
         }
-        let fed = self.rules.former.feeders(all.iter().filter(|_| subtask.syncer.safe_mode))?;
-        Ok(self.targets.values().find(|to| fed.iter().any(|(_, fed)| same(fed, to))).map(|to| Obstacle {
-            why: format!("in safe mode earlier changes of another shard could replace copied rows of {to}"),
-            remedy: Remedy::Other(
-                "Please take `safe-mode` out of the task until it is `synced` with the added tables."
-                    .to_owned(),
-            ),
+        let routed = self.rules.former.feeders(source_tables.iter().filter(|_| subtask.syncer.safe_mode))?;
+        Ok(self.targets.values().find(|to| routed.iter().any(|(_, routed)| same(routed, to))).map(|to| {
+            Obstacle {
+                why: format!(
+                    "in safe mode, earlier changes from another shard could replace copied rows of {to}"
+                ),
+                remedy: Remedy::Other(
+                    "Remove `safe-mode` from the task until it is `synced` with the added tables.".to_owned(),
+                ),
+            }
         }))
     }
 
-    /// A foreign key on which the target acts: an earlier change of one table would meet later rows of the other.
+    /// Returns an obstacle if the target enforces a foreign key between an added and a previously migrated
+    /// table. An earlier change of one table would then be applied against later rows of the other.
     pub async fn foreign_key(
         &self,
         source: &mut Conn,
@@ -115,51 +129,55 @@ impl<'a> Candidates<'a> {
             return Ok(None);
         }
         let keys = catalog::foreign_keys(source).await;
-        let keys =
-            keys.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the foreign keys of the source"))?;
+        let keys = keys
+            .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys from the source"))?;
         let joins = |added, other| self.targets.contains_key(added) && self.rules.former.migrates(other);
-        let mut acting = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
-        Ok(acting.find(|(a, b, _)| joins(a, b) || joins(b, a)).map(|(child, parent, _)| Obstacle {
-            why: format!("the target acts on a foreign key of {child} to {parent}, and both have to be copied at one moment"),
+        let mut enforced = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
+        Ok(enforced.find(|(a, b, _)| joins(a, b) || joins(b, a)).map(|(child, parent, _)| Obstacle {
+            why: format!("the target enforces a foreign key of {child} to {parent}, so both tables must be copied from \
+             the same snapshot"),
             remedy: Remedy::ReloadTask,
         }))
     }
 
-    /// Rows at the target that may be those of an added table from an earlier time. `all`: the source's tables; `met`: those that the task
-    /// has had once.
+    /// Returns an obstacle if the target contains rows that may be an earlier copy of an added table.
     pub async fn former_rows(
         &self,
         target: &mut Conn,
-        all: &[TableName],
+        source_tables: &[TableName],
         others: &[SubtaskConfig],
-        met: &BTreeSet<TableName>,
+        previously_migrated: &BTreeSet<TableName>,
     ) -> Result<Option<Obstacle>, Failure> {
         let others: Vec<Rules> = others.iter().map(Rules::new).collect::<Result<_, _>>()?;
-        let fed = self.rules.former.feeders(all.iter())?;
-        let mut filled = BTreeSet::new();
+        let routed = self.rules.former.feeders(source_tables.iter())?;
+        let mut non_empty = BTreeSet::new();
         for (name, to) in &self.targets {
             if target_occupancy(target, to).await? != Occupancy::HasRows {
                 continue;
             }
-            let merged =
-                fed.iter().any(|(_, fed)| same(fed, to)) || others.iter().any(|rules| rules.may_feed(to));
+            let merged = routed.iter().any(|(_, routed)| same(routed, to))
+                || others.iter().any(|rules| rules.may_feed(to));
             if !merged {
-                filled.insert(to.quoted());
-            } else if met.contains(name) || !has_key(target, to).await? {
-                let why =
-                    format!("{to} may have rows of {name} from an earlier time among those of other tables");
-                return Ok(Some(Obstacle { why, remedy: Remedy::ReloadTask }));
+                non_empty.insert(to.quoted());
+            } else if previously_migrated.contains(name) || !has_key(target, to).await? {
+                let reason = format!(
+                    "target table {to} may contain an earlier copy of {name} mixed with rows of other tables"
+                );
+                return Ok(Some(Obstacle { why: reason, remedy: Remedy::ReloadTask }));
             }
         }
-        let filled = Vec::from_iter(filled).join(", ");
-        Ok((!filled.is_empty()).then(|| Obstacle {
-            why: format!("the target has rows in {}", short(&filled)),
-            remedy: Remedy::Other(format!("If these rows are an earlier copy, please execute this at the target first: DROP TABLE {filled};")),
+        let non_empty = Vec::from_iter(non_empty).join(", ");
+        Ok((!non_empty.is_empty()).then(|| Obstacle {
+            why: format!("the target already has rows in {}", short(&non_empty)),
+            remedy: Remedy::Other(format!(
+                "If these rows are an earlier copy, first run this on the target: DROP TABLE {non_empty};"
+            )),
         }))
     }
 }
 
-/// Without one, rows that a load has left there which was given up would come a second time, unseen.
+/// Returns whether a target table has a key that identifies its rows. Without such a key, rows from an
+/// abandoned load would be duplicated silently.
 async fn has_key(target: &mut Conn, table: &TableName) -> Result<bool, Failure> {
     let message = format!("cannot read the definition of table {table} from the target");
     let create = catalog::show_create(target, "TABLE", &table.quoted()).await;
@@ -169,7 +187,7 @@ async fn has_key(target: &mut Conn, table: &TableName) -> Result<bool, Failure> 
     Ok(model.is_ok_and(|model| model.identity_key().is_some()))
 }
 
-/// Whether two names may mean one table of the target.
+/// Returns whether two names may refer to the same target table, which may be case-insensitive.
 pub fn same(a: &TableName, b: &TableName) -> bool {
     a.schema.eq_ignore_ascii_case(&b.schema) && a.table.eq_ignore_ascii_case(&b.table)
 }

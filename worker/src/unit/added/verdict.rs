@@ -1,4 +1,4 @@
-//! What becomes of rules that differ from those by which a task has run.
+//! Decides whether a task with changed rules can continue, must load tables first, or is rejected.
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -25,12 +25,13 @@ use crate::{
     source::{SourceIdentity, binlog_end},
 };
 
-/// Name of the pre-check; in `ignore-checking-items` it says that the target has the rows.
+/// The name of the pre-check. By listing it in `ignore-checking-items`, the operator confirms that the target
+/// has the rows.
 pub const ADDED_TABLES: &str = "added_tables";
-/// Tables that a message names.
+/// The maximum number of tables that a message lists.
 const MOST_NAMES: usize = 20;
 
-/// A table whose rows so far are under one name at the target, while what changes would go to another.
+/// A table whose existing rows are in one target table, while the new routes send its changes to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReroutedTable {
     source: TableName,
@@ -38,23 +39,30 @@ struct ReroutedTable {
     to: TableName,
 }
 
-/// What other rules take in.
+/// The tables that a change of rules adds or reroutes.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Added {
-    /// Never copied.
+    /// The tables that were never copied.
     tables: BTreeSet<TableName>,
     moved: Vec<ReroutedTable>,
-    /// Never copied, and gone since: the stream has to pass over their last changes, which only the record of a load tells it.
+    /// The tables that were never copied and no longer exist. Replication must skip their last changes, and
+    /// only a finished load records that.
     removed: BTreeSet<TableName>,
 }
 
 impl Added {
-    fn between(former: &Former, before: &Rules, now: &Rules, names: &[TableName]) -> Result<Self, Failure> {
+    /// Finds the tables among `names` that the new rules add, or route to another target table.
+    fn between(
+        previous: &Former,
+        old_rules: &Rules,
+        new_rules: &Rules,
+        names: &[TableName],
+    ) -> Result<Self, Failure> {
         let mut added = Self::default();
         for name in names {
-            let Some(to) = now.target_of(name)? else { continue };
-            match before.target_of(name)? {
-                None if former.certain || !former.met.contains(name) => {
+            let Some(to) = new_rules.target_of(name)? else { continue };
+            match old_rules.target_of(name)? {
+                None if previous.certain || !previous.met.contains(name) => {
                     added.tables.insert(name.clone());
                 }
                 Some(from) if !same(&from, &to) => {
@@ -67,20 +75,20 @@ impl Added {
     }
 }
 
-/// What the present rules need.
+/// The result of checking a task's changed rules.
 pub enum Verdict {
-    /// The target has, or the stream brings, all rows.
+    /// Every row is either on the target or in the unread binlog.
     GoOn,
-    /// Tables are loaded before the stream goes on; says which.
+    /// The listed tables must be loaded before replication resumes.
     Load(String),
-    /// Rows would be left out.
+    /// Rows would be missing on the target.
     Refuse(Failure),
 }
 
-/// A task that goes on, and both its ends.
+/// The inputs for checking the rules of a task that resumes from a checkpoint.
 pub struct GoesOn<'a> {
     pub subtask: &'a SubtaskConfig,
-    /// Of the task's other sources.
+    /// The subtasks of the task's other sources.
     pub others: &'a [SubtaskConfig],
     pub source: &'a SourceConfig,
     pub former: &'a Former,
@@ -88,38 +96,40 @@ pub struct GoesOn<'a> {
 }
 
 impl GoesOn<'_> {
+    /// Compares the current rules with the previous rules, and decides whether the task can continue, must
+    /// load tables first, or would miss rows. Only reads from both servers.
     pub async fn verdict(&self, source: &mut Conn, target: &mut Conn) -> Result<Verdict, Failure> {
         let Some(before) = self.former.rules.as_ref().filter(|_| !self.former.unchanged) else {
             return Ok(Verdict::GoOn);
         };
         let rules = Addition { former: rules_of(before)?, newer: Rules::new(self.subtask)? };
-        let doing = "fail to list the source's tables";
+        let message = "cannot list the tables on the source";
         let names =
-            catalog::list_base_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
+            catalog::list_base_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))?;
         let mut added = Added::between(self.former, &rules.former, &rules.newer, &names)?;
-        let loads = self.subtask.task_mode == TaskMode::All
+        let can_load = self.subtask.task_mode == TaskMode::All
             && self.former.certain
             && !self.subtask.ignore_checks.contains(ADDED_TABLES);
         let load = Verdict::Load(list(added.tables.iter()));
-        if loads && self.former.loading == Some(copy_rules_text(self.subtask)) {
+        if can_load && self.former.loading == Some(copy_rules_text(self.subtask)) {
             return Ok(load);
         }
         let identity = SourceIdentity::read(source).await?;
         let candidates = Candidates::new(&rules, &added.tables)?;
         let mut obstacle = None;
-        // A full copy has no stream that could bring them.
-        if (loads || added != Added::default()) && self.subtask.task_mode.syncs() {
+        // A `full` task does not replicate, so the binlog cannot supply the rows.
+        if (can_load || added != Added::default()) && self.subtask.task_mode.syncs() {
             obstacle = self.read_binlog(source, &identity, &candidates, &mut added).await?;
         }
         let mut missing = added.tables;
-        let mut moved = Vec::new();
+        let mut rerouted = Vec::new();
         for table in added.moved {
             if let Some(remedy) = self.left_behind(target, &table, &rules.newer, &names).await? {
-                moved.push((table, remedy));
+                rerouted.push((table, remedy));
             }
         }
-        if !loads || (missing.is_empty() && added.removed.is_empty()) {
-            return Ok(self.failure(&missing, None, &moved).map_or(Verdict::GoOn, Verdict::Refuse));
+        if !can_load || (missing.is_empty() && added.removed.is_empty()) {
+            return Ok(self.failure(&missing, None, &rerouted).map_or(Verdict::GoOn, Verdict::Refuse));
         }
         if obstacle.is_none() {
             obstacle = candidates.setting(self.subtask, &names)?;
@@ -133,11 +143,11 @@ impl GoesOn<'_> {
         if obstacle.is_none() {
             missing.clear();
         }
-        Ok(self.failure(&missing, obstacle, &moved).map_or(load, Verdict::Refuse))
+        Ok(self.failure(&missing, obstacle, &rerouted).map_or(load, Verdict::Refuse))
     }
 
-    /// Looks through what the stream has still to read: takes the tables that it makes out of `added`, and gives the first statement that
-    /// is in the way of a load.
+    /// Scans the DDL in the unread part of the binlog. Removes the tables that it creates from `added`, and
+    /// returns the first statement that prevents a load.
     async fn read_binlog(
         &self,
         source: &mut Conn,
@@ -146,18 +156,18 @@ impl GoesOn<'_> {
         added: &mut Added,
     ) -> Result<Option<Obstacle>, Failure> {
         let until = binlog_end(source).await?.unwrap_or_default().at.position;
-        let (mut made, mut created, mut obstacle) =
+        let (mut complete, mut created, mut obstacle) =
             (CreatedTables::default(), CreatedTables::default(), None);
-        let had = |name: &TableName| candidates.rules.former.migrates(name);
+        let is_migrated = |name: &TableName| candidates.rules.former.migrates(name);
         let mut removed = BTreeSet::new();
         statements_since(self.source, identity, self.executed, &until, |statement, at| {
             for part in statement {
                 let removes = matches!(part.kind, DdlKind::DropTable | DdlKind::DropDatabase)
                     || part.new_name.is_some();
-                let was_there =
-                    |name: &&TableName| removes && candidates.rules.has(name) && !made.has(name, None);
-                removed.extend(part.subject().filter(was_there).cloned());
-                made.take(part, at, had);
+                let existed =
+                    |name: &&TableName| removes && candidates.rules.has(name) && !complete.has(name, None);
+                removed.extend(part.subject().filter(existed).cloned());
+                complete.take(part, at, is_migrated);
                 created.take(part, at, |_| false);
             }
             obstacle = obstacle.take().or_else(|| candidates.statement(statement));
@@ -165,8 +175,8 @@ impl GoesOn<'_> {
         .await?;
         added.moved.retain(|table| !created.has(&table.source, None));
         for name in added.tables.clone() {
-            let at = if made.may_have(&name) { made_at(source, &name).await? } else { None };
-            if made.has(&name, at) {
+            let at = if complete.may_have(&name) { made_at(source, &name).await? } else { None };
+            if complete.has(&name, at) {
                 added.tables.remove(&name);
             }
         }
@@ -174,12 +184,13 @@ impl GoesOn<'_> {
         Ok(obstacle)
     }
 
-    /// What helps where rows of the table are still under its former name at the target.
+    /// Returns the SQL that moves a rerouted table's rows to its new target table. Returns `None` if the old
+    /// target table is empty, or if the new one exists and other tables still write to the old one.
     async fn left_behind(
         &self,
         target: &mut Conn,
         table: &ReroutedTable,
-        now: &Rules,
+        new_rules: &Rules,
         names: &[TableName],
     ) -> Result<Option<String>, Failure> {
         let (from, to) = (&table.from, &table.to);
@@ -190,80 +201,98 @@ impl GoesOn<'_> {
             let schema = TableName::schema_only(to.schema.as_str());
             return Ok(Some(format!("CREATE DATABASE IF NOT EXISTS {schema}; RENAME TABLE {from} TO {to};")));
         }
-        // Others fill it: whose rows are in it nobody can say.
+        // If other tables write to the old target table, its rows cannot be attributed.
         let shared = names.iter().any(|name| {
-            *name != table.source && now.target_of(name).is_ok_and(|to| to.is_some_and(|to| same(&to, from)))
+            *name != table.source
+                && new_rules.target_of(name).is_ok_and(|to| to.is_some_and(|to| same(&to, from)))
         });
-        let aside = TableName::new(from.schema.as_str(), format!("{}_copied", from.table));
+        let backup = TableName::new(from.schema.as_str(), format!("{}_copied", from.table));
         Ok((!shared)
-            .then(|| format!("INSERT INTO {to} SELECT * FROM {from}; RENAME TABLE {from} TO {aside};")))
+            .then(|| format!("INSERT INTO {to} SELECT * FROM {from}; RENAME TABLE {from} TO {backup};")))
     }
 
+    /// Builds the failure that lists the uncopied and the rerouted tables with their workarounds. Returns
+    /// `None` if there is nothing to report.
     fn failure(
         &self,
         tables: &BTreeSet<TableName>,
         obstacle: Option<Obstacle>,
-        moved: &[(ReroutedTable, String)],
+        rerouted: &[(ReroutedTable, String)],
     ) -> Option<Failure> {
         let (task, source) = (&self.subtask.task, &self.subtask.source_id);
-        let (mut said, mut remedies) = (Vec::new(), Vec::new());
+        let (mut problems, mut remedies) = (Vec::new(), Vec::new());
         if !tables.is_empty() {
-            said.push(format!("rows that these tables have were never copied: {}", list(tables.iter())));
+            problems.push(format!(
+                "the existing rows of these tables were never copied: {}",
+                list(tables.iter())
+            ));
         }
         let advises_reload = matches!(obstacle, Some(Obstacle { remedy: Remedy::ReloadTask, .. }));
-        if let Some(Obstacle { why, remedy }) = obstacle {
-            said.push(format!("they can't be loaded now, since {why}"));
+        if let Some(Obstacle { why: reason, remedy }) = obstacle {
+            problems.push(format!("the added tables cannot be loaded because {reason}"));
             remedies.push(remedy.into_text());
         } else if !tables.is_empty() {
             let mode = match self.subtask.task_mode {
-                TaskMode::Incremental => "`task-mode: incremental` and the place of their copy as `meta`",
+                TaskMode::Incremental => {
+                    "`task-mode: incremental` with the binlog position of their copy as `meta`"
+                }
                 TaskMode::Full => "`task-mode: full`",
                 _ => "`task-mode: all`",
             };
             remedies.push(format!(
-                "Please start this task with its former block-allow-list, and give the tables a task of their own: a file with another `name`, {mode}, and a \
-                 block-allow-list with `do-tables: [{}]`.",
+                "Start this task with its previous block-allow-list, and migrate the tables in a separate \
+                 task: use another `name`, {mode}, and a block-allow-list with `do-tables: [{}]`.",
                 entries(tables)
             ));
         }
-        if !moved.is_empty() {
-            let each = moved.iter().take(MOST_NAMES);
+        if !rerouted.is_empty() {
+            let each = rerouted.iter().take(MOST_NAMES);
             let texts: Vec<_> = each
-                .map(|(m, _)| format!("{} has its rows in {} and goes to {} now", m.source, m.from, m.to))
+                .map(|(m, _)| {
+                    format!(
+                        "the rows of {} are in {}, but the table is now routed to {}",
+                        m.source, m.from, m.to
+                    )
+                })
                 .collect();
-            said.push(format!("{}{}", texts.join("; "), more(moved.len())));
-            let sql: Vec<_> = moved.iter().take(MOST_NAMES).map(|(_, sql)| sql.as_str()).collect();
+            problems.push(format!("{}{}", texts.join("; "), more(rerouted.len())));
+            let sql: Vec<_> = rerouted.iter().take(MOST_NAMES).map(|(_, sql)| sql.as_str()).collect();
             remedies.push(format!(
-                "Please start the task with its former routes, or execute this at the target first: {}",
+                "Start the task with its previous routes, or first run this on the target: {}",
                 sql.join(" ")
             ));
         }
-        if said.is_empty() {
+        if problems.is_empty() {
             return None;
         }
         remedies.push(format!(
-            "If the target has all these rows as of the place where the task goes on, say so with `ignore-checking-items: [{ADDED_TABLES}]`."
+            "If the target already has all these rows as of the task's checkpoint, set \
+             `ignore-checking-items: [{ADDED_TABLES}]`."
         ));
         let message = format!(
-            "task {task} has run on source {source} by other rules, and its target would lack rows: {}",
-            said.join("; ")
+            "the rules of task {task} for source {source} have changed, and rows would be missing on the \
+             target: {}",
+            problems.join("; ")
         );
         let (failure, text) = (Failure::new(Code::TablesAdded, message), remedies.join(" "));
         Some(if advises_reload { failure.reload_workaround(text) } else { failure.workaround(text) })
     }
 }
 
+/// Joins the first [`MAX_LISTED_TABLES`] names for a message, and appends the number of the others.
 fn list<'n>(names: impl ExactSizeIterator<Item = &'n TableName>) -> String {
     let count = names.len();
     let names: Vec<String> = names.take(MOST_NAMES).map(ToString::to_string).collect();
     format!("{}{}", names.join(", "), more(count))
 }
 
+/// Returns " and N more" if `count` exceeds [`MAX_LISTED_TABLES`], or else an empty string.
 fn more(count: usize) -> String {
     if count > MOST_NAMES { format!(" and {} more", count - MOST_NAMES) } else { String::new() }
 }
 
-/// As a task file has them. Many tables of one database are named by it.
+/// Formats tables as `do-tables` entries of a task file. A long list is shortened to one wildcard per
+/// database.
 fn entries(tables: &BTreeSet<TableName>) -> String {
     let text = |name: &str| format!("'{}'", name.replace('\'', "''"));
     let entry =
@@ -278,7 +307,7 @@ fn entries(tables: &BTreeSet<TableName>) -> String {
     all.join(", ")
 }
 
-/// When the server says that the table was made, or last copied.
+/// Returns the Unix time at which a source table was created or last rebuilt, if the server knows it.
 async fn made_at(conn: &mut Conn, name: &TableName) -> Result<Option<u64>, Failure> {
     let message = format!("cannot read the creation time of table {name} from the source");
     catalog::table_create_time(conn, name).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))
@@ -294,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_other_rules_take_in() {
+    fn changed_rules_add_and_reroute_tables() {
         let names =
             ["a.t", "b.t", "b.u"].map(|n| n.split_once('.').unwrap()).map(|(s, t)| TableName::new(s, t));
         let route = r#"[["a",null,"m",null,[]]]"#;

@@ -1,4 +1,5 @@
-//! The folder of one dump.
+//! Writes the files of a dump into a temporary directory, and renames the directory when the dump is
+//! complete.
 use std::{
     fmt, io,
     path::{Path, PathBuf},
@@ -15,48 +16,52 @@ use crate::{
     failure::{Failure, Next},
 };
 
-/// Between the name of a dump and the epoch of whoever writes it.
+/// The text between the dump's name and the writer's epoch in the name of a temporary directory.
 const UNFINISHED: &str = ".unfinished-";
 
-/// How rows are stored as they were: bytes without conversion.
+/// Rows are written as the source stores them, without conversion.
 const ROWS: &str = "binary";
-/// What the source prints a definition in.
+/// The character set in which the source prints definitions.
 const DEFINITIONS: &str = "utf8mb4";
 
-/// What a file begins with: a session that stores times in UTC, and zero as a value of AUTO_INCREMENT.
-fn header(names: &str) -> String {
+/// Returns the statements at the start of each file. They set the character set and UTC, disable foreign key
+/// checks, and allow 0 in an `AUTO_INCREMENT` column.
+fn header(charset: &str) -> String {
     format!(
-        "/*!40101 SET NAMES {names}*/;\n/*!40014 SET FOREIGN_KEY_CHECKS=0*/;\n\
+        "/*!40101 SET NAMES {charset}*/;\n/*!40014 SET FOREIGN_KEY_CHECKS=0*/;\n\
          /*!40101 SET SQL_MODE='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'*/;\n/*!40103 SET TIME_ZONE='+00:00' */;\n"
     )
 }
 
-/// The folder of one dump, see [`folder_of`].
+/// A dump that is being written to [`dump_directory`].
 pub struct DumpWriter {
-    /// The name that a whole dump has.
+    /// The directory of the complete dump.
     path: PathBuf,
-    /// Where this one is written: a former owner of the source that still writes has another.
+    /// The temporary directory. It includes the epoch, because the source's previous worker may still be
+    /// writing.
     draft: PathBuf,
 }
 
 impl DumpWriter {
-    /// Makes it, and removes a former dump and what earlier attempts have left. Anything else is not ours to remove.
+    /// Creates the temporary directory, and removes the previous dump and the remains of earlier attempts.
+    /// Fails rather than remove files that are not part of a dump.
     pub async fn prepare(context: &SubtaskContext) -> Result<Self, Failure> {
         let path = folder_of(context);
         check_format(&path).await?;
-        let draft = PathBuf::from(format!("{}{UNFINISHED}{}", path.display(), context.epoch));
-        for former in former_drafts(&path, context.epoch).await? {
-            remove(&former).await?;
+        let temporary_path = PathBuf::from(format!("{}{UNFINISHED}{}", path.display(), context.epoch));
+        for stale in former_drafts(&path, context.epoch).await? {
+            remove(&stale).await?;
         }
         remove(&path).await?;
-        remove(&draft).await?;
+        remove(&temporary_path).await?;
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
-        builder.create(&draft).await.map_err(|e| not_written(&draft, &e))?;
-        Ok(Self { path, draft })
+        builder.create(&temporary_path).await.map_err(|e| not_written(&temporary_path, &e))?;
+        Ok(Self { path, draft: temporary_path })
     }
 
-    /// `<schema>-schema-create.sql`, or `<schema>.<table>-schema.sql`.
+    /// Writes a database's definition to `<schema>-schema-create.sql`, or a table's to
+    /// `<schema>.<table>-schema.sql`.
     pub async fn write_definition(
         &self,
         schema: &str,
@@ -74,7 +79,7 @@ impl DumpWriter {
         self.write_file(&name, &format!("{}{text};\n", header(DEFINITIONS))).await
     }
 
-    /// An empty file for rows; `number` counts a table's files.
+    /// Creates a table's data file with the sequence number `number`, and writes its header.
     pub async fn data_file(&self, schema: &str, table: &str, number: u64) -> Result<DataFile, Failure> {
         let path = self.draft.join(format!("{}.{}.{number:013}.sql", file_name(schema), file_name(table)));
         let file = fs::File::create(&path).await.map_err(|e| not_written(&path, &e))?;
@@ -83,7 +88,8 @@ impl DumpWriter {
         Ok(file)
     }
 
-    /// Everything is in: `metadata` says where the snapshot stands, and the folder gets its name.
+    /// Writes the snapshot's position to `metadata`, durably renames the directory to its final name, and
+    /// returns that path.
     pub async fn finish(self, started: &str, at: &BinlogLocation) -> Result<PathBuf, Failure> {
         let text = format!(
             "Started dump at: {started}\nSHOW MASTER STATUS:\n\tLog: {}\n\tPos: {}\n\tGTID:{}\n\nFinished dump at: {}\n",
@@ -93,17 +99,18 @@ impl DumpWriter {
             now()
         );
         self.write_file(METADATA, &text).await?;
-        let named = async {
+        let renaming = async {
             fs::File::open(&self.draft).await?.sync_all().await?;
-            // Refused where another owner of the source has finished meanwhile.
+            // The rename fails if another worker has finished a dump of this source in the meantime.
             fs::rename(&self.draft, &self.path).await?;
-            // The masters are about to remember that it is done.
+            // Make the rename durable before the masters record that the dump has finished.
             fs::File::open(parent(&self.path)).await?.sync_all().await
         };
-        named.await.map_err(|e| not_written(&self.path, &e))?;
+        renaming.await.map_err(|e| not_written(&self.path, &e))?;
         Ok(self.path)
     }
 
+    /// Writes a file into the temporary directory and syncs it to disk.
     async fn write_file(&self, name: &str, text: &str) -> Result<(), Failure> {
         let path = self.draft.join(name);
         let file = fs::File::create(&path).await.map_err(|e| not_written(&path, &e))?;
@@ -119,11 +126,11 @@ impl fmt::Display for DumpWriter {
     }
 }
 
-/// One file of rows.
+/// An open file of a dump.
 pub struct DataFile {
     path: PathBuf,
     file: fs::File,
-    /// Its length.
+    /// The number of bytes written so far.
     pub bytes: u64,
 }
 
@@ -134,7 +141,7 @@ impl DataFile {
         Ok(())
     }
 
-    /// It is on the disk.
+    /// Syncs the file to disk and closes it.
     pub async fn close(mut self) -> Result<(), Failure> {
         let synced = match self.file.flush().await {
             Ok(()) => self.file.sync_all().await,
@@ -144,26 +151,27 @@ impl DataFile {
     }
 }
 
+/// Returns the parent directory of `path`, or `.` for a bare name.
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Folders of attempts with a lower epoch than this one.
+/// Lists the temporary directories that attempts with a lower epoch have left for this dump.
 async fn former_drafts(path: &Path, epoch: u64) -> Result<Vec<PathBuf>, Failure> {
-    let ours =
+    let prefix =
         path.file_name().map(|name| format!("{}{UNFINISHED}", name.to_string_lossy())).unwrap_or_default();
-    let mut former = Vec::new();
+    let mut stale = Vec::new();
     for entry in entries(parent(path)).await? {
         let name = entry.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        let of = name.strip_prefix(&ours).and_then(|epoch| epoch.parse::<u64>().ok());
-        if of.is_some_and(|of| of < epoch) {
-            former.push(entry);
+        let writer_epoch = name.strip_prefix(&prefix).and_then(|epoch| epoch.parse::<u64>().ok());
+        if writer_epoch.is_some_and(|writer_epoch| writer_epoch < epoch) {
+            stale.push(entry);
         }
     }
-    Ok(former)
+    Ok(stale)
 }
 
-/// What is in a folder; nothing if it is not there.
+/// Lists the entries of a directory. A missing directory counts as empty.
 async fn entries(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     let reading = async {
         let mut entries = fs::read_dir(path).await?;
@@ -180,44 +188,47 @@ async fn entries(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     }
 }
 
-/// Removes the folder of a dump, or nothing where somebody else's file is in it.
-async fn remove(folder: &Path) -> Result<(), Failure> {
-    let files = entries(folder).await?;
-    let ours = |path: &&PathBuf| path.ends_with(METADATA) || path.extension().is_some_and(|e| e == "sql");
-    if let Some(stranger) = files.iter().find(|path| !ours(path)) {
-        let (stranger, folder) = (stranger.display(), folder.display());
+/// Removes a dump directory. Fails without removing anything if it contains a file that is not part of a
+/// dump.
+async fn remove(directory: &Path) -> Result<(), Failure> {
+    let files = entries(directory).await?;
+    let is_dump_file =
+        |path: &&PathBuf| path.ends_with(METADATA) || path.extension().is_some_and(|e| e == "sql");
+    if let Some(foreign_file) = files.iter().find(|path| !is_dump_file(path)) {
+        let (foreign_file, directory) = (foreign_file.display(), directory.display());
         return Err(Failure::new(
             Code::DumpFailed,
-            format!(
-                "{stranger} is in the way: no dump has written it, and {folder} has to be the dump's own"
-            ),
+            format!("cannot replace the dump directory {directory}: {foreign_file} is not a dump file"),
         )
         .next(Next::Person)
         .workaround(
-            "Please move it away, or set another `dir` in the task's `loaders`, and resume the task.",
+            "Move the file away, or set another `dir` in the task's `loaders`. Then resume the task.",
         ));
     }
-    match fs::remove_dir_all(folder).await {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(not_written(folder, &e)),
+    match fs::remove_dir_all(directory).await {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(not_written(directory, &e)),
         _ => Ok(()),
     }
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Code::DumpFailed, format!("fail to read {}", path.display())).cause(error).next(Next::Person)
+    Failure::new(Code::DumpFailed, format!("cannot read directory {} for the dump", path.display()))
+        .cause(error)
+        .next(Next::Person)
 }
 
-/// The time in UTC, as `metadata` has it.
+/// Returns the current UTC time in the format of the `metadata` file.
 pub fn now() -> String {
     Utc::now().format("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-/// What could not be written where; a person has to look at the disk.
-pub fn not_written(path: &std::path::Path, error: &std::io::Error) -> Failure {
-    Failure::new(Code::DumpFailed, format!("fail to write the dump file {}", path.display()))
+/// Returns the failure for a dump file that cannot be written. It is not retried automatically.
+fn not_written(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(Code::DumpFailed, format!("cannot write dump file {}", path.display()))
         .cause(error)
         .next(Next::Person)
         .workaround(
-            "Please make room there, or set another `dir` in the task's `loaders`, and resume the task.",
+            "Free disk space on the worker, or set another `dir` in the task's `loaders`. Then resume the \
+             task.",
         )
 }

@@ -1,7 +1,7 @@
-//! The dump unit: writes the tables into files, as one consistent snapshot of the source sees them.
+//! The dump unit: writes the source's tables to files from one consistent snapshot.
 //!
-//! Names and form of the files are those that mydumper, myloader and DM know; nothing is written to the target. They are
-//! written into a folder of this attempt, which gets its name when everything is in: what has that name is whole.
+//! The files have the names and the format that mydumper, myloader and DM use. Nothing is written to the
+//! target. The directory gets its final name last, so a directory with that name is always complete.
 mod directory;
 mod table;
 
@@ -39,7 +39,8 @@ struct DumpTable {
     rows_estimate: u64,
 }
 
-/// Dumps the source's tables. A dump that was cut begins anew: its snapshot is gone.
+/// Dumps the source's tables and reports the progress. An interrupted dump starts from scratch, because its
+/// snapshot is gone.
 pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
     context.status.set_stage(Stage::Running);
     context.status.set_failure(None);
@@ -60,45 +61,50 @@ pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
     end
 }
 
+/// Opens a snapshot, and writes all definitions and rows to the dump directory.
 async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Failure> {
-    let folder = DumpWriter::prepare(context).await?;
+    let output = DumpWriter::prepare(context).await?;
     let rules = Rules::new(&context.subtask)?;
     let flavor = context.identity.flavor;
     let wanted = |name: &TableName| Ok(rules.copies(name));
     let lock = lock_of_all(context, wanted).await?;
     let mut snapshot = Snapshot::open(context, 1, wanted, &lock).await?;
     if snapshot.until.is_some() {
-        let message = "the source can't be locked, and writes all the time: files need a snapshot with an exact position";
-        return Err(Failure::new(Code::DumpLockRefused, message).scope(Scope::Upstream).next(Next::Person).workaround(
-            "Please grant RELOAD (or FLUSH_TABLES) on the source to the account of the source configuration, then execute `resume-task`.",
-        ));
+        let message = "cannot get an exact binlog position for the dump: the source cannot be locked, and is being \
+         written to continuously";
+        return Err(Failure::new(Code::DumpLockRefused, message)
+            .scope(Scope::Upstream)
+            .next(Next::Person)
+            .workaround("Grant RELOAD (or FLUSH_TABLES) to the source account, then run `resume-task`."));
     }
     let started = directory::now();
     let at = snapshot.at.clone();
-    info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %folder, "snapshot opened for a dump");
+    info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %output, "snapshot opened for a dump");
     progress.set_snapshot(snapshot.shown());
     let mut plan = plan(&mut snapshot, &rules).await?;
     plan.tables.sort_by_key(|table| !lock.has(&table.source));
     for database in plan.databases.iter() {
-        folder.write_definition(&database.source, None, &database.create).await?;
+        output.write_definition(&database.source, None, &database.create).await?;
     }
     for table in &plan.tables {
         table.definition.check_creatable(&table.source, &table.source).map_err(|failure| {
-            failure.workaround("Please store each member in one row on the source, or exclude the table. Then resume the task.")
+            failure.workaround(
+                "Store each member in one row on the source, or exclude the table. Then resume the task.",
+            )
         })?;
     }
-    let shown: Vec<usize> = plan
+    let progress_indexes: Vec<usize> = plan
         .tables
         .iter()
         .map(|t| progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate))
         .collect();
     let writing = async {
-        for (table, index) in plan.tables.iter().zip(shown) {
-            folder
+        for (table, index) in plan.tables.iter().zip(progress_indexes) {
+            output
                 .write_definition(&table.source.schema, Some(&table.source.table), &table.definition.create)
                 .await?;
             progress.begin(index);
-            TableDump::new(context, &folder, &table.source, &table.definition.model, rules.condition())?
+            TableDump::new(context, &output, &table.source, &table.definition.model, rules.condition())?
                 .write(&mut snapshot.conn, flavor, progress, index)
                 .await?;
             progress.read_whole(index);
@@ -109,21 +115,21 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
     };
     tokio::try_join!(writing, lock.hold())?;
     Snapshot::close(snapshot.into_conns()).await?;
-    let folder = folder.finish(&started, &at).await?;
-    info!(tables = plan.tables.len(), folder = %folder.display(), "dump finished");
+    let output = output.finish(&started, &at).await?;
+    info!(tables = plan.tables.len(), folder = %output.display(), "dump finished");
     Ok(())
 }
 
-/// All tables that are to be copied, under their own names: routes are for whoever loads the files, and the
-/// tables of online schema changes are tables like any other here.
+/// Reads the definitions of all databases and tables to dump. They keep their source names, because routes
+/// apply when the dump is loaded. Tables of online schema change tools are dumped like any other.
 async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
     let mut plan = DumpPlan::default();
-    let (conn, before) = (&mut snapshot.conn, &snapshot.before);
+    let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.before);
     let all = list_tables(conn).await?;
-    before.are_in(&all)?;
+    fingerprints.are_in(&all)?;
     for TableSize { name, rows, .. } in all {
         if rules.copies(&name) {
-            let definition = TableDefinition::read(conn, before, &name).await?;
+            let definition = TableDefinition::read(conn, fingerprints, &name).await?;
             // Reject ambiguous routes, as a load does.
             rules.extracted(&name)?;
             plan.databases.read_if_missing(conn, &name.schema, &name.schema).await?;
@@ -132,11 +138,13 @@ async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failur
     }
     if plan.tables.is_empty() {
         let message =
-            "no table of the source passes the block-allow-list and `extra-args`: there is nothing to dump";
+            "there is nothing to dump: no source table matches the block-allow-list and `extra-args`";
         return Err(Failure::new(Code::DumpFailed, message)
             .scope(Scope::Upstream)
             .next(Next::Person)
-            .workaround("Please check the patterns of the task's block-allow-list, and of `extra-args` in its `mydumpers`."));
+            .workaround(
+                "Check the patterns in the task's block-allow-list, and in `extra-args` of its `mydumpers`.",
+            ));
     }
     let migrated = |schema: &str| rules.databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
     let own_name = |schema: &str| Ok(migrated(schema)?.then(|| schema.to_owned()).into_iter().collect());

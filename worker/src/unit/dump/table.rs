@@ -1,4 +1,4 @@
-//! One table's rows, as INSERT statements in files.
+//! Writes one table's rows to files as `INSERT` statements.
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{LoadWriter, TableModel, TableName};
@@ -11,16 +11,16 @@ use crate::{
     scan::{Progress, RowQuery, RowReader, text_values},
 };
 
-/// Writes a table.
+/// The writer of one table's data files.
 pub struct TableDump<'a> {
     folder: &'a DumpWriter,
     source: &'a TableName,
     writer: LoadWriter,
-    /// What holds for the rows that are wanted.
+    /// The SQL condition that selects the rows to dump.
     condition: Option<String>,
-    /// A file that is longer gets no more statements.
+    /// The size at which a new file is started.
     file_bytes: u64,
-    /// A statement that is longer gets no more rows.
+    /// The size at which a new statement is started.
     statement_bytes: usize,
     file: Option<DataFile>,
     files: u64,
@@ -30,20 +30,22 @@ pub struct TableDump<'a> {
 }
 
 impl<'a> TableDump<'a> {
+    /// Creates a writer for the rows that match `condition`. Fails if the table's columns cannot be written
+    /// as SQL.
     pub fn new(
         context: &SubtaskContext,
-        folder: &'a DumpWriter,
+        output: &'a DumpWriter,
         source: &'a TableName,
         model: &TableModel,
         condition: Option<String>,
     ) -> Result<Self, Failure> {
-        // The database is that into which the file is loaded.
+        // Omit the database name, so that the file can be loaded into any database.
         let mut target = model.clone();
         target.name = TableName::new("", &source.table);
         let writer = LoadWriter::new(model, &target).map_err(|e| unwritable(source, &e))?;
         let settings = &context.subtask.mydumper;
         Ok(Self {
-            folder,
+            folder: output,
             source,
             writer,
             condition,
@@ -57,7 +59,8 @@ impl<'a> TableDump<'a> {
         })
     }
 
-    /// Reads all rows from the snapshot's connection.
+    /// Reads the table's rows on a snapshot connection and writes them to files. `index` identifies the table
+    /// in `progress`.
     pub async fn write(
         mut self,
         conn: &mut Conn,
@@ -97,6 +100,8 @@ impl<'a> TableDump<'a> {
         }
     }
 
+    /// Appends the buffered `INSERT` statement to the current file, or to a new file if the current one is
+    /// full.
     async fn end_statement(&mut self, progress: &Progress, index: usize) -> Result<(), Failure> {
         if self.rows == 0 {
             return Ok(());
@@ -119,10 +124,11 @@ impl<'a> TableDump<'a> {
     }
 }
 
+/// Returns the failure for a table or value that cannot be written as SQL.
 fn unwritable(table: &TableName, error: &dm_schema::WriteError) -> Failure {
-    Failure::new(Code::DumpFailed, format!("{table} can't be dumped"))
+    Failure::new(Code::DumpFailed, format!("cannot dump table {table}"))
         .scope(Scope::Upstream)
         .cause(error)
         .next(Next::Person)
-        .workaround("Please exclude the table with block-allow-list, or mend the value at the source.")
+        .workaround("Exclude the table with block-allow-list, or fix the value on the source.")
 }

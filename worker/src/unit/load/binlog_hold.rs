@@ -1,4 +1,4 @@
-//! Keeps the source from purging the binlogs since the snapshot, which the stream will need.
+//! Prevents the source from purging the binlog that replication will need after the load.
 use std::time::{Duration, Instant};
 
 use dm_dial::Query as _;
@@ -15,49 +15,55 @@ use crate::{
     status::NeededBinlog,
 };
 
-/// The source runs ahead of a reader by what the sockets hold; so much of the binlog before the snapshot is asked for too.
+/// How far before the needed file the hold starts. The source sends ahead of a reader by the size of the
+/// socket buffers.
 const AHEAD: u64 = 8 << 20;
 
-/// A stream that nobody reads: while the source sends a file, it purges neither it nor a later one.
+/// A binlog connection that is never read. While the source is sending a file, it purges neither that file
+/// nor a later one.
 pub struct BinlogHold {
     stream: Option<BinlogClient>,
-    /// When the source may purge what was logged when the load began, were it not for the stream; `None`: never.
+    /// When the source could purge the binlog from the start of the load if it were not held. `None` means
+    /// never.
     pub expires: Option<Instant>,
 }
 
 impl BinlogHold {
-    /// From the position of the first snapshot on. The load goes on without it: should the binlogs be purged, it stops and says so.
+    /// Holds the binlog from `since` onwards. An error is only logged: if the binlog is then purged, the load
+    /// detects that and stops.
     pub async fn open(context: &SubtaskContext, since: &ServerLocation) -> Self {
         let mut hold = Self { stream: None, expires: None };
-        // Without a stream nobody will need them.
+        // A position of another server cannot be held, and a task without replication needs no binlog.
         if since.server != context.identity.text() || !context.subtask.task_mode.syncs() {
             return hold;
         }
         if let Err(failure) = hold.begin(context, since).await {
-            warn!(file = %since.at.position.file, %failure, "the source can't be kept from purging its binlogs while the load runs");
+            warn!(file = %since.at.position.file, %failure, "cannot prevent the source from purging its binlog during the load");
         }
         hold
     }
 
+    /// Opens the binlog connection, and publishes the oldest binlog file that the subtask needs.
     async fn begin(&mut self, context: &SubtaskContext, since: &ServerLocation) -> Result<(), Failure> {
         let message = "cannot list the binlog files on the source";
-        let asking = async {
+        let query = async {
             let mut conn = source::connect(&context.source).await?;
             let found = first_file(&mut conn, &since.at.position.file).await;
-            // It was only read from.
+            // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
             found.map_err(|e| from_mysql(&e, Scope::Upstream, message))
         };
-        let (file, keeps) = QUERY_TIMEOUT.run(message, asking).await?;
-        self.expires = keeps.and_then(|time| Instant::now().checked_add(time));
+        let (file, retention) = QUERY_TIMEOUT.run(message, query).await?;
+        self.expires = retention.and_then(|time| Instant::now().checked_add(time));
         self.stream = Some(hold_binlog(&context.source, &context.identity, &file).await?);
-        // The stream that follows the load begins no earlier.
+        // Replication after the load starts no earlier than this file.
         let at = StartAt::file(&file);
         context.status.set_needed_binlog(NeededBinlog::From { server: since.server.clone(), at });
         Ok(())
     }
 
-    /// Ends it; the stream begins within moments, or nobody needs the binlogs.
+    /// Releases the hold. Call this when replication is about to start, or when the binlog is no longer
+    /// needed.
     pub async fn close(self) {
         if let Some(stream) = self.stream {
             stream.close().await;
@@ -65,21 +71,23 @@ impl BinlogHold {
     }
 }
 
-/// The file from which to begin, and how long the source keeps a file after its end.
+/// Returns the file at which to start the hold for the file `since`, and the source's binlog retention
+/// period.
 async fn first_file(conn: &mut Conn, since: &str) -> mysql_async::Result<(String, Option<Duration>)> {
     let seconds: Option<f64> =
         conn.query_first("SELECT @@GLOBAL.binlog_expire_logs_seconds").await.or_else(|e| {
-            // Older servers count days, under another name.
+            // Older servers lack this variable, and set the retention in days.
             if matches!(&e, mysql_async::Error::Server(e) if e.code == 1193) { Ok(None) } else { Err(e) }
         })?;
     let files: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
     let files: Vec<(String, u64)> =
         files.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect();
-    let keeps = seconds.filter(|s| *s > 0.0).map(Duration::from_secs_f64);
-    Ok((far_enough(&files, since).to_owned(), keeps))
+    let retention = seconds.filter(|s| *s > 0.0).map(Duration::from_secs_f64);
+    Ok((far_enough(&files, since).to_owned(), retention))
 }
 
-/// The last file with enough bytes between its beginning and that of the one that is needed.
+/// Returns the latest file that starts at least [`SOCKET_BUFFER_BYTES`] before the file `since`, or else the
+/// oldest file.
 fn far_enough<'f>(files: &'f [(String, u64)], since: &'f str) -> &'f str {
     let before = files.iter().position(|(name, _)| name == since).unwrap_or(0);
     let mut bytes = 0;
@@ -96,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_begins_as_far_back_as_sockets_hold() {
+    fn the_hold_starts_a_socket_buffer_before_the_needed_file() {
         let files = [("b.1", 9 << 20), ("b.2", 5 << 20), ("b.3", 4 << 20), ("b.4", 1), ("b.5", 9)]
             .map(|(name, size): (&str, u64)| (name.to_owned(), size));
         assert_eq!(far_enough(&files, "b.5"), "b.2");

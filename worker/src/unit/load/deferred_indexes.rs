@@ -1,5 +1,5 @@
-//! Plain keys of the tables that the load makes come after their rows: sorted at once they cost the target less than row by
-//! row, and far less where a table is larger than its memory.
+//! Defers the secondary indexes of new tables until their rows are loaded. A sorted index build costs the
+//! target less than row-by-row maintenance, and far less if the table is larger than its memory.
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     iter,
@@ -26,67 +26,71 @@ use crate::{
     translation::{self, SESSION, rename},
 };
 
-/// For fewer rows the ALTER TABLE costs more than it saves.
+/// For a smaller table, the `ALTER TABLE` costs more than it saves.
 const LEAST_ROWS: u64 = 2000;
-/// Tables that are ready share one record, and so its round trips, up to so many rows: the keys of more take longer than those.
+/// Tables that are ready share one DDL record and its round trips, up to this many rows. Beyond that, the
+/// index build takes longer than the round trips.
 const TOGETHER_ROWS: u64 = 500_000;
 const TOGETHER: usize = 20;
 
-/// A table of which every row has been handed to the target's queue.
+/// A table whose rows have all been queued for the target.
 pub struct CopiedTable {
     pub source: TableName,
-    /// In the progress; its batches carry it as their table.
+    /// The table's index in the progress, with which its batches are tagged.
     pub index: usize,
-    /// About.
     pub rows: u64,
 }
 
-/// Notes whose keys can come later: of tables that the load makes, where nobody else writes, and to which nobody refers.
+/// Marks in the manifest the tables whose secondary indexes are deferred. Such a table is not small, is
+/// created by the load, has no other writer, and is not part of any foreign key.
 pub async fn postpone(
     context: &SubtaskContext,
     plan: &LoadPlan,
-    note: &mut LoadManifest,
+    manifest: &mut LoadManifest,
 ) -> Result<(), Failure> {
-    for (noted, table) in note.tables.iter_mut().zip(&plan.tables).filter(|(t, _)| t.made && t.may_empty) {
+    for (entry, table) in manifest.tables.iter_mut().zip(&plan.tables).filter(|(t, _)| t.made && t.may_empty)
+    {
         let (model, small) = (table.model(), table.chunks.len() <= 1 && table.rows_estimate < LEAST_ROWS);
-        noted.keys_later =
+        entry.keys_later =
             !small && model.foreign_keys.is_empty() && model.keys.iter().any(|key| can_wait(key, model));
     }
-    if !note.tables.iter().any(|t| t.keys_later) {
+    if !manifest.tables.iter().any(|t| t.keys_later) {
         return Ok(());
     }
     let mut parents = BTreeSet::new();
-    for noted in note.tables.iter().filter(|t| t.create.contains("FOREIGN KEY")) {
-        for key in parse_definition(&noted.create, &noted.source())?.foreign_keys {
+    for entry in manifest.tables.iter().filter(|t| t.create.contains("FOREIGN KEY")) {
+        for key in parse_definition(&entry.create, &entry.source())?.foreign_keys {
             parents
-                .insert(TableName::new(key.parent_schema.unwrap_or(noted.schema.clone()), key.parent_table));
+                .insert(TableName::new(key.parent_schema.unwrap_or(entry.schema.clone()), key.parent_table));
         }
     }
-    // A child may be there already, and wait for its parent.
-    let there = TargetDefinitions::new(context).foreign_keys().await?;
-    let there: BTreeSet<TableName> = there.into_iter().map(|(_, parent, _)| parent).collect();
-    for noted in &mut note.tables {
-        noted.keys_later &= !parents.contains(&noted.source()) && !there.contains(&noted.target());
+    // The target may already have a child table that references a table which does not exist yet.
+    let target_parents = TargetDefinitions::new(context).foreign_keys().await?;
+    let target_parents: BTreeSet<TableName> =
+        target_parents.into_iter().map(|(_, parent, _)| parent).collect();
+    for entry in &mut manifest.tables {
+        entry.keys_later &= !parents.contains(&entry.source()) && !target_parents.contains(&entry.target());
     }
     Ok(())
 }
 
-/// Its absence only makes reading slower.
+/// Returns whether an index can be added later, because its absence only slows down reads.
 fn can_wait(key: &Key, model: &TableModel) -> bool {
     let first = key.parts.first().and_then(|part| part.column.as_ref());
-    // The server wants a key for it.
-    let counts = first.and_then(|name| model.column(name)).is_some_and(|column| column.auto_increment);
-    !key.unique && !key.special && !counts
+    // The server requires an index on an AUTO_INCREMENT column.
+    let is_auto_increment =
+        first.and_then(|name| model.column(name)).is_some_and(|column| column.auto_increment);
+    !key.unique && !key.special && !is_auto_increment
 }
 
-/// The line of a definition, as a server prints it, that has one of these keys; gives its name.
+/// Returns the name of the deferrable index that a line of `SHOW CREATE TABLE` defines, if any.
 fn late<'m>(line: &str, model: &'m TableModel) -> Option<&'m str> {
     let key = line.strip_prefix("  KEY ")?;
-    let is = |k: &&Key| key.starts_with(&(quote_identifier(&k.name) + " "));
-    model.keys.iter().filter(|k| can_wait(k, model)).find(is).map(|k| k.name.as_str())
+    let matches_line = |k: &&Key| key.starts_with(&(quote_identifier(&k.name) + " "));
+    model.keys.iter().filter(|k| can_wait(k, model)).find(matches_line).map(|k| k.name.as_str())
 }
 
-/// The definition, as a server prints it, without the keys that can wait.
+/// Removes the deferrable indexes from the output of `SHOW CREATE TABLE`.
 pub fn without_late(create: &str, model: &TableModel) -> String {
     let mut kept: Vec<&str> = Vec::new();
     let mut open = true;
@@ -111,75 +115,78 @@ pub struct IndexBuilder<'a> {
 }
 
 impl IndexBuilder<'_> {
-    /// Makes the keys of each table that has become whole while others are still copied, and in the end those that an earlier
-    /// attempt has left out.
+    /// Adds the indexes of each table from `copied` as soon as its rows are committed. When the channel
+    /// closes, adds the indexes that an earlier attempt left missing.
     pub async fn run(
         &self,
-        note: &LoadManifest,
-        mut whole: UnboundedReceiver<CopiedTable>,
+        manifest: &LoadManifest,
+        mut copied: UnboundedReceiver<CopiedTable>,
     ) -> Result<(), Failure> {
-        let target = translation::of(self.context);
-        let later = note.tables.iter().filter(|t| t.keys_later && !t.gone);
-        let mut left: BTreeMap<TableName, &ManifestTable> = later.map(|t| (t.source(), t)).collect();
+        let dialect = translation::of(self.context);
+        let deferred = manifest.tables.iter().filter(|t| t.keys_later && !t.gone);
+        let mut pending: BTreeMap<TableName, &ManifestTable> = deferred.map(|t| (t.source(), t)).collect();
         let mut definitions = TargetDefinitions::new(self.context);
-        // A job is found by the record of its own statement.
-        let most = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
+        // A TiDB DDL job can be found again only if its statement has its own record.
+        let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
         let mut waiting = VecDeque::new();
         loop {
             let first = match waiting.pop_front() {
                 Some(first) => first,
-                None => match whole.recv().await {
+                None => match copied.recv().await {
                     Some(first) => first,
                     None => break,
                 },
             };
-            if !left.contains_key(&first.source) {
+            if !pending.contains_key(&first.source) {
                 continue;
             }
             self.attachment
                 .settled(&[first.index as u64])
                 .await
                 .map_err(|e| target_error(self.context, &e))?;
-            waiting.extend(iter::from_fn(|| whole.try_recv().ok()).filter(|t| left.contains_key(&t.source)));
+            waiting
+                .extend(iter::from_fn(|| copied.try_recv().ok()).filter(|t| pending.contains_key(&t.source)));
             let mut ready = vec![first];
             while let Some(next) = waiting.front() {
                 let rows = next.rows + ready.iter().map(|t| t.rows).sum::<u64>();
-                let is_in =
+                let is_committed =
                     matches!(self.attachment.settled(&[next.index as u64]).now_or_never(), Some(Ok(())));
-                if !is_in || rows > TOGETHER_ROWS || ready.len() >= most {
+                if !is_committed || rows > TOGETHER_ROWS || ready.len() >= max_tables {
                     break;
                 }
                 ready.extend(waiting.pop_front());
             }
-            let tables: Vec<&ManifestTable> = ready.iter().filter_map(|t| left.remove(&t.source)).collect();
-            self.add_keys(&tables, &target, &mut definitions).await?;
+            let tables: Vec<&ManifestTable> =
+                ready.iter().filter_map(|t| pending.remove(&t.source)).collect();
+            self.add_keys(&tables, &dialect, &mut definitions).await?;
             ready.iter().for_each(|table| self.progress.has_keys(table.index));
         }
-        for noted in left.into_values() {
-            self.add_keys(&[noted], &target, &mut definitions).await?;
+        for entry in pending.into_values() {
+            self.add_keys(&[entry], &dialect, &mut definitions).await?;
         }
         Ok(())
     }
 
+    /// Adds the missing deferred indexes of `tables`, with one `ALTER TABLE` per table.
     async fn add_keys(
         &self,
         tables: &[&ManifestTable],
         dialect: &Dialect,
         definitions: &mut TargetDefinitions,
     ) -> Result<(), Failure> {
-        let targets: Vec<TableName> = tables.iter().map(|noted| noted.target()).collect();
+        let targets: Vec<TableName> = tables.iter().map(|entry| entry.target()).collect();
         definitions.read_ahead(targets.iter().collect()).await?;
         let (mut names, mut statements) = (Vec::new(), Vec::new());
-        for (noted, target) in tables.iter().zip(&targets) {
-            let there = definitions.model(target).await?.map(|there| there.keys).unwrap_or_default();
-            let mut changes = missing(noted, &there, self.rules, dialect)?;
+        for (entry, target) in tables.iter().zip(&targets) {
+            let existing = definitions.model(target).await?.map(|existing| existing.keys).unwrap_or_default();
+            let mut changes = missing(entry, &existing, self.rules, dialect)?;
             if changes.is_empty() {
                 continue;
             }
             if self.context.lessons.makes_keys_by_copy() {
                 changes.push("ALGORITHM=COPY".to_owned());
             }
-            info!(table = %target, changes = %changes.join(", "), "the rows are in: the table gets its keys");
+            info!(table = %target, changes = %changes.join(", "), "adding the deferred secondary indexes");
             names.push(target.to_string());
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
@@ -190,7 +197,7 @@ impl IndexBuilder<'_> {
             ordinal: 0,
             last: true,
             sql: first.clone().into_bytes(),
-            // After a crash the load looks which keys are missing.
+            // After a crash, the load checks again which indexes are missing.
             class: DdlClass::Neither,
             objects: Vec::new(),
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
@@ -206,18 +213,18 @@ impl IndexBuilder<'_> {
     }
 }
 
-/// `ADD KEY ..` for each key that was left for later, and is not `there`.
+/// Returns an `ADD KEY` clause for each deferred index of the table that is not in `existing`.
 fn missing(
-    noted: &ManifestTable,
-    there: &[Key],
+    entry: &ManifestTable,
+    existing: &[Key],
     rules: &Rules,
     dialect: &Dialect,
 ) -> Result<Vec<String>, Failure> {
-    let source = noted.source();
-    let model = parse_definition(&noted.create, &source)?;
-    let create = translation::translate(dialect, &rename(&noted.create, &source, &noted.target(), rules)?);
+    let source = entry.source();
+    let model = parse_definition(&entry.create, &source)?;
+    let create = translation::translate(dialect, &rename(&entry.create, &source, &entry.target(), rules)?);
     let is_missing = |line: &&str| {
-        late(line, &model).is_some_and(|name| !there.iter().any(|k| k.name.eq_ignore_ascii_case(name)))
+        late(line, &model).is_some_and(|name| !existing.iter().any(|k| k.name.eq_ignore_ascii_case(name)))
     };
     let add = |line: &str| format!("ADD {}", line.trim_start().trim_end_matches(','));
     Ok(create.lines().filter(is_missing).map(add).collect())
@@ -233,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_keys_wait_and_the_rest_stays() {
+    fn only_ordinary_secondary_indexes_are_deferred() {
         let create = "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `a` int DEFAULT NULL COMMENT '),\\n  KEY `a` (`a`)',\n  \
                       `b` text,\n  PRIMARY KEY (`a`),\n  UNIQUE KEY `u` (`b`(9)),\n  KEY `count` (`id`),\n  KEY `a` (`a`),\n  \
                       FULLTEXT KEY `f` (`b`),\n  KEY `a``b` (`a`,`b`(3))\n) ENGINE=InnoDB";

@@ -27,38 +27,47 @@ pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String)
     failure
 }
 
+/// Returns the failure for an interrupted load whose task has been given different rules.
 pub fn other_rules(context: &SubtaskContext) -> Failure {
     let (task, source) = (&context.task, &context.source_id);
     let message = format!(
-        "the load of task {task} from source {source} was cut, and its block-allow-list, routes, online-ddl rules or \
-         case-sensitive are others now: tables that they add would never be copied"
+        "cannot resume the load of task {task} from source {source}: its block-allow-list, routes, \
+         online-ddl rules or case-sensitive setting changed, so newly included tables would never be \
+         copied"
     );
-    let workaround = format!("Please start the task with its former rules. Or: {}", load_anew());
+    let workaround = format!("Start the task with its previous rules, or start over. {}", load_anew());
     Failure::new(Code::LoadNotRestartable, message).reload_workaround(workaround)
 }
 
-/// The record is of another form, or damaged.
+/// Returns the failure for a load manifest that is damaged or has an unknown format.
 pub fn unreadable_note(error: impl fmt::Display) -> Failure {
-    Failure::new(Code::CheckpointBroken, "the record of the load that was cut can't be read")
-        .cause(error)
-        .reload_workaround(load_anew())
+    Failure::new(
+        Code::CheckpointBroken,
+        "cannot parse the manifest of the interrupted load in the target's meta schema",
+    )
+    .cause(error)
+    .reload_workaround(load_anew())
 }
 
-/// A key refuses rows that are there already; without one they would be there twice, and nobody would be told.
+/// Returns the failure for a non-empty target table without a key. A load would duplicate its rows silently.
 pub fn not_twice(target: &TableName) -> Failure {
     Failure::new(
         Code::LoadFailed,
-        format!("{target} has rows at the target and no key: those copied now could not be told from them"),
+        format!(
+            "cannot load into {target}: the target table has rows and no key, so duplicate rows could not be \
+         detected"
+        ),
     )
     .scope(Scope::Downstream)
     .workaround(format!(
-        "Please empty {target} at the target if it holds an earlier copy, then execute `resume-task`."
+        "If {target} contains an earlier copy, empty it on the target. Then run `resume-task`."
     ))
 }
 
+/// Returns the failure for a table or value that cannot be written to the target table.
 pub fn unwritable(table: &LoadTable, error: &WriteError) -> Failure {
     if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
         return crate::tables::unwritable(&table.source, &table.target, error.clone());
     }
-    Failure::new(Code::LoadFailed, format!("{} can't be copied", table.source)).cause(error)
+    Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source)).cause(error)
 }

@@ -22,58 +22,65 @@ use crate::{
     unit::added::Addition,
 };
 
-/// The stream begins at the first snapshot, and knows what came from later ones.
+/// Marks the load as finished, and stores which snapshots each table was read from.
+///
+/// Replication starts at the first snapshot or, after a load of added tables, resumes from `checkpoint`.
+/// `copy_end` is the binlog position up to which unlocked non-transactional tables may contain changes.
 pub async fn finish_load(
     context: &SubtaskContext,
     attachment: &Attachment,
     added: Option<&AddedTo>,
-    mut note: LoadManifest,
-    changed_until: Option<BinlogLocation>,
+    mut manifest: LoadManifest,
+    copy_end: Option<BinlogLocation>,
     checkpoint: Option<&CheckpointRow>,
 ) -> Result<(), Failure> {
-    let (Some(first), Some(last)) = (note.snapshots.first(), note.snapshots.last()) else {
-        return Err(Failure::new(Code::CheckpointBroken, "the record of the load names no snapshot"));
+    let (Some(first), Some(last)) = (manifest.snapshots.first(), manifest.snapshots.last()) else {
+        return Err(Failure::new(
+            Code::CheckpointBroken,
+            "the load manifest in the target's meta schema contains no snapshot position",
+        ));
     };
-    // It may have been reset while tables were read.
-    still_has(context, &first.point, &note.proof).await?;
-    // By GTID the first one's file may be another server's.
+    // The source's binlog may have been reset while the tables were read.
+    still_has(context, &first.point, &manifest.proof).await?;
+    // With GTIDs, the first snapshot's binlog file may belong to another server.
     let with_file = if context.gtid_mode() { last } else { first };
     let begin =
         BinlogLocation { position: with_file.point.at.position.clone(), gtids: first.point.at.gtids.clone() };
-    if let Some(until) = changed_until {
-        note.changed_until(SnapshotPoint::new(context, &until));
+    if let Some(until) = copy_end {
+        manifest.changed_until(SnapshotPoint::new(context, &until));
     }
     if let Some((added, checkpoint)) = added.zip(checkpoint) {
-        join_stream(context, attachment, &note, added, checkpoint).await?;
+        join_stream(context, attachment, &manifest, added, checkpoint).await?;
     } else {
-        let models = note.tables.iter().map(|t| (t.source(), t.create.clone()));
+        let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
         let mut start: StartPoint = start_point(context, attachment, &begin, models).await?;
-        start.windows = note.loaded();
+        start.windows = manifest.loaded();
         attachment.finish_load(start).await.map_err(|e| target_error(context, &e))?;
     }
-    info!(snapshots = note.snapshots.len(), "load finished");
+    info!(snapshots = manifest.snapshots.len(), "load finished");
     Ok(())
 }
 
-/// One packet gives the stream the new rules, the definitions of the tables, and which of their changes it has to pass over.
+/// Atomically adds to the checkpoint the new rules, the definitions of the added tables, and the ranges of
+/// their changes that replication must skip.
 async fn join_stream(
     context: &SubtaskContext,
     attachment: &Attachment,
-    note: &LoadManifest,
+    manifest: &LoadManifest,
     added: &AddedTo,
     checkpoint: &CheckpointRow,
 ) -> Result<(), Failure> {
     let subtask = &context.subtask;
     let addition = Addition::of(&added.rules, &rules_text(subtask))?;
     let (mut stored, _) = AtTarget::read(checkpoint)?;
-    // From a time when the task had them before.
+    // Remove stale definitions from an earlier period in which the task included these tables.
     stored.tables.retain(|table| !addition.has(&table.name()));
-    for table in &note.tables {
+    for table in &manifest.tables {
         stored.add_created(&table.source(), table.create.clone());
     }
     let tables = AddedTables {
         schemas: pack(stored.encode(), attachment.max_packet()),
-        windows: format!("{}\n{}", checkpoint.windows, note.loaded()).trim_start().to_owned(),
+        windows: format!("{}\n{}", checkpoint.windows, manifest.loaded()).trim_start().to_owned(),
         rules: Followed::by(subtask).encode(),
     };
     attachment.finish_added_load(tables).await.map_err(|e| target_error(context, &e))

@@ -1,4 +1,5 @@
-//! What is remembered in the target beside the chunks, to go on with a load that was cut.
+//! The load manifest, which is stored on the target with the chunk records so that an interrupted load can
+//! resume.
 use std::ops::Range;
 
 use dm_binlog::BinlogLocation;
@@ -18,35 +19,40 @@ use crate::{
     source::ServerLocation,
 };
 
-/// Its field names are stored in targets.
+/// The snapshots and tables of a load. The serialised field names are part of the stored format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct LoadManifest {
-    /// In the order in which they were taken; each has everything that the one before it has.
+    /// The snapshots in chronological order. Each contains all transactions of the previous one.
     pub snapshots: Vec<SnapshotPoint>,
     pub tables: Vec<ManifestTable>,
-    /// By which rules the tables were chosen and named, see [`crate::unit::copy_rules_text`]; an older build did not say.
+    /// The rules that selected and routed the tables, see [`crate::rules::stored::copy_rules_text`]. Earlier
+    /// releases did not store them.
     #[serde(default)]
     pub rules: Option<String>,
-    /// That the source still has its binlog since the first snapshot, see [`SourceProof`](crate::source::SourceProof).
-    #[serde(default)]
+    /// The source fingerprint, which verifies that the source still has its binlog since the first snapshot.
+    #[serde(default, rename = "proof")]
     pub proof: String,
-    /// Former sources of the task when the load began, see [`super::other_writers::former_sources`].
-    #[serde(default)]
+    /// The sources that had been removed from the task when the load started, see
+    /// [`super::overwrite::list_removed_sources`].
+    #[serde(default, rename = "strangers")]
     pub strangers: Vec<String>,
-    /// The tables are added to a task that has run.
+    /// Set if the tables are being added to an existing task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added: Option<AddedTo>,
 }
 
-/// A snapshot that chunks were read from.
+/// The position of a snapshot from which chunks were read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct SnapshotPoint {
     pub point: ServerLocation,
-    /// The source logged whole rows then: changes since can be written again over what has them already.
+    /// Whether the source logged full row images at the time. Only then can later changes be replayed over
+    /// rows that already contain them.
+    #[serde(rename = "whole_rows")]
     pub whole_rows: bool,
 }
 
 impl SnapshotPoint {
+    /// Records a position on the subtask's current source server. The GTIDs are kept only in GTID mode.
     pub fn new(context: &SubtaskContext, at: &BinlogLocation) -> Self {
         let mut at = at.clone();
         if !context.gtid_mode() {
@@ -64,34 +70,40 @@ pub struct ManifestTable {
     pub table: String,
     pub target_schema: String,
     pub target_table: String,
-    /// As of the snapshot `from`.
+    /// The table's definition as of `first_snapshot`.
     pub create: String,
-    /// Its chunks have the numbers from here to, but not with, `end`.
+    /// The table's chunks have the IDs `first_chunk..end_chunk`.
+    #[serde(rename = "first")]
     pub first: u64,
+    #[serde(rename = "end")]
     pub end: u64,
-    /// The first snapshot that rows at the target may come from, and the last.
+    /// The table's rows on the target come from the snapshots `first_snapshot..=last_snapshot`.
+    #[serde(rename = "from")]
     pub from: usize,
+    #[serde(rename = "to")]
     pub to: usize,
-    /// The source dropped it before it was copied whole.
-    #[serde(default)]
+    /// Whether the source dropped the table before it was completely copied.
+    #[serde(default, rename = "gone")]
     pub gone: bool,
-    /// The load found the target's table absent or empty, and nothing but this source table has been able to write to it: its
-    /// rows may be removed, and written over.
+    /// Whether the load may delete and overwrite the target table's rows. The table was missing or empty, and
+    /// only this source table can have written to it.
     pub may_empty: bool,
-    /// Rows of an earlier life, or such that a person has given up, are in the target's table, and nothing but this source table has
-    /// been able to write to it since: the load's take their place, and may do so again.
+    /// Whether the load may replace the target table's rows, repeatedly if necessary. They are from a
+    /// previous run or the operator has allowed it, and only this source table can have written to the table
+    /// since.
     #[serde(default)]
     pub replaces: bool,
-    /// The load made the target's table.
+    #[serde(rename = "made")]
     pub made: bool,
-    /// What is in the target's table has to go before its next row comes.
-    #[serde(default)]
+    /// Whether the target table must be emptied before more rows are written.
+    #[serde(default, rename = "empty")]
     pub empty: bool,
-    /// The load makes the table without its plain keys, and these once its rows are in.
-    #[serde(default)]
+    /// Whether the secondary indexes are added after the rows.
+    #[serde(default, rename = "keys_later")]
     pub keys_later: bool,
-    /// Its engine has no transactions: its rows are read while they change, from the snapshot `from` to the end of the copy.
-    #[serde(default)]
+    /// Whether the table is non-transactional and unlocked. Its rows may then be from any time between
+    /// `first_snapshot` and the end of the copy.
+    #[serde(default, rename = "moves")]
     pub moves: bool,
 }
 
@@ -108,12 +120,13 @@ impl ManifestTable {
         self.first..self.end
     }
 
-    /// What is written again can only take the place of its own rows, or of such that it may replace.
+    /// Returns whether rows may be written again, because they can only overwrite this table's own rows or
+    /// rows that the load may replace.
     pub fn may_repeat(&self) -> bool {
         self.may_empty || self.replaces
     }
 
-    /// All its rows are at the target.
+    /// Returns whether all rows of the table are on the target.
     pub fn is_whole(&self, state: &LoadState) -> bool {
         let own = |chunk: &&ChunkState| self.chunks().contains(&chunk.chunk.id);
         !self.empty && state.chunks.iter().filter(own).all(|chunk| chunk.done)
@@ -121,25 +134,28 @@ impl ManifestTable {
 }
 
 impl LoadManifest {
+    /// Decodes a stored manifest, which may be compressed.
     pub fn parse(bytes: &[u8]) -> Result<Self, Failure> {
         let text = unpack(bytes).map_err(unreadable_note)?;
         serde_json::from_slice(&text).map_err(unreadable_note)
     }
 
+    /// Serialises the manifest, and compresses it if the target's `max_packet` requires that.
     pub fn encode(&self, max_packet: usize) -> Result<Vec<u8>, Failure> {
         let text = serde_json::to_vec(self).map_err(|e| Failure::internal(e.to_string()))?;
         Ok(pack(text, max_packet))
     }
 
-    /// Tables that were read while they changed may have everything up to here.
-    pub fn changed_until(&mut self, taken: SnapshotPoint) {
+    /// Records the binlog position at the end of the copy. Tables that changed while they were read may
+    /// contain changes up to that position.
+    pub fn changed_until(&mut self, point: SnapshotPoint) {
         let end = self.snapshots.len();
-        self.snapshots.push(taken);
+        self.snapshots.push(point);
         self.tables.iter_mut().filter(|t| t.moves && !t.gone).for_each(|t| t.to = end);
     }
 
-    /// What the stream has to know, which begins at the first snapshot, or before it where tables are added; empty when it
-    /// begins at the only one.
+    /// Returns the checkpoint text that tells replication which changes each table already contains. The text
+    /// is empty if replication starts at the only snapshot.
     pub fn loaded(&self) -> String {
         let rules = self.added.clone().zip(self.rules.clone());
         let added = rules.map(|(added, newer)| AddedRules { former: added.rules, newer });
@@ -161,7 +177,8 @@ impl LoadManifest {
     }
 }
 
-/// Not with MariaDB's FULL_NODUP, which leaves columns out.
+/// Returns whether the source logs full row images. MariaDB's `FULL_NODUP` does not count, because it omits
+/// columns.
 pub fn logs_whole_rows(context: &SubtaskContext) -> bool {
     let identity = &context.identity;
     identity.variable("binlog_row_image").eq_ignore_ascii_case("FULL")
@@ -173,17 +190,17 @@ pub fn logs_whole_rows(context: &SubtaskContext) -> bool {
 mod tests {
     use super::*;
 
-    /// What is stored in targets must be read for ever.
+    /// Manifests of earlier releases must stay readable.
     #[test]
-    fn stored_forms_are_read() {
+    fn stored_manifests_are_readable() {
         let golden = br#"{"snapshots":[{"point":{"server":"mysql:u","file":"b.1","pos":4,"gtids":"u:1"},"whole_rows":true}],
             "tables":[{"schema":"a","table":"t","target_schema":"b","target_table":"u","create":"CREATE TABLE",
             "first":0,"end":3,"from":0,"to":1,"may_empty":true,"made":true}]}"#;
-        let note = LoadManifest::parse(golden).unwrap();
-        assert_eq!((note.tables[0].chunks(), note.tables[0].empty), (0..3, false));
-        assert_eq!((&note.rules, note.strangers.len()), (&None, 0));
-        assert_eq!(LoadManifest::parse(&note.encode(1 << 20).unwrap()).unwrap(), note);
-        assert!(note.loaded().contains(r#""may":1"#), "{}", note.loaded());
+        let manifest = LoadManifest::parse(golden).unwrap();
+        assert_eq!((manifest.tables[0].chunks(), manifest.tables[0].empty), (0..3, false));
+        assert_eq!((&manifest.rules, manifest.strangers.len()), (&None, 0));
+        assert_eq!(LoadManifest::parse(&manifest.encode(1 << 20).unwrap()).unwrap(), manifest);
+        assert!(manifest.loaded().contains(r#""may":1"#), "{}", manifest.loaded());
         assert!(LoadManifest::parse(br#"{"snapshot":"an older form"}"#).is_err());
     }
 }

@@ -48,9 +48,9 @@ use crate::{
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-/// DM's dump and load units in one.
+/// The unit that does the work of both DM's dump unit and its load unit.
 pub struct LoadUnit {
-    /// It copies only the tables that are added to a task which has run.
+    /// Set if the load copies only tables that were added to an existing task.
     pub added: Option<AddedTo>,
 }
 
@@ -66,13 +66,13 @@ impl Unit for LoadUnit {
         attachment: Attachment,
         resume: Resume,
     ) -> Result<UnitEnd, Failure> {
-        let asked = context.subtask.loader.on_duplicate == OnDuplicate::Replace;
+        let replace_configured = context.subtask.loader.on_duplicate == OnDuplicate::Replace;
         let load = Load {
             context,
             attachment: &attachment,
             progress: Progress::new(),
             throttle: Throttle::new(context),
-            replaces: asked || resume.begun_anew,
+            replaces: replace_configured || resume.begun_anew,
             added: self.added,
         };
         let end = tokio::select! {
@@ -159,20 +159,24 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// What another attempt does in another way. Of rows that `LOAD DATA` brings the target only says how many warnings there
-    /// were; of a statement it names the row. Keys are sorted in the target's `tmpdir`, which may be small.
+    /// Makes a failure retryable if the next attempt can use another method, and records that method.
+    ///
+    /// - A rejected index build is retried with `ALGORITHM=COPY`, because the target's `tmpdir` may be too
+    ///   small for sorting.
+    /// - `LOAD DATA` that caused warnings is retried with `INSERT`, whose error names the row instead of only
+    ///   counting warnings.
     fn ask_for_the_reason(&self, failure: Failure) -> Failure {
-        let refused = self.attachment.failure().is_some_and(|error| error.refuses_ddl());
+        let rejected = self.attachment.failure().is_some_and(|error| error.refuses_ddl());
         let can_copy = !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
-        if refused && can_copy && self.progress.makes_keys() && self.context.lessons.make_keys_by_copy() {
-            warn!(%failure, "the target could not sort a table's keys: it makes them with a copy of the table");
+        if rejected && can_copy && self.progress.makes_keys() && self.context.lessons.make_keys_by_copy() {
+            warn!(%failure, "the target could not build the secondary indexes in place; retrying with ALGORITHM=COPY");
             return failure.next(Next::Retry);
         }
         let warned = matches!(self.attachment.failure(), Some(TargetError::Warned { .. }));
         if !warned || !self.context.lessons.load_with_statements() {
             return failure;
         }
-        warn!(%failure, "the target refused rows of LOAD DATA: the load goes on with statements");
+        warn!(%failure, "the target rejected rows of LOAD DATA; retrying with INSERT statements");
         failure.next(Next::Retry)
     }
 
@@ -184,6 +188,7 @@ impl Load<'_> {
         }
     }
 
+    /// Updates the subtask's status with the current progress and remaining time.
     fn show(&self) {
         let report = self.progress.report(self.attachment.stats().rows);
         let (limit, pause) = self.throttle.state();

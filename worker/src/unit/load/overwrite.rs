@@ -1,5 +1,5 @@
-//! Whether a table of the target holds nothing but one source table's rows: only then may it be emptied, or written with
-//! REPLACE.
+//! Decides whether the load may empty a target table or overwrite its rows. Both are safe only if the table
+//! contains nothing but the rows of one source table.
 use std::{collections::HashMap, time::Duration};
 
 use dm_proto::error::{Code, Scope};
@@ -39,15 +39,16 @@ pub async fn target_occupancies(
     TARGET_SCAN_TIMEOUT.query(message, catalog::table_occupancies(&mut context.reading.clone(), tables)).await
 }
 
-/// Who may write to the target's tables, as far as rules tell.
+/// The source tables that may write to each target table, according to the rules.
 pub struct TargetWriters {
     others: Vec<Rules>,
-    /// The source's tables that are migrated, by their name at the target in lower case.
+    /// This source's migrated tables, by their lower-case target name.
     own: HashMap<TableName, Vec<TableName>>,
 }
 
 impl TargetWriters {
-    /// `migrated`: the source's tables, each with its name at the target.
+    /// Combines this source's `migrated` tables, as (source, target) pairs, with the rules of the task's
+    /// other sources.
     pub fn new(context: &SubtaskContext, migrated: Vec<(TableName, TableName)>) -> Result<Self, Failure> {
         let mut own: HashMap<_, Vec<_>> = HashMap::new();
         for (source, target) in migrated {
@@ -56,7 +57,7 @@ impl TargetWriters {
         Ok(Self { others: context.others.iter().map(Rules::new).collect::<Result<_, _>>()?, own })
     }
 
-    /// Nobody but this source table can write there.
+    /// Returns whether `source` is the only table of the task that can write to `target`.
     pub fn only(&self, source: &TableName, target: &TableName) -> bool {
         !self.others.iter().any(|rules| rules.may_feed(target))
             && self.own.get(&folded(target)).is_none_or(|own| own.iter().all(|name| name == source))
@@ -67,35 +68,39 @@ fn folded(name: &TableName) -> TableName {
     TableName::new(name.schema.to_ascii_lowercase(), name.table.to_ascii_lowercase())
 }
 
-/// Sources that have worked at the task and are none of its any more, each with its last life: where they wrote is not
-/// known.
+/// Lists the sources that have written to the target but are no longer part of the task, each with its last
+/// epoch and attempt. It is unknown which tables they wrote to.
 pub async fn former_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
-    let doing = "look which sources have worked at the task";
+    let message = "cannot read the task's previous sources from the target's meta schema";
     let lanes = TableName::new(context.subtask.meta_schema.as_str(), format!("{}_lane", context.task));
     let sql = format!(
         "SELECT source_id, CONCAT_WS(' ', source_id, epoch, attempt) FROM {} WHERE lane = -1 ORDER BY source_id",
         lanes.quoted()
     );
     let found: Vec<(String, String)> =
-        TARGET_QUERY_TIMEOUT.query(doing, context.reading.clone().rows(sql)).await?;
+        TARGET_QUERY_TIMEOUT.query(message, context.reading.clone().rows(sql)).await?;
     let known = |id: &str| id == context.source_id || context.others.iter().any(|o| o.source_id == id);
-    Ok(found.into_iter().filter(|(id, _)| !known(id)).map(|(_, life)| life).collect())
+    Ok(found.into_iter().filter(|(id, _)| !known(id)).map(|(_, last_run)| last_run).collect())
 }
 
-/// Whether a row that is written with REPLACE can only take the place of itself, or of rows that have changed at the source
-/// since: both ends know which row is meant, the source's rows are whole at the target, and what is unique there is so at the
-/// source. `made`: the target's table is the load's translation of the source's.
-pub fn replaceable(source: &TableModel, target: &TableModel, made: bool) -> bool {
+/// Returns whether `REPLACE` on the target can only overwrite the same row, or rows that have since changed
+/// on the source.
+///
+/// Both tables must have an identifying key, the target must have no additional stored data, and each of its
+/// unique keys must also be unique on the source. `created_by_load` means that the target's definition is the
+/// load's translation of the source's.
+pub fn replaceable(source: &TableModel, target: &TableModel, created_by_load: bool) -> bool {
     let same_values = |name: &str| {
-        made || source.column(name).zip(target.column(name)).is_some_and(|(a, b)| {
-            !a.is_generated() && !b.is_generated() && a.charset == b.charset && a.collation == b.collation
-        })
+        created_by_load
+            || source.column(name).zip(target.column(name)).is_some_and(|(a, b)| {
+                !a.is_generated() && !b.is_generated() && a.charset == b.charset && a.collation == b.collation
+            })
     };
     let same_part = |(a, b): (&KeyPart, &KeyPart)| match (&a.column, &b.column) {
         (Some(a_name), Some(b_name)) => {
             a_name.eq_ignore_ascii_case(b_name) && a.prefix == b.prefix && same_values(a_name)
         }
-        _ => made && a == b,
+        _ => created_by_load && a == b,
     };
     let is_at_source = |key: &Key| {
         let same =
@@ -108,74 +113,86 @@ pub fn replaceable(source: &TableModel, target: &TableModel, made: bool) -> bool
         && target.unique_keys().all(is_at_source)
 }
 
-/// What is asked for many tables.
+/// Decides whether the load may replace rows that the target has from a previous run of the task.
 pub struct ExistingRows<'a> {
     rules: &'a Rules,
     dialect: Dialect,
-    /// Sources that are none of the task's any more may have written anywhere.
+    /// Removed sources may have written to any table.
     strangers: bool,
 }
 
 impl<'a> ExistingRows<'a> {
-    pub fn new(rules: &'a Rules, dialect: Dialect, strangers: &[String]) -> Self {
-        Self { rules, dialect, strangers: !strangers.is_empty() }
+    pub fn new(rules: &'a Rules, dialect: Dialect, removed_sources: &[String]) -> Self {
+        Self { rules, dialect, strangers: !removed_sources.is_empty() }
     }
 
-    /// Whether a row of the table, which alone feeds the target's, can only take the place of itself there.
-    pub async fn give_way(&self, table: &LoadTable, there: &mut TargetDefinitions) -> Result<bool, Failure> {
+    /// Returns whether each row of `table` can only replace its own earlier copy. The caller must have
+    /// checked that `table` is the target table's sole writer.
+    pub async fn give_way(
+        &self,
+        table: &LoadTable,
+        target_catalog: &mut TargetDefinitions,
+    ) -> Result<bool, Failure> {
         if self.strangers {
             return Ok(false);
         }
-        let Some(found) = there.model(&table.target).await? else { return Ok(false) };
-        let made =
+        let Some(found) = target_catalog.model(&table.target).await? else { return Ok(false) };
+        let translated =
             as_made(&table.definition.create, &table.source, &table.target, self.rules, &self.dialect)?;
-        Ok(replaceable(&parse_definition(&made, &table.target)?, &found, false))
+        Ok(replaceable(&parse_definition(&translated, &table.target)?, &found, false))
     }
 }
 
-/// Whether changes of a table may be written again over what a snapshot without an exact position has of it.
+/// Fails unless binlog changes can be replayed over the table's copied rows, which a snapshot with an inexact
+/// position requires.
 pub fn check_replayable(
     context: &SubtaskContext,
     rules: &Rules,
     table: &LoadTable,
-    noted: &ManifestTable,
-    there: Option<&TableModel>,
-    whole_rows: bool,
+    entry: &ManifestTable,
+    target: Option<&TableModel>,
+    full_row_images: bool,
 ) -> Result<(), Failure> {
-    let (source, of) = (&table.source, (&table.source, table.model()));
-    let at_target = (noted.may_repeat(), noted.made);
-    let Some(why) = unrepeatable(context, rules, of, at_target, there, whole_rows) else { return Ok(()) };
+    let (source, source_table) = (&table.source, (&table.source, table.model()));
+    let at_target = (entry.may_repeat(), entry.made);
+    let Some(reason) = unrepeatable(context, rules, source_table, at_target, target, full_row_images) else {
+        return Ok(());
+    };
     Err(Failure::new(
         Code::DumpLockRefused,
         format!(
-            "{source} needs a snapshot with an exact position ({why}), and the source can't be locked for one"
+            "cannot copy table {source} without a lock on the source: it needs a snapshot with an exact \
+             position because {reason}"
         ),
     )
     .scope(Scope::Upstream)
     .workaround(GRANT_LOCK_WORKAROUND))
 }
 
-/// Why changes of a table can't be written again over what has them already. `alone`: nothing but its rows is in the target's table,
-/// which the load has `made`.
+/// Returns the reason why a table's binlog changes cannot be replayed over rows that may already contain
+/// them, or `None` if they can.
+///
+/// `exclusive` means that the target table contains only this table's rows. `target` is `None` if the target
+/// table does not exist yet.
 pub fn unrepeatable(
     context: &SubtaskContext,
     rules: &Rules,
     (source, model): (&TableName, &TableModel),
-    (alone, made): (bool, bool),
-    there: Option<&TableModel>,
-    whole_rows: bool,
+    (exclusive, created_by_load): (bool, bool),
+    target: Option<&TableModel>,
+    full_row_images: bool,
 ) -> Option<&'static str> {
-    let made = made || there.is_none();
-    let keys_are_logged = context.identity.logs_cascades() && !foreign_key_checks(&context.subtask);
-    Some(if !whole_rows {
-        "binlog_row_image or binlog_row_value_options leaves out parts of rows"
+    let created_by_load = created_by_load || target.is_none();
+    let cascades_are_logged = context.identity.logs_cascades() && !foreign_key_checks(&context.subtask);
+    Some(if !full_row_images {
+        "binlog_row_image or binlog_row_value_options omits parts of rows"
     } else if model.identity_key().is_none() {
-        "it has no key by which a row is found again"
-    } else if !alone || !rules.keeps_all_rows(source) {
-        "its table at the target may have other rows, or not all of its rows are migrated"
-    } else if !replaceable(model, there.unwrap_or(model), made) {
-        "its keys differ at the target"
-    } else if !keys_are_logged && !model.foreign_keys.is_empty() {
+        "it has no key that identifies its rows"
+    } else if !exclusive || !rules.keeps_all_rows(source) {
+        "the target table may contain other rows, or only some rows are migrated"
+    } else if !replaceable(model, target.unwrap_or(model), created_by_load) {
+        "its keys differ on the target"
+    } else if !cascades_are_logged && !model.foreign_keys.is_empty() {
         "foreign keys link it to other tables"
     } else {
         return None;
@@ -188,31 +205,31 @@ mod tests {
     use dm_schema::{SqlMode, TableDefaults};
 
     #[test]
-    fn only_what_is_unique_at_both_ends_is_replaced() {
+    fn replace_is_safe_only_if_unique_keys_match() {
         let model = |columns: &str| {
             let create = format!("CREATE TABLE t ({columns}) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin");
             TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
         };
         let source = model("id int PRIMARY KEY, u varchar(9) UNIQUE, v int");
-        let able = |columns: &str, made| replaceable(&source, &model(columns), made);
-        assert!(able("id int PRIMARY KEY, u varchar(9) UNIQUE, v int", false));
-        assert!(able("id int PRIMARY KEY, u varchar(9), v int, KEY (v)", false));
+        let is_safe = |columns: &str, created_by_load| replaceable(&source, &model(columns), created_by_load);
+        assert!(is_safe("id int PRIMARY KEY, u varchar(9) UNIQUE, v int", false));
+        assert!(is_safe("id int PRIMARY KEY, u varchar(9), v int, KEY (v)", false));
         assert!(
-            !able("id int PRIMARY KEY, u varchar(9) UNIQUE, v int UNIQUE", false),
-            "a key of the target alone"
+            !is_safe("id int PRIMARY KEY, u varchar(9) UNIQUE, v int UNIQUE", false),
+            "a key that only the target has"
         );
+        assert!(!is_safe("id int PRIMARY KEY, u varchar(9), v int, UNIQUE (u(3))", false), "a prefix key");
         assert!(
-            !able("id int PRIMARY KEY, u varchar(9), v int, UNIQUE (u(3))", false),
-            "a part of the value"
+            !is_safe("id int PRIMARY KEY, u varchar(9), v int, x int", false),
+            "a column that only the target has"
         );
+        assert!(!is_safe("id int, u varchar(9) UNIQUE, v int", false), "no identifying key");
+        let case_insensitive = "id int PRIMARY KEY, u varchar(9) COLLATE utf8mb4_general_ci UNIQUE, v int";
+        assert!(!is_safe(case_insensitive, false), "values that are equal only on the target");
+        assert!(is_safe(case_insensitive, true), "the load has translated the collation");
         assert!(
-            !able("id int PRIMARY KEY, u varchar(9), v int, x int", false),
-            "a column of the target alone"
+            !is_safe("id int PRIMARY KEY, u varchar(9), v int UNIQUE", true),
+            "a key that the operator added later"
         );
-        assert!(!able("id int, u varchar(9) UNIQUE, v int", false), "no key that tells rows apart");
-        let blind = "id int PRIMARY KEY, u varchar(9) COLLATE utf8mb4_general_ci UNIQUE, v int";
-        assert!(!able(blind, false), "values that are equal at the target alone");
-        assert!(able(blind, true), "the load has translated the collation");
-        assert!(!able("id int PRIMARY KEY, u varchar(9), v int UNIQUE", true), "made since by a person");
     }
 }

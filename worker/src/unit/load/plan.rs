@@ -1,4 +1,4 @@
-//! Which tables are loaded, where to, and in which chunks; stored in the target before the first row is read.
+//! The plan of a load: its tables, their target names and their chunks.
 use std::collections::{HashMap, VecDeque};
 
 use dm_binlog::Flavor;
@@ -15,25 +15,26 @@ use crate::{
     scan::{CHUNK_BYTES, ChunkPlan, DatabaseList, Snapshot, TableDefinition, TableFingerprints, list_tables},
 };
 
-/// So many open tables slow no connection down.
+/// Up to this many open tables do not slow down a connection.
 const FEW: usize = 100;
 const LONG_ROW: u64 = 1024;
-/// Tables whose definitions at the target are read in one round trip.
+/// The number of target table definitions that are read in one round trip.
 pub const AHEAD: usize = 100;
 
-/// Everything that will be read, in order.
+/// The databases and tables that this attempt copies, in order.
 #[derive(Default)]
 pub struct LoadPlan {
     pub databases: DatabaseList,
     pub tables: Vec<LoadTable>,
-    /// See [`Rules::feeders`].
+    /// Every migrated table of the source, with its target name.
     pub feeders: Vec<(TableName, TableName)>,
-    /// Tables that are at the target whole since an earlier attempt, with their rows.
+    /// The tables that earlier attempts have copied completely, with their row counts.
     pub before: Vec<(TableName, u64)>,
 }
 
 impl LoadPlan {
-    /// Lists the tables as the snapshot sees them, and cuts them, several at once.
+    /// Lists the tables in the snapshot, and concurrently reads their definitions and splits them into
+    /// chunks.
     pub async fn make(snapshot: &mut Snapshot, flavor: Flavor, rules: &Rules) -> Result<Self, Failure> {
         let mut plan = Self::default();
         let all = list_tables(&mut snapshot.conn).await?;
@@ -46,17 +47,19 @@ impl LoadPlan {
         for table in read_tables(snapshot, rules, &copied).await? {
             plan.add(&mut snapshot.conn, table).await?;
         }
-        // Before they are cut, which may take minutes.
+        // Lock the definitions on all connections before splitting, which may take minutes.
         plan.share(snapshot, |table| table.rows_estimate > ChunkPlan::rows(table.row_bytes)).await?;
         plan.cut(snapshot, flavor).await?;
-        // Statistics may be far off.
+        // The statistics may have underestimated a table.
         plan.share(snapshot, |table| table.chunks.len() > 1).await?;
         plan.databases.read_remaining(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
         Ok(plan)
     }
 
-    /// Lets all connections read the large tables, and all of a few. The others stay with the one that has opened them: for each
-    /// statement a server looks through all tables that its connection holds.
+    /// Makes the large tables readable by all connections, or all tables if there are few.
+    ///
+    /// Any other table stays with the connection that opened it, because for each statement the server
+    /// searches all tables that the connection holds.
     pub async fn share(
         &mut self,
         snapshot: &mut Snapshot,
@@ -72,42 +75,43 @@ impl LoadPlan {
         snapshot.keep(&shared).await
     }
 
+    /// Splits all tables into chunks concurrently, and numbers the chunks in plan order.
     async fn cut(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
         let tables = &self.tables;
-        let left = Mutex::new(TableQueue::new(tables));
-        let cutting = snapshot.conns().enumerate().map(async |(reader, conn)| {
-            let mut cut = Vec::new();
+        let queue = Mutex::new(TableQueue::new(tables));
+        let splitting = snapshot.conns().enumerate().map(async |(reader, conn)| {
+            let mut ranges = Vec::new();
             loop {
-                let next = left.lock().take(reader);
-                let Some(index) = next else { return Ok::<_, Failure>(cut) };
+                let next = queue.lock().take(reader);
+                let Some(index) = next else { return Ok::<_, Failure>(ranges) };
                 let LoadTable { source, definition, row_bytes, .. } = &tables[index];
-                cut.push((
+                ranges.push((
                     index,
                     ChunkPlan::make(conn, flavor, &source.quoted(), &definition.model, *row_bytes).await?,
                 ));
             }
         });
-        let mut cut: Vec<_> = try_join_all(cutting).await?.into_iter().flatten().collect();
-        cut.sort_by_key(|(index, _)| *index);
+        let mut ranges: Vec<_> = try_join_all(splitting).await?.into_iter().flatten().collect();
+        ranges.sort_by_key(|(index, _)| *index);
         let mut next = 0;
-        for (table, (_, cut)) in self.tables.iter_mut().zip(cut) {
-            table.take_chunks(cut, &mut next);
+        for (table, (_, ranges)) in self.tables.iter_mut().zip(ranges) {
+            table.take_chunks(ranges, &mut next);
         }
         Ok(())
     }
 
-    /// The tables' names at the target.
+    /// Returns the tables' target names, in plan order.
     pub fn targets(&self) -> Vec<&TableName> {
         self.tables.iter().map(|t| &t.target).collect()
     }
 
-    /// Rows that are at the target since earlier attempts.
+    /// Returns the number of rows that earlier attempts have copied and that are not copied again.
     pub fn kept(&self) -> u64 {
-        let whole = self.before.iter().map(|(_, rows)| rows);
-        whole.chain(self.tables.iter().map(|t| &t.rows_before)).sum()
+        let completed = self.before.iter().map(|(_, rows)| rows);
+        completed.chain(self.tables.iter().map(|t| &t.rows_before)).sum()
     }
 
-    /// Adds a table, with its database where that is new.
+    /// Appends a table, and reads the definition of its database if the plan does not have it yet.
     pub async fn add(&mut self, conn: &mut Conn, table: LoadTable) -> Result<(), Failure> {
         self.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
         self.tables.push(table);
@@ -115,17 +119,18 @@ impl LoadPlan {
     }
 }
 
-/// Their definitions, in the same order; the connections take turns.
+/// Reads the definitions of the tables in `copied`, distributed round-robin over the snapshot's connections.
+/// The results keep the order of `copied`.
 async fn read_tables(
     snapshot: &mut Snapshot,
     rules: &Rules,
     copied: &[(TableSize, TableName)],
 ) -> Result<Vec<LoadTable>, Failure> {
-    let (before, readers) = (&std::mem::take(&mut snapshot.before), 1 + snapshot.more.len());
+    let (fingerprints, readers) = (&std::mem::take(&mut snapshot.before), 1 + snapshot.more.len());
     let reading = snapshot.conns().enumerate().map(async |(reader, conn)| {
         let mut read = Vec::new();
         for (listed, target) in copied.iter().skip(reader).step_by(readers) {
-            let table = LoadTable::read(conn, before, rules, listed, target.clone()).await?;
+            let table = LoadTable::read(conn, fingerprints, rules, listed, target.clone()).await?;
             read.push(LoadTable { reader: Some(reader), ..table });
         }
         Ok::<_, Failure>(read.into_iter())
@@ -134,15 +139,17 @@ async fn read_tables(
     Ok((0..copied.len()).filter_map(|index| read[index % readers].next()).collect())
 }
 
-/// A range of a table that is still to be read.
+/// A key range or dump file that remains to be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// Unique within the source.
+    /// An ID that is unique within the source.
     pub id: u64,
+    /// The ` WHERE ...` clause of the key range, or the name of the dump file.
     pub condition: String,
-    /// So many pieces of it were written before; their rows come again.
+    /// The number of batches that earlier attempts have committed. A key range is nevertheless read from its
+    /// start.
     pub pieces: u32,
-    /// Its rows may be at the target already, or others in their place.
+    /// Whether the target may already contain these rows, or other rows with the same keys.
     pub replace: bool,
 }
 
@@ -151,21 +158,21 @@ pub struct LoadTable {
     pub source: TableName,
     pub target: TableName,
     pub definition: TableDefinition,
-    /// Columns that only the target has.
+    /// The columns that a route adds, which only the target has.
     pub extracted: Vec<Extracted>,
     pub rows_estimate: u64,
-    /// Of an average row, by the statistics too.
+    /// The average row length, according to the source's statistics.
     pub row_bytes: u64,
     pub chunks: Vec<Chunk>,
-    /// Rows that are at the target since an earlier attempt.
+    /// The rows that earlier attempts have copied.
     pub rows_before: u64,
-    /// Its plain keys are made once its rows are in.
+    /// Whether the secondary indexes are added after the rows.
     pub keys_later: bool,
-    /// Its rows change while they are read.
+    /// Whether the table is non-transactional and read without a lock.
     pub moves: bool,
-    /// Its rows take the place of those that the target has.
+    /// Whether the rows replace target rows that have the same key.
     pub replaces: bool,
-    /// The only connection of the snapshot that has opened it; `None`: all have.
+    /// The only snapshot connection that has opened the table, or `None` if all connections have.
     pub reader: Option<usize>,
 }
 
@@ -212,28 +219,31 @@ impl LoadTable {
         &self.definition.model
     }
 
-    /// Servers read the lines of `LOAD DATA` byte by byte: from this length on they parse a statement faster.
+    /// Returns whether the rows are so long that `INSERT` is faster than `LOAD DATA`, which servers parse
+    /// byte by byte.
     pub fn has_long_rows(&self) -> bool {
         // The statistics of a small table count its empty pages, too.
         self.row_bytes >= LONG_ROW && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
-    /// Cuts it anew; its chunks get the numbers from `next` on.
-    pub async fn cut(&mut self, conn: &mut Conn, flavor: Flavor, next: &mut u64) -> Result<(), Failure> {
-        let cut = ChunkPlan::make(conn, flavor, &self.source.quoted(), self.model(), self.row_bytes).await?;
-        self.take_chunks(cut, next);
+    /// Splits the table into new chunks, numbers them from `next_id`, and advances `next_id`.
+    pub async fn cut(&mut self, conn: &mut Conn, flavor: Flavor, next_id: &mut u64) -> Result<(), Failure> {
+        let ranges =
+            ChunkPlan::make(conn, flavor, &self.source.quoted(), self.model(), self.row_bytes).await?;
+        self.take_chunks(ranges, next_id);
         Ok(())
     }
 
-    pub fn take_chunks(&mut self, cut: ChunkPlan, next: &mut u64) {
-        self.chunks = (*next..)
-            .zip(cut.conditions)
+    /// Replaces the table's chunks with `ranges`, numbers them from `next_id`, and advances `next_id`.
+    pub fn take_chunks(&mut self, ranges: ChunkPlan, next_id: &mut u64) {
+        self.chunks = (*next_id..)
+            .zip(ranges.conditions)
             .map(|(id, condition)| Chunk { id, condition, pieces: 0, replace: false })
             .collect();
-        *next += self.chunks.len() as u64;
+        *next_id += self.chunks.len() as u64;
     }
 
-    /// The chunks' records for the target.
+    /// Returns the chunk records to store on the target.
     pub fn records(&self) -> impl Iterator<Item = LoadChunk> {
         self.chunks.iter().map(|chunk| LoadChunk {
             id: chunk.id,
@@ -244,26 +254,28 @@ impl LoadTable {
     }
 }
 
-/// Places in the plan of the tables that nobody has taken, by [`LoadTable::reader`].
+/// The plan indexes of the tables that no connection has taken, grouped by [`LoadTable::reader`].
 pub struct TableQueue(HashMap<Option<usize>, VecDeque<usize>>);
 
 impl TableQueue {
     pub fn new(tables: &[LoadTable]) -> Self {
-        let mut left: HashMap<_, VecDeque<_>> = HashMap::new();
-        for (place, table) in tables.iter().enumerate() {
-            left.entry(table.reader).or_default().push_back(place);
+        let mut queues: HashMap<_, VecDeque<_>> = HashMap::new();
+        for (plan_index, table) in tables.iter().enumerate() {
+            queues.entry(table.reader).or_default().push_back(plan_index);
         }
-        Self(left)
+        Self(queues)
     }
 
-    /// The first table that this connection may read, and those that wait behind it.
+    /// Returns the reader's own queue or the shared queue, whichever starts with the earlier table.
     pub fn coming(&mut self, reader: usize) -> &mut VecDeque<usize> {
-        let first =
-            |of: &Option<usize>| self.0.get(of).and_then(VecDeque::front).copied().unwrap_or(usize::MAX);
-        let of = std::cmp::min_by_key(None, Some(reader), first);
-        self.0.entry(of).or_default()
+        let first = |owner: &Option<usize>| {
+            self.0.get(owner).and_then(VecDeque::front).copied().unwrap_or(usize::MAX)
+        };
+        let owner = std::cmp::min_by_key(None, Some(reader), first);
+        self.0.entry(owner).or_default()
     }
 
+    /// Removes and returns the plan index of the first table that this reader may read.
     pub fn take(&mut self, reader: usize) -> Option<usize> {
         self.coming(reader).pop_front()
     }

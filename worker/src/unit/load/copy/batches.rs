@@ -1,4 +1,4 @@
-//! Rows of one chunk, cut into statements and pieces for the target.
+//! Converts the rows of one chunk into statements and batches for the target.
 use bytes::Bytes;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{CheckedRow, LineWriter, LoadWriter, RowNeeds, WriteError};
@@ -14,17 +14,19 @@ use crate::{
     },
 };
 
-/// Larger statements are slower at the server, smaller ones cost more round trips through its parser.
+/// Larger statements run more slowly on the server, and smaller statements cost more parsing.
 const STATEMENT_ROWS: u64 = 500;
 /// The check of stored generated columns compares each row with the keys of all rows of its statement.
 const MAX_CHECKED_ROWS: usize = 100;
 const STATEMENT_BYTES: usize = 256 << 10;
-/// Text of one piece; below half of the smallest `max_allowed_packet` that is in use. Each lane holds several, in copies.
+/// The SQL size of one batch. It is below half of the smallest `max_allowed_packet` in common use, and each
+/// lane holds copies of several batches.
 const PIECE_BYTES: usize = 256 << 10;
-/// The same for lines, of which there is one copy.
+/// The size of one `LOAD DATA` batch, which is held in memory only once.
 const LINES_BYTES: usize = 1 << 20;
-/// What the fence and the chunk's record add to a packet, and a statement's guard.
+/// The space that the fence and the chunk record need in a request.
 const REST_BYTES: usize = 128 << 10;
+/// The space that the guard of each statement needs.
 const GUARD_BYTES: usize = 80;
 
 /// A part of a chunk that the target commits atomically.
@@ -35,29 +37,29 @@ pub struct ChunkBatch {
     pub bytes: u64,
 }
 
-/// How rows of one table are written.
+/// The ways in which the rows of one table can be written.
 pub struct RowWriters {
     pub plain: LoadWriter,
     pub replacing: LoadWriter,
-    /// The task wants its rows in the place of those that the target has, and there may be some.
+    /// Whether the rows must replace target rows that have the same key.
     pub replaces: bool,
-    /// The target reads them as lines of `LOAD DATA`.
+    /// The writer for `LOAD DATA`, if the table uses it.
     pub lines: Option<LineWriter>,
 }
 
-/// Cuts one chunk's rows into statements and pieces.
+/// Collects one chunk's rows into statements and batches.
 pub struct BatchBuilder<'a> {
     chunk: &'a Chunk,
     table: &'a LoadTable,
     index: usize,
     writer: &'a LoadWriter,
-    /// Rows may take the place of others.
+    /// Whether the rows may replace existing rows.
     replace: bool,
-    /// In place of the writer, where the target takes them.
+    /// If set, the rows are written as `LOAD DATA` lines instead of with `writer`.
     lines: Option<&'a LineWriter>,
     piece_bytes: usize,
     lines_bytes: usize,
-    /// The next piece is a small one.
+    /// Whether the next batch keeps the base size.
     small: bool,
     packet_bytes: usize,
     piece: u32,
@@ -69,35 +71,36 @@ pub struct BatchBuilder<'a> {
     /// The rows of the statement whose stored generated columns are verified, and the bytes that this takes.
     checked: Vec<CheckedRow>,
     checked_bytes: usize,
-    /// What the rows of the statement, or of the lines, ask of the session.
+    /// The session settings and warnings that the rows of the current statement require.
     needs: RowNeeds,
     rows: u64,
     bytes: u64,
 }
 
 impl<'a> BatchBuilder<'a> {
-    /// `index` is the table's, as which its batches are known. Pieces for a distant target are larger by `growth`.
+    /// Creates a builder for one chunk. The batches are tagged with `table_index`, and enlarged by the factor
+    /// `growth` for a target with high latency.
     pub fn new(
         chunk: &'a Chunk,
         table: &'a LoadTable,
-        index: usize,
+        table_index: usize,
         writers: &'a RowWriters,
-        packet_bytes: usize,
+        max_packet: usize,
         growth: usize,
     ) -> Self {
         let replace = chunk.replace || writers.replaces;
         Self {
             chunk,
             table,
-            index,
+            index: table_index,
             writer: if replace { &writers.replacing } else { &writers.plain },
             replace,
-            // The check of a whole LOAD DATA would not fit into a request.
+            // The check of generated columns for an entire LOAD DATA would not fit into a request.
             lines: writers.lines.as_ref().filter(|_| !replace && !writers.plain.checks_generated_columns()),
-            piece_bytes: (PIECE_BYTES * growth).min(packet_bytes / 4),
+            piece_bytes: (PIECE_BYTES * growth).min(max_packet / 4),
             lines_bytes: LINES_BYTES * growth,
             small: false,
-            packet_bytes,
+            packet_bytes: max_packet,
             piece: chunk.pieces,
             batch: Batch::new(),
             statement: Vec::new(),
@@ -111,12 +114,12 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// The first piece has the size for a target nearby: that has nothing to do until it comes.
+    /// Keeps the first batch at the base size, because the target is idle until that batch arrives.
     pub fn begin_small(&mut self) {
         self.small = true;
     }
 
-    /// Adds a row; gives a piece when one is full.
+    /// Adds a row, and returns a batch if one is full.
     pub fn push(&mut self, row: &Row) -> Result<Option<ChunkBatch>, Failure> {
         let mut values = text_values(row, &self.table.source)?;
         let offset = self.writer.take_offset(&mut values).map_err(|e| self.row_error(&values, &e))?;
@@ -141,7 +144,7 @@ impl<'a> BatchBuilder<'a> {
         let before = self.statement.len();
         self.write(&values)?;
         if !self.fits(check_bytes) && (self.statement_rows > 0 || self.batch.statements() > 0) {
-            // Alone it may fit: what was there before leaves first.
+            // The row may fit into a batch of its own, so finish the current batch without it.
             self.statement.truncate(before);
             let bytes = std::mem::take(&mut self.bytes);
             self.bytes = bytes - row_bytes;
@@ -153,7 +156,7 @@ impl<'a> BatchBuilder<'a> {
             return Err(self.too_large(self.statement.len()));
         }
         if self.replace {
-            // The statement with the row follows in the same piece.
+            // The statement that writes the row follows in the same batch.
             for deletion in self.writer.deletions(&values) {
                 self.batch.push_statement(&deletion, None, false);
             }
@@ -172,33 +175,35 @@ impl<'a> BatchBuilder<'a> {
         {
             self.end_statement();
         }
-        let most = if self.small { self.piece_bytes.min(PIECE_BYTES) } else { self.piece_bytes };
-        Ok((self.batch.sql_bytes() >= most).then(|| self.end_piece(false)))
+        let max_bytes = if self.small { self.piece_bytes.min(PIECE_BYTES) } else { self.piece_bytes };
+        Ok((self.batch.sql_bytes() >= max_bytes).then(|| self.end_piece(false)))
     }
 
+    /// Adds a row as a `LOAD DATA` line, and returns a batch if one is full.
     fn push_line(
         &mut self,
         lines: &LineWriter,
         values: &[Option<&[u8]>],
     ) -> Result<Option<ChunkBatch>, Failure> {
-        // Not before it is clear that the table is not a small one.
+        // Reserve the full buffer only when the table has turned out not to be small.
         if self.statement.len() >= self.lines_bytes >> 6 {
-            let whole = self.lines_bytes + (self.lines_bytes >> 4);
-            self.statement.reserve_exact(whole.saturating_sub(self.statement.len()));
+            let capacity = self.lines_bytes + (self.lines_bytes >> 4);
+            self.statement.reserve_exact(capacity.saturating_sub(self.statement.len()));
         }
         let before = self.statement.len();
         lines.row(&mut self.statement, values).map_err(|e| self.row_error(values, &e))?;
-        // The server would take it, and not the change of it that the stream brings one day.
+        // LOAD DATA would accept an oversized row, but a later change of that row could not be replicated.
         let line = self.statement.len() - before;
         if line.saturating_add(REST_BYTES) > self.packet_bytes {
             return Err(self.too_large(line));
         }
         self.needs += self.writer.needs(values);
         self.rows += 1;
-        let most = if self.small { LINES_BYTES } else { self.lines_bytes };
-        Ok((self.statement.len() >= most).then(|| self.end_piece(false)))
+        let max_bytes = if self.small { LINES_BYTES } else { self.lines_bytes };
+        Ok((self.statement.len() >= max_bytes).then(|| self.end_piece(false)))
     }
 
+    /// Appends a row to the current `INSERT` or `REPLACE` statement.
     fn write(&mut self, values: &[Option<&[u8]>]) -> Result<(), Failure> {
         let first = self.statement_rows == 0;
         if first {
@@ -208,7 +213,7 @@ impl<'a> BatchBuilder<'a> {
         written.map_err(|e| self.row_error(values, &e))
     }
 
-    /// Names the row.
+    /// Returns the failure for a row that cannot be written, with the row's key if it has one.
     fn row_error(&self, values: &[Option<&[u8]>], error: &WriteError) -> Failure {
         let failure = unwritable(self.table, error);
         let model = self.table.model();
@@ -220,34 +225,38 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// One packet holds what there is so far, with what the fence, the guards and the chunk's record add.
+    /// Returns whether the batch, the current statement, `check_bytes` and the protocol's overhead fit into
+    /// `max_allowed_packet`.
     fn fits(&self, check_bytes: usize) -> bool {
         let rest = self.batch.sql_bytes() + self.batch.statements() * GUARD_BYTES + REST_BYTES;
         self.statement.len().saturating_add(rest + self.checked_bytes + check_bytes) <= self.packet_bytes
     }
 
-    /// Sent all the same, it would end the connection, and be copied again and again.
-    fn too_large(&self, row: usize) -> Failure {
+    /// Returns the failure for a row that exceeds `max_allowed_packet`. Sending the row would close the
+    /// connection and cause endless retries.
+    fn too_large(&self, row_bytes: usize) -> Failure {
         let (table, packet) = (&self.table.source, self.packet_bytes);
         Failure::new(
             Code::LoadFailed,
             format!(
-                "a row of {table} is {row} bytes of text, more than the target's max_allowed_packet of {packet} takes"
+                "a row of {table} is {row_bytes} bytes as SQL text, which does not fit into the target's \
+                 max_allowed_packet of {packet}"
             ),
         )
         .scope(Scope::Downstream)
         .next(Next::Person)
-        .workaround("Please set max_allowed_packet of the target to 1G and resume the task.")
+        .workaround("Set max_allowed_packet to 1G on the target, then resume the task.")
     }
 
-    /// The piece that completes the chunk; also for a chunk without a row.
+    /// Returns the batch that completes the chunk. Even a chunk without rows has such a batch.
     pub fn last(&mut self) -> ChunkBatch {
         self.end_piece(true)
     }
 
+    /// Moves the current statement into the batch, with its expected row count, warnings and checks.
     fn end_statement(&mut self) {
         if self.statement_rows > 0 {
-            // Fewer rows inserted than sent can't go unseen; one that takes another's place counts twice.
+            // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
             let expected = (!self.replace).then_some(self.statement_rows);
             if self.offset != 0 {
                 self.batch.set_time_zone(self.offset);
@@ -268,11 +277,13 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
+    /// Returns the current batch with its chunk record, and starts the next batch. `last` marks the chunk as
+    /// complete.
     fn end_piece(&mut self, last: bool) -> ChunkBatch {
         self.end_statement();
         let mut batch = std::mem::take(&mut self.batch);
         if let Some(lines) = self.lines.filter(|_| self.rows > 0) {
-            // LOCAL takes the errors of strict mode for warnings, and warns of nothing else.
+            // LOAD DATA LOCAL turns strict-mode errors into warnings, and produces no other warnings.
             let terms = self.writer.terms(std::mem::take(&mut self.needs));
             let warnings = if terms.non_strict { terms.warnings } else { Some(0) };
             let text = Bytes::from(std::mem::take(&mut self.statement));

@@ -1,4 +1,4 @@
-//! Reads the rows of one chunk, and makes pieces of them.
+//! Reads the rows of one chunk and converts them into batches.
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
@@ -16,22 +16,19 @@ use crate::{
     unit::load::plan::{LoadPlan, LoadTable},
 };
 
-/// Rows of one chunk that are held before any is written, in bytes; usually a chunk is smaller.
+/// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.
 const MOST_HELD: usize = 32 << 20;
-/// What a value takes beside its bytes.
+/// The memory that a value needs in addition to its bytes.
 const ROW_VALUE: usize = 32;
 
-/// One table while it is copied.
+/// The state that the readers of one table share.
 pub struct TableCopy {
     pub plan: Arc<LoadPlan>,
-    /// In the plan.
     pub place: usize,
-    /// In the progress.
     pub index: usize,
     pub writers: RowWriters,
-    /// What holds for the rows that no expression filter skips.
+    /// The SQL conditions that select the rows to copy.
     pub conditions: Vec<String>,
-    /// Chunks that are not read yet.
     pub left: AtomicUsize,
 }
 
@@ -40,16 +37,16 @@ impl TableCopy {
         &self.plan.tables[self.place]
     }
 
-    /// Counts a chunk as read.
+    /// Counts a chunk as read, and returns whether it was the table's last unread chunk.
     pub fn was_last(&self) -> bool {
         self.left.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
 
-/// What it takes to read one chunk.
+/// The inputs of the task that reads one chunk.
 pub struct ChunkReader {
     pub table: Arc<TableCopy>,
-    /// Among the table's.
+    /// The index into the table's chunks.
     pub chunk: usize,
     pub flavor: Flavor,
     /// The target's `max_allowed_packet`.
@@ -57,12 +54,13 @@ pub struct ChunkReader {
     /// The factor by which batches are enlarged for a target with high latency.
     pub growth: usize,
     pub begins_small: bool,
-    /// Gets all but the last.
+    /// Receives all batches except the last.
     pub pieces: Sender<ChunkBatch>,
 }
 
 impl ChunkReader {
-    /// Gives the connection back, with the piece that completes the chunk.
+    /// Reads the chunk and sends its batches. Returns the connection and the last batch, which completes the
+    /// chunk.
     pub async fn run(self, mut conn: Conn) -> Result<(Conn, ChunkBatch), Failure> {
         let (copy, table) = (&self.table, self.table.table());
         let (source, chunk) = (&table.source, &table.chunks[self.chunk]);
@@ -75,26 +73,31 @@ impl ChunkReader {
             filters: &copy.conditions,
             timeout_code: Code::LoadFailed,
         };
-        let mut pieces =
+        let mut builder =
             BatchBuilder::new(chunk, table, copy.index, &copy.writers, self.max_packet, self.growth);
         if self.begins_small {
-            pieces.begin_small();
+            builder.begin_small();
         }
         let mut rows = RowReader::start(&mut conn, query).await?;
-        // Whoever writes to a table without transactions waits until all rows have left it: not for the target, too.
-        let (mut held, mut held_bytes) = (Vec::new(), 0);
+        // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
+        // also wait for the target.
+        let (mut buffered, mut buffered_bytes) = (Vec::new(), 0);
         loop {
             let row = rows.next_row().await?;
             let ended = row.is_none();
-            held_bytes += row.as_ref().map_or(0, row_bytes);
-            held.extend(row);
-            if table.moves && !ended && held_bytes < MOST_HELD {
+            buffered_bytes += row.as_ref().map_or(0, row_bytes);
+            buffered.extend(row);
+            if table.moves && !ended && buffered_bytes < MOST_HELD {
                 continue;
             }
-            held_bytes = 0;
-            for row in held.drain(..) {
-                if let Some(piece) = pieces.push(&row)? {
-                    self.pieces.send(piece).await.map_err(|_| Failure::internal("the load has ended"))?;
+            buffered_bytes = 0;
+            for row in buffered.drain(..) {
+                if let Some(batch) = builder.push(&row)? {
+                    self.pieces.send(batch).await.map_err(|_| {
+                        Failure::internal(
+                            "cannot send copied rows to the target because the load has stopped",
+                        )
+                    })?;
                 }
             }
             if ended {
@@ -102,10 +105,11 @@ impl ChunkReader {
             }
         }
         drop(rows);
-        Ok((conn, pieces.last()))
+        Ok((conn, builder.last()))
     }
 }
 
+/// Estimates the memory that a row occupies.
 fn row_bytes(row: &Row) -> usize {
     let bytes = |i| match row.as_ref(i) {
         Some(mysql_async::Value::Bytes(bytes)) => bytes.len(),

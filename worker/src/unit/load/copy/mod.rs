@@ -1,4 +1,4 @@
-//! Streams the chunks from the snapshot's connections into batches for the target.
+//! The copy phase: reads the chunks on the snapshot's connections and submits them to the target in batches.
 mod batches;
 mod chunk_queue;
 mod chunk_reader;
@@ -38,14 +38,14 @@ use crate::{
     scan::{Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
 };
 
-/// What was read.
+/// The amount of data that was read.
 #[derive(Default)]
 struct CopyTotals {
     rows: u64,
     bytes: u64,
 }
 
-/// What the readers share.
+/// Copies the rows of a plan with one reader per snapshot connection.
 pub struct Copier<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
@@ -54,11 +54,11 @@ pub struct Copier<'a> {
     pub max_packet: usize,
     pub throttle: &'a Throttle<'a>,
     pub rules: &'a Rules,
-    /// Keeps tables as they are until they are read.
+    /// Blocks writes to some non-transactional tables until they have been read.
     pub lock: &'a ReadLock,
-    /// Hears of every table that is read whole; closed at the end.
+    /// Announces each table that has been read completely. The channel closes when the copy ends.
     pub whole: UnboundedSender<CopiedTable>,
-    /// So many of the plan's first tables are there at the target.
+    /// The number of tables, from the start of the plan, that exist on the target.
     pub created: watch::Receiver<usize>,
 }
 
@@ -84,12 +84,11 @@ impl Copier<'_> {
             false => None,
         };
         Snapshot::close(conns).await?;
-        info!(rows, bytes, tables = plan.tables.len(), "all rows are copied");
+        info!(rows, bytes, tables = plan.tables.len(), "copied all rows");
         Ok(end)
     }
 
-    /// Reads every chunk, each on one of the connections, and gives these back; `submit` holds the readers back when too many bytes
-    /// are in flight.
+    /// Reads and submits all chunks, with one reader per connection. Returns the connections and the totals.
     async fn read_chunks(
         &self,
         conns: Vec<Conn>,
@@ -100,20 +99,27 @@ impl Copier<'_> {
             self.progress.add_before(index, *rows);
             self.progress.read_whole(index);
         }
-        let show = |t: &LoadTable| {
+        let register = |t: &LoadTable| {
             let index = self.progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate);
             if t.keys_later {
                 self.progress.lacks_keys(index);
             }
             index
         };
-        let shown = plan.tables.iter().map(show).collect();
+        let progress_indexes = plan.tables.iter().map(register).collect();
         let shared = self.shared_tables(plan, conns.len())?;
         // LOAD DATA costs the target less than INSERT.
-        let lines =
+        let use_load_data =
             self.context.profile.load_data == Some(true) && !self.context.lessons.loads_with_statements();
-        let jobs = Mutex::new(ChunkQueue::new(self.context, self.rules, plan, shown, shared, lines));
-        let reading = conns.into_iter().enumerate().map(|(reader, conn)| self.read(reader, conn, &jobs));
+        let queue = Mutex::new(ChunkQueue::new(
+            self.context,
+            self.rules,
+            plan,
+            progress_indexes,
+            shared,
+            use_load_data,
+        ));
+        let reading = conns.into_iter().enumerate().map(|(reader, conn)| self.read(reader, conn, &queue));
         let (conns, parts): (Vec<Conn>, Vec<CopyTotals>) = try_join_all(reading).await?.into_iter().unzip();
         let sum = |sum: CopyTotals, part: CopyTotals| CopyTotals {
             rows: sum.rows + part.rows,
@@ -122,7 +128,8 @@ impl Copier<'_> {
         Ok((conns, parts.into_iter().fold(CopyTotals::default(), sum)))
     }
 
-    /// Tables of the target into which several connections write at once: they are more than one reader's share, or others feed them.
+    /// Returns the target tables to which several connections will write concurrently: tables that are larger
+    /// than one reader's share, and tables that several source tables are merged into.
     fn shared_tables(&self, plan: &LoadPlan, readers: usize) -> Result<HashSet<TableName>, Failure> {
         let writers = TargetWriters::new(self.context, plan.feeders.clone())?;
         let chunks: usize = plan.tables.iter().map(|t| t.chunks.len()).sum();
@@ -131,25 +138,28 @@ impl Copier<'_> {
         Ok(shared.map(|t| t.target.clone()).collect())
     }
 
-    /// One reader.
+    /// Takes chunks from the queue and copies them until none remain. Returns the connection and this
+    /// reader's totals.
     async fn read(
         &self,
         reader: usize,
         mut conn: Conn,
-        jobs: &Mutex<ChunkQueue<'_>>,
+        queue: &Mutex<ChunkQueue<'_>>,
     ) -> Result<(Conn, CopyTotals), Failure> {
-        let (mut copied, mut opened, mut created) = (CopyTotals::default(), None, self.created.clone());
+        let (mut copied, mut current_table, mut created) =
+            (CopyTotals::default(), None, self.created.clone());
         loop {
-            let there = *created.borrow_and_update();
-            let job = jobs.lock().await.next(reader, opened, there).await?;
+            let created_count = *created.borrow_and_update();
+            let job = queue.lock().await.next(reader, current_table, created_count).await?;
             let (table, chunk) = match job {
                 Job::None => return Ok((conn, copied)),
                 Job::Later => {
-                    // Bounded by the deadlines of the statements that create tables.
-                    created
-                        .changed()
-                        .await
-                        .map_err(|_| Failure::internal("nobody creates the load's tables"))?;
+                    // The timeouts of the CREATE statements limit this wait.
+                    created.changed().await.map_err(|_| {
+                        Failure::internal(
+                            "the load stopped creating target tables before all of them existed",
+                        )
+                    })?;
                     continue;
                 }
                 Job::Begun(table) => {
@@ -163,7 +173,7 @@ impl Copier<'_> {
                 }
                 Job::Chunk(table, chunk) => (table, chunk),
             };
-            if opened.replace(table.index) != Some(table.index) && table.table().reader.is_none() {
+            if current_table.replace(table.index) != Some(table.index) && table.table().reader.is_none() {
                 let LoadTable { source, definition, .. } = table.table();
                 definition.lock_and_verify(&mut conn, source).await?;
             }
@@ -174,15 +184,18 @@ impl Copier<'_> {
         }
     }
 
+    /// Reports to the progress, the read lock and the index builder that a table has been read completely.
     fn is_whole(&self, copy: &TableCopy) {
         let (table, index) = (copy.table(), copy.index);
         self.progress.read_whole(index);
         self.lock.is_read(&table.source);
-        // Who listens ends before us only with an error, which is told there.
+        // The index builder stops early only with an error, which it reports itself.
         let _ =
             self.whole.send(CopiedTable { source: table.source.clone(), index, rows: table.rows_estimate });
     }
 
+    /// Reads one chunk and submits its batches, then returns the connection. The chunk of a locked table is
+    /// completed only if the lock is still held.
     async fn chunk(
         &self,
         conn: Conn,
@@ -193,7 +206,7 @@ impl Copier<'_> {
         let LoadTable { source, target, .. } = table.table();
         let origin = LoopGuard::new(self.context).check(source, target, &Marker::default())?;
         let origins = Marker { origins: [origin].into(), ..Marker::default() }.encode();
-        let (pieces, mut read) = mpsc::channel(1);
+        let (batches, mut receiver) = mpsc::channel(1);
         let reader = ChunkReader {
             table: Arc::clone(table),
             chunk,
@@ -201,15 +214,16 @@ impl Copier<'_> {
             max_packet: self.max_packet,
             growth: self.attachment.distance().growth(),
             begins_small: self.attachment.stats().packets == 0,
-            pieces,
+            pieces: batches,
         };
-        // A task for each, so that they turn rows into text on as many cores.
+        // Each reader runs in its own task, so that rows are formatted on several cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
-        while let Some(piece) = read.recv().await {
-            self.submit(table.index, piece, &origins, copied).await?;
+        while let Some(batch) = receiver.recv().await {
+            self.submit(table.index, batch, &origins, copied).await?;
         }
-        let (conn, last) =
-            reading.await.map_err(|e| Failure::internal(format!("the reader of {source}: {e}")))??;
+        let (conn, last) = reading.await.map_err(|e| {
+            Failure::internal(format!("the reader of source table {source} stopped unexpectedly: {e}"))
+        })??;
         if self.lock.has(source) {
             self.lock.is_held().await?;
         }
@@ -217,9 +231,11 @@ impl Copier<'_> {
         Ok(conn)
     }
 
+    /// Queues a batch for the target and counts its rows. Waits for the throttle, and while too many bytes
+    /// are in flight.
     async fn submit(
         &self,
-        table: usize,
+        progress_index: usize,
         ChunkBatch { mut batch, rows, bytes }: ChunkBatch,
         origins: &[u8],
         copied: &mut CopyTotals,
@@ -227,12 +243,12 @@ impl Copier<'_> {
         let context = self.context;
         batch.origins = origins.to_vec();
         self.throttle.pass(rows, bytes).await;
-        if let Some(piece) = &batch.chunk {
-            self.attachment.room_for_piece(piece.chunk).await;
+        if let Some(mark) = &batch.chunk {
+            self.attachment.room_for_piece(mark.chunk).await;
         }
         let submitted = self.attachment.submit(batch).await;
         submitted.map_err(|e| target_error(context, &e))?;
-        self.progress.add_read(table, rows, bytes);
+        self.progress.add_read(progress_index, rows, bytes);
         (copied.rows, copied.bytes) = (copied.rows + rows, copied.bytes + bytes);
         Ok(())
     }

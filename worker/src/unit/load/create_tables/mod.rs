@@ -1,4 +1,4 @@
-//! Databases and tables at the target.
+//! Creates the load's databases and tables on the target.
 mod sequences;
 
 use std::collections::HashSet;
@@ -23,22 +23,24 @@ use crate::{
     translation::{self, SESSION, as_made},
 };
 
-/// Statements that share one record, and so its round trips and commits; and their bytes, about.
+/// The maximum number of statements that share one DDL record, and therefore its round trips and commits.
 const TOGETHER: usize = 100;
 const TOGETHER_BYTES: usize = 128 << 10;
 /// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
 const ACCESS_DENIED: [u16; 2] = [1044, 1142];
 
-/// Creates what is missing at the target; what is there stays as it is. The keys of some tables come later. `told` hears
-/// how many of the plan's first tables are there.
+/// Creates the databases, sequences and tables that the target lacks, without their deferred indexes.
+/// Existing tables are not changed.
+///
+/// `on_created` receives the number of tables, from the start of the plan, that exist so far.
 pub async fn create_tables(
     context: &SubtaskContext,
     attachment: &Attachment,
     plan: &LoadPlan,
     rules: &Rules,
-    told: impl Fn(usize) + Sync,
+    on_created: impl Fn(usize) + Sync,
 ) -> Result<(), Failure> {
-    let target = translation::between(context.identity.flavor, &context.profile);
+    let dialect = translation::between(context.identity.flavor, &context.profile);
     // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
     // created in its place gets no statement.
     let mut done = existing(context, plan).await?;
@@ -47,11 +49,11 @@ pub async fn create_tables(
         let databases = attachment
             .databases()
             .await
-            .map_err(|e| target_error(context, &e).context("list the databases of the target"))?;
+            .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
         done.extend(databases.into_iter().map(TableName::schema_only));
     }
-    let mut creating =
-        DdlBatcher { context, attachment, ordinal: 0, waiting: Vec::new(), passed: 0, told: &told };
+    let mut batcher =
+        DdlBatcher { context, attachment, ordinal: 0, waiting: Vec::new(), passed: 0, told: &on_created };
     let databases = plan.databases.iter().map(|database| {
         (
             &database.create,
@@ -61,28 +63,30 @@ pub async fn create_tables(
         )
     });
     let tables = plan.tables.iter().enumerate().filter(|(_, t)| t.extracted.is_empty());
-    let tables =
-        tables.map(|(place, t)| (&t.definition.create, t.source.clone(), t.target.clone(), Some((place, t))));
-    let mut sequences = match context.identity.flavor == Flavor::MariaDb && target.is_same() {
+    let tables = tables.map(|(plan_index, t)| {
+        (&t.definition.create, t.source.clone(), t.target.clone(), Some((plan_index, t)))
+    });
+    let mut sequences = match context.identity.flavor == Flavor::MariaDb && dialect.is_same() {
         true => sequences::steps(context, rules).await?,
         false => Vec::new(),
     };
     for (create, source, to, table) in databases.chain(tables) {
-        let (place, table) = table.unzip();
-        if let Some(place) = place {
-            creating.passed = place;
-            // A column may take its values from one.
-            creating.steps(std::mem::take(&mut sequences)).await?;
+        let (plan_index, table) = table.unzip();
+        if let Some(plan_index) = plan_index {
+            batcher.passed = plan_index;
+            // Create the sequences before the first table, because a column default may use them.
+            batcher.steps(std::mem::take(&mut sequences)).await?;
         }
         if !done.insert(to.clone()) {
             continue;
         }
-        if table.is_some() && !target.is_same() && takes_values(create, &source) {
+        if table.is_some() && !dialect.is_same() && takes_values(create, &source) {
             return Err(no_sequences(&source, &to));
         }
-        let mut sql = as_made(create, &source, &to, rules, &target)?;
-        if let Some(why) = target.refusal(&sql) {
-            let failure = Failure::new(Code::DefinitionRejected, format!("cannot create {to}: {why}"));
+        let mut sql = as_made(create, &source, &to, rules, &dialect)?;
+        if let Some(reason) = dialect.refusal(&sql) {
+            let failure =
+                Failure::new(Code::DefinitionRejected, format!("cannot create {to} on the target: {reason}"));
             return Err(failure.scope(Scope::Downstream).workaround(create_manually(&to)));
         }
         if let Some(table) = table.filter(|t| t.keys_later) {
@@ -90,53 +94,57 @@ pub async fn create_tables(
         }
         let head = if table.is_some() { "CREATE TABLE " } else { "CREATE DATABASE " };
         let sql = sql.replacen(head, &format!("{head}IF NOT EXISTS "), 1);
-        creating.add(to, sql).await?;
+        batcher.add(to, sql).await?;
     }
-    creating.steps(sequences).await?;
-    creating.flush().await?;
-    told(plan.tables.len());
+    batcher.steps(sequences).await?;
+    batcher.flush().await?;
+    on_created(plan.tables.len());
     Ok(())
 }
 
+/// Returns the plan's target tables that already exist.
 async fn existing(context: &SubtaskContext, plan: &LoadPlan) -> Result<HashSet<TableName>, Failure> {
-    let doing = "list the tables of the target";
+    let message = "cannot list the tables on the target";
     let (mut conn, targets) = (context.reading.clone(), plan.targets());
     TARGET_SCAN_TIMEOUT
-        .query(doing, catalog::existing_tables(&mut conn, &targets, context.profile.folds_names))
+        .query(message, catalog::existing_tables(&mut conn, &targets, context.profile.folds_names))
         .await
 }
 
+/// Returns the workaround for a table definition that the target rejects.
 fn create_manually(table: &TableName) -> String {
     format!(
-        "Please create {table} on the target with a definition that the target supports, then execute `resume-task`. The load \
-         keeps a table that exists."
+        "Create {table} on the target with a definition that the target supports, then run `resume-task`. \
+         The load keeps an existing table."
     )
 }
 
-/// Executes statements in their order.
+/// Executes `CREATE` statements in order, several per DDL record.
 struct DdlBatcher<'a> {
     context: &'a SubtaskContext,
     attachment: &'a Attachment,
     ordinal: u32,
-    /// Statements that may be repeated, each with what it makes.
+    /// The queued idempotent statements, each with the object that it creates.
     waiting: Vec<(TableName, String)>,
-    /// So many of the plan's first tables are there, or among those that wait.
+    /// The number of tables, from the start of the plan, that exist or are queued.
     passed: usize,
     told: &'a (dyn Fn(usize) + Sync),
 }
 
 impl DdlBatcher<'_> {
+    /// Queues the statement that creates `name`. If the batch is full, executes the batch first.
     async fn add(&mut self, name: TableName, sql: String) -> Result<(), Failure> {
-        // A job is found by the record of its own statement.
-        let most = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
+        // A TiDB DDL job can be found again only if its statement has its own record.
+        let max_statements = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
         let bytes: usize = self.waiting.iter().map(|(_, sql)| sql.len()).sum();
-        if self.waiting.len() >= most || bytes + sql.len() > TOGETHER_BYTES {
+        if self.waiting.len() >= max_statements || bytes + sql.len() > TOGETHER_BYTES {
             self.flush().await?;
         }
         self.waiting.push((name, sql));
         Ok(())
     }
 
+    /// Executes the queued statements, and reports how many tables exist.
     async fn flush(&mut self) -> Result<(), Failure> {
         let (names, statements): (Vec<TableName>, Vec<String>) = self.waiting.drain(..).unzip();
         let Some((first, more)) = statements.split_first() else { return Ok(()) };
@@ -155,6 +163,7 @@ impl DdlBatcher<'_> {
         Ok(())
     }
 
+    /// Executes each step separately, after the queued statements.
     async fn steps(&mut self, steps: Vec<DdlStep>) -> Result<(), Failure> {
         for step in steps {
             self.flush().await?;
@@ -165,7 +174,8 @@ impl DdlBatcher<'_> {
         Ok(())
     }
 
-    /// `names`: what each of its statements makes.
+    /// Executes `step` and the statements in `more` under one DDL record. `names` lists the object of each
+    /// statement, for the error message.
     async fn execute(&mut self, step: DdlStep, more: &[String], names: &[TableName]) -> Result<(), Failure> {
         let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
         self.ordinal += 1;

@@ -1,4 +1,4 @@
-//! Sequences of a MariaDB source at a MariaDB target: with their present values, which the stream then moves on.
+//! Copies sequences and their current values from MariaDB to MariaDB. Replication advances them afterwards.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
@@ -18,11 +18,12 @@ use crate::{
     translation::{SESSION, rename},
 };
 
-/// What makes the task's sequences at the target, and gives them their values. It may run again: a value is set, not moved on.
+/// Builds the DDL steps that create the task's sequences on the target and set their values. The steps are
+/// idempotent.
 pub async fn steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlStep>, Failure> {
     let mut conn = connect(&context.source).await?;
-    let doing = "list the source's sequences";
-    let listed = QUERY_TIMEOUT.query(doing, catalog::list_sequences(&mut conn)).await?;
+    let message = "cannot list the sequences on the source";
+    let listed = QUERY_TIMEOUT.query(message, catalog::list_sequences(&mut conn)).await?;
     let mut steps = Vec::new();
     for source in listed {
         let Some(target) = rules.copied_as(&source)? else { continue };
@@ -43,37 +44,41 @@ pub async fn steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlSte
             });
         }
     }
-    // A reading connection: how it ends changes nothing.
+    // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(steps)
 }
 
-/// A column of the table takes its values from a sequence.
+/// Returns whether a column default in the table definition uses a sequence.
 pub fn takes_values(create: &str, source: &TableName) -> bool {
     let parsed = ddl::parse(create, SqlMode::default(), &source.schema);
     parsed.is_ok_and(|all| all.iter().any(|s| s.sequences == Sequences::Default))
 }
 
+/// Returns the failure for a table that uses sequences when the target has none.
 pub fn no_sequences(source: &TableName, target: &TableName) -> Failure {
     Failure::new(
         Code::LoadFailed,
-        format!("columns of {source} take their values from sequences, which the target does not have"),
+        format!(
+            "cannot copy table {source}: its column defaults use sequences, which the target does not support"
+        ),
     )
     .scope(Scope::Downstream)
     .workaround(format!(
-        "Please create {target} at the target without these defaults, then execute `resume-task`: rows bring their values."
+        "Create {target} on the target without these defaults, then run `resume-task`. The migrated rows \
+         include their values."
     ))
 }
 
-/// The sequence's only row, as a list of numbers.
+/// Reads the only row of a sequence, as a comma-separated list of numbers.
 async fn state(conn: &mut Conn, name: &TableName) -> Result<String, Failure> {
-    let doing = format!("read the value of {name}");
+    let message = format!("cannot read sequence {name} from the source");
     let sql = format!("SELECT * FROM {}", name.quoted());
-    let row: Option<Row> = QUERY_TIMEOUT.query(&doing, conn.query_first(sql)).await?;
+    let row: Option<Row> = QUERY_TIMEOUT.query(&message, conn.query_first(sql)).await?;
     let values: Option<Vec<String>> =
         row.map(|row| (0..row.len()).filter_map(|column| row.get_opt::<String, _>(column)?.ok()).collect());
-    values
-        .filter(|values| !values.is_empty())
-        .map(|values| values.join(", "))
-        .ok_or_else(|| Failure::new(Code::LoadFailed, format!("{name} has no value")).scope(Scope::Upstream))
+    values.filter(|values| !values.is_empty()).map(|values| values.join(", ")).ok_or_else(|| {
+        Failure::new(Code::LoadFailed, format!("the source returned no value for sequence {name}"))
+            .scope(Scope::Upstream)
+    })
 }

@@ -1,4 +1,5 @@
-//! Tables that foreign keys join, where the target does by itself what the keys' rules do.
+//! Keeps tables that foreign keys connect in one snapshot, if the target has to execute the cascading
+//! actions.
 use std::collections::BTreeSet;
 
 use dm_proto::error::Code;
@@ -15,68 +16,75 @@ use crate::{
     },
 };
 
-/// They have to stand at one place: the source does not log what a rule did to a row, and the target only does it where
-/// it has the other one. So a family of which a table was cut is copied anew as a whole.
+/// Marks every table that foreign keys connect to a partially copied table to be copied again from scratch.
+///
+/// The source does not log the effects of cascading actions. The target can reproduce them only if parent and
+/// child rows are from the same position.
 pub async fn keep_families(
     context: &SubtaskContext,
-    cut: &mut Vec<PartialTable>,
-    note: &LoadManifest,
+    partial: &mut Vec<PartialTable>,
+    manifest: &LoadManifest,
     plan: &mut LoadPlan,
-    ends: &mut CurrentTables<'_>,
+    current: &mut CurrentTables<'_>,
 ) -> Result<(), Failure> {
-    // With checks a row can't take another one's place without what refers to it, either.
+    // With foreign key checks on, REPLACE would also affect the rows that reference a replaced row.
     if context.identity.logs_cascades() && !foreign_key_checks(&context.subtask) {
         return Ok(());
     }
-    let now = note.snapshots.len().saturating_sub(1);
-    let gone = note.tables.iter().filter(|t| t.gone && t.to == now).map(ManifestTable::source);
-    let begun: BTreeSet<TableName> = cut.iter().map(|c| c.table.source.clone()).chain(gone).collect();
-    if begun.is_empty() {
+    let latest = manifest.snapshots.len().saturating_sub(1);
+    let dropped = manifest.tables.iter().filter(|t| t.gone && t.to == latest).map(ManifestTable::source);
+    let unfinished: BTreeSet<TableName> =
+        partial.iter().map(|c| c.table.source.clone()).chain(dropped).collect();
+    if unfinished.is_empty() {
         return Ok(());
     }
-    // Keys of the first snapshot, and those of now.
-    let mut families = Vec::new();
-    for noted in &note.tables {
-        families.push(family(&parse_definition(&noted.create, &noted.source())?, &noted.source()));
+    // Consider both the foreign keys in the manifest and the current ones.
+    let mut groups = Vec::new();
+    for entry in &manifest.tables {
+        groups.push(family(&parse_definition(&entry.create, &entry.source())?, &entry.source()));
     }
-    let mut there = ends.migrated()?;
-    // Keys to tables that the task had before do nothing at the target, or these would not have been added.
-    there.retain(|(name, _)| ends.rules.copies(name));
-    for (name, _) in &there {
-        let create = show_create(ends.conn, "TABLE", &name.quoted()).await?;
-        families.push(family(&parse_definition(&create, name)?, name));
+    let mut routed = current.migrated()?;
+    // When tables are added, their foreign keys to previously migrated tables are not enforced. Otherwise the
+    // addition would have been rejected.
+    routed.retain(|(name, _)| current.rules.copies(name));
+    for (name, _) in &routed {
+        let create = show_create(current.conn, "TABLE", &name.quoted()).await?;
+        groups.push(family(&parse_definition(&create, name)?, name));
     }
-    for name in with_relatives(begun, &families) {
-        if let Some(cut) = cut.iter_mut().find(|c| c.table.source == name) {
-            cut.anew = true;
+    for name in with_relatives(unfinished, &groups) {
+        if let Some(partial) = partial.iter_mut().find(|c| c.table.source == name) {
+            partial.anew = true;
             continue;
         }
-        match note.tables.iter().position(|t| t.source() == name && !t.gone) {
-            // One that is gone keeps its rows, and the stream comes to its end.
+        match manifest.tables.iter().position(|t| t.source() == name && !t.gone) {
+            // A table that the source has dropped keeps its rows until replication reaches the DROP.
             Some(index) => {
-                if let Some(table) = ends.read(context, index, &note.tables[index], &[], false).await? {
+                if let Some(table) = current.read(context, index, &manifest.tables[index], &[], false).await?
+                {
                     plan.before.retain(|(n, _)| *n != name);
-                    cut.push(PartialTable { touched: true, ..table });
+                    partial.push(PartialTable { touched: true, ..table });
                 }
             }
-            None if there.iter().any(|(n, _)| *n == name) => return Err(newcomer(context, &name)),
+            None if routed.iter().any(|(n, _)| *n == name) => return Err(newcomer(context, &name)),
             None => {}
         }
     }
     Ok(())
 }
 
-/// The stream brings it from its beginning on, and its parents or children stand at a later place.
+/// Returns the failure for a table that was created during the load and has a foreign key relation to an
+/// unfinished table. Replication would fill it from an earlier position than its parents or children.
 fn newcomer(context: &SubtaskContext, name: &TableName) -> Failure {
     let (task, source) = (&context.task, &context.source_id);
     let message = format!(
-        "the load of task {task} from source {source} was cut, and {name} was made since: foreign keys join it to a table \
-         that was being copied, and the source does not log what their rules do"
+        "cannot resume the load of task {task} from source {source}: table {name} was created during the \
+         load, foreign keys connect it to a partially copied table, and the source does not log cascading \
+         changes"
     );
     Failure::new(Code::LoadNotRestartable, message)
 }
 
-/// A table with foreign keys, and those that they name.
+/// Returns a table together with the tables that it references, or an empty list if it has no foreign key.
 fn family(model: &TableModel, name: &TableName) -> Vec<TableName> {
     let parent = |k: &dm_schema::ForeignKey| {
         TableName::new(k.parent_schema.as_ref().unwrap_or(&name.schema), &k.parent_table)
@@ -85,17 +93,18 @@ fn family(model: &TableModel, name: &TableName) -> Vec<TableName> {
     if parents.is_empty() { parents } else { parents.into_iter().chain([name.clone()]).collect() }
 }
 
-/// All that foreign keys join to these, over however many tables, and those of them that have any.
-fn with_relatives(mut names: BTreeSet<TableName>, families: &[Vec<TableName>]) -> BTreeSet<TableName> {
+/// Returns all tables that foreign keys connect to `names`, directly or indirectly. Tables that are in no
+/// group are omitted.
+fn with_relatives(mut names: BTreeSet<TableName>, groups: &[Vec<TableName>]) -> BTreeSet<TableName> {
     loop {
-        let reached = families.iter().filter(|f| f.iter().any(|n| names.contains(n)));
+        let reached = groups.iter().filter(|f| f.iter().any(|n| names.contains(n)));
         let more: Vec<TableName> = reached.flatten().filter(|n| !names.contains(n)).cloned().collect();
         if more.is_empty() {
             break;
         }
         names.extend(more);
     }
-    names.retain(|n| families.iter().flatten().any(|f| f == n));
+    names.retain(|n| groups.iter().flatten().any(|f| f == n));
     names
 }
 
@@ -104,17 +113,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_family_is_all_that_keys_reach() {
+    fn connected_tables_are_found_transitively() {
         let table = |name: &str| TableName::new("d", name);
-        let families = [
+        let groups = [
             vec![table("parent"), table("child")],
             vec![table("child"), table("grandchild")],
             vec![],
             vec![table("other"), table("its child")],
         ];
         let names = |names: &[&str]| names.iter().map(|n| table(n)).collect::<BTreeSet<_>>();
-        let of_one = with_relatives(names(&["grandchild", "single"]), &families);
+        let of_one = with_relatives(names(&["grandchild", "single"]), &groups);
         assert_eq!(of_one, names(&["parent", "child", "grandchild"]));
-        assert!(with_relatives(names(&["single"]), &families).is_empty());
+        assert!(with_relatives(names(&["single"]), &groups).is_empty());
     }
 }

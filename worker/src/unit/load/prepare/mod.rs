@@ -116,10 +116,12 @@ impl Preparer<'_> {
         })
     }
 
-    /// Whether these are the records of this load, and not of an earlier one of the task.
+    /// Returns whether `state` belongs to an interrupted attempt of this load, rather than to an earlier load
+    /// of the task.
     fn goes_on_with(&self, state: &LoadState) -> bool {
-        let own = |note: LoadManifest| {
-            note.added.as_ref() == self.added && note.rules == Some(copy_rules_text(&self.context.subtask))
+        let own = |manifest: LoadManifest| {
+            manifest.added.as_ref() == self.added
+                && manifest.rules == Some(copy_rules_text(&self.context.subtask))
         };
         state.planned
             && !state.finished
@@ -128,19 +130,19 @@ impl Preparer<'_> {
 }
 
 /// Marks in the plan which tables replace existing rows and which have deferred indexes, as the manifest records it.
-fn apply_manifest(note: &LoadManifest, plan: &mut LoadPlan) {
-    let later = note.tables.iter().filter(|t| t.keys_later).map(ManifestTable::source);
-    let later: BTreeSet<_> = later.collect();
-    let replacing = note.tables.iter().filter(|t| t.replaces).map(ManifestTable::source);
+fn apply_manifest(manifest: &LoadManifest, plan: &mut LoadPlan) {
+    let deferred = manifest.tables.iter().filter(|t| t.keys_later).map(ManifestTable::source);
+    let deferred: BTreeSet<_> = deferred.collect();
+    let replacing = manifest.tables.iter().filter(|t| t.replaces).map(ManifestTable::source);
     let replacing: BTreeSet<_> = replacing.collect();
     for table in &mut plan.tables {
         table.replaces = replacing.contains(&table.source);
-        // One that was altered since the plan may need them for a foreign key.
-        table.keys_later = later.contains(&table.source) && table.model().foreign_keys.is_empty();
+        // A table that was altered after planning may need its indexes for a foreign key.
+        table.keys_later = deferred.contains(&table.source) && table.model().foreign_keys.is_empty();
     }
 }
 
-/// The binlog file from which on a stream that has begun needs the source's binlog.
+/// Returns the position from which replication needs the binlog, if the task already has a checkpoint.
 fn stream_position(resume: &Resume) -> Result<Option<ServerLocation>, Failure> {
     let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
     let position = match &resume.resume_point {

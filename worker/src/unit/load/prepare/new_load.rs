@@ -1,4 +1,4 @@
-//! The beginning of a load: its plan, and what is noted beside it in the target.
+//! Builds and stores the plan and the manifest of a new load.
 use dm_schema::extract_misfits;
 use dm_target::Attachment;
 use tracing::info;
@@ -35,56 +35,58 @@ pub struct NewLoadPlanner<'a> {
 }
 
 impl NewLoadPlanner<'_> {
-    /// Plans everything, and stores it before the first row is read.
+    /// Plans all tables and stores the result on the target. `points` contains the snapshot's position,
+    /// followed by its upper bound if the position is inexact.
     pub async fn plan(
         &self,
-        taken: Vec<SnapshotPoint>,
+        points: Vec<SnapshotPoint>,
         snapshot: &mut Snapshot,
     ) -> Result<(LoadManifest, LoadPlan), Failure> {
         let plan = LoadPlan::make(snapshot, self.context.identity.flavor, self.rules).await?;
         has_extracted(self.context, &plan).await?;
-        let mut note = self.note(&plan, taken).await?;
-        postpone(self.context, &plan, &mut note).await?;
+        let mut manifest = self.note(&plan, points).await?;
+        postpone(self.context, &plan, &mut manifest).await?;
         let records: Vec<_> = plan.tables.iter().flat_map(|t| t.records()).collect();
-        info!(tables = plan.tables.len(), chunks = records.len(), "the load is planned");
-        let encoded = note.encode(self.attachment.max_packet())?;
+        info!(tables = plan.tables.len(), chunks = records.len(), "planned the load");
+        let encoded = manifest.encode(self.attachment.max_packet())?;
         self.attachment.plan_load(&records, &encoded).await.map_err(|e| target_error(self.context, &e))?;
-        Ok((note, plan))
+        Ok((manifest, plan))
     }
 
-    /// Looks which targets are absent or empty.
-    async fn note(&self, plan: &LoadPlan, taken: Vec<SnapshotPoint>) -> Result<LoadManifest, Failure> {
+    /// Builds the manifest, which records for each target table whether the load may empty or overwrite it.
+    /// Fails if a table cannot be loaded safely.
+    async fn note(&self, plan: &LoadPlan, points: Vec<SnapshotPoint>) -> Result<LoadManifest, Failure> {
         let writers = TargetWriters::new(self.context, plan.feeders.clone())?;
-        let last = taken.len().saturating_sub(1);
-        let whole_rows = taken.iter().all(|t| t.whole_rows);
-        let file = taken.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
-        let proof = proof_of(self.context, &file).await?;
-        let mut there = TargetDefinitions::new(self.context);
-        let mut note = LoadManifest {
-            snapshots: taken,
+        let last = points.len().saturating_sub(1);
+        let full_row_images = points.iter().all(|t| t.whole_rows);
+        let file = points.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
+        let source_fingerprint = proof_of(self.context, &file).await?;
+        let mut target_catalog = TargetDefinitions::new(self.context);
+        let mut manifest = LoadManifest {
+            snapshots: points,
             tables: Vec::new(),
             rules: Some(copy_rules_text(&self.context.subtask)),
-            proof,
+            proof: source_fingerprint,
             added: self.added.cloned(),
             strangers: former_sources(self.context).await?,
         };
-        let former = ExistingRows::new(self.rules, translation::of(self.context), &note.strangers);
+        let existing_rows = ExistingRows::new(self.rules, translation::of(self.context), &manifest.strangers);
         for (table, found) in plan.tables.iter().zip(target_occupancies(self.context, &plan.targets()).await?)
         {
             let target = &table.target;
             if found == Occupancy::Missing {
                 table.definition.check_creatable(&table.source, target)?;
             }
-            let alone = writers.only(&table.source, target);
-            if alone && found == Occupancy::HasRows && table.model().identity_key().is_none() {
+            let sole_writer = writers.only(&table.source, target);
+            if sole_writer && found == Occupancy::HasRows && table.model().identity_key().is_none() {
                 return Err(not_twice(target));
             }
-            let asked = alone && found == Occupancy::HasRows && self.replaces;
-            let replaces = asked && former.give_way(table, &mut there).await?;
+            let wants_replace = sole_writer && found == Occupancy::HasRows && self.replaces;
+            let replaces = wants_replace && existing_rows.give_way(table, &mut target_catalog).await?;
             if replaces {
-                info!(table = %target, "the table has rows already: the load's take their place");
+                info!(table = %target, "the target table is not empty; replacing rows that have the same key");
             }
-            let noted = ManifestTable {
+            let entry = ManifestTable {
                 schema: table.source.schema.clone(),
                 table: table.source.table.clone(),
                 target_schema: target.schema.clone(),
@@ -92,38 +94,46 @@ impl NewLoadPlanner<'_> {
                 create: table.definition.create.clone(),
                 first: table.chunks.first().map_or(0, |c| c.id),
                 end: table.chunks.last().map_or(0, |c| c.id + 1),
-                may_empty: alone && found != Occupancy::HasRows,
+                may_empty: sole_writer && found != Occupancy::HasRows,
                 replaces,
                 made: found == Occupancy::Missing,
-                // A locked one is the same at all of them.
+                // A locked table does not change between the snapshot's bounds.
                 from: if self.nontransactional.lock.has(&table.source) { last } else { 0 },
                 to: last,
                 moves: self.nontransactional.moves(&table.source),
                 ..ManifestTable::default()
             };
-            if noted.moves || noted.from < last {
-                let found = there.model(target).await?;
-                let repeats =
-                    check_replayable(self.context, self.rules, table, &noted, found.as_ref(), whole_rows);
-                // Both ends were looked at before.
-                repeats.map_err(
-                    |failure| if noted.moves { table_changed_error(&table.source) } else { failure },
+            if entry.moves || entry.from < last {
+                let found = target_catalog.model(target).await?;
+                let replayable = check_replayable(
+                    self.context,
+                    self.rules,
+                    table,
+                    &entry,
+                    found.as_ref(),
+                    full_row_images,
+                );
+                // A non-transactional table passed this check before the snapshot, so it must have changed
+                // since.
+                replayable.map_err(
+                    |failure| if entry.moves { table_changed_error(&table.source) } else { failure },
                 )?;
             }
-            note.tables.push(noted);
+            manifest.tables.push(entry);
         }
-        Ok(note)
+        Ok(manifest)
     }
 }
 
-/// Tables to which a route adds columns are made by a person: their keys usually hold these columns.
+/// Checks that each target table to which a route adds columns exists and has suitable columns. The operator
+/// creates such tables, because their keys usually include these columns.
 async fn has_extracted(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
     let mut definitions = TargetDefinitions::new(context);
     for table in plan.tables.iter().filter(|t| !t.extracted.is_empty()) {
-        let Some(there) = definitions.model(&table.target).await? else {
+        let Some(target) = definitions.model(&table.target).await? else {
             return Err(no_extract_target(&table.source, &table.target, &table.extracted));
         };
-        if let Some(error) = extract_misfits(table.model(), &there, &table.extracted).into_iter().next() {
+        if let Some(error) = extract_misfits(table.model(), &target, &table.extracted).into_iter().next() {
             return Err(crate::tables::unwritable(&table.source, &table.target, error));
         }
     }

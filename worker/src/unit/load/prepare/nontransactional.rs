@@ -1,8 +1,8 @@
-//! Tables whose engine has no transactions (MyISAM, MEMORY and such): no snapshot keeps their rows as they were.
+//! Decides how to read non-transactional tables (MyISAM, MEMORY and others), which a snapshot does not cover.
 //!
-//! Their rows are read as they come, and the stream writes again what has changed from the snapshot to the end of the copy, so that
-//! it does not matter which of it a row has. Where it can't, above all for want of a key, nobody writes to the table from the moment of the
-//! snapshot until its rows are read.
+//! If possible, such a table is read while it changes, and replication idempotently replays the changes from
+//! the snapshot to the end of the copy. Otherwise, usually because it has no key, the table is locked from
+//! the moment of the snapshot until it has been read.
 use std::collections::BTreeSet;
 
 use dm_schema::{TableName, becomes_innodb};
@@ -24,32 +24,32 @@ use crate::{
     },
 };
 
-/// They hold no keys, or show a row before it is in the binlog.
+/// These engines have no keys, or show a row before it is in the binlog.
 const NEVER_MOVING: [&str; 2] = ["ARCHIVE", "CSV"];
-/// Names in one line of the log.
 const MOST_NAMES: usize = 20;
 
-/// The tables that are still to be read.
+/// The non-transactional tables that remain to be read.
 #[derive(Default)]
 pub struct NontransactionalTables {
-    /// Read while they change.
+    /// The tables that are read while they change.
     moving: BTreeSet<TableName>,
     pub lock: ReadLock,
 }
 
 impl NontransactionalTables {
-    /// Looks for them before the snapshot is opened.
+    /// Finds the non-transactional tables that remain to be copied, and decides which of them need a lock.
+    /// Call this before the snapshot is opened.
     pub async fn classify(
         context: &SubtaskContext,
         rules: &Rules,
         replaces: bool,
-        cut: Option<(&LoadState, &LoadManifest)>,
+        interrupted: Option<(&LoadState, &LoadManifest)>,
     ) -> Result<Self, Failure> {
         let mut conn = reader(&context.source).await?;
         let wanted = |name: &TableName| rules.copied_as(name).map(|target| target.is_some());
         let found = without_transactions(&mut conn, wanted).await?;
         if found.is_empty() {
-            // It was only read from.
+            // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
             return Ok(Self::default());
         }
@@ -57,63 +57,70 @@ impl NontransactionalTables {
         let writers = TargetWriters::new(context, own)?;
         let mut definitions = TargetDefinitions::new(context);
         let mut target = target::connect(&context.subtask).await?;
-        let (mut moving, mut locked) = (BTreeSet::new(), BTreeSet::new());
+        let (mut unlocked, mut locked) = (BTreeSet::new(), BTreeSet::new());
         for (name, engine) in found {
             let Some(to) = rules.copied_as(&name)? else { continue };
-            let (alone, made) = match cut {
-                Some((state, note)) => match note.tables.iter().find(|t| t.source() == name && !t.gone) {
-                    Some(noted) if noted.is_whole(state) => continue,
-                    Some(noted) => (noted.may_repeat(), noted.made),
-                    // The stream brings it.
-                    None => continue,
-                },
+            let (exclusive, created_by_load) = match interrupted {
+                Some((state, manifest)) => {
+                    match manifest.tables.iter().find(|t| t.source() == name && !t.gone) {
+                        Some(entry) if entry.is_whole(state) => continue,
+                        Some(entry) => (entry.may_repeat(), entry.made),
+                        // The table is newer than the load, so the binlog contains all its rows.
+                        None => continue,
+                    }
+                }
                 None => {
-                    let there = target_occupancy(&mut target, &to).await?;
-                    let free = there != Occupancy::HasRows || replaces;
-                    (writers.only(&name, &to) && free, there == Occupancy::Missing)
+                    let on_target = target_occupancy(&mut target, &to).await?;
+                    let may_overwrite = on_target != Occupancy::HasRows || replaces;
+                    (writers.only(&name, &to) && may_overwrite, on_target == Occupancy::Missing)
                 }
             };
             let model = parse_definition(&show_create(&mut conn, "TABLE", &name.quoted()).await?, &name)?;
-            let there = definitions.model(&to).await?;
-            let why = unrepeatable(
+            let on_target = definitions.model(&to).await?;
+            let obstacle = unrepeatable(
                 context,
                 rules,
                 (&name, &model),
-                (alone, made),
-                there.as_ref(),
+                (exclusive, created_by_load),
+                on_target.as_ref(),
                 logs_whole_rows(context),
             );
-            let moves = why.is_none() && !NEVER_MOVING.iter().any(|e| e.eq_ignore_ascii_case(&engine));
-            if moves { &mut moving } else { &mut locked }.insert(name);
+            let replayable =
+                obstacle.is_none() && !NEVER_MOVING.iter().any(|e| e.eq_ignore_ascii_case(&engine));
+            if replayable { &mut unlocked } else { &mut locked }.insert(name);
         }
-        // They were only read from.
+        // The connections only read, so errors on disconnect do not matter.
         drop((conn.disconnect().await, target.disconnect().await));
         let names = |tables: &BTreeSet<TableName>| {
             tables.iter().take(MOST_NAMES).map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
-        if !moving.is_empty() {
-            info!(count = moving.len(), tables = %names(&moving), "tables without transactions are read while they change: the stream writes the changes again");
+        if !unlocked.is_empty() {
+            info!(count = unlocked.len(), tables = %names(&unlocked), "reading non-transactional tables without a lock; concurrent changes will be replayed from \
+             the binlog");
         }
         if !locked.is_empty() {
-            warn!(count = locked.len(), tables = %names(&locked), "tables without transactions are locked for writes until they are read: the stream can't write their changes again");
+            warn!(count = locked.len(), tables = %names(&locked), "blocking writes to non-transactional tables until they are read, because their changes \
+             cannot be replayed");
         }
-        Ok(Self { moving, lock: ReadLock::of(locked) })
+        Ok(Self { moving: unlocked, lock: ReadLock::of(locked) })
     }
 
+    /// Returns whether `table` is non-transactional and is read without a lock.
     pub fn moves(&self, table: &TableName) -> bool {
         self.moving.contains(table)
     }
 
-    /// Says in the plan how each table is read; those that are locked come first.
+    /// Records in the plan how each table is read, and moves the locked tables to the front. Fails if a table
+    /// has become non-transactional in the meantime.
     pub fn mark(&self, plan: &mut LoadPlan) -> Result<(), Failure> {
         for table in &mut plan.tables {
-            let plain = table.model().engine.as_deref().is_some_and(becomes_innodb);
-            if plain && !self.moves(&table.source) && !self.lock.has(&table.source) {
-                // It has got this engine since.
+            let nontransactional = table.model().engine.as_deref().is_some_and(becomes_innodb);
+            if nontransactional && !self.moves(&table.source) && !self.lock.has(&table.source) {
                 return Err(table_changed_error(&table.source));
             }
             table.moves = self.moves(&table.source);
-            // A row that changes its other keys may be read twice, or meet one that had its place.
+            // If unique values change during the read, a row may be read twice or conflict with a row that
+            // was read earlier.
             if table.moves && table.model().unique_keys().count() > 1 {
                 table.chunks.iter_mut().for_each(|chunk| chunk.replace = true);
             }

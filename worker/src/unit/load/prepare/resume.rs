@@ -1,8 +1,8 @@
-//! Going on with a load that was cut, on whichever worker, from a second snapshot.
+//! Resumes an interrupted load from a new snapshot, on any worker.
 //!
-//! What is at the target whole stays. Of a table that was cut only the missing chunks are read, and the stream writes what
-//! lies between the snapshots so that it does not matter whether a row has it. Where that can't be done the table is copied
-//! anew, and stands at the second snapshot.
+//! Complete tables are kept. For a partially copied table, only the missing chunks are read, and replication
+//! idempotently replays the changes between the snapshots. If that is unsafe, the table is copied again from
+//! the new snapshot.
 use std::ops::Range;
 
 use dm_proto::error::{Code, Scope};
@@ -28,22 +28,23 @@ use crate::{
     },
 };
 
-/// A table that is not whole, as it is now at both ends.
+/// The current state of a table that is not completely copied.
 pub struct PartialTable {
-    /// In the note.
+    /// The table's index in the manifest.
     pub index: usize,
     pub table: LoadTable,
-    /// Rows of it may be at the target.
+    /// Whether the target may contain rows of the table.
     pub touched: bool,
-    /// Its definition is what it was.
+    /// Whether the definition is the same as in the manifest.
     pub same: bool,
-    /// It is copied from this snapshot alone. Else its rows and changes are written with REPLACE over what is there.
+    /// Whether the table is copied from the new snapshot only. Otherwise its remaining rows and its changes
+    /// are written with `REPLACE`.
     pub anew: bool,
-    /// Why what is copied from this snapshot alone needs it to have an exact place, which it has not.
+    /// The failure to report if the table restarts from a snapshot with an inexact position.
     pub inexact: Option<Failure>,
 }
 
-/// Both ends as they are now.
+/// The tables in the new snapshot and on the target.
 pub struct CurrentTables<'a> {
     pub conn: &'a mut Conn,
     before: &'a TableFingerprints,
@@ -52,16 +53,17 @@ pub struct CurrentTables<'a> {
     target: TargetDefinitions,
 }
 
-/// What an earlier attempt has noted, where the load may go on from there.
-pub async fn remembered(context: &SubtaskContext, note: &[u8]) -> Result<LoadManifest, Failure> {
-    let note = LoadManifest::parse(note)?;
-    if note.rules.as_ref().is_some_and(|rules| *rules != copy_rules_text(&context.subtask)) {
+/// Parses the manifest of an interrupted load. Fails if the task's rules have changed, or if the source no
+/// longer has the binlog since the first snapshot.
+pub async fn remembered(context: &SubtaskContext, manifest: &[u8]) -> Result<LoadManifest, Failure> {
+    let manifest = LoadManifest::parse(manifest)?;
+    if manifest.rules.as_ref().is_some_and(|rules| *rules != copy_rules_text(&context.subtask)) {
         return Err(other_rules(context));
     }
-    if let Some(first) = note.snapshots.first() {
-        still_has(context, &first.point, &note.proof).await?;
+    if let Some(first) = manifest.snapshots.first() {
+        still_has(context, &first.point, &manifest.proof).await?;
     }
-    Ok(note)
+    Ok(manifest)
 }
 
 /// Plans the rest of an interrupted load.
@@ -75,153 +77,171 @@ pub struct ResumePlanner<'a> {
 }
 
 impl ResumePlanner<'_> {
-    /// Says what is left to read, and stores it; what has to go from the target first has gone.
+    /// Plans what remains to be read, stores the updated plan, and empties the target tables that restart.
+    ///
+    /// `points` contains the new snapshot's position, followed by its upper bound if the position is inexact.
     pub async fn plan(
         &self,
-        mut note: LoadManifest,
-        taken: Vec<SnapshotPoint>,
+        mut manifest: LoadManifest,
+        points: Vec<SnapshotPoint>,
         snapshot: &mut Snapshot,
     ) -> Result<(LoadManifest, LoadPlan), Failure> {
         let Self { rules, state, .. } = *self;
-        if let Some(taken) = taken.first() {
-            self.contains(taken, note.snapshots.last())?;
+        if let Some(start) = points.first() {
+            self.contains(start, manifest.snapshots.last())?;
         }
-        let exact = taken.len() == 1;
-        if !note.snapshots.ends_with(&taken) {
-            note.snapshots.extend(taken);
+        let exact = points.len() == 1;
+        if !manifest.snapshots.ends_with(&points) {
+            manifest.snapshots.extend(points);
         }
-        let now = note.snapshots.len().saturating_sub(1);
-        let since = if exact { now } else { now.saturating_sub(1) };
-        let (conn, before) = (&mut snapshot.conn, &snapshot.before);
+        let latest = manifest.snapshots.len().saturating_sub(1);
+        let lower_bound = if exact { latest } else { latest.saturating_sub(1) };
+        let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.before);
         let listed = list_tables(conn).await?;
         let target = TargetDefinitions::new(self.context);
-        let mut ends = CurrentTables { conn, before, rules, listed, target };
-        self.look_for_others(&mut note, &ends).await?;
-        self.look_for_emptied(&mut note).await?;
+        let mut current = CurrentTables { conn, before: fingerprints, rules, listed, target };
+        self.look_for_others(&mut manifest, &current).await?;
+        self.look_for_emptied(&mut manifest).await?;
         let mut plan = LoadPlan::default();
-        let mut removed = unnamed(state, &note);
-        let mut cut = self.find_partial_tables(&mut note, &mut ends, &mut plan, &mut removed).await?;
-        keep_families(self.context, &mut cut, &note, &mut plan, &mut ends).await?;
-        let mut next = state.chunks.iter().map(|c| c.chunk.id + 1).max().unwrap_or(0);
+        let mut removed = unnamed(state, &manifest);
+        let mut partial =
+            self.find_partial_tables(&mut manifest, &mut current, &mut plan, &mut removed).await?;
+        keep_families(self.context, &mut partial, &manifest, &mut plan, &mut current).await?;
+        let mut next_id = state.chunks.iter().map(|c| c.chunk.id + 1).max().unwrap_or(0);
         let mut added = Vec::new();
-        for PartialTable { index, mut table, touched, same, anew, inexact } in cut {
-            let noted = &mut note.tables[index];
-            if touched && anew && !noted.may_empty {
-                return Err(self.not_alone(noted));
+        for PartialTable {
+            index,
+            mut table,
+            touched: started,
+            same: unchanged,
+            anew: restart,
+            inexact: inexact_error,
+        } in partial
+        {
+            let entry = &mut manifest.tables[index];
+            if started && restart && !entry.may_empty {
+                return Err(self.not_alone(entry));
             }
-            let made_anew = noted.made && noted.may_empty;
-            if !same && !made_anew {
-                return Err(self.altered(noted, &table.definition.create));
+            let may_recreate = entry.made && entry.may_empty;
+            if !unchanged && !may_recreate {
+                return Err(self.altered(entry, &table.definition.create));
             }
-            noted.to = now;
-            noted.moves = self.nontransactional.moves(&table.source);
-            if anew {
-                // A locked one is the same at all places of the snapshot.
+            entry.to = latest;
+            entry.moves = self.nontransactional.moves(&table.source);
+            if restart {
+                // A locked table does not change between the snapshot's bounds.
                 let locked = self.nontransactional.lock.has(&table.source);
-                if let Some(failure) = inexact.filter(|_| !exact && !locked) {
+                if let Some(failure) = inexact_error.filter(|_| !exact && !locked) {
                     return Err(failure);
                 }
-                noted.from = if locked { now } else { since };
-                noted.empty |= touched || !same;
-                noted.create.clone_from(&table.definition.create);
+                entry.from = if locked { latest } else { lower_bound };
+                entry.empty |= started || !unchanged;
+                entry.create.clone_from(&table.definition.create);
             }
-            if anew && (touched || !same) {
-                removed.push(noted.chunks());
-                noted.first = next;
-                table.cut(ends.conn, self.context.identity.flavor, &mut next).await?;
-                noted.end = next;
+            if restart && (started || !unchanged) {
+                removed.push(entry.chunks());
+                entry.first = next_id;
+                table.cut(current.conn, self.context.identity.flavor, &mut next_id).await?;
+                entry.end = next_id;
                 added.extend(table.records());
             } else {
-                let chunks: Vec<&ChunkState> = of(state, noted).collect();
+                let chunks: Vec<&ChunkState> = of(state, entry).collect();
                 table.rows_before = chunks.iter().filter(|c| c.done).map(|c| c.rows).sum();
-                let left = chunks.into_iter().filter(|c| !c.done);
-                table.chunks = left.map(|c| left_over(c, !anew)).collect::<Result<_, _>>()?;
+                let unfinished = chunks.into_iter().filter(|c| !c.done);
+                table.chunks = unfinished.map(|c| left_over(c, !restart)).collect::<Result<_, _>>()?;
             }
-            info!(table = %table.source, chunks = table.chunks.len(), anew, "the load goes on");
-            plan.add(ends.conn, table).await?;
+            info!(table = %table.source, chunks = table.chunks.len(), anew = restart, "resuming the load of a table");
+            plan.add(current.conn, table).await?;
         }
-        plan.databases.read_remaining(ends.conn, |schema| rules.databases_to_make(schema)).await?;
-        let encoded = note.encode(self.attachment.max_packet())?;
+        plan.databases.read_remaining(current.conn, |schema| rules.databases_to_make(schema)).await?;
+        let encoded = manifest.encode(self.attachment.max_packet())?;
         self.attachment
             .change_load(&added, &removed, &encoded)
             .await
             .map_err(|e| target_error(self.context, &e))?;
-        self.remove_former(&mut note).await?;
-        Ok((note, plan))
+        self.remove_former(&mut manifest).await?;
+        Ok((manifest, plan))
     }
 
     /// Returns the tables that are not completely copied. Adds the complete tables to `plan`, and the chunks of
     /// tables that the source has dropped to `removed`.
     async fn find_partial_tables(
         &self,
-        note: &mut LoadManifest,
-        ends: &mut CurrentTables<'_>,
+        manifest: &mut LoadManifest,
+        current: &mut CurrentTables<'_>,
         plan: &mut LoadPlan,
         removed: &mut Vec<Range<u64>>,
     ) -> Result<Vec<PartialTable>, Failure> {
-        let now = note.snapshots.len().saturating_sub(1);
-        let mut cut = Vec::new();
-        for index in 0..note.tables.len() {
-            if note.tables[index].moves {
-                // Its rows may be from any moment until now.
-                note.tables[index].to = now;
+        let latest = manifest.snapshots.len().saturating_sub(1);
+        let mut partial = Vec::new();
+        for index in 0..manifest.tables.len() {
+            if manifest.tables[index].moves {
+                // The table's rows may be from any time up to the new snapshot.
+                manifest.tables[index].to = latest;
             }
-            let noted = note.tables[index].clone();
-            let chunks: Vec<&ChunkState> = of(self.state, &noted).collect();
-            if noted.gone {
+            let entry = manifest.tables[index].clone();
+            let chunks: Vec<&ChunkState> = of(self.state, &entry).collect();
+            if entry.gone {
                 continue;
             }
-            if chunks.len() as u64 != noted.end - noted.first {
-                let message = format!("records of the load of {} are missing at the target", noted.source());
+            if chunks.len() as u64 != entry.end - entry.first {
+                let message = format!(
+                    "chunk records for the load of table {} are missing from the target's meta schema",
+                    entry.source()
+                );
                 return Err(Failure::new(Code::CheckpointBroken, message).reload_workaround(load_anew()));
             }
-            if !noted.empty && chunks.iter().all(|c| c.done) {
-                if noted.from < noted.to && !noted.may_repeat() {
-                    // The stream has still to write over it.
-                    return Err(self.not_alone(&noted));
+            if !entry.empty && chunks.iter().all(|c| c.done) {
+                if entry.from < entry.to && !entry.may_repeat() {
+                    // Replication would still have to overwrite rows of this table.
+                    return Err(self.not_alone(&entry));
                 }
-                plan.before.push((noted.source(), chunks.iter().map(|c| c.rows).sum()));
+                plan.before.push((entry.source(), chunks.iter().map(|c| c.rows).sum()));
                 continue;
             }
-            let whole_rows = note.snapshots.iter().skip(noted.from).all(|s| s.whole_rows);
-            let read = ends.read(self.context, index, &noted, &chunks, whole_rows).await?;
+            let full_row_images = manifest.snapshots.iter().skip(entry.from).all(|s| s.whole_rows);
+            let read = current.read(self.context, index, &entry, &chunks, full_row_images).await?;
             match read {
-                Some(table) => cut.push(table),
+                Some(table) => partial.push(table),
                 None => {
-                    warn!(table = %noted.source(), "a table that was being copied does not exist at the source any more");
-                    removed.push(noted.chunks());
-                    let noted = &mut note.tables[index];
-                    (noted.gone, noted.to, noted.end) = (true, now, noted.first);
+                    warn!(table = %entry.source(), "a partially copied table no longer exists on the source");
+                    removed.push(entry.chunks());
+                    let entry = &mut manifest.tables[index];
+                    (entry.gone, entry.to, entry.end) = (true, latest, entry.first);
                 }
             }
         }
-        Ok(cut)
+        Ok(partial)
     }
 
-    /// The second snapshot has to have what the first one has.
-    fn contains(&self, taken: &SnapshotPoint, before: Option<&SnapshotPoint>) -> Result<(), Failure> {
-        let Some(before) = before else { return Ok(()) };
-        let (old, new) = (&before.point, &taken.point);
-        let other = || {
+    /// Fails unless the new snapshot contains all transactions of the previous snapshot.
+    fn contains(&self, snapshot: &SnapshotPoint, previous: Option<&SnapshotPoint>) -> Result<(), Failure> {
+        let Some(previous) = previous else { return Ok(()) };
+        let (old, new) = (&previous.point, &snapshot.point);
+        let server_changed = || {
             Failure::new(
                 Code::SourceIdentityChanged,
                 format!(
-                    "the load was cut at {} of server {}, and positions of it mean nothing on {}, which is behind the source's address now",
-                    old.at.position.text(), old.server, new.server
+                    "cannot resume the load: its snapshot at {} of server {} cannot be compared with the \
+                     binlog of the current source server {}",
+                    old.at.position.text(),
+                    old.server,
+                    new.server
                 ),
             )
             .reload_workaround(load_anew())
         };
         if old.at.gtids.is_empty() != new.at.gtids.is_empty() {
-            return Err(other());
+            return Err(server_changed());
         }
         if new.at.gtids.is_empty() {
             let later = new.at.position >= old.at.position;
-            return if new.server == old.server && later { Ok(()) } else { Err(other()) };
+            return if new.server == old.server && later { Ok(()) } else { Err(server_changed()) };
         }
         let parse = |text: &str| {
             dm_binlog::GtidSet::parse(self.context.identity.flavor, text).map_err(|e| {
-                Failure::new(Code::GtidUnparseable, format!("{text:?} is not a GTID set")).cause(e)
+                Failure::new(Code::GtidUnparseable, format!("cannot parse the snapshot's GTID set {text:?}"))
+                    .cause(e)
             })
         };
         if parse(&old.at.gtids)?.is_subset_of(&parse(&new.at.gtids)?) {
@@ -230,58 +250,64 @@ impl ResumePlanner<'_> {
         Err(Failure::new(
             Code::SourceLacksTransactions,
             format!(
-                "the source has {} and lacks transactions of the load's first part, which has {}",
+                "cannot resume the load: the source (GTID set {}) lacks transactions of the previous \
+                 snapshot (GTID set {})",
                 new.at.gtids, old.at.gtids
             ),
         )
         .next(Next::Retry))
     }
 
-    /// Others may have begun to write to the target's tables since the load began.
+    /// Revokes the permission to empty or overwrite each target table that has gained another writer since
+    /// the load started.
     async fn look_for_others(
         &self,
-        note: &mut LoadManifest,
-        ends: &CurrentTables<'_>,
+        manifest: &mut LoadManifest,
+        current: &CurrentTables<'_>,
     ) -> Result<(), Failure> {
-        let writers = TargetWriters::new(self.context, ends.migrated()?)?;
-        let unknown = former_sources(self.context).await?.iter().any(|s| !note.strangers.contains(s));
-        for noted in &mut note.tables {
-            let alone = !unknown && writers.only(&noted.source(), &noted.target());
-            noted.may_empty &= alone;
-            noted.replaces &= alone;
+        let writers = TargetWriters::new(self.context, current.migrated()?)?;
+        let unknown = former_sources(self.context).await?.iter().any(|s| !manifest.strangers.contains(s));
+        for entry in &mut manifest.tables {
+            let sole_writer = !unknown && writers.only(&entry.source(), &entry.target());
+            entry.may_empty &= sole_writer;
+            entry.replaces &= sole_writer;
         }
         Ok(())
     }
 
-    /// A person may have dropped or emptied a table since: its chunks are recorded, and their rows are gone.
-    async fn look_for_emptied(&self, note: &mut LoadManifest) -> Result<(), Failure> {
-        let mut begun: Vec<_> =
-            note.tables.iter_mut().filter(|t| of(self.state, t).any(|c| c.done && c.rows > 0)).collect();
-        let targets: Vec<TableName> = begun.iter().map(|noted| noted.target()).collect();
+    /// Marks tables for a restart if their chunks are recorded as copied, but the operator has since emptied
+    /// or dropped the target table.
+    async fn look_for_emptied(&self, manifest: &mut LoadManifest) -> Result<(), Failure> {
+        let mut started: Vec<_> =
+            manifest.tables.iter_mut().filter(|t| of(self.state, t).any(|c| c.done && c.rows > 0)).collect();
+        let targets: Vec<TableName> = started.iter().map(|entry| entry.target()).collect();
         let found = target_occupancies(self.context, &targets.iter().collect::<Vec<_>>()).await?;
-        for (noted, found) in begun.iter_mut().zip(found) {
-            noted.empty |= found != Occupancy::HasRows;
+        for (entry, found) in started.iter_mut().zip(found) {
+            entry.empty |= found != Occupancy::HasRows;
         }
         Ok(())
     }
 
-    fn not_alone(&self, noted: &ManifestTable) -> Failure {
+    /// Returns the failure for a table that would have to be emptied or overwritten, but may contain rows of
+    /// another origin.
+    fn not_alone(&self, entry: &ManifestTable) -> Failure {
         let (task, source) = (&self.context.task, &self.context.source_id);
         Failure::new(
             Code::LoadNotRestartable,
             format!(
-                "the load of task {task} from source {source} was cut while {} was being copied. {} held rows before the load, \
-                 or another table or source of the task may write to it: its rows can't be told apart, and are neither removed \
-                 nor written over",
-                noted.source(),
-                noted.target()
+                "cannot resume the load of task {task} from source {source}: it was interrupted while \
+                 copying {}, and target table {} cannot be emptied or overwritten, because it had rows \
+                 before the load or another table or source of the task may write to it",
+                entry.source(),
+                entry.target()
             ),
         )
     }
 
-    /// The stream passes over what the snapshot has.
-    fn altered(&self, noted: &ManifestTable, create: &str) -> Failure {
-        let (before, after) = (without_counter(&noted.create), without_counter(create));
+    /// Returns the failure for a table that was altered during the load and cannot be recreated on the
+    /// target. Replication would skip the `ALTER TABLE`, because the new snapshot contains it.
+    fn altered(&self, entry: &ManifestTable, create: &str) -> Failure {
+        let (before, after) = (without_counter(&entry.create), without_counter(create));
         let lines = |text: &str| -> Vec<String> {
             text.lines().map(|l| l.trim().trim_end_matches(',').to_owned()).collect()
         };
@@ -293,27 +319,29 @@ impl ResumePlanner<'_> {
         Failure::new(
             Code::LoadNotRestartable,
             format!(
-                "the load of task {task} from source {source} was cut, and {} was altered since: it had [{}] and has [{}] now. \
-                 {} at the target lacks that, and can't be made anew: the load has not made it, or others may write to it",
-                noted.source(),
+                "cannot resume the load of task {task} from source {source}: table {} was altered from \
+                 [{}] to [{}], and target table {} cannot be recreated, because the load did not create \
+                 it or other tables may write to it",
+                entry.source(),
                 only(&before, &after),
                 only(&after, &before),
-                noted.target()
+                entry.target()
             ),
         )
     }
 
-    /// Tables that are copied anew lose what an earlier snapshot has left in them. Until it is noted that they have, it is done
-    /// again.
-    async fn remove_former(&self, note: &mut LoadManifest) -> Result<(), Failure> {
-        let former: Vec<ManifestTable> = note.tables.iter().filter(|t| t.empty && !t.gone).cloned().collect();
-        if former.is_empty() {
+    /// Drops or empties the target tables that restart, then records that in the manifest. After a crash in
+    /// between, the next attempt repeats the step.
+    async fn remove_former(&self, manifest: &mut LoadManifest) -> Result<(), Failure> {
+        let restarted: Vec<ManifestTable> =
+            manifest.tables.iter().filter(|t| t.empty && !t.gone).cloned().collect();
+        if restarted.is_empty() {
             return Ok(());
         }
-        for noted in &former {
-            let target = noted.target();
-            warn!(table = %target, "the table is copied anew: what was copied before is removed");
-            let removed = if noted.made {
+        for entry in &restarted {
+            let target = entry.target();
+            warn!(table = %target, "removing the partial copy of a table to copy it again");
+            let removed = if entry.made {
                 let step = DdlStep {
                     txn: None,
                     ordinal: 0,
@@ -330,48 +358,58 @@ impl ResumePlanner<'_> {
             };
             removed.map_err(|e| target_error(self.context, &e).scope(Scope::Downstream))?;
         }
-        note.tables.iter_mut().for_each(|t| t.empty = false);
-        let encoded = note.encode(self.attachment.max_packet())?;
+        manifest.tables.iter_mut().for_each(|t| t.empty = false);
+        let encoded = manifest.encode(self.attachment.max_packet())?;
         self.attachment.change_load(&[], &[], &encoded).await.map_err(|e| target_error(self.context, &e))
     }
 }
 
 impl CurrentTables<'_> {
-    /// The source's tables that are migrated, each with its name at the target.
+    /// Returns the migrated source tables, each with its target name.
     pub fn migrated(&self) -> Result<Vec<(TableName, TableName)>, Failure> {
         self.rules.feeders(self.listed.iter().map(|listed| &listed.name))
     }
 
-    /// `None` for a table that is not there any more.
+    /// Reads a table's current definitions, and decides whether its copy can continue or must restart.
+    /// Returns `None` if the source no longer has the table.
     pub async fn read(
         &mut self,
         context: &SubtaskContext,
         index: usize,
-        noted: &ManifestTable,
+        entry: &ManifestTable,
         chunks: &[&ChunkState],
-        whole_rows: bool,
+        full_row_images: bool,
     ) -> Result<Option<PartialTable>, Failure> {
-        let target = self.rules.copied_as(&noted.source())?.filter(|t| *t == noted.target());
-        let there = self.listed.iter().find(|l| l.name == noted.source());
-        let Some((there, target)) = there.zip(target) else { return Ok(None) };
-        let table = LoadTable::read(self.conn, self.before, self.rules, there, target).await?;
-        let touched = noted.empty || chunks.iter().any(|c| c.pieces > 0);
-        let same = without_counter(&table.definition.create) == without_counter(&noted.create);
+        let target = self.rules.copied_as(&entry.source())?.filter(|t| *t == entry.target());
+        let found = self.listed.iter().find(|l| l.name == entry.source());
+        let Some((found, target)) = found.zip(target) else { return Ok(None) };
+        let table = LoadTable::read(self.conn, self.before, self.rules, found, target).await?;
+        let started = entry.empty || chunks.iter().any(|c| c.pieces > 0);
+        let unchanged = without_counter(&table.definition.create) == without_counter(&entry.create);
         let target = self.target.model(&table.target).await?;
-        let inexact = check_replayable(context, self.rules, &table, noted, target.as_ref(), whole_rows).err();
-        let able = touched && same && whole_rows && !noted.empty && noted.may_repeat();
-        let able = able
+        let inexact_error =
+            check_replayable(context, self.rules, &table, entry, target.as_ref(), full_row_images).err();
+        let resumable = started && unchanged && full_row_images && !entry.empty && entry.may_repeat();
+        let resumable = resumable
             && self.rules.keeps_all_rows(&table.source)
-            && target.is_some_and(|there| replaceable(table.model(), &there, noted.made));
-        Ok(Some(PartialTable { index, table, touched, same, anew: !able, inexact }))
+            && target.is_some_and(|found| replaceable(table.model(), &found, entry.made));
+        Ok(Some(PartialTable {
+            index,
+            table,
+            touched: started,
+            same: unchanged,
+            anew: !resumable,
+            inexact: inexact_error,
+        }))
     }
 }
 
-/// Numbers of chunks that no table of the note has: a plan was being changed when its worker died.
-fn unnamed(state: &LoadState, note: &LoadManifest) -> Vec<Range<u64>> {
+/// Returns the ID ranges of the chunks that belong to no table in the manifest. They remain if a worker
+/// crashed while it was changing the plan.
+fn unnamed(state: &LoadState, manifest: &LoadManifest) -> Vec<Range<u64>> {
     let mut out: Vec<Range<u64>> = Vec::new();
     for id in state.chunks.iter().map(|c| c.chunk.id) {
-        if note.tables.iter().any(|t| t.chunks().contains(&id)) {
+        if manifest.tables.iter().any(|t| t.chunks().contains(&id)) {
             continue;
         }
         match out.last_mut().filter(|last| last.end == id) {
@@ -382,15 +420,22 @@ fn unnamed(state: &LoadState, note: &LoadManifest) -> Vec<Range<u64>> {
     out
 }
 
-fn of<'s>(state: &'s LoadState, noted: &ManifestTable) -> impl Iterator<Item = &'s ChunkState> + use<'s> {
-    let ids = noted.chunks();
+/// Returns the stored chunk records of one table.
+fn of<'s>(state: &'s LoadState, entry: &ManifestTable) -> impl Iterator<Item = &'s ChunkState> + use<'s> {
+    let ids = entry.chunks();
     let before = |id: u64| state.chunks.partition_point(|c| c.chunk.id < id);
     state.chunks.get(before(ids.start)..before(ids.end)).unwrap_or_default().iter()
 }
 
+/// Converts the record of an unfinished chunk into a chunk to read. `replace` allows its rows to overwrite
+/// existing rows.
 fn left_over(state: &ChunkState, replace: bool) -> Result<Chunk, Failure> {
     let condition = String::from_utf8(state.chunk.bounds.clone()).map_err(|e| {
-        Failure::new(Code::CheckpointBroken, "the bounds of a chunk of the load can't be read").cause(e)
+        Failure::new(
+            Code::CheckpointBroken,
+            "cannot parse the key range of a load chunk in the target's meta schema",
+        )
+        .cause(e)
     })?;
     Ok(Chunk { id: state.chunk.id, condition, pieces: state.pieces, replace })
 }

@@ -1,4 +1,4 @@
-//! The folder of a dump, in the forms that mydumper, dumpling, DM and this program write.
+//! Reads a dump directory in the layouts of mydumper, dumpling, DM and this program.
 use std::{
     collections::BTreeMap,
     io,
@@ -19,10 +19,10 @@ use crate::{
     failure::{Failure, Next},
 };
 
-/// So much of a table's first file tells how long its rows are.
+/// How much of a table's first file is read to estimate the row length.
 const SAMPLE: u64 = 256 << 10;
 
-/// A file of rows.
+/// A dump file that contains rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rows {
     pub path: PathBuf,
@@ -30,95 +30,98 @@ pub struct Rows {
 }
 
 impl Rows {
+    /// Returns the file name without its directory.
     pub fn name(&self) -> String {
         self.path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
     }
 }
 
-/// What there is of one table.
+/// The files of one table.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TableFiles {
     definition: Option<PathBuf>,
-    /// In the order of their names.
+    /// The data files, sorted by name.
     pub rows: Vec<Rows>,
 }
 
-/// A whole dump.
+/// The contents of a complete dump.
 #[derive(Debug, Default)]
 pub struct DumpDirectory {
     pub path: PathBuf,
     databases: BTreeMap<String, PathBuf>,
     pub tables: BTreeMap<TableName, TableFiles>,
-    /// Where the snapshot was taken; empty where `metadata` does not say.
+    /// The position of the dump's snapshot. It is empty if `metadata` does not contain one.
     pub snapshot: BinlogLocation,
 }
 
-/// What a file is, by its name.
+/// The type of a dump file, according to its name.
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
     Database(String),
     Table(TableName),
     Rows(TableName),
-    /// Beside it stands what looks like a table of this name.
+    /// A view. The dump also contains a placeholder table with the same name.
     View(TableName),
-    /// A trigger and the like, or notes of a tool.
+    /// A file that is not loaded, such as triggers or a tool's metadata.
     Other,
-    /// Of a table or database, in a form that is not known.
+    /// A file of a table or database in an unknown format.
     Unknown,
 }
 
 impl DumpDirectory {
-    /// Looks at what is in the task's folder.
+    /// Lists the subtask's dump directory and reads its `metadata`. Fails if the dump is incomplete or is not
+    /// plain SQL.
     pub async fn open(context: &SubtaskContext) -> Result<Self, Failure> {
         let mut path = folder_of(context);
-        let former = former_folder_of(context);
-        if !path.join(METADATA).exists() && former.join(METADATA).exists() {
-            path = former;
+        let legacy = former_folder_of(context);
+        if !path.join(METADATA).exists() && legacy.join(METADATA).exists() {
+            path = legacy;
         }
         check_format(&path).await?;
-        let mut folder = Self { path: path.clone(), ..Self::default() };
-        let (mut strangers, mut views) = (Vec::new(), Vec::new());
+        let mut directory = Self { path: path.clone(), ..Self::default() };
+        let (mut unknown_files, mut views) = (Vec::new(), Vec::new());
         let listing = async {
             let mut entries = fs::read_dir(&path).await?;
             while let Some(entry) = entries.next_entry().await? {
                 let (name, file) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
                 match kind(&name) {
-                    Kind::Database(schema) => drop(folder.databases.insert(schema, file)),
-                    Kind::Table(table) => folder.tables.entry(table).or_default().definition = Some(file),
+                    Kind::Database(schema) => drop(directory.databases.insert(schema, file)),
+                    Kind::Table(table) => directory.tables.entry(table).or_default().definition = Some(file),
                     Kind::Rows(table) => {
                         let bytes = entry.metadata().await?.len();
-                        folder.tables.entry(table).or_default().rows.push(Rows { path: file, bytes });
+                        directory.tables.entry(table).or_default().rows.push(Rows { path: file, bytes });
                     }
                     Kind::View(name) => views.push(name),
                     Kind::Other => {}
-                    Kind::Unknown => strangers.push(name),
+                    Kind::Unknown => unknown_files.push(name),
                 }
             }
-            // What dumps it writes this last.
+            // Dump tools write this file last, so it proves that the dump is complete.
             fs::read_to_string(path.join(METADATA)).await
         };
         let metadata = listing.await.map_err(|e| unreadable(&path, &e))?;
-        folder.tables.retain(|table, _| !views.contains(table));
-        if let Some(stranger) = strangers.first() {
-            return Err(folder.not_plain(stranger));
+        directory.tables.retain(|table, _| !views.contains(table));
+        if let Some(unknown) = unknown_files.first() {
+            return Err(directory.not_plain(unknown));
         }
         let position = position_in(&metadata).unwrap_or_default();
-        folder.snapshot = BinlogLocation { position, gtids: gtids_in(&metadata) };
-        folder.tables.values_mut().for_each(|files| files.rows.sort_by(|a, b| a.path.cmp(&b.path)));
-        let mut rows = folder.tables.values().flat_map(|files| &files.rows);
-        if let Some(packed) = rows.find(|r| r.path.extension().is_none_or(|end| end != "sql")) {
-            return Err(folder.not_plain(&packed.name()));
+        directory.snapshot = BinlogLocation { position, gtids: gtids_in(&metadata) };
+        directory.tables.values_mut().for_each(|files| files.rows.sort_by(|a, b| a.path.cmp(&b.path)));
+        let mut rows = directory.tables.values().flat_map(|files| &files.rows);
+        if let Some(unsupported) = rows.find(|r| r.path.extension().is_none_or(|end| end != "sql")) {
+            return Err(directory.not_plain(&unsupported.name()));
         }
-        Ok(folder)
+        Ok(directory)
     }
 
-    /// For people.
+    /// Formats the dump's binlog position for logs and the progress report.
     pub fn position(&self) -> String {
         let position = &self.snapshot.position;
         if position.is_none() { "no binlog position".to_owned() } else { position.text() }
     }
 
-    /// The same for the same files, whichever worker has them.
+    /// Hashes the dump's position and the names and sizes of its data files. The result is the same on every
+    /// worker.
     pub fn fingerprint(&self) -> u64 {
         let position = &self.snapshot.position;
         let files: Vec<_> =
@@ -126,7 +129,7 @@ impl DumpDirectory {
         xxhash_rust::xxh3::xxh3_64(json!([position.file, position.pos, files]).to_string().as_bytes())
     }
 
-    /// Rows of a table, by the length of the first ones.
+    /// Estimates a table's row count from its file sizes and the length of its first rows.
     pub async fn estimate(&self, files: &TableFiles) -> Result<u64, Failure> {
         let Some(first) = files.rows.first() else { return Ok(0) };
         let mut sample = Vec::new();
@@ -138,15 +141,18 @@ impl DumpDirectory {
         Ok((u128::from(bytes) * u128::from(rows) / (sample.len() as u128).max(1)) as u64)
     }
 
-    /// The table's definition.
+    /// Reads a table's `CREATE TABLE` statement from the dump.
     pub async fn create_table(&self, table: &TableName, files: &TableFiles) -> Result<String, Failure> {
         let Some(path) = &files.definition else {
-            let message = format!("{} has rows of {table} and not its definition", self.path.display());
-            return Err(Failure::new(Code::LoadFailed, message).next(Next::Person).workaround(
-                "Please dump it with its definition, or exclude the table with block-allow-list.",
-            ));
+            let message = format!(
+                "the dump in {} contains rows of table {table}, but not its definition",
+                self.path.display()
+            );
+            return Err(Failure::new(Code::LoadFailed, message)
+                .next(Next::Person)
+                .workaround("Dump the table with its definition, or exclude it with block-allow-list."));
         };
-        // That is added where it is executed.
+        // The load adds IF NOT EXISTS itself.
         Ok(definition(path, "CREATE TABLE").await?.replacen(
             "CREATE TABLE IF NOT EXISTS ",
             "CREATE TABLE ",
@@ -154,16 +160,17 @@ impl DumpDirectory {
         ))
     }
 
-    /// Names of the databases that the dump has definitions of.
+    /// Returns the names of the databases whose definitions are in the dump.
     pub fn databases(&self) -> impl Iterator<Item = &String> {
         self.databases.keys()
     }
 
-    /// The database's definition; a plain one where the dump has none.
+    /// Reads a database's `CREATE DATABASE` statement. Returns a statement without options if the dump has
+    /// none.
     pub async fn create_database(&self, schema: &str) -> Result<String, Failure> {
         let plain = format!("CREATE DATABASE {}", dm_schema::quote_identifier(schema));
         match self.databases.get(schema) {
-            // That is added where it is executed.
+            // The load adds IF NOT EXISTS itself.
             Some(path) => {
                 let create = definition(path, "CREATE DATABASE").await?;
                 Ok(create.replacen("/*!32312 IF NOT EXISTS*/ ", "", 1).replacen("IF NOT EXISTS ", "", 1))
@@ -172,47 +179,57 @@ impl DumpDirectory {
         }
     }
 
+    /// Returns the failure for a file that is compressed or is not SQL.
     fn not_plain(&self, file: &str) -> Failure {
-        let message = format!("{file} in {} is not plain SQL", self.path.display());
-        Failure::new(Code::LoadFailed, message).next(Next::Person).workaround(
-            "Please unpack the files, or dump without compression and as SQL, then execute `resume-task`.",
-        )
-    }
-
-    /// Nothing in it is the task's.
-    pub fn empty(&self) -> Failure {
-        let message = format!("{} has no table that the task migrates", self.path.display());
-        Failure::new(Code::LoadFailed, message).next(Next::Person).workaround(
-            "Please put the dump there (`dir` in the task's `loaders`, then a dot and the task's name), or check the block-allow-list.",
-        )
-    }
-
-    /// Its files are not those that a part was loaded from.
-    pub fn changed(&self, task: &str) -> Failure {
-        let message =
-            format!("{} has other files than when the load of task {task} was cut", self.path.display());
-        Failure::new(Code::LoadNotRestartable, message)
-            .reload_workaround(format!("Please put the former files back. Or: {}", load_anew()))
-    }
-
-    /// Nobody knows where the stream has to begin.
-    pub fn no_position(&self) -> Failure {
-        let message =
-            format!("{} in {} names no binlog position to follow from", METADATA, self.path.display());
+        let message = format!("dump file {file} in {} is not plain SQL", self.path.display());
         Failure::new(Code::LoadFailed, message)
             .next(Next::Person)
-            .workaround("Please take `task-mode: load`, or put the dump's own `metadata` there.")
+            .workaround("Decompress the files, or dump again as uncompressed SQL. Then run `resume-task`.")
+    }
+
+    /// Returns the failure for a dump without any table that the task migrates.
+    pub fn empty(&self) -> Failure {
+        let message = format!("the dump in {} has no table that the task migrates", self.path.display());
+        Failure::new(Code::LoadFailed, message).next(Next::Person).workaround(
+            "Check the block-allow-list, and that `dir` in the task's `loaders` refers to the right dump.",
+        )
+    }
+
+    /// Returns the failure for a dump whose files differ from those that the interrupted load read.
+    pub fn changed(&self, task: &str) -> Failure {
+        let message = format!(
+            "cannot resume the load of task {task}: the dump files in {} have changed",
+            self.path.display()
+        );
+        Failure::new(Code::LoadNotRestartable, message)
+            .reload_workaround(format!("Restore the previous files, or start over. {}", load_anew()))
+    }
+
+    /// Returns the failure for a dump that lacks the position at which replication must start.
+    pub fn no_position(&self) -> Failure {
+        let message = format!(
+            "the {} file of the dump in {} has no binlog position at which to start replication",
+            METADATA,
+            self.path.display()
+        );
+        Failure::new(Code::LoadFailed, message)
+            .next(Next::Person)
+            .workaround("Use `task-mode: load`, or restore the dump's original `metadata` file.")
     }
 }
 
+/// Returns the failure for a dump directory or file that cannot be read. It is not retried automatically.
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Code::LoadFailed, format!("fail to read {}", path.display()))
+    Failure::new(Code::LoadFailed, format!("cannot read the dump at {}", path.display()))
         .cause(error)
         .next(Next::Person)
-        .workaround("Please put the dump on the worker that has the source (`query-status` names it), then execute `resume-task`.")
+        .workaround(
+            "Copy the dump to the worker that serves the source (`query-status` shows it), then run \
+         `resume-task`.",
+        )
 }
 
-/// The statement of a file that begins with these words.
+/// Returns the first statement in a file that starts with `head`, ignoring case.
 async fn definition(path: &Path, head: &str) -> Result<String, Failure> {
     let mut statements = StatementReader::open(path.to_owned()).await?;
     while let Some(text) = statements.next().await? {
@@ -221,16 +238,18 @@ async fn definition(path: &Path, head: &str) -> Result<String, Failure> {
             return Ok(text);
         }
     }
-    Err(Failure::new(Code::LoadFailed, format!("{} has no {head}", path.display())).next(Next::Person))
+    Err(Failure::new(Code::LoadFailed, format!("dump file {} has no {head} statement", path.display()))
+        .next(Next::Person))
 }
 
+/// Determines from a file's name what it contains, and to which database or table it belongs.
 fn kind(name: &str) -> Kind {
-    let plain = ["sql", "sql.gz", "sql.zst", "sql.snappy", "csv", "dat"];
-    let Some(stem) = plain.iter().find_map(|end| name.strip_suffix(&format!(".{end}"))) else {
-        // `metadata`, and mydumper's notes about a table.
-        let notes =
+    let extensions = ["sql", "sql.gz", "sql.zst", "sql.snappy", "csv", "dat"];
+    let Some(stem) = extensions.iter().find_map(|end| name.strip_suffix(&format!(".{end}"))) else {
+        // Ignore `metadata` and mydumper's per-table metadata files.
+        let is_metadata =
             name.starts_with(METADATA) || ["-metadata", "-checksum"].iter().any(|end| name.ends_with(end));
-        return if notes || name.matches('.').count() < 2 { Kind::Other } else { Kind::Unknown };
+        return if is_metadata || name.matches('.').count() < 2 { Kind::Other } else { Kind::Unknown };
     };
     if let Some(schema) = stem.strip_suffix("-schema-create") {
         return Kind::Database(decoded(schema));
@@ -244,7 +263,7 @@ fn kind(name: &str) -> Kind {
         [schema, name, numbers @ ..] if numbers.iter().all(|n| n.parse::<u64>().is_ok()) => {
             (false, schema, *name)
         }
-        // Routines and events of a database.
+        // The file contains a database's routines and events.
         [_] => return Kind::Other,
         _ => return Kind::Unknown,
     };
@@ -258,7 +277,7 @@ fn kind(name: &str) -> Kind {
     if definition { Kind::Table(found) } else { Kind::Rows(found) }
 }
 
-/// Position of a dump's snapshot, from `metadata` as the tools write it: `Log: x`, or `File = x`, each with its position.
+/// Extracts the snapshot's binlog position from `metadata`. Tools write either `Log: x` or `File = x`.
 fn position_in(metadata: &str) -> Option<BinlogPosition> {
     let value = |names: &[&str]| {
         metadata.lines().find_map(|line| {
@@ -271,7 +290,8 @@ fn position_in(metadata: &str) -> Option<BinlogPosition> {
     Some(BinlogPosition::new(file, value(&["Pos", "Position", "SOURCE_LOG_POS"])?.parse().ok()?))
 }
 
-/// The GTID set of the snapshot; those of MySQL may go over several lines.
+/// Extracts the snapshot's GTID set from `metadata`, or returns an empty string. A MySQL set may span several
+/// lines.
 fn gtids_in(metadata: &str) -> String {
     let old = metadata.split_once("GTID:").map(|(_, rest)| rest.split("\n\n").next().unwrap_or_default());
     let new = || {
@@ -290,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_known_by_their_names() {
+    fn files_are_classified_by_name() {
         let rows = |schema: &str, name: &str| Kind::Rows(TableName::new(schema, name));
         for (name, expected) in [
             ("shop-schema-create.sql", Kind::Database("shop".to_owned())),
@@ -313,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_of_every_tool_is_read() {
+    fn the_position_is_parsed_in_every_metadata_format() {
         let old = "Started dump at: 2026-12-18 10:00:00\nSHOW MASTER STATUS:\n\tLog: binlog.000003\n\tPos: 4711\n\tGTID:0-1-5\n";
         assert_eq!(position_in(old), Some(BinlogPosition::new("binlog.000003", 4711)));
         let new = "[source]\nFile = \"binlog.000003\"\nPosition = 4711\nExecuted_Gtid_Set = \"0-1-5\"\n";

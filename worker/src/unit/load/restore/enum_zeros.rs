@@ -1,21 +1,20 @@
-//! ENUM values of index 0 in a dump's statements: a server without strict mode stores them for what is no member, and a strict one
-//! refuses them.
+//! Counts ENUM values with index 0 in a dump. A server without strict mode stores index 0 for an invalid
+//! value, and a strict server rejects it.
 use dm_schema::{TableModel, TypeKind};
 
 use super::statements::{LexerState, starts};
 
-/// How a column's value of index 0 is written.
+/// The literals that mean index 0 in a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Zero {
-    /// It is no ENUM.
     Never,
-    /// `0`, or as it reads: `''`.
+    /// Both `0` and `''`.
     Read,
-    /// `0`; `''` is a member.
+    /// Only `0`, because `''` is a member.
     Number,
 }
 
-/// Finds them in the statements of one table.
+/// Counts the ENUM values with index 0 in the statements of one table.
 pub struct EnumZeroCounter<'m> {
     model: &'m TableModel,
     any: bool,
@@ -26,21 +25,21 @@ impl<'m> EnumZeroCounter<'m> {
         Self { model, any: model.columns.iter().any(|c| c.ty.kind == TypeKind::Enum) }
     }
 
-    /// How many there are in what comes behind the table's name in an INSERT.
+    /// Counts the ENUM values with index 0 in `rest`, the part of an `INSERT` after the table name.
     pub fn count(&self, rest: &[u8]) -> u64 {
         if !self.any {
             return 0;
         }
         let mut columns = Vec::new();
         let (mut state, mut last, mut depth, mut values) = (LexerState::default(), 0, 0_u32, false);
-        let (mut begin, mut place, mut count) = (0, 0, 0);
+        let (mut begin, mut column, mut count) = (0, 0, 0);
         for (at, &byte) in rest.iter().enumerate() {
             if state == LexerState::Plain {
                 match byte {
                     b'(' => {
                         depth += 1;
                         if depth == 1 {
-                            (begin, place) = (at + 1, 0);
+                            (begin, column) = (at + 1, 0);
                         }
                     }
                     b',' | b')' if depth == 1 => {
@@ -48,12 +47,12 @@ impl<'m> EnumZeroCounter<'m> {
                         match values {
                             false => columns.push(self.zero_of(item)),
                             true => {
-                                let zero = columns.get(place).copied().unwrap_or(Zero::Never);
-                                let read = zero == Zero::Read && matches!(item, b"''" | b"\"\"");
-                                count += u64::from(read || (zero != Zero::Never && item == b"0"));
+                                let zero = columns.get(column).copied().unwrap_or(Zero::Never);
+                                let is_empty_zero = zero == Zero::Read && matches!(item, b"''" | b"\"\"");
+                                count += u64::from(is_empty_zero || (zero != Zero::Never && item == b"0"));
                             }
                         }
-                        (begin, place) = (at + 1, place + 1);
+                        (begin, column) = (at + 1, column + 1);
                         depth -= u32::from(byte == b')');
                     }
                     b')' => depth = depth.saturating_sub(1),
@@ -73,6 +72,7 @@ impl<'m> EnumZeroCounter<'m> {
         count
     }
 
+    /// Returns which literals mean index 0 in the column `name`, which may be quoted.
     fn zero_of(&self, name: &[u8]) -> Zero {
         let name = String::from_utf8_lossy(name);
         let name = match name.strip_prefix('`').and_then(|n| n.strip_suffix('`')) {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_are_no_member_are_counted() {
+    fn invalid_enum_values_are_counted() {
         let create =
             "CREATE TABLE t (a TEXT, e ENUM('x','y'), g INT AS (1), f ENUM('','0'), `q``q` ENUM('z'))";
         let model =

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// What the fence, the guards and the chunk's record add to a packet.
+/// The space that the fence, the guards and the chunk record need in a request.
 const REST_BYTES: usize = 128 << 10;
 
 /// Loads the data files of a dump.
@@ -64,8 +64,10 @@ impl FileLoader<'_> {
         let reading = stream::iter(jobs).map(Ok::<_, Failure>).try_for_each_concurrent(
             readers,
             async |(table, index, chunk, writer)| {
-                let rows = files.get(&chunk.id).ok_or_else(|| Failure::internal("a chunk without a file"))?;
-                self.read_file(table, index, chunk, rows, writer).await
+                let file = files.get(&chunk.id).ok_or_else(|| {
+                    Failure::internal("the load plan contains a chunk that has no dump file")
+                })?;
+                self.read_file(table, index, chunk, file, writer).await
             },
         );
         tokio::select! {
@@ -74,33 +76,36 @@ impl FileLoader<'_> {
         }
         (0..plan.tables.len()).for_each(|index| self.progress.read_whole(index));
         self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;
-        info!(tables = plan.tables.len(), "the files are loaded");
+        info!(tables = plan.tables.len(), "loaded all dump files");
         Ok(())
     }
 
+    /// Submits the `INSERT` statements of one file in batches, and skips the batches that are already
+    /// committed. `index` identifies the table in the progress.
     async fn read_file(
         &self,
         table: &LoadTable,
         index: usize,
         chunk: &Chunk,
-        rows: &Rows,
+        file: &Rows,
         writer: &LoadWriter,
     ) -> Result<(), Failure> {
         // With coarse keys REPLACE could remove another row of the dump, so a duplicate stops the load.
         let replace = (table.replaces || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace)
             && !writer.has_coarse_keys();
-        let mut statements = StatementReader::open(rows.path.clone()).await?;
+        let mut statements = StatementReader::open(file.path.clone()).await?;
         let zeros = EnumZeroCounter::new(table.model());
-        // Of the file's own text: the same whatever the target is called, and takes.
+        // Measure the file's own text, so that batch boundaries do not depend on the target's table name or
+        // limits.
         let mut length = 0;
         let (mut piece, mut batch) = (0, Batch::new());
         let mut submit = async |batch: &mut Batch, last: bool| {
             let mut full = std::mem::take(batch);
-            // Those before are at the target.
-            let due = piece >= chunk.pieces;
+            // An earlier attempt has committed the batches with lower numbers.
+            let is_new = piece >= chunk.pieces;
             full.chunk = Some(ChunkMark { chunk: chunk.id, piece, last, rows: full.rows });
             piece += 1;
-            if due {
+            if is_new {
                 let (rows, bytes) = (full.rows, full.sql_bytes() as u64);
                 self.throttle.pass(rows, bytes).await;
                 self.attachment.room_for_piece(chunk.id).await;
@@ -110,8 +115,10 @@ impl FileLoader<'_> {
             Ok::<_, Failure>(())
         };
         while let Some(text) = statements.next().await? {
-            let at = || format!("{}, byte {}", rows.path.display(), statements.offset());
-            let Some(insert) = Insert::of(&text).map_err(|why| unreadable(&at(), &why))? else { continue };
+            let at = || format!("{}, byte {}", file.path.display(), statements.offset());
+            let Some(insert) = Insert::of(&text).map_err(|reason| unreadable(&at(), &reason))? else {
+                continue;
+            };
             let sql = insert.for_table(&table.target, replace);
             if sql.len() + self.batch_bytes + REST_BYTES > self.max_packet {
                 return Err(too_large(&at(), sql.len(), self.max_packet));
@@ -121,7 +128,7 @@ impl FileLoader<'_> {
                 length = 0;
             }
             length += text.len();
-            // One that takes another's place counts twice.
+            // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
             batch.push_statement(&sql, (!replace).then_some(insert.rows), true);
             let needs = writer.needs_of_text(insert.rest, zeros.count(insert.rest));
             let terms = writer.terms(needs);
@@ -133,62 +140,75 @@ impl FileLoader<'_> {
     }
 }
 
-/// Rows of files name no columns, and their strings no character set: the target's have to be the dump's, one by one, or wider.
+/// Returns the row writer for a table, after checking that the target has the dump's columns in the same
+/// order, with the same or wider types. Dumped rows name neither their columns nor their character sets.
 fn same_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Failure> {
     usable(table.model(), target)?;
     let written = |model: &TableModel| {
-        // A server may add an invisible key of its own, which rows need not name.
+        // A server may add an invisible primary key, for which the rows need no value.
         let own = |c: &Column| c.invisible && table.model().column(&c.name).is_none();
         model.columns.iter().filter(|c| !c.is_generated() && !own(c)).cloned().collect::<Vec<_>>()
     };
     let (from, to) = (written(table.model()), written(target));
-    let other = |from: Option<&Column>, to: Option<&Column>| {
+    let mismatch = |from: Option<&Column>, to: Option<&Column>| {
         let name =
-            |column: Option<&Column>| column.map_or("nothing".to_owned(), |c| format!("column {}", c.name));
+            |column: Option<&Column>| column.map_or("no column".to_owned(), |c| format!("column {}", c.name));
         Failure::new(
             Code::LoadFailed,
-            format!("{} has {} where {} at the target has {}, or they are of other types", table.source, name(from), table.target, name(to)),
+            format!("the columns differ in name, order or type: {} in the dump has {} where {} on the target has {}", table.source, name(from), table.target, name(to)),
         )
         .scope(Scope::Downstream)
         .next(Next::Person)
         .workaround(format!(
-            "Please remove {} at the target if it holds nothing, then execute `resume-task`: the load makes it anew.",
+            "If {} is empty, drop it on the target and run `resume-task`. The load then creates it.",
             table.target
         ))
     };
     for n in 0..from.len().max(to.len()) {
-        let (Some(a), Some(b)) = (from.get(n), to.get(n)) else { return Err(other(from.get(n), to.get(n))) };
+        let (Some(a), Some(b)) = (from.get(n), to.get(n)) else {
+            return Err(mismatch(from.get(n), to.get(n)));
+        };
         let charset = |column: &Column| column.charset.as_deref().map(normalise_charset);
         let is_utf8 = matches!(charset(a).as_deref(), None | Some("utf8mb4" | "utf8mb3" | "ascii"));
         if target.utf8_only && (a.ty.kind == TypeKind::Vector || (a.ty.kind.is_text() && !is_utf8)) {
             let message = format!(
-                "the files have column {} of {} as the source stores it, and the target takes UTF-8 only",
+                "cannot load column {} of table {}: the dump has it in the source's encoding, but the \
+                 target accepts UTF-8 only",
                 a.name, table.source
             );
             return Err(Failure::new(Code::LoadFailed, message)
-                .workaround("Please load this table with `task-mode: all`, which converts its values."));
+                .workaround("Load this table with `task-mode: all`, which converts the values."));
         }
         let strings = !a.ty.kind.is_text() || a.ty.kind == TypeKind::Json || charset(a) == charset(b);
         match Fit::of(a, b) {
             Ok(Fit::Same | Fit::Wider) if strings && a.name.eq_ignore_ascii_case(&b.name) => {}
-            _ => return Err(other(Some(a), Some(b))),
+            _ => return Err(mismatch(Some(a), Some(b))),
         }
     }
     LoadWriter::new(table.model(), target).map_err(|e| unwritable(table, &e))
 }
 
-fn unreadable(at: &str, why: &str) -> Failure {
-    Failure::new(Code::LoadFailed, format!("{at}: {why}")).next(Next::Person).workaround(
-        "Please dump the table anew with mydumper, dumpling or `task-mode: dump`, as SQL in a session with SET NAMES binary.",
-    )
+/// Returns the failure for a statement that cannot be loaded. `at` names the file and the offset.
+fn unreadable(at: &str, reason: &str) -> Failure {
+    Failure::new(Code::LoadFailed, format!("cannot load dump file {at}: {reason}"))
+        .next(Next::Person)
+        .workaround(
+            "Dump the table again with mydumper, dumpling or `task-mode: dump`, as SQL and with SET NAMES \
+         binary.",
+        )
 }
 
+/// Returns the failure for a statement that does not fit into `max_allowed_packet`. `at` names the file and
+/// the offset.
 fn too_large(at: &str, bytes: usize, packet: usize) -> Failure {
     Failure::new(
         Code::LoadFailed,
-        format!("{at}: a statement of {bytes} bytes, and max_allowed_packet of the target is {packet}"),
+        format!(
+            "cannot load dump file {at}: a statement of {bytes} bytes is too large for the target's \
+         max_allowed_packet of {packet}"
+        ),
     )
     .scope(Scope::Downstream)
     .next(Next::Person)
-    .workaround("Please set max_allowed_packet of the target to 1G and resume the task.")
+    .workaround("Set max_allowed_packet to 1G on the target, then resume the task.")
 }

@@ -65,17 +65,19 @@ impl Restore<'_> {
     }
 
     /// Marks the load as finished, and stores the dump's binlog position as the start of replication.
-    async fn finish(&self, plan: &LoadPlan, note: &RestoreManifest) -> Result<(), Failure> {
+    async fn finish(&self, plan: &LoadPlan, manifest: &RestoreManifest) -> Result<(), Failure> {
         if self.context.subtask.task_mode.syncs() {
-            // It may have been reset meanwhile, and have another file of that name.
-            still_has(self.context, &note.start, &note.proof).await?;
+            // The source's binlog may have been reset during the load, and may contain a different file with
+            // the same name.
+            still_has(self.context, &manifest.start, &manifest.proof).await?;
         }
         let models = plan.tables.iter().map(|t| (t.source.clone(), t.definition.create.clone()));
-        let mut begin = note.start.at.clone();
+        let mut begin = manifest.start.at.clone();
         begin.position.pos = begin.position.pos.max(4);
         let mut start = start_point(self.context, self.attachment, &begin, models).await?;
         if !self.context.subtask.task_mode.syncs() {
-            // No binlog position is recorded for the tables: no stream may begin.
+            // No binlog position is recorded for the tables, so replication must not start from this
+            // checkpoint.
             start.source_identity.clear();
         }
         self.attachment.finish_load(start).await.map_err(|e| target_error(self.context, &e))?;

@@ -25,91 +25,98 @@ use crate::{
     },
 };
 
-/// Text of one piece, unless one statement is longer.
+/// The SQL size of one batch, unless a single statement is longer.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// What is stored with the plan. Its field names are part of the stored form.
+/// The manifest for the load of a dump. The serialised field names are part of the stored format.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoreManifest {
-    /// See [`DumpFolder::fingerprint`].
+    /// See [`DumpDirectory::fingerprint`].
     files: u64,
     /// See [`rules_text`].
     rules: String,
-    /// Where pieces end: those of a file are told by their numbers.
+    /// The batch size. It must not change during a load, because a file's batches are identified by their
+    /// numbers.
+    #[serde(rename = "piece_bytes")]
     pub piece_bytes: usize,
-    /// Where the stream begins; empty for a task that has none.
+    /// The position at which replication starts. It is empty for a task without replication.
     pub start: ServerLocation,
-    /// By which the source's binlog is known again, where the start is a place in it.
-    #[serde(default)]
+    /// Identifies the source's binlog if `start` is a file position.
+    #[serde(default, rename = "proof")]
     pub proof: String,
 }
 
-/// Every table of the dump that the task migrates, each file of it a chunk.
+/// Plans the dump's migrated tables with one chunk per data file. Also returns the file for each chunk ID.
 pub async fn of_files(
-    folder: &DumpDirectory,
+    directory: &DumpDirectory,
     rules: &Rules,
 ) -> Result<(LoadPlan, BTreeMap<u64, Rows>), Failure> {
-    let (mut plan, mut files, mut next) = (LoadPlan::default(), BTreeMap::new(), 0);
-    for (source, of_table) in &folder.tables {
+    let (mut plan, mut files, mut next_id) = (LoadPlan::default(), BTreeMap::new(), 0);
+    for (source, table_files) in &directory.tables {
         let Some(target) = rules.target_of(source)? else { continue };
         let extracted = rules.extracted(source)?;
         if !extracted.is_empty() {
-            let message = format!("a route adds columns to the rows of {source}, which files do not have");
-            return Err(Failure::new(Code::LoadFailed, message).workaround(
-                "Please load this table with `task-mode: all`, or without `extract-*` in its route.",
+            let message = format!(
+                "cannot load table {source} from the dump: a route adds columns that the files do not contain"
+            );
+            return Err(Failure::new(Code::LoadFailed, message)
+                .workaround("Load this table with `task-mode: all`, or remove `extract-*` from its route."));
+        }
+        let create = directory.create_table(source, table_files).await?;
+        let definition = TableDefinition::parse(create, source)?;
+        if let Some(reason) = unfit(&definition.model) {
+            return Err(Failure::new(
+                Code::LoadFailed,
+                format!("cannot load table {source} from the dump: {reason}"),
             ));
         }
-        let create = folder.create_table(source, of_table).await?;
-        let definition = TableDefinition::parse(create, source)?;
-        if let Some(why) = unfit(&definition.model) {
-            return Err(Failure::new(Code::LoadFailed, format!("{source} can't be loaded: {why}")));
-        }
         let mut chunks = Vec::new();
-        for rows in &of_table.rows {
-            chunks.push(Chunk { id: next, condition: rows.name(), pieces: 0, replace: false });
-            files.insert(next, rows.clone());
-            next += 1;
+        for file in &table_files.rows {
+            chunks.push(Chunk { id: next_id, condition: file.name(), pieces: 0, replace: false });
+            files.insert(next_id, file.clone());
+            next_id += 1;
         }
-        let rows_estimate = folder.estimate(of_table).await?;
+        let rows_estimate = directory.estimate(table_files).await?;
         let table =
             LoadTable { rows_estimate, chunks, ..LoadTable::new(source.clone(), target.clone(), definition) };
         let (from, to) = (&source.schema, &target.schema);
         if !plan.databases.contains(from, to) {
-            plan.databases.push(from, to, folder.create_database(from).await?);
+            plan.databases.push(from, to, directory.create_database(from).await?);
         }
         plan.tables.push(table);
     }
     if plan.tables.is_empty() {
-        return Err(folder.empty());
+        return Err(directory.empty());
     }
-    for schema in folder.databases() {
+    for schema in directory.databases() {
         for target in rules.databases_to_make(schema)? {
             if !plan.databases.contains(schema, &target) {
-                plan.databases.push(schema, &target, folder.create_database(schema).await?);
+                plan.databases.push(schema, &target, directory.create_database(schema).await?);
             }
         }
     }
     Ok((plan, files))
 }
 
-/// The same for the tables of a dump. One that `goes_on` has rows of its own by now.
+/// Marks the tables whose rows can safely replace existing target rows. When `resuming`, every target table
+/// counts as non-empty.
 pub async fn replace_former(
     context: &SubtaskContext,
     plan: &mut LoadPlan,
     rules: &Rules,
-    goes_on: bool,
+    resuming: bool,
 ) -> Result<(), Failure> {
     let own: Vec<(TableName, TableName)> =
         plan.tables.iter().map(|t| (t.source.clone(), t.target.clone())).collect();
     let writers = TargetWriters::new(context, own)?;
     let dialect = translation::of(context);
-    let former = ExistingRows::new(rules, dialect, &former_sources(context).await?);
-    let mut there = TargetDefinitions::new(context);
+    let existing_rows = ExistingRows::new(rules, dialect, &former_sources(context).await?);
+    let mut target_catalog = TargetDefinitions::new(context);
     let found = target_occupancies(context, &plan.targets()).await?;
     for (table, found) in plan.tables.iter_mut().zip(found) {
-        table.replaces = (goes_on || found == Occupancy::HasRows)
+        table.replaces = (resuming || found == Occupancy::HasRows)
             && writers.only(&table.source, &table.target)
-            && former.give_way(table, &mut there).await?;
+            && existing_rows.give_way(table, &mut target_catalog).await?;
     }
     Ok(())
 }
@@ -118,22 +125,22 @@ pub async fn replace_former(
 pub async fn store_plan(
     context: &SubtaskContext,
     attachment: &Attachment,
-    folder: &DumpDirectory,
+    directory: &DumpDirectory,
     plan: &LoadPlan,
 ) -> Result<RestoreManifest, Failure> {
     is_free(context, plan).await?;
-    let (start, proof) = start_of(context, folder).await?;
-    let note = RestoreManifest {
-        files: folder.fingerprint(),
+    let (start, source_fingerprint) = start_of(context, directory).await?;
+    let manifest = RestoreManifest {
+        files: directory.fingerprint(),
         rules: rules_text(&context.subtask),
         piece_bytes: PIECE_BYTES,
         start,
-        proof,
+        proof: source_fingerprint,
     };
     let records: Vec<_> = plan.tables.iter().flat_map(|t| t.records()).collect();
-    let text = serde_json::to_vec(&note).map_err(|e| Failure::internal(e.to_string()))?;
+    let text = serde_json::to_vec(&manifest).map_err(|e| Failure::internal(e.to_string()))?;
     attachment.plan_load(&records, &text).await.map_err(|e| target_error(context, &e))?;
-    Ok(note)
+    Ok(manifest)
 }
 
 /// Removes from `plan` what an interrupted load has already written, and returns that load's manifest. Fails if the
@@ -141,54 +148,63 @@ pub async fn store_plan(
 pub async fn resume_plan(
     context: &SubtaskContext,
     state: &LoadState,
-    folder: &DumpDirectory,
+    directory: &DumpDirectory,
     plan: &mut LoadPlan,
 ) -> Result<RestoreManifest, Failure> {
-    let mut note: RestoreManifest = serde_json::from_slice(&state.note).map_err(unreadable_note)?;
-    if note.rules != rules_text(&context.subtask) {
+    let mut manifest: RestoreManifest = serde_json::from_slice(&state.note).map_err(unreadable_note)?;
+    if manifest.rules != rules_text(&context.subtask) {
         return Err(other_rules(context));
     }
-    if note.files != folder.fingerprint() {
-        return Err(folder.changed(&context.task));
+    if manifest.files != directory.fingerprint() {
+        return Err(directory.changed(&context.task));
     }
     go_on(plan, state)?;
-    // The task may follow the source only now, or name transactions in another way.
-    let by_gtid = !note.start.at.gtids.is_empty();
+    // Since the last attempt, the task may have enabled replication or switched between GTIDs and file
+    // positions.
+    let by_gtid = !manifest.start.at.gtids.is_empty();
     if context.subtask.task_mode.syncs()
-        && (note.start.server != context.identity.text() || by_gtid != context.gtid_mode())
+        && (manifest.start.server != context.identity.text() || by_gtid != context.gtid_mode())
     {
-        (note.start, note.proof) = start_of(context, folder).await?;
+        (manifest.start, manifest.proof) = start_of(context, directory).await?;
     }
-    Ok(note)
+    Ok(manifest)
 }
 
-/// What the target has of each file.
+/// Removes the completely loaded files from the plan, and records how many batches of the other files are
+/// committed.
 fn go_on(plan: &mut LoadPlan, state: &LoadState) -> Result<(), Failure> {
     for table in &mut plan.tables {
-        let mut left = Vec::new();
+        let mut unfinished = Vec::new();
         for mut chunk in std::mem::take(&mut table.chunks) {
             let same = |c: &&ChunkState| {
-                let of = &c.chunk;
-                of.id == chunk.id
-                    && (&of.schema, &of.table) == (&table.source.schema, &table.source.table)
-                    && of.bounds == chunk.condition.as_bytes()
+                let record = &c.chunk;
+                record.id == chunk.id
+                    && (&record.schema, &record.table) == (&table.source.schema, &table.source.table)
+                    && record.bounds == chunk.condition.as_bytes()
             };
             let known = state.chunks.iter().find(same);
             let known = known.ok_or_else(|| {
-                Failure::new(Code::CheckpointBroken, format!("the record of {} is missing", chunk.condition))
+                Failure::new(
+                    Code::CheckpointBroken,
+                    format!(
+                        "the progress record of dump file {} is missing from the target's meta schema",
+                        chunk.condition
+                    ),
+                )
             })?;
             table.rows_before += known.rows;
             chunk.pieces = known.pieces;
             if !known.done {
-                left.push(chunk);
+                unfinished.push(chunk);
             }
         }
-        table.chunks = left;
+        table.chunks = unfinished;
     }
     Ok(())
 }
 
-/// Rows of a table without a key would come twice, unseen.
+/// Fails if a table without a key already has rows on the target, because the load would duplicate them
+/// silently.
 async fn is_free(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
     let keyless = plan.tables.iter().filter(|t| t.model().identity_key().is_none());
     let keyless: Vec<&TableName> = keyless.map(|t| &t.target).collect();
@@ -197,28 +213,28 @@ async fn is_free(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failur
     filled.map_or(Ok(()), |(target, _)| Err(not_twice(target)))
 }
 
-/// Where the dump's snapshot stood, looked for before the first row is loaded, with a proof of the source's binlog; a task that
-/// ends with the load needs neither.
+/// Resolves the dump's position on the source, and returns it with the source fingerprint. Both are empty for
+/// a task without replication.
 async fn start_of(
     context: &SubtaskContext,
-    folder: &DumpDirectory,
+    directory: &DumpDirectory,
 ) -> Result<(ServerLocation, String), Failure> {
     if !context.subtask.task_mode.syncs() {
         return Ok(Default::default());
     }
     let server = context.identity.text();
     let (source, identity) = (&context.source, &context.identity);
-    let BinlogLocation { position, gtids } = folder.snapshot.clone();
+    let BinlogLocation { position, gtids } = directory.snapshot.clone();
     if !context.gtid_mode() {
         if position.is_none() {
-            return Err(folder.no_position());
+            return Err(directory.no_position());
         }
-        // Fails where the source has no such file.
-        let proof = SourceProof::read(source, identity, &position.file).await?.to_text();
+        // This fails if the source does not have the binlog file.
+        let source_fingerprint = SourceProof::read(source, identity, &position.file).await?.to_text();
         let at = BinlogLocation { position, gtids: String::new() };
-        return Ok((ServerLocation { server, at }, proof));
+        return Ok((ServerLocation { server, at }, source_fingerprint));
     }
-    // The dump may be a replica's, whose files are others.
+    // The dump may come from a replica, which has different binlog files.
     if !gtids.is_empty() {
         let at = BinlogLocation { gtids, ..BinlogLocation::default() };
         let mut start = ServerLocation { server, at };
@@ -229,7 +245,7 @@ async fn start_of(
         return Ok((start, String::new()));
     }
     if position.is_none() {
-        return Err(folder.no_position());
+        return Err(directory.no_position());
     }
     let gtids = gtids_at(source, identity, &position).await?;
     Ok((ServerLocation { server, at: BinlogLocation { position, gtids } }, String::new()))

@@ -1,4 +1,4 @@
-//! The statements of a dump's file, one after another.
+//! Splits a dump file into statements, and parses its `INSERT` statements.
 use std::path::{Path, PathBuf};
 
 use dm_proto::error::Code;
@@ -9,28 +9,27 @@ use crate::failure::{Failure, Next};
 
 const READ: usize = 256 << 10;
 
-/// Where text stands.
+/// Whether a byte of SQL text is inside quotes or a comment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum LexerState {
     #[default]
     Plain,
-    /// In quotes of this kind.
+    /// Inside quotes of this kind.
     Quoted(u8),
-    /// Behind a backslash in such quotes.
+    /// After a backslash inside quotes of this kind.
     Escaped(u8),
-    /// In a comment to the end of the line.
     Line,
 }
 
 impl LexerState {
-    /// After one more byte; `last` is the one before it.
+    /// Returns the state after `byte`. `last` is the byte before it.
     pub(super) fn step(self, byte: u8, last: u8) -> Self {
         match (self, byte) {
             (Self::Plain, b'\'' | b'"' | b'`') => Self::Quoted(byte),
             (Self::Plain, b'#') => Self::Line,
             (Self::Plain, b'-') if last == b'-' => Self::Line,
             (Self::Quoted(quote), b'\\') if quote != b'`' => Self::Escaped(quote),
-            // A doubled quote ends one part and begins the next.
+            // A doubled quote closes the string and immediately reopens it.
             (Self::Quoted(quote), _) if byte == quote => Self::Plain,
             (Self::Escaped(quote), _) => Self::Quoted(quote),
             (Self::Line, b'\n') => Self::Plain,
@@ -39,15 +38,15 @@ impl LexerState {
     }
 }
 
-/// Reads a file statement by statement; holds one of them.
+/// Reads a file one statement at a time.
 pub struct StatementReader {
     path: PathBuf,
     file: File,
     text: Vec<u8>,
-    /// So much of the text is looked at, and how it stands there.
+    /// The number of bytes of `buffer` that have been scanned. `state` applies at that point.
     seen: usize,
     state: LexerState,
-    /// Bytes before the text.
+    /// The file offset at which `buffer` starts.
     before: u64,
 }
 
@@ -57,12 +56,12 @@ impl StatementReader {
         Ok(Self { path, file, text: Vec::new(), seen: 0, state: LexerState::default(), before: 0 })
     }
 
-    /// Where the next statement begins, in bytes.
+    /// Returns the file offset of the next statement.
     pub fn offset(&self) -> u64 {
         self.before
     }
 
-    /// The next statement without its semicolon; `None` at the end of the file.
+    /// Returns the next statement without its semicolon, or `None` at the end of the file.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         loop {
             while let Some(&byte) = self.text.get(self.seen) {
@@ -86,23 +85,27 @@ impl StatementReader {
         }
     }
 
-    /// What is left without a semicolon may be half of a statement.
+    /// Returns `None` at a clean end of the file. Fails if text without a semicolon remains, because the file
+    /// may be truncated.
     fn end(&self) -> Result<Option<Vec<u8>>, Failure> {
         if self.text.iter().all(u8::is_ascii_whitespace) {
             return Ok(None);
         }
-        let message = format!("{} ends in the middle of a statement", self.path.display());
+        let message = format!("dump file {} ends in the middle of a statement", self.path.display());
         Err(Failure::new(Code::LoadFailed, message)
             .next(Next::Person)
-            .workaround("Please copy the file anew, or dump the table again."))
+            .workaround("Copy the file again, or dump the table again."))
     }
 }
 
+/// Returns the retryable failure for an I/O error on a dump file.
 fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::new(Code::LoadFailed, format!("fail to read {}", path.display())).cause(error).next(Next::Retry)
+    Failure::new(Code::LoadFailed, format!("cannot read dump file {}", path.display()))
+        .cause(error)
+        .next(Next::Retry)
 }
 
-/// What comes behind comments for people; `/*!` begins one that a server executes.
+/// Skips leading whitespace and comments. Keeps `/*!` comments, which a server executes.
 fn without_comments(text: &[u8]) -> &[u8] {
     let mut text = text.trim_ascii();
     loop {
@@ -120,22 +123,23 @@ fn without_comments(text: &[u8]) -> &[u8] {
     }
 }
 
-/// An INSERT of a dump.
+/// An `INSERT` statement from a dump.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Insert<'t> {
-    /// What comes behind the table's name.
+    /// The text after the table name.
     pub(super) rest: &'t [u8],
     pub rows: u64,
 }
 
 impl<'t> Insert<'t> {
-    /// `None` for a setting that our own session has; an error says why the statement can't be taken.
+    /// Parses a statement from a data file. Returns `None` for a comment, a table lock or a compatible
+    /// session setting, and an error with the reason for anything else that is not an `INSERT`.
     pub fn of(text: &'t [u8]) -> Result<Option<Self>, String> {
         let text = without_comments(text);
-        let shown = || String::from_utf8_lossy(&text[..text.len().min(60)]).into_owned();
+        let excerpt = || String::from_utf8_lossy(&text[..text.len().min(60)]).into_owned();
         if text.is_empty() || (text.starts_with(b"/*") && text.ends_with(b"*/")) || starts(text, b"SET ") {
             return match setting(text) {
-                Some(other) => Err(format!("it is meant for a session with {other}")),
+                Some(other) => Err(format!("the file requires the unsupported session setting {other}")),
                 None => Ok(None),
             };
         }
@@ -143,14 +147,14 @@ impl<'t> Insert<'t> {
             return Ok(None);
         }
         let rest = after(text, b"INSERT").and_then(|rest| after(rest, b"INTO"));
-        let rest = rest.ok_or_else(|| format!("{:?} is not an INSERT", shown()))?;
-        let rest = name(rest).ok_or_else(|| format!("{:?} names no table", shown()))?;
-        // `schema`.`table`
+        let rest = rest.ok_or_else(|| format!("{:?} is not an INSERT", excerpt()))?;
+        let rest = name(rest).ok_or_else(|| format!("{:?} has no table name", excerpt()))?;
+        // The name may be qualified with a database.
         let rest = rest.strip_prefix(b".").and_then(name).unwrap_or(rest);
         Ok(Some(Self { rest, rows: Self::count(rest) }))
     }
 
-    /// Rows of values in a text that may end anywhere.
+    /// Counts the rows in the `VALUES` lists of `text`, which may be truncated anywhere.
     pub fn count(text: &[u8]) -> u64 {
         let (mut state, mut last, mut depth, mut rows, mut values) =
             (LexerState::default(), 0, 0_u32, 0, false);
@@ -173,14 +177,15 @@ impl<'t> Insert<'t> {
         rows
     }
 
-    /// The same for another table, also in the place of the rows that it has.
+    /// Rewrites the statement to write to `table`, as `REPLACE` if `replace` is set.
     pub fn for_table(&self, table: &TableName, replace: bool) -> Vec<u8> {
         let verb: &[u8] = if replace { b"REPLACE INTO " } else { b"INSERT INTO " };
         [verb, table.quoted().as_bytes(), self.rest].concat()
     }
 }
 
-/// A character set or time zone that is not ours.
+/// Returns the setting if a statement selects a character set other than binary or a time zone other than
+/// UTC.
 fn setting(text: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(text).to_ascii_uppercase();
     let value = |name: &str| {
@@ -189,20 +194,22 @@ fn setting(text: &[u8]) -> Option<String> {
         Some(value.trim_matches(['\'', '"']).to_owned())
     };
     let names = value("SET NAMES").filter(|v| v != "BINARY").map(|v| format!("SET NAMES {v}"));
-    let ours = ["+00:00", "@OLD_TIME_ZONE", "UTC"];
-    let zone = value("SET TIME_ZONE").filter(|v| !ours.contains(&v.as_str()));
+    let compatible = ["+00:00", "@OLD_TIME_ZONE", "UTC"];
+    let zone = value("SET TIME_ZONE").filter(|v| !compatible.contains(&v.as_str()));
     names.or(zone.map(|v| format!("SET TIME_ZONE = {v}")))
 }
 
+/// Returns whether `text` starts with `word`, ignoring case.
 pub(super) fn starts(text: &[u8], word: &[u8]) -> bool {
     text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
 }
 
+/// Returns the text after a leading keyword and its whitespace, or `None` if the keyword is absent.
 fn after<'t>(text: &'t [u8], word: &[u8]) -> Option<&'t [u8]> {
     starts(text, word).then(|| text[word.len()..].trim_ascii_start())
 }
 
-/// What comes behind an identifier.
+/// Returns the text after a leading identifier, which may be quoted.
 fn name(text: &[u8]) -> Option<&[u8]> {
     let Some(quoted) = text.strip_prefix(b"`") else {
         let end = text.iter().position(|b| matches!(b, b'.' | b'(' | b' ' | b'\n'))?;
@@ -224,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_insert_gets_another_table_and_tells_its_rows() {
+    fn an_insert_is_rerouted_and_its_rows_are_counted() {
         let table = TableName::new("e", "u");
         for (text, rows, written) in [
             (
@@ -250,26 +257,26 @@ mod tests {
     }
 
     #[test]
-    fn rows_behind_a_comment_are_rows() {
+    fn an_insert_after_a_comment_is_loaded() {
         for comment in ["/* part 1 */\n", "-- part 1\n# of 2\n", "/**/ /* a */"] {
             let text = format!("{comment}INSERT INTO t VALUES (1),(2)");
             assert_eq!(Insert::of(text.as_bytes()).unwrap().map(|i| i.rows), Some(2), "{text}");
             assert_eq!(Insert::of(comment.as_bytes()), Ok(None), "{comment}");
         }
-        // One that is executed hides nothing either.
+        // An executable comment must not hide an INSERT either.
         assert!(Insert::of(b"/*!40101 SET NAMES binary*/ INSERT INTO t VALUES (1)").is_err());
     }
 
     #[test]
-    fn settings_of_another_session_are_refused() {
-        for ours in [
+    fn incompatible_session_settings_are_rejected() {
+        for compatible in [
             "/*!40101 SET NAMES binary*/",
             "/*!40103 SET TIME_ZONE='+00:00' */",
             "SET FOREIGN_KEY_CHECKS=0",
             "LOCK TABLES t WRITE",
             " ",
         ] {
-            assert_eq!(Insert::of(ours.as_bytes()), Ok(None), "{ours}");
+            assert_eq!(Insert::of(compatible.as_bytes()), Ok(None), "{compatible}");
         }
         for others in
             ["/*!40101 SET NAMES utf8mb4 */", "SET TIME_ZONE='+02:00'", "DELETE FROM t", "INSERT INTO"]
@@ -279,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn statements_end_outside_of_quotes_and_a_cut_file_is_noticed() {
+    async fn statements_end_outside_quotes_and_truncation_is_detected() {
         let scratch = dm_tests::Scratch::new("statements").unwrap();
         let path = scratch.path().join("t.sql");
         let read = async |text: &str| {
@@ -296,8 +303,8 @@ mod tests {
         };
         let long = format!("INSERT INTO t VALUES ('{}')", "x;".repeat(READ));
         let text = format!("-- it's; a note\nSET a='\\';';{long};\nINSERT INTO `a;b` VALUES ('it''s;');\n");
-        let (found, cut) = read(&text).await;
-        assert!(!cut);
+        let (found, truncated) = read(&text).await;
+        assert!(!truncated);
         assert_eq!(found, ["-- it's; a note\nSET a='\\';'", &long, "\nINSERT INTO `a;b` VALUES ('it''s;')"]);
         assert_eq!(
             read("INSERT INTO t VALUES (1);\nINSERT INTO t VAL").await,
