@@ -23,7 +23,9 @@ pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String)
     if !matches!(error, TargetError::Sql { .. }) {
         return failure.context(message);
     }
-    failure.error.message = message;
+    // Scripts written for DM search for this prefix.
+    let prefix = if failure.error.is(Code::DatabaseExecute) { "execute statement failed: " } else { "" };
+    failure.error.message = format!("{prefix}{message}");
     failure
 }
 
