@@ -11,15 +11,6 @@ pub mod relay;
 pub mod sync;
 pub mod validate;
 
-// SHIM
-pub use crate::{
-    checkpoint::{
-        applied_before, check_stored_format, packed, reload_advice, start, start_point, verify_source,
-    },
-    rules::stored::{copy_rules_text, rules_of, rules_text},
-    target::errors::{classify, target_failure},
-};
-
 use dm_target::{Attachment, Resume};
 
 use crate::{context::SubtaskContext, failure::Failure};

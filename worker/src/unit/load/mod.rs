@@ -195,6 +195,3 @@ impl Load<'_> {
         self.context.status.set_load(within_limit(report, &limit, pause));
     }
 }
-
-mod shim; // SHIM
-pub use shim::*; // SHIM

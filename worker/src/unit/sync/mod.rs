@@ -16,11 +16,3 @@ mod unit;
 
 pub use operators::binlog_schema::edit_definition;
 pub use unit::SyncUnit;
-
-// SHIM
-#[allow(unused_imports)]
-pub use crate::{
-    checkpoint::{DmTables, StoredTables, same_source, statements_since},
-    tables::{AtTarget, unwritable, usable},
-    transaction::text::short,
-};
