@@ -1,4 +1,4 @@
-//! The leader's side of a join: a new member becomes a voter, a known one gets another address.
+//! The leader's side of a join: promotes a new member to a voter, or updates the address of a known member.
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -20,7 +20,8 @@ use crate::{
     types::{PeerNode, TypeConfig},
 };
 
-/// Checks that the leader reaches a member at the address that it gives. Otherwise it would never catch up, and stay in the membership.
+/// Checks that the leader can reach a member at its advertised address. An unreachable member would never
+/// catch up, yet would stay in the membership.
 async fn check_address(
     identity: &Identity,
     channels: &Channels,
@@ -28,19 +29,20 @@ async fn check_address(
     (id, node): (u64, &PeerNode),
 ) -> Result<(), Status> {
     let (name, addr) = (&node.name, &node.peer_addr);
-    let why = match hello(identity, channels, addr, timeout).await {
+    let reason = match hello(identity, channels, addr, timeout).await {
         Ok(hello) if hello.node_id == id => return Ok(()),
-        Ok(hello) => format!("`{}` answers there", hello.node.unwrap_or_default().name),
+        Ok(hello) => format!("that address belongs to `{}`", hello.node.unwrap_or_default().name),
         Err(status) => status.message().to_owned(),
     };
     Err(Status::failed_precondition(format!(
-        "the leader `{}` does not reach `{name}` at {addr} ({why}); set its advertise-peer-urls to an address that all masters \
-         reach",
+        "the leader `{}` cannot reach `{name}` at {addr} ({reason}); set its advertise-peer-urls to an \
+         address that all masters can reach",
         identity.node.name
     )))
 }
 
-/// Admits a new member, or changes the address of a known one. A member that does not lead names the leader.
+/// Admits a new member, or updates the address of a known member. A follower responds with the leader's
+/// address.
 pub async fn admit_member<M: Machine>(
     raft: &Raft<TypeConfig, AppliedState<M>>,
     identity: &Identity,
@@ -51,7 +53,7 @@ pub async fn admit_member<M: Machine>(
     let refused = |refused: String| Ok(pb::JoinResponse { refused, ..Default::default() });
     let node = codec::node_from_pb(request.node.unwrap_or_default());
     if request.node_id == 0 || node.name.is_empty() || node.peer_addr.is_empty() {
-        return Err(Status::invalid_argument("a member needs id, name and peer address"));
+        return Err(Status::invalid_argument("the join request lacks the member's id, name or peer address"));
     }
     let Some(cluster_id) = identity.cluster_id() else {
         return Err(Status::unavailable("this member does not belong to a cluster yet"));

@@ -1,8 +1,9 @@
-//! How a member gets into its cluster: it founds one, joins one, or comes back under another address.
+//! Brings a member into its cluster: the member founds a cluster, joins one, or rejoins with a new address.
 //!
-//! Founding: the first name of initial-cluster asks all others for the random ids of their data directories, makes
-//! the cluster id, and initializes the group. All first members have to run for that. A member whose directory was wiped has another
-//! id, finds that the cluster exists without it, and refuses to start: it has to join with `--join`.
+//! To found a cluster, the first member of initial-cluster (by name) collects the random data directory ids
+//! of all the others, generates the cluster id and initialises the Raft group. All initial members must be
+//! running. A member whose directory was wiped has a new id, finds that the cluster exists without it, and
+//! refuses to start: it must use `--join`.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -27,9 +28,9 @@ use crate::{
 };
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often a voter checks that it still is one.
+/// How often a voter checks that it is still in the membership.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The reason why this member is in no cluster yet is logged at most this often.
+/// Minimum time between log lines that explain why this member has not joined yet.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// Brings this member into its cluster, and keeps its addresses in the membership up to date.
@@ -40,21 +41,23 @@ pub struct Bootstrap<M: Machine> {
     pub initial_cluster: Vec<(String, String)>,
     pub join: Vec<String>,
     pub timeout: Duration,
-    /// Deadline of a join, which waits until this member has caught up.
+    /// Timeout of a join request, which waits until this member has caught up.
     pub admission: Duration,
-    /// Within this time the members of a cluster call every address in their membership, also one that did not answer before.
+    /// Time within which a running cluster contacts every address in its membership, including previously
+    /// unreachable ones.
     pub contact_time: Duration,
     pub fatal_flag: FatalFlag,
 }
 
 enum Progress {
     Done,
-    /// Try again, because of this.
+    /// The step must be retried, for the given reason.
     Again(String),
 }
 
 impl<M: Machine> Bootstrap<M> {
-    /// Makes this member a voter under its present addresses, and ends it when it was removed.
+    /// Makes this member a voter with its current addresses, and raises a fatal error if it is removed from
+    /// the cluster.
     pub async fn run(self) {
         let mut logged: Option<std::time::Instant> = None;
         let mut removal = Removal {
@@ -76,10 +79,10 @@ impl<M: Machine> Bootstrap<M> {
             }
             let pause = match step {
                 Progress::Done => CHECK_EVERY,
-                Progress::Again(why) => {
+                Progress::Again(reason) => {
                     if logged.is_none_or(|at| at.elapsed() > LOG_EVERY) {
                         logged = Some(std::time::Instant::now());
-                        tracing::info!(%why, "not a member of a cluster yet");
+                        tracing::info!(why = %reason, "not a member of a cluster yet");
                     }
                     PAUSE
                 }
@@ -88,12 +91,15 @@ impl<M: Machine> Bootstrap<M> {
         }
     }
 
-    /// Advice for the case that this new, empty directory was made by mistake and the member's data is in another place.
+    /// Returns advice for the case that the data directory was created by mistake and the member's data is
+    /// elsewhere.
     fn new_directory_hint(&self) -> String {
         format!(
-            "The data directory {} is new. Was `{name}` started elsewhere before? A relative data-dir is below the working directory: \
-             start it there, or give the whole path. Only if its former data is lost: remove the member (`dmctl offline-member --master \
-             --name {name}`), then start this one with --join and without --initial-cluster",
+            "The data directory {} is new. Was `{name}` started elsewhere before? A relative data-dir \
+             depends on the working directory: start the master in its previous working directory, or set \
+             an absolute path. Only if its previous data is lost, remove the member (`dmctl \
+             offline-member --master --name {name}`), then start this master with --join and without \
+             --initial-cluster",
             self.identity.path().display(),
             name = self.identity.node.name
         )
@@ -103,6 +109,8 @@ impl<M: Machine> Bootstrap<M> {
         self.raft.metrics().borrow_watched().clone()
     }
 
+    /// Makes one attempt to found the cluster, join it or update this member's addresses, whichever is
+    /// needed.
     async fn step(&self) -> Result<Progress, FatalError> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
@@ -111,13 +119,16 @@ impl<M: Machine> Bootstrap<M> {
         if let (Some(own), true) = (own, voter) {
             if !self.identity.was_voter() {
                 let marked = self.identity.mark_voter().await;
-                marked
-                    .map_err(|error| FatalError::Storage(format!("marking the data directory: {error}")))?;
+                marked.map_err(|error| {
+                    FatalError::Storage(format!(
+                        "cannot record the voter status in the data directory: {error}"
+                    ))
+                })?;
             }
             if *own == self.identity.node {
                 return Ok(Progress::Done);
             }
-            // This member has other addresses than before, and perhaps the other members too.
+            // This member's addresses have changed, and those of the other members may have changed too.
             if metrics.current_leader.is_none() {
                 self.find_moved(membership).await;
             }
@@ -128,7 +139,9 @@ impl<M: Machine> Bootstrap<M> {
         }
         if self.identity.was_voter() {
             return Ok(Progress::Again(
-                "the membership that is known here is without this member; the leader will say whether it was removed".into(),
+                "this member is not in its local copy of the membership; waiting for the leader to report \
+                 whether it was removed"
+                    .into(),
             ));
         }
         if !self.join.is_empty() {
@@ -137,13 +150,13 @@ impl<M: Machine> Bootstrap<M> {
         self.found_cluster().await
     }
 
-    /// Peer addresses of other members in the configuration.
+    /// Returns the peer addresses from `initial-cluster` and `join`.
     fn configured_addresses(&self) -> impl Iterator<Item = &String> {
         self.initial_cluster.iter().map(|(_, addr)| addr).chain(&self.join)
     }
 
-    /// Finds members that have other addresses than the membership says. When all addresses have changed at once, there is no leader who
-    /// could change the membership.
+    /// Probes the configured addresses for members whose address differs from the one in the membership. When
+    /// all addresses change at once, there is no leader that could update the membership.
     async fn find_moved(&self, membership: &Membership) {
         for addr in self.configured_addresses() {
             let Ok(hello) = hello(&self.identity, &self.channels, addr, self.timeout).await else { continue };
@@ -154,6 +167,8 @@ impl<M: Machine> Bootstrap<M> {
         }
     }
 
+    /// Checks that all initial members agree on `initial-cluster`, then initialises the Raft group if this
+    /// member is the founder.
     async fn found_cluster(&self) -> Result<Progress, FatalError> {
         let founder = self.initial_cluster.first().is_some_and(|(name, _)| *name == self.identity.node.name);
         let mut nodes = BTreeMap::from([(self.identity.node_id, self.identity.node.clone())]);
@@ -172,7 +187,8 @@ impl<M: Machine> Bootstrap<M> {
                 )));
             }
             if hello.initialized {
-                // The cluster was founded with this member and does not reach it: the membership may have a former address.
+                // The cluster was founded with this member but cannot reach it: the membership may hold an
+                // outdated address.
                 return self.ask_to_join(self.configured_addresses().cloned().collect()).await;
             }
             if let Some(own) = &own
@@ -186,15 +202,13 @@ impl<M: Machine> Bootstrap<M> {
             }
             if node.name != *name || hello.bootstrap_digest != self.identity.digest {
                 return Ok(Progress::Again(format!(
-                    "{addr} answers as `{}` with another initial-cluster; it must be the same on all members",
+                    "master `{}` at {addr} has a different initial-cluster; it must be the same on all \
+                     members",
                     node.name
                 )));
             }
             if own.is_none() && !hello.cluster_id.is_empty() && founder {
-                return Ok(Progress::Again(format!(
-                    "{name} is being taken into cluster {}",
-                    hello.cluster_id
-                )));
+                return Ok(Progress::Again(format!("{name} is joining cluster {}", hello.cluster_id)));
             }
             nodes.insert(hello.node_id, node);
         }
@@ -202,14 +216,17 @@ impl<M: Machine> Bootstrap<M> {
             return Ok(Progress::Again("waiting for the first member of initial-cluster".into()));
         }
         if self.identity.cluster_id().is_none() {
-            // A former data directory of this member may have founded a cluster that still runs, with members that joined later and are not in
-            // the list. A second cluster would share its workers. Its members call this address and mean the former directory: they are
-            // waited for. A call that came while first members were missing may be from one of those, wiped since, so it does not count.
+            // With a previous data directory, this member may have founded a cluster that still runs, with
+            // members that joined later and are not in the list. A second cluster would share its workers.
+            // Those members send requests for the previous directory to this address, so wait for such a
+            // request. A request that arrived while initial members were missing does not count: its sender
+            // may be one of them, and may have been wiped since.
             let listens = nodes.len() == 1 || self.identity.forget_misdirected();
             let listen = if listens { self.contact_time } else { Duration::ZERO };
             if let Some(cluster_id) = self.identity.misdirected_call(listen).await {
                 return Err(FatalError::Refused(format!(
-                    "members of cluster {cluster_id} call another data directory at {}. {}. See docs/recovery.md if a majority is lost",
+                    "members of cluster {cluster_id} expect a different data directory at {}. {}. See \
+                     docs/recovery.md if a majority is lost",
                     self.identity.node.peer_addr,
                     self.new_directory_hint()
                 )));
@@ -217,28 +234,29 @@ impl<M: Machine> Bootstrap<M> {
         }
         let fresh = format!("{:032x}", rand::random::<u128>());
         let adopted = self.identity.adopt(&fresh).await;
-        adopted.map_err(|error| FatalError::Storage(format!("recording the cluster id: {error}")))?;
+        adopted.map_err(|error| FatalError::Storage(format!("cannot store the cluster id: {error}")))?;
         for (name, listed) in &self.initial_cluster {
-            let new_directory_hint =
-                nodes.values().find(|node| node.name == *name && node.peer_addr != *listed);
-            if let Some(node) = new_directory_hint {
+            let mismatched = nodes.values().find(|node| node.name == *name && node.peer_addr != *listed);
+            if let Some(node) = mismatched {
                 let advertised = &node.peer_addr;
-                tracing::warn!(%name, %listed, %advertised, "the other masters call it where its advertise-peer-urls says, not where initial-cluster does");
+                tracing::warn!(%name, %listed, %advertised, "a master's advertise-peer-urls differs from its address in initial-cluster; using \
+                 advertise-peer-urls");
             }
         }
         match self.raft.initialize(nodes).await {
             Ok(()) => tracing::info!("founded the cluster"),
-            // This member has done it before a restart.
+            // This member initialised the group before a restart.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-            Err(error) => return Err(FatalError::Engine(format!("founding the cluster: {error}"))),
+            Err(error) => return Err(FatalError::Engine(format!("cannot initialise the cluster: {error}"))),
         }
         Ok(Progress::Again("waiting for the first election".into()))
     }
 
+    /// Sends a join request to each of `addrs` in turn, following redirects to the leader.
     async fn ask_to_join(&self, mut addrs: Vec<String>) -> Result<Progress, FatalError> {
-        let mut why = "no other member is configured".to_owned();
+        let mut reason = "no other member is configured".to_owned();
         let mut next = 0;
-        // An answer may name the leader, whose address is added. 32 addresses are tried at most.
+        // A response may add the leader's address to the list. At most 32 addresses are tried.
         while next < addrs.len().min(32) {
             let addr = addrs[next].clone();
             next += 1;
@@ -249,56 +267,60 @@ impl<M: Machine> Bootstrap<M> {
             };
             let channel = match self.channels.get(&addr, Purpose::Log) {
                 Ok(channel) => channel,
-                Err(error) => return Err(FatalError::Refused(format!("join address {addr}: {error}"))),
+                Err(error) => {
+                    return Err(FatalError::Refused(format!("invalid join address {addr}: {error}")));
+                }
             };
             let mut client = peer_client(channel.clone());
-            // Longer than the leader's own deadline, whose error says more.
-            let answer = tokio::time::timeout(self.admission + self.timeout, client.join(request)).await;
-            match answer {
-                Err(_) => why = format!("{addr} does not answer"),
+            // Wait longer than the leader's own timeout, whose error is more specific.
+            let response = tokio::time::timeout(self.admission + self.timeout, client.join(request)).await;
+            match response {
+                Err(_) => reason = format!("the join request to {addr} timed out"),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
                     match tokio::time::timeout(self.timeout, peers_behind(channel)).await {
                         Ok(Ok(peers)) => {
-                            why = format!("{addr} names no master that could be asked");
+                            reason = format!("{addr} lists no master to join through");
                             let new: Vec<_> =
                                 peers.into_iter().filter(|peer| !addrs.contains(peer)).collect();
                             addrs.splice(next..next, new);
                         }
-                        Ok(Err(status)) => why = format!("{addr} is not a master: {}", status.message()),
-                        Err(_) => why = format!("{addr} does not tell its members in time"),
+                        Ok(Err(status)) => reason = format!("{addr} is not a master: {}", status.message()),
+                        Err(_) => reason = format!("the request for the member list of {addr} timed out"),
                     }
                 }
-                // This is the leader's answer: no other member knows more.
+                // This response is from the leader, so there is no point in trying other members.
                 Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
                     return Ok(Progress::Again(status.message().to_owned()));
                 }
-                Ok(Err(status)) => why = format!("{addr}: {}", status.message()),
-                Ok(Ok(answer)) => {
-                    let answer = answer.into_inner();
-                    if !answer.refused.is_empty() {
+                Ok(Err(status)) => reason = format!("{addr}: {}", status.message()),
+                Ok(Ok(response)) => {
+                    let response = response.into_inner();
+                    if !response.refused.is_empty() {
                         let new = self.identity.cluster_id().is_none();
                         let more =
                             if new { format!(". {}", self.new_directory_hint()) } else { String::new() };
-                        return Err(FatalError::Refused(format!("{}{more}", answer.refused)));
+                        return Err(FatalError::Refused(format!("{}{more}", response.refused)));
                     }
-                    if !answer.cluster_id.is_empty() {
-                        let adopted = self.identity.adopt(&answer.cluster_id).await;
-                        adopted.map_err(|e| FatalError::Storage(format!("recording the cluster id: {e}")))?;
+                    if !response.cluster_id.is_empty() {
+                        let adopted = self.identity.adopt(&response.cluster_id).await;
+                        adopted
+                            .map_err(|e| FatalError::Storage(format!("cannot store the cluster id: {e}")))?;
                         return Ok(Progress::Again("admitted; waiting for the membership to arrive".into()));
                     }
-                    why = format!("{addr} is not the leader");
-                    if !answer.leader_peer_addr.is_empty() && !addrs.contains(&answer.leader_peer_addr) {
-                        addrs.insert(next, answer.leader_peer_addr);
+                    reason = format!("{addr} is not the leader");
+                    if !response.leader_peer_addr.is_empty() && !addrs.contains(&response.leader_peer_addr) {
+                        addrs.insert(next, response.leader_peer_addr);
                     }
                 }
             }
         }
-        Ok(Progress::Again(why))
+        Ok(Progress::Again(reason))
     }
 }
 
-/// Peer addresses of the masters, from a master's client port: people know the client ports, so `--join` may name one. It is asked at
-/// each attempt, because the cluster may start after the new member.
+/// Fetches the masters' peer addresses through a master's client port. Operators know the client ports, so
+/// `--join` accepts them. The list is fetched on every attempt, because the cluster may start after the new
+/// member.
 async fn peers_behind(channel: Channel) -> Result<Vec<String>, Status> {
     let request = ListMemberRequest { master: true, ..Default::default() };
     let mut peers = Vec::new();

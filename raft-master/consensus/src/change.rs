@@ -1,4 +1,4 @@
-//! Changes of the leader and of the members.
+//! Leadership transfers and membership changes.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -23,21 +23,23 @@ use crate::{
 };
 
 impl<M: Machine> Consensus<M> {
-    /// A member that has confirmed no heartbeat that is younger does not answer.
+    /// Returns how long a member may go without acknowledging a heartbeat before it counts as unreachable.
     fn longest_silence(&self) -> Duration {
         self.inner.config.election_max.max(Duration::from_secs(1))
     }
 
-    /// Whether this member stands for election. It votes all the same, and others can hand it leadership.
+    /// Sets whether this member stands for election. Either way it votes, and leadership can be transferred
+    /// to it.
     pub fn stand_for_election(&self, stands: bool) {
-        // A member that must end never stands for election again.
+        // A member that is shutting down or has failed never stands for election again.
         if self.alive().is_ok() {
             self.inner.raft.runtime_config().elect(stands);
             self.inner.evicted.store(!stands, Ordering::Relaxed);
         }
     }
 
-    /// Hands leadership to `to`, or to the voter that is most up to date and stands for election, and waits until it leads.
+    /// Transfers leadership to `to`, or else to the most up-to-date voter that stands for election, and waits
+    /// until that member is the leader.
     pub async fn transfer_leader(&self, to: Option<u64>) -> Result<(), MembershipError> {
         self.alive().map_err(MembershipError::Fatal)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -52,24 +54,30 @@ impl<M: Machine> Consensus<M> {
         let others: Vec<u64> = others.into_iter().map(|(id, _)| *id).collect();
         let target = match to {
             Some(id) if id != own && voters.contains(&id) => id,
-            Some(id) => return Err(MembershipError::Rejected(format!("{id:x} is not another voter"))),
-            None => self
-                .successor(&others)
-                .await
-                .ok_or_else(|| MembershipError::Rejected("there is no other voter".into()))?,
+            Some(id) => {
+                return Err(MembershipError::Rejected(format!(
+                    "member {id:x} is already the leader, or is not a voter"
+                )));
+            }
+            None => self.successor(&others).await.ok_or_else(|| {
+                MembershipError::Rejected("there is no other voter to transfer leadership to".into())
+            })?,
         };
         let mut leadership = self.leadership();
-        let asked = self.inner.raft.trigger().transfer_leader(target).await;
-        asked.map_err(|error| MembershipError::Fatal(error.to_string()))?;
+        let triggered = self.inner.raft.trigger().transfer_leader(target).await;
+        triggered.map_err(|error| MembershipError::Fatal(error.to_string()))?;
         let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|leader| leader.id == target);
         let waiting = leadership.wait_for(leads);
         match tokio::time::timeout(self.inner.config.request_timeout, waiting).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(MembershipError::Unknown("the member did not become the leader in time".into())),
+            _ => {
+                Err(MembershipError::Unknown("timed out waiting for the member to become the leader".into()))
+            }
         }
     }
 
-    /// The first voter that answers and is not evicted. Without such a voter, the first one: a leader that was evicted is better than none.
+    /// Returns the first of `voters` that responds and is not evicted. Falls back to the first voter, because
+    /// an evicted leader is better than none.
     async fn successor(&self, voters: &[u64]) -> Option<u64> {
         let (inner, members) = (&self.inner, self.members());
         for &id in voters {
@@ -83,8 +91,8 @@ impl<M: Machine> Consensus<M> {
         voters.first().copied()
     }
 
-    /// Adds a running, new member: first as a learner, then, when it has caught up, as a voter. (A member started
-    /// with `join` asks for this by itself.)
+    /// Adds a running member as a learner, and promotes it to a voter once it has caught up. A member started
+    /// with `join` requests this itself.
     pub async fn add_member(&self, member: Member) -> Result<(), MembershipError> {
         let node =
             PeerNode { name: member.name, peer_addr: member.peer_addr, client_addr: member.client_addr };
@@ -99,10 +107,11 @@ impl<M: Machine> Consensus<M> {
         self.change(ADMISSION_DEADLINE, adding).await
     }
 
-    /// Removes a member for good; its data directory can't come back. A removed leader hands over first.
+    /// Removes a member permanently; its data directory cannot rejoin. A leader transfers leadership before
+    /// it is removed.
     ///
-    /// It is refused when the remaining voters that answer are no majority of the remaining voters: the change could never be committed,
-    /// and nothing after it either.
+    /// The removal is rejected unless a majority of the remaining voters is reachable. Otherwise neither this
+    /// change nor any later entry could be committed.
     pub async fn remove_member(&self, id: u64) -> Result<(), MembershipError> {
         self.alive().map_err(MembershipError::Fatal)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -115,7 +124,7 @@ impl<M: Machine> Consensus<M> {
         }
         let voter = membership.voter_ids().any(|voter| voter == id);
         if voter && membership.voter_ids().count() == 1 {
-            return Err(MembershipError::Rejected("the last voter can't be removed".into()));
+            return Err(MembershipError::Rejected("cannot remove the last voter of the cluster".into()));
         }
         if voter {
             let all: BTreeSet<u64> = membership.voter_ids().collect();
@@ -123,7 +132,9 @@ impl<M: Machine> Consensus<M> {
             let enough = |up: &BTreeSet<u64>| is_majority(up, &all) && is_majority(up, &rest);
             if !self.answering(enough).await? {
                 return Err(MembershipError::Rejected(
-                    "without it the members that answer are no majority; remove the dead one first".into(),
+                    "without this member, the reachable members would have no majority; remove the \
+                     unreachable member first"
+                        .into(),
                 ));
             }
         }
@@ -136,8 +147,9 @@ impl<M: Machine> Consensus<M> {
         self.change(self.inner.config.request_timeout, removing).await
     }
 
-    /// Waits until the members that have answered a heartbeat are `enough`, for [`Self::longest_silence`] at most. Only heartbeats that are sent from now
-    /// on count: a member may have died after an earlier answer.
+    /// Returns whether the set of members that acknowledge a heartbeat satisfies `enough` within
+    /// [`Self::unreachable_timeout`]. Only heartbeats sent after this call count, because a member may have
+    /// died since an earlier one.
     async fn answering(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> Result<bool, MembershipError> {
         let own = self.inner.identity.node_id;
         let now = InstantOf::<TypeConfig>::now();
@@ -153,16 +165,16 @@ impl<M: Machine> Consensus<M> {
                     return Ok(true);
                 }
                 if watch.changed().await.is_err() {
-                    return Err(MembershipError::Fatal("the consensus engine has ended".into()));
+                    return Err(MembershipError::Fatal("the consensus engine has stopped".into()));
                 }
             }
         };
         tokio::time::timeout(self.longest_silence(), heard).await.unwrap_or(Ok(false))
     }
 
-    /// The members that confirm this leader's heartbeats; none on a member that does not lead. Waits for those that never have,
-    /// `patience` at most.
-    pub async fn heard_members(&self, patience: Duration) -> BTreeSet<u64> {
+    /// Returns the members that acknowledge this leader's heartbeats, or an empty set on a follower. Waits up
+    /// to `timeout` for members that have not acknowledged any yet.
+    pub async fn heard_members(&self, timeout: Duration) -> BTreeSet<u64> {
         let own = self.inner.identity.node_id;
         let watch = self.inner.raft.metrics();
         let silences = || {
@@ -176,23 +188,24 @@ impl<M: Machine> Consensus<M> {
         };
         let mut changes = self.inner.raft.metrics();
         let all_heard = async {
-            // An error means that the engine has ended: nothing more will be heard.
+            // An error means that the engine has stopped, so no more acknowledgements will arrive.
             while silences().values().any(Option::is_none) && changes.changed().await.is_ok() {}
         };
-        // Past the deadline the answer says who has not been heard.
-        let _ = tokio::time::timeout(patience, all_heard).await;
+        // After the timeout, the silent members are simply missing from the result.
+        let _ = tokio::time::timeout(timeout, all_heard).await;
         let heard =
             |silence: &Option<Duration>| silence.is_some_and(|silence| silence < self.longest_silence());
         silences().into_iter().filter(|(_, silence)| heard(silence)).map(|(id, _)| id).collect()
     }
 
+    /// Runs a membership change with a timeout, and translates openraft's errors.
     async fn change(
         &self,
-        deadline: Duration,
+        timeout: Duration,
         change: impl Future<Output = Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
     ) -> Result<(), MembershipError> {
         self.alive().map_err(MembershipError::Fatal)?;
-        match tokio::time::timeout(deadline, change).await {
+        match tokio::time::timeout(timeout, change).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                 Err(MembershipError::NotLeader { leader: self.other_leader() })
@@ -201,7 +214,7 @@ impl<M: Machine> Consensus<M> {
                 Err(MembershipError::Rejected(error.to_string()))
             }
             Ok(Err(error)) => Err(MembershipError::Unknown(error.to_string())),
-            Err(_) => Err(MembershipError::Unknown("no answer in time".into())),
+            Err(_) => Err(MembershipError::Unknown("the membership change timed out".into())),
         }
     }
 }
@@ -220,6 +233,6 @@ mod tests {
         assert!(is_majority(&set(&[1]), &set(&[1])));
         assert!(!is_majority(&set(&[1]), &set(&[1, 2])));
         assert!(is_majority(&set(&[1, 2, 9]), &set(&[1, 2, 3])));
-        assert!(!is_majority(&set(&[1, 8, 9]), &set(&[1, 2, 3])), "others do not count");
+        assert!(!is_majority(&set(&[1, 8, 9]), &set(&[1, 2, 3])), "non-voters do not count");
     }
 }

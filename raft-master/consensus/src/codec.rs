@@ -8,9 +8,9 @@ use crate::types::{
     Command, Entry, LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, Vote, log_id,
 };
 
-/// A message that lacks a part or contradicts itself.
+/// A peer message that lacks a required field or is inconsistent.
 #[derive(Debug, thiserror::Error)]
-#[error("malformed message: {0}")]
+#[error("malformed Raft message: {0}")]
 pub struct Malformed(pub &'static str);
 
 pub fn log_id_to_pb(id: &LogId) -> pb::LogId {
@@ -26,7 +26,7 @@ pub fn vote_to_pb(vote: &Vote) -> pb::Vote {
 }
 
 pub fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
-    let vote = vote.ok_or(Malformed("no vote"))?;
+    let vote = vote.ok_or(Malformed("the vote is missing"))?;
     Ok(match vote.committed {
         true => Vote::new_committed(vote.term, vote.voted_for),
         false => Vote::new(vote.term, vote.voted_for),
@@ -64,7 +64,7 @@ fn membership_from_pb(membership: pb::Membership) -> Result<Membership, Malforme
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
-    Membership::new(configs, nodes).map_err(|_| Malformed("membership with a voter that has no node"))
+    Membership::new(configs, nodes).map_err(|_| Malformed("a voter in the membership has no address"))
 }
 
 pub fn stored_membership_to_pb(stored: &StoredMembership) -> pb::StoredMembership {
@@ -89,9 +89,13 @@ pub fn entry_to_pb(entry: &Entry) -> pb::Entry {
 }
 
 pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
-    let id = entry.log_id.map(log_id_from_pb).ok_or(Malformed("entry without log id"))?;
-    // An unknown kind of entry decodes to no payload. It must stop the member: a skipped entry would make its state another one.
-    let payload = match entry.payload.ok_or(Malformed("entry of a kind this version does not know"))? {
+    let id = entry.log_id.map(log_id_from_pb).ok_or(Malformed("a log entry has no log id"))?;
+    // An unknown kind of entry decodes to no payload. It must stop the member: skipping the entry would make
+    // its state diverge.
+    let payload = match entry
+        .payload
+        .ok_or(Malformed("a log entry is of a kind that this version does not support"))?
+    {
         pb::entry::Payload::Blank(_) => EntryPayload::Blank,
         pb::entry::Payload::Command(bytes) => EntryPayload::Normal(Command(bytes)),
         pb::entry::Payload::Membership(membership) => {
@@ -101,7 +105,7 @@ pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     Ok(Entry { log_id: id, payload })
 }
 
-/// With the length and checksum of the data.
+/// Converts snapshot metadata, adding the length and checksum of `data`.
 pub fn snapshot_meta_to_pb(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_pb),
@@ -141,9 +145,9 @@ mod tests {
         }
     }
 
-    /// The bytes of released versions: what is on disk must stay readable. Never change these, only add.
+    /// Released versions wrote these bytes, and they must stay readable. Add cases, but never change one.
     #[test]
-    fn bytes_on_disk_stay_as_they_are() {
+    fn on_disk_encoding_is_stable() {
         use prost::Message;
         let hex = |message: Vec<u8>| message.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let entry = |payload| hex(entry_to_pb(&Entry { log_id: log_id(3, 300), payload }).encode_to_vec());

@@ -10,16 +10,16 @@ use crate::StartError;
 pub struct ConsensusConfig {
     /// Name of this member, unique in the group.
     pub name: String,
-    /// Folder of log, vote and snapshots; made when missing.
+    /// Directory for the log, the vote and the snapshots. It is created if missing.
     pub data_dir: PathBuf,
     /// Address on which the peer service listens.
     pub peer_listen: String,
-    /// Address at which other members reach it.
+    /// Address at which the other members reach this member.
     pub advertise_peer: String,
     /// Address at which clients reach this member; it is part of the membership.
     pub advertise_client: String,
-    /// All first members as (name, peer address), this one among them, the same list on each. Empty when joining;
-    /// when both are empty, this member is a cluster of its own.
+    /// The initial members as (name, peer address), including this member. The list must be the same on all
+    /// of them. It is empty when joining. If `join` is empty too, this member forms a single-member cluster.
     pub initial_cluster: Vec<(String, String)>,
     /// Peer or client addresses of members of the cluster to join. Empty when the cluster is founded.
     pub join: Vec<String>,
@@ -27,26 +27,28 @@ pub struct ConsensusConfig {
     pub security: Security,
     /// Time between heartbeats of the leader.
     pub heartbeat: Duration,
-    /// Deadline of a vote. The engine's own election timer, which only backs ours up, waits at least so long after the lease.
+    /// Timeout of a vote request. openraft's election timer, which is only a fallback for ours, waits at
+    /// least this long after the lease expires.
     pub election_min: Duration,
-    /// The leader's lease: no member votes for another one so soon after a heartbeat.
+    /// The leader's lease: for this long after a heartbeat, a member does not vote for another candidate.
     pub election_max: Duration,
-    /// Deadline of one call to another member that may wait for its disk.
+    /// Timeout of a request to another member that may have to wait for its disk.
     pub peer_timeout: Duration,
-    /// Deadline of a proposal or read barrier.
+    /// Timeout of a proposal or a read barrier.
     pub request_timeout: Duration,
-    /// A log append that takes longer ends the process: a leader that cannot write must not stay leader.
+    /// The process exits if a log append takes longer than this: a leader that cannot write must not stay
+    /// leader.
     pub append_bound: Duration,
-    /// Called with the exit code when the process still runs a few seconds after a fatal error, to end it at once. `None` where the process
-    /// runs more than this member.
+    /// Terminates the process with the given exit code. It is called if the process is still running a few
+    /// seconds after a fatal error. `None` if the process runs more than this member.
     pub last_resort: Option<fn(u8)>,
-    /// A snapshot is made after so many log entries.
+    /// Number of log entries between snapshots.
     pub snapshot_every: u64,
-    /// So many entries stay in the log behind a snapshot, for followers that lag a little.
+    /// Number of entries kept in the log after a snapshot covers them, for followers that lag slightly.
     pub log_keep: u64,
-    /// Bound of one command in bytes.
+    /// Maximum size of a command, in bytes.
     pub max_command: usize,
-    /// Bound of all proposals in flight in bytes; more have to wait.
+    /// Maximum total size of the proposals in flight, in bytes. Further proposals wait.
     pub max_in_flight: usize,
     /// The log of a simulation, in place of the one in the data directory.
     #[cfg(feature = "simulation")]
@@ -54,7 +56,7 @@ pub struct ConsensusConfig {
 }
 
 impl ConsensusConfig {
-    /// Settings with the default timing, without peers.
+    /// Returns settings with the default timing and no peers.
     pub fn new(name: impl Into<String>, data_dir: impl Into<PathBuf>) -> Self {
         let mut config = Self {
             name: name.into(),
@@ -90,19 +92,20 @@ impl ConsensusConfig {
         self.election_max = heartbeat * 6;
     }
 
-    /// A heartbeat that is confirmed later counts as lost. It has the round trip, and the follower's disk, to wait for. Two in a row fit
-    /// into the lease.
+    /// Returns the time after which an unacknowledged heartbeat counts as lost. It covers the round trip and
+    /// the follower's disk. Two consecutive timeouts fit into the lease.
     pub(crate) fn heartbeat_deadline(&self) -> Duration {
         (self.election_max / 2).min(self.election_min * 3 / 4)
     }
 
-    /// A leader without a majority is quiet for so long, then tries for as long, in turns: time for the others' leases to end, and for
-    /// their election.
+    /// Returns how long a leader without a majority stays silent before it retries for the same time. The
+    /// silence lets the followers' leases expire and gives them time for an election.
     pub(crate) fn quiet_period(&self) -> Duration {
         self.election_max * 2
     }
 
-    /// Parses `m1=http://h:p,m2=http://h:p` as the command line has it.
+    /// Parses the value of `--initial-cluster`, such as `m1=http://h:p,m2=http://h:p`, into names and
+    /// addresses.
     pub fn parse_initial_cluster(text: &str) -> Result<Vec<(String, String)>, StartError> {
         let mut members: Vec<(String, String)> = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -117,10 +120,10 @@ impl ConsensusConfig {
         Ok(members)
     }
 
-    /// Checks the settings and brings addresses into one form.
+    /// Validates the settings and normalises the addresses to `host:port`.
     pub(crate) fn validated(mut self) -> Result<Self, StartError> {
         if self.name.is_empty() {
-            return Err(StartError::Config("a member needs a name".into()));
+            return Err(StartError::Config("the master has no name".into()));
         }
         if self.heartbeat.is_zero()
             || self.election_min <= self.heartbeat
@@ -131,12 +134,10 @@ impl ConsensusConfig {
             ));
         }
         if self.max_command > 8 << 20 || self.max_in_flight < self.max_command {
-            return Err(StartError::Config(
-                "max-command may be 8 MiB at most, and max-in-flight no less than it".into(),
-            ));
+            return Err(StartError::Config("max-command must not exceed 8 MiB or max-in-flight".into()));
         }
         if !self.initial_cluster.is_empty() && !self.join.is_empty() {
-            return Err(StartError::Config("initial-cluster and join exclude each other".into()));
+            return Err(StartError::Config("initial-cluster and join are mutually exclusive".into()));
         }
         self.peer_listen = peer_address(&self.peer_listen)?;
         self.advertise_peer = peer_address(&self.advertise_peer)?;
@@ -163,14 +164,14 @@ impl ConsensusConfig {
     }
 }
 
-/// `host:port` of an address or URL.
+/// Extracts `host:port` from an address or URL.
 fn peer_address(text: &str) -> Result<String, StartError> {
     let bare = text.trim();
     let bare = bare.strip_prefix("http://").or_else(|| bare.strip_prefix("https://")).unwrap_or(bare);
     let bare = bare.trim_end_matches('/');
     match bare.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(bare.to_owned()),
-        _ => Err(StartError::Config(format!("`{text}` is not host:port"))),
+        _ => Err(StartError::Config(format!("address `{text}` is not host:port"))),
     }
 }
 

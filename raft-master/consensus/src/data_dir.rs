@@ -1,4 +1,4 @@
-//! A member's data directory: `member.json`, which says whose it is, and the lock on it.
+//! A member's data directory: its lock, and `member.json`, which identifies its owner.
 use std::{
     fs::{self, File},
     io,
@@ -13,10 +13,10 @@ use crate::{StartError, disk, later::Later, store::Sentinel};
 
 const MEMBER_FILE: &str = "member.json";
 const FORMAT: u32 = 1;
-/// What to do about a directory that must not be used.
-pub const REMEDY: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, \
-    and let it come back with --join and without --initial-cluster: it gets a new id. If a majority of members refuses, or \
-    this is the only one, see docs/recovery.md.";
+/// The workaround for a data directory that must not be used.
+pub const REMEDY: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
+ it with --join and without --initial-cluster, which gives it a new id. If a majority of the members \
+ refuse to start, or this is the only member, see docs/recovery.md.";
 
 /// The content of `member.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,15 +24,17 @@ pub const REMEDY: &str = "Remove this member (`dmctl offline-member --master --n
 pub struct MemberFile {
     /// Version of the directory's layout.
     pub format: u32,
-    /// False while the directory is being made. The member has not voted or acknowledged anything before that.
+    /// False while the directory is being created. Until then the member has not voted or acknowledged
+    /// anything.
     pub ready: bool,
     /// Identity of this directory.
     pub node_id: u64,
-    /// Name of the member it was made for.
+    /// Name of the member that owns the directory.
     pub name: String,
-    /// The cluster it belongs to, once it does.
+    /// The member's cluster, once it has joined one.
     pub cluster_id: Option<String>,
-    /// Whether the member has been a voter. It never asks to join again then: it may have been removed.
+    /// Whether the member has ever been a voter. If so, it never requests to join again, because it may have
+    /// been removed.
     #[serde(default, rename = "joined")]
     pub was_voter: bool,
 }
@@ -47,73 +49,80 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Locks the directory, makes it when it is new, and checks that it belongs to the member `name`.
+    /// Locks the directory, initialises it if it is new, and checks that it belongs to the member `name`.
     pub fn open(path: &Path, name: &str) -> Result<Self, StartError> {
         Self::open_with(path, name, crate::store::create)
     }
 
-    /// The same; `make_log` makes the log of a new directory.
+    /// Opens the directory like [`Self::open`], but calls `create_log` to create the log of a new directory.
     pub fn open_with(
         path: &Path,
         name: &str,
-        make_log: impl FnOnce(&Path) -> io::Result<()>,
+        create_log: impl FnOnce(&Path) -> io::Result<()>,
     ) -> Result<Self, StartError> {
         let io = |what: &str| {
             let what = format!("{what} {}", path.display());
             move |error: io::Error| StartError::io(what, error)
         };
-        disk::make_private_dir(path).map_err(io("making the data directory"))?;
-        let lock = File::create(path.join("lock")).map_err(io("locking the data directory"))?;
+        disk::make_private_dir(path).map_err(io("cannot create the data directory"))?;
+        let lock = File::create(path.join("lock")).map_err(io("cannot lock the data directory"))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| StartError::InUse(path.display().to_string()))?;
         if let Err(error) = disk::make_private(path) {
-            // A mounted volume may belong to another user. The folders in it are this program's.
-            tracing::warn!(path = %path.display(), %error, "the data directory stays readable for other users");
+            // A mounted volume may belong to another user. Its subdirectories belong to this process's user.
+            tracing::warn!(path = %path.display(), %error, "cannot restrict the permissions of the data directory; other users can read it");
         }
         let text = match fs::read(path.join(MEMBER_FILE)) {
             Ok(text) => Some(text),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(StartError::io("reading member.json", error)),
+            Err(error) => return Err(StartError::io("cannot read member.json", error)),
         };
         let refused = |what: String| StartError::Refused(format!("{what} in {}. {REMEDY}", path.display()));
         let remains =
             ["sentinel", "log", "snapshots", "recovering"].iter().find(|part| path.join(part).exists());
         let member = match (text, remains) {
-            (None, Some(part)) => return Err(refused(format!("there is `{part}` but no member.json"))),
+            (None, Some(part)) => {
+                return Err(refused(format!("`{part}` exists but there is no member.json")));
+            }
             (None, None) => None,
             (Some(text), _) => {
-                Later::check_json(MEMBER_FILE, &text, FORMAT).map_err(|later| io("reading")(later.into()))?;
+                Later::check_json(MEMBER_FILE, &text, FORMAT)
+                    .map_err(|later| io("cannot read")(later.into()))?;
                 let member: MemberFile = serde_json::from_slice(&text)
                     .map_err(|error| refused(format!("member.json is damaged ({error})")))?;
                 if member.format != FORMAT {
-                    return Err(refused(format!("the layout is of format {}, not {FORMAT},", member.format)));
+                    return Err(refused(format!(
+                        "the directory layout has format {}, not {FORMAT},",
+                        member.format
+                    )));
                 }
-                // The directory was never finished, so its member has promised nothing: it is made anew, with another id.
+                // A member with an unfinished directory has promised nothing, so the directory is recreated
+                // with a new id.
                 member.ready.then_some(member)
             }
         };
         let member = match member {
             Some(member) => member,
-            None => Self::create(path, name, make_log).map_err(io("making the data directory"))?,
+            None => Self::create(path, name, create_log).map_err(io("cannot create the data directory"))?,
         };
         if member.name != name {
             return Err(refused(format!("the data belongs to member `{}`, not `{name}`,", member.name)));
         }
         for part in ["sentinel", "log/db", "snapshots"] {
             if !path.join(part).exists() {
-                return Err(refused(format!("`{part}` is gone")));
+                return Err(refused(format!("`{part}` is missing")));
             }
         }
         for part in ["log", "snapshots"] {
             disk::make_private(&path.join(part))
-                .map_err(io("making a folder readable for this user only in"))?;
+                .map_err(io("cannot restrict the permissions of a subdirectory of"))?;
         }
         Ok(Self { path: path.to_owned(), member, lock: Some(lock) })
     }
 
-    /// Locks a directory, to read it.
+    /// Locks an existing data directory without modifying it.
     pub fn open_read_only(path: &Path) -> Result<Self, StartError> {
-        let io = |error| StartError::io(format!("reading {}", path.display()), error);
+        let io = |error| StartError::io(format!("cannot read {}", path.display()), error);
         let member = fs::read(path.join(MEMBER_FILE)).map_err(io)?;
         Later::check_json(MEMBER_FILE, &member, FORMAT).map_err(|later| io(later.into()))?;
         let member = serde_json::from_slice(&member).map_err(|error| io(error.into()))?;
@@ -123,10 +132,11 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), member, lock: Some(lock) })
     }
 
+    /// Initialises a data directory with a new random id, discarding the remains of an interrupted attempt.
     fn create(
         path: &Path,
         name: &str,
-        make_log: impl FnOnce(&Path) -> io::Result<()>,
+        create_log: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<MemberFile> {
         // 48 bits: unique enough for a handful of members, and exact in every JSON reader.
         let node_id = rand::random_range(1..1_u64 << 48);
@@ -151,16 +161,16 @@ impl DataDir {
         }
         fs::create_dir(path.join("snapshots"))?;
         Sentinel::create(&path.join("sentinel"), node_id)?;
-        make_log(&path.join("log"))?;
+        create_log(&path.join("log"))?;
         disk::sync_dir(path)?;
         hold(Failpoint::HalfMade);
         member.ready = true;
         write_member_file(path, &member)?;
-        tracing::info!(path = %path.display(), node_id, "made a new data directory");
+        tracing::info!(path = %path.display(), node_id, "created a new data directory");
         Ok(member)
     }
 
-    /// Records the cluster this directory belongs to from now on.
+    /// Durably records the cluster that this directory belongs to.
     pub fn adopt(&mut self, cluster_id: &str) -> io::Result<()> {
         self.update(MemberFile { cluster_id: Some(cluster_id.to_owned()), ..self.member.clone() })
     }
@@ -172,28 +182,28 @@ impl DataDir {
 
     fn update(&mut self, member: MemberFile) -> io::Result<()> {
         if self.lock.is_none() {
-            return Err(io::Error::other("the data directory has been released"));
+            return Err(io::Error::other("the data directory is no longer locked by this process"));
         }
         write_member_file(&self.path, &member)?;
         self.member = member;
         Ok(())
     }
 
-    /// Releases the lock, when nothing uses the directory any more.
+    /// Releases the lock. Call it only when nothing uses the directory any more.
     pub fn release(&mut self) {
         let Some(lock) = self.lock.take() else { return };
         // Closing the file is not enough: a child process that is being forked has it open for another moment.
         if let Err(error) = flock(&lock, FlockOperation::Unlock) {
-            tracing::warn!(%error, "unlocking the data directory");
+            tracing::warn!(%error, "cannot unlock the data directory");
         }
     }
 
-    /// The content of `member.json`.
+    /// Returns the content of `member.json`.
     pub fn member(&self) -> &MemberFile {
         &self.member
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -239,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_closed_to_other_users_also_in_a_directory_of_an_older_version() {
+    fn permissions_are_restricted_even_in_a_directory_of_an_older_version() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("new").join("m1");
         let mode = |part: &str| fs::metadata(path.join(part)).unwrap().permissions().mode() & 0o777;
@@ -261,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_made_directory_is_made_anew() {
+    fn an_unfinished_directory_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let member = MemberFile {
             format: 1,

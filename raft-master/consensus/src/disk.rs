@@ -1,4 +1,4 @@
-//! File operations that are durable, on files that only this user can read.
+//! Durable file operations, and owner-only permissions.
 use std::{
     fs::{self, DirBuilder, File, Permissions},
     io::{self, Write},
@@ -13,7 +13,7 @@ const PRIVATE: u32 = 0o700;
 
 /// Runs disk operations on a thread that may block.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
-    // A simulation has one thread, and files that answer at once.
+    // A simulation is single-threaded, and its file operations complete immediately.
     #[cfg(feature = "simulation")]
     if dm_net::simulation::active() {
         return Ok(work());
@@ -21,7 +21,7 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
-/// Makes a folder that only this user can read, unless it exists.
+/// Creates a directory that only its owner can access, unless it exists.
 pub fn make_private_dir(dir: &Path) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent)?;
@@ -32,7 +32,7 @@ pub fn make_private_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes a folder readable for this user only.
+/// Restricts access to a directory to its owner.
 pub fn make_private(dir: &Path) -> io::Result<()> {
     match fs::metadata(dir)?.permissions().mode() & 0o077 {
         0 => Ok(()),
@@ -40,7 +40,7 @@ pub fn make_private(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a folder with everything in it, if it exists.
+/// Removes a directory recursively, if it exists.
 pub fn remove_dir(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -48,7 +48,7 @@ pub fn remove_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes changes of the names in a folder durable.
+/// Syncs a directory, so that files created, renamed or removed in it survive a crash.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

@@ -1,4 +1,4 @@
-//! Tells the operator of members that are too far away for the heartbeat.
+//! Warns about members whose network latency is too high for the heartbeat interval.
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use openraft::{Raft, async_runtime::watch::WatchReceiver};
@@ -15,10 +15,11 @@ use crate::{
 
 /// The longest `heartbeat-interval` that a master accepts, in milliseconds.
 const LONGEST: u128 = 300;
-/// Pause before a member that did not answer is asked again.
+/// Delay before an unreachable member is probed again.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Measures the round trip to each member once, as soon as it answers. Runs until it is dropped.
+/// Measures the round-trip time to each member once, as soon as it responds, and logs a warning if the time
+/// is too long. Runs until it is dropped.
 pub async fn warn<M: Machine>(
     raft: Raft<TypeConfig, AppliedState<M>>,
     identity: Arc<Identity>,
@@ -26,12 +27,13 @@ pub async fn warn<M: Machine>(
     config: ConsensusConfig,
 ) {
     let mut measured = BTreeSet::from([identity.node.name.clone()]);
-    // The last third of a heartbeat's deadline is for the follower's disk.
+    // The last third of the heartbeat timeout is reserved for the follower's disk.
     let allowed = config.heartbeat * 2;
     loop {
         let members = leadership::members(&raft.metrics().borrow_watched());
         let members = members.into_iter().map(|member| (member.name, member.peer_addr));
-        // Too far apart, members don't even learn the first membership.
+        // Include the configured members: with too much latency, even the first membership is never
+        // replicated.
         for (name, addr) in members.chain(config.initial_cluster.clone()) {
             if measured.contains(&name) {
                 continue;
@@ -41,7 +43,7 @@ pub async fn warn<M: Machine>(
             };
             if trip > allowed {
                 let (round_trip_ms, heartbeat_ms) = (trip.as_millis(), config.heartbeat.as_millis());
-                tracing::warn!(master = %name, round_trip_ms, heartbeat_ms, "this master is too far away: {}", advice(trip));
+                tracing::warn!(master = %name, round_trip_ms, heartbeat_ms, "the network latency to a master is too high: {}", advice(trip));
             }
             measured.insert(name);
         }
@@ -49,7 +51,8 @@ pub async fn warn<M: Machine>(
     }
 }
 
-/// The first round trip within `allowed`, or the shortest of five: the first one connects, and a busy machine delays some.
+/// Returns the first round-trip time within `allowed`, or else the shortest of five, because the first probe
+/// has to connect and a busy machine delays others. Returns `None` if the member does not respond.
 async fn round_trip(
     identity: &Identity,
     channels: &Channels,
@@ -59,9 +62,9 @@ async fn round_trip(
 ) -> Option<Duration> {
     let mut shortest = Duration::MAX;
     for _ in 0..5 {
-        let asked = Instant::now();
+        let started = Instant::now();
         hello(identity, channels, addr, config.peer_timeout).await.ok()?;
-        shortest = shortest.min(asked.elapsed());
+        shortest = shortest.min(started.elapsed());
         if shortest <= allowed {
             break;
         }
@@ -69,10 +72,12 @@ async fn round_trip(
     Some(shortest)
 }
 
+/// Returns advice on the `heartbeat-interval` that suits the round-trip time `trip`.
 fn advice(trip: Duration) -> String {
     match trip.as_millis().div_ceil(2).next_multiple_of(50) {
         heartbeat @ ..=LONGEST => format!(
-            "set heartbeat-interval to {heartbeat}ms in the file of every master, and restart them one after the other"
+            "set heartbeat-interval to {heartbeat}ms in the configuration file of every master, and \
+             restart them one at a time"
         ),
         _ => format!(
             "no heartbeat-interval is long enough; place the masters within {} ms of each other",

@@ -11,19 +11,19 @@ const OVERHEAD: usize = 5;
 /// Why a stored value cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Shorter than an envelope.
+    /// The value is shorter than the envelope's header.
     #[error("value too short")]
     Short,
-    /// Bits changed.
+    /// The key or the value is corrupt.
     #[error("checksum does not match")]
     Checksum,
-    /// Intact, but of a format this version does not know.
-    #[error("value of format {0}, which this version does not know")]
+    /// The value is intact, but this version does not support its format.
+    #[error("the value has format {0}, which this version does not support")]
     Format(u8),
 }
 
 impl Damage {
-    /// The refusal for the value called `what`, if it is intact and of a later format.
+    /// Returns the error for the value named `what` if the value is intact but has a later format.
     pub fn later(&self, what: &str) -> Option<Later> {
         match *self {
             Self::Format(found) if found > FORMAT => Some(Later::format(what, found.into(), FORMAT.into())),
@@ -49,7 +49,7 @@ pub fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
     value
 }
 
-/// The body of a value found under `key`.
+/// Verifies the checksum and format of a value stored under `key`, and returns its body.
 pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], Damage> {
     let (head, body) = value.split_at_checked(OVERHEAD).ok_or(Damage::Short)?;
     let [format, crc @ ..] = head else { return Err(Damage::Short) };

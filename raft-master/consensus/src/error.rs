@@ -1,4 +1,4 @@
-//! Errors, by what the caller has to do about them.
+//! Error types, whose variants tell the caller what to do next.
 use crate::{Member, later::Later};
 
 /// Exit code for "this data directory must not be used as it is" (`EX_CONFIG`): restarting does not help.
@@ -9,32 +9,32 @@ pub const EXIT_FATAL: u8 = 3;
 /// Why a member does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory lost acknowledged state, is damaged, belongs to another node, or was written by a later
-    /// version. A member that went on with it could vote twice, or lose entries that it had acknowledged. The text says what to do.
-    /// Exit code [`EXIT_REFUSED`].
+    /// The data directory has lost acknowledged state, is damaged, belongs to another node, or was written by
+    /// a later version. A member that used it could vote twice or lose acknowledged entries. The text
+    /// includes the workaround. The exit code is [`EXIT_REFUSED`].
     #[error("refusing to start: {0}")]
     Refused(String),
     /// The configuration is invalid.
-    #[error("configuration: {0}")]
+    #[error("invalid configuration: {0}")]
     Config(String),
     /// Another process holds the data directory.
     #[error("the data directory {0} is in use by another process")]
     InUse(String),
-    /// Disk or socket failed.
+    /// A disk or socket operation failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
         /// The system's error.
         source: std::io::Error,
     },
     /// The consensus engine did not start.
-    #[error("consensus engine: {0}")]
+    #[error("the consensus engine failed: {0}")]
     Engine(String),
 }
 
 impl StartError {
-    /// The process's exit code.
+    /// Returns the exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) | Self::Config(_) => EXIT_REFUSED,
@@ -42,7 +42,8 @@ impl StartError {
         }
     }
 
-    /// An error while files were used; a refusal if they are of a later version.
+    /// Wraps the I/O error of the operation `what`. Returns `Refused` if the cause is data written by a later
+    /// version.
     pub(crate) fn io(what: impl Into<String>, source: std::io::Error) -> Self {
         match Later::caused(&source) {
             true => Self::Refused(format!("{}: {source}", what.into())),
@@ -51,25 +52,25 @@ impl StartError {
     }
 }
 
-/// Why a running member must end its process, now.
+/// Why the process of a running member must exit immediately.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FatalError {
-    /// As [`StartError::Refused`], found out only by asking the other members.
-    #[error("refusing to go on: {0}")]
+    /// Like [`StartError::Refused`], but detected only after contacting the other members.
+    #[error("refusing to continue: {0}")]
     Refused(String),
     /// The disk failed, is full, or hangs.
-    #[error("storage: {0}")]
+    #[error("Raft storage failed: {0}")]
     Storage(String),
     /// A committed command or snapshot this program does not understand.
     #[error("{0}")]
     Incompatible(String),
     /// The consensus engine stopped by itself.
-    #[error("consensus engine: {0}")]
+    #[error("the consensus engine failed: {0}")]
     Engine(String),
 }
 
 impl FatalError {
-    /// The process's exit code.
+    /// Returns the exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) => EXIT_REFUSED,
@@ -78,24 +79,24 @@ impl FatalError {
     }
 }
 
-/// Why a command was not answered.
+/// Why a proposal failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// Not proposed at all; ask `leader`, or wait for one. Repeating is safe.
-    #[error("not the leader")]
+    /// The command was not proposed. It is safe to retry on `leader`, or after an election.
+    #[error("this master is not the leader")]
     NotLeader {
         /// The leader as far as this member knows.
         leader: Option<Member>,
     },
-    /// The command may or may not be, or become, committed. Repeat only what is idempotent.
+    /// The command may have been committed, or may be committed later. Retry it only if it is idempotent.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// The command exceeds the size bound; never proposed.
-    #[error("the command has {size} bytes, more than the bound of {max} bytes")]
+    /// The command exceeds the size limit and was not proposed.
+    #[error("the command has {size} bytes, which exceeds the limit of {max} bytes")]
     TooLarge {
-        /// Bytes of the command.
+        /// The size of the command, in bytes.
         size: usize,
-        /// The bound in bytes.
+        /// The limit, in bytes.
         max: usize,
     },
     /// This member has stopped or is stopping.
@@ -106,8 +107,8 @@ pub enum ProposeError {
 /// Why a linearizable read cannot be served here.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
-    /// Ask `leader`, or wait for one.
-    #[error("not the leader")]
+    /// The caller should retry on `leader`, or after an election.
+    #[error("this master is not the leader")]
     NotLeader {
         /// The leader as far as this member knows.
         leader: Option<Member>,
@@ -123,8 +124,8 @@ pub enum ReadError {
 /// Why a change of the membership or of the leader did not happen.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MembershipError {
-    /// Ask `leader`, or wait for one.
-    #[error("not the leader")]
+    /// The caller should retry on `leader`, or after an election.
+    #[error("this master is not the leader")]
     NotLeader {
         /// The leader as far as this member knows.
         leader: Option<Member>,
@@ -132,7 +133,7 @@ pub enum MembershipError {
     /// The request contradicts the membership.
     #[error("{0}")]
     Rejected(String),
-    /// It may or may not have happened; look at the members.
+    /// The change may or may not have taken effect; the member list shows which.
     #[error("outcome unknown: {0}")]
     Unknown(String),
     /// This member has stopped or is stopping.

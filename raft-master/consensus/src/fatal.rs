@@ -1,4 +1,4 @@
-//! The error for which this process must end, once there is one.
+//! Holds the error that requires this process to exit.
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ impl FatalFlag {
         });
     }
 
-    /// The fatal error, if any.
+    /// Returns the fatal error, if any.
     pub fn get(&self) -> Option<FatalError> {
         self.first.borrow().clone()
     }

@@ -1,4 +1,4 @@
-//! Who this member is, and to which cluster it belongs.
+//! This member's identity, and the cluster that it belongs to.
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use dm_proto::peer as pb;
@@ -13,14 +13,14 @@ use crate::{FatalError, data_dir::DataDir, disk, fatal::FatalFlag, store::Log, t
 pub struct Identity {
     /// Id of the data directory.
     pub node_id: u64,
-    /// How others reach this member.
+    /// This member's name and addresses.
     pub node: PeerNode,
     /// The initial-cluster list as bytes, to compare it with that of other members; empty when there is none.
     pub digest: Vec<u8>,
     cluster: watch::Sender<Option<String>>,
-    /// Cluster of the last member that called this address and meant another data directory.
+    /// The cluster id in the last request that reached this address but was meant for another data directory.
     misdirected: watch::Sender<Option<String>>,
-    /// When a leader of this cluster called last.
+    /// When the last request from a leader of this cluster arrived.
     last_leader_call: Mutex<Option<Instant>>,
     dir: Mutex<DataDir>,
     store: Log,
@@ -54,34 +54,34 @@ impl Identity {
         self.dir.lock()
     }
 
-    /// Absolute path of the data directory.
+    /// Returns the absolute path of the data directory.
     pub fn path(&self) -> PathBuf {
         let path = self.dir().path().to_owned();
         std::path::absolute(&path).unwrap_or(path)
     }
 
-    /// A leader of this cluster has called.
+    /// Records that a request from a leader of this cluster has just arrived.
     pub fn leader_called(&self) {
         *self.last_leader_call.lock() = Some(Instant::now());
     }
 
-    /// Whether a leader of this cluster has called within this time.
+    /// Returns whether a leader of this cluster contacted this member in the last `within`.
     pub fn hears_leader(&self, within: Duration) -> bool {
         let heard = *self.last_leader_call.lock();
         heard.is_some_and(|at| at.elapsed() < within)
     }
 
-    /// The cluster, once known.
+    /// Returns the cluster id, once it is known.
     pub fn cluster_id(&self) -> Option<String> {
         self.cluster.borrow().clone()
     }
 
-    /// The cluster as a watch.
+    /// Subscribes to the cluster id.
     pub fn cluster_watch(&self) -> watch::Receiver<Option<String>> {
         self.cluster.subscribe()
     }
 
-    /// Whether this member has been a voter.
+    /// Returns whether this member has ever been a voter.
     pub fn was_voter(&self) -> bool {
         self.dir().member().was_voter
     }
@@ -109,21 +109,23 @@ impl Identity {
         };
         let adopted = disk::blocking(adopt).await?;
         if let Err(error) = &adopted {
-            self.fatal_flag.raise(FatalError::Storage(format!("recording the cluster id: {error}")));
+            self.fatal_flag.raise(FatalError::Storage(format!("cannot store the cluster id: {error}")));
         }
         adopted
     }
 
-    /// The header of a call to another member; `None` before this member belongs to a cluster.
+    /// Returns the header for a request to member `to_node`, or `None` until this member belongs to a
+    /// cluster.
     pub fn header(&self, to_node: u64) -> Option<pb::Header> {
         let cluster_id = self.cluster_id()?;
         Some(pb::Header { cluster_id, from_node: self.node_id, to_node })
     }
 
-    /// Accepts only calls of the own cluster that are meant for this data directory. A member without a cluster takes that of the first
-    /// caller that knows its random id: the founder with the same initial-cluster list, or the leader that it has asked to join.
+    /// Rejects a request unless it comes from this cluster and is meant for this data directory. A member
+    /// without a cluster adopts the cluster of the first caller that knows its random id: the founder with
+    /// the same initial-cluster list, or the leader that received its join request.
     pub async fn admit(self: &Arc<Self>, header: Option<pb::Header>) -> Result<(), Status> {
-        let header = header.ok_or_else(|| Status::invalid_argument("no header"))?;
+        let header = header.ok_or_else(|| Status::invalid_argument("the Raft request has no header"))?;
         if header.to_node != self.node_id {
             self.misdirected.send_replace(Some(header.cluster_id));
             return Err(Status::failed_precondition(format!(
@@ -132,7 +134,7 @@ impl Identity {
             )));
         }
         if header.cluster_id.is_empty() {
-            return Err(Status::invalid_argument("no cluster id"));
+            return Err(Status::invalid_argument("the Raft request has no cluster id"));
         }
         let own = match self.cluster_id() {
             Some(own) => own,
@@ -149,14 +151,16 @@ impl Identity {
         Ok(())
     }
 
-    /// Waits for a call to this address that means another data directory; gives the caller's cluster. An earlier call counts as well.
+    /// Waits up to `within` for a request that is meant for another data directory, and returns the sender's
+    /// cluster id. An earlier request also counts.
     pub async fn misdirected_call(&self, within: Duration) -> Option<String> {
         let mut misdirected = self.misdirected.subscribe();
         let called = tokio::time::timeout(within, misdirected.wait_for(Option::is_some)).await;
         called.ok()?.ok()?.clone()
     }
 
-    /// Forgets such calls; gives whether there was one.
+    /// Forgets earlier requests that were meant for another data directory, and returns whether there were
+    /// any.
     pub fn forget_misdirected(&self) -> bool {
         self.misdirected.send_replace(None).is_some()
     }
@@ -167,6 +171,7 @@ impl Identity {
     }
 }
 
+/// Serialises the initial-cluster list, so that members can compare their lists.
 fn digest(initial_cluster: &[(String, String)]) -> Vec<u8> {
     initial_cluster.iter().flat_map(|(name, addr)| format!("{name}={addr}\n").into_bytes()).collect()
 }

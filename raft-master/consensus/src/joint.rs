@@ -1,7 +1,8 @@
-//! Finishes a change of the voters that was cut in two.
+//! Completes an interrupted change of the voters.
 //!
-//! Such a change takes two entries: the joint membership of the former and the new voters, then the new ones alone. Whoever asked for it
-//! writes the second, and may be gone by then, with its leader or its deadline. Until then every commit needs a majority of both sets.
+//! Such a change takes two log entries: the joint membership of the old and new voters, then the new voters
+//! alone. The requester writes the second entry, but may have timed out or lost its leader by then. Until
+//! that entry is written, every commit needs a majority of both sets.
 use std::{collections::BTreeSet, time::Duration};
 
 use openraft::{ChangeMembers, Raft, async_runtime::watch::WatchReceiver};
@@ -12,27 +13,33 @@ use crate::{
     types::{LogId, TypeConfig},
 };
 
-/// Writes the second entry where this member leads and has seen the first one applied twice, `patience` apart: a caller that is still
-/// there writes it at once, and would be refused if it came second. Runs until it is dropped.
-pub async fn finish<M: Machine>(raft: Raft<TypeConfig, AppliedState<M>>, patience: Duration) {
+/// Leaves a joint membership if this member is the leader and sees it applied in two checks, `interval`
+/// apart. The delay lets a live requester write the second entry itself; it would be rejected if it came
+/// second. Runs until it is dropped.
+pub async fn finish<M: Machine>(raft: Raft<TypeConfig, AppliedState<M>>, interval: Duration) {
     let mut seen = None;
     loop {
-        tokio::time::sleep(patience).await;
+        tokio::time::sleep(interval).await;
         let joint = applied_joint(&raft);
         if joint.is_some() && joint == seen && raft.as_leader().is_ok() {
-            // Any change of a joint membership leads to its new voters. Former ones don't stay as learners, as with `remove_member`.
-            let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
-            match tokio::time::timeout(patience * 4, raft.change_membership(nothing, false)).await {
-                Ok(Ok(_)) => tracing::info!("a change of the members that was cut off is finished"),
-                Ok(Err(error)) => tracing::warn!(%error, "a change of the members is not finished yet"),
-                Err(_) => tracing::warn!("no majority confirms the end of a change of the members yet"),
+            // Any change turns a joint membership into its new voters. As in `remove_member`, removed voters
+            // do not stay as learners.
+            let empty_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+            match tokio::time::timeout(interval * 4, raft.change_membership(empty_change, false)).await {
+                Ok(Ok(_)) => tracing::info!("completed an interrupted membership change"),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot complete an interrupted membership change; retrying")
+                }
+                Err(_) => tracing::warn!(
+                    "timed out waiting for a majority to complete a membership change; retrying"
+                ),
             }
         }
         seen = joint;
     }
 }
 
-/// The entry of the newest membership, if that is joint and applied.
+/// Returns the log id of the newest membership if it is joint and has been applied.
 fn applied_joint<M: Machine>(raft: &Raft<TypeConfig, AppliedState<M>>) -> Option<LogId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

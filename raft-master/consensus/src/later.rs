@@ -1,18 +1,20 @@
-//! Stored data of a later version. It is intact, so it is never called damaged and never skipped: see docs/formats.md.
+//! Data written by a later version. Such data is intact, so it is never reported as damaged and never
+//! skipped. See docs/formats.md.
 use std::io;
 
-/// Something stored that only a later version can read.
+/// The error for stored data that only a later version can read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}; it was written by a later version: run that one")]
 pub struct Later(pub String);
 
 impl Later {
-    /// `what` has the format `found`, which is greater than `known`.
+    /// Returns the error for the object `what`, whose format `found` is newer than the supported format
+    /// `known`.
     pub fn format(what: &str, found: u64, known: u64) -> Self {
         Self(format!("{what} has format {found}, and this program reads up to {known}"))
     }
 
-    /// Whether this is the cause of an error.
+    /// Returns whether `error` wraps an error of this type.
     pub fn caused(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
@@ -27,13 +29,13 @@ impl Later {
             Ok(Versioned { format }) if format > known.into() => {
                 Err(Self::format(what, format, known.into()))
             }
-            // What else is wrong with it is found by whoever reads the rest.
+            // The caller finds any other problem when it parses the complete object.
             _ => Ok(()),
         }
     }
 }
 
-/// Not `InvalidData`, which stands for damage.
+/// The error kind is `Unsupported`, because `InvalidData` means corruption.
 impl From<Later> for io::Error {
     fn from(later: Later) -> Self {
         Self::new(io::ErrorKind::Unsupported, later)

@@ -1,4 +1,4 @@
-//! Follows the engine's metrics: who leads, and whether the engine still runs.
+//! Watches openraft's metrics for leadership changes and engine failures.
 use std::{future::Future, pin::pin, sync::Arc};
 
 use openraft::{
@@ -9,26 +9,28 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{FatalError, Leadership, Member, fatal::FatalFlag, network::Channels, types::TypeConfig};
 
-/// A task that follows the metrics until `stop`, and the leadership that it publishes.
+/// Returns a task that watches openraft's metrics until `stop`, and the channel on which it publishes the
+/// leadership. The task also keeps the addresses in `channels` current, and raises a fatal error if the
+/// engine stops.
 pub fn follow(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-    own: u64,
+    own_id: u64,
     channels: Arc<Channels>,
     fatal_flag: FatalFlag,
     stop: CancellationToken,
 ) -> (impl Future<Output = ()> + Send + 'static, watch::Receiver<Leadership>) {
     let (sender, receiver) = watch::channel(Leadership::default());
     let task = async move {
-        let mut located = None;
+        let mut membership_id = None;
         let mut fatal = pin!(fatal_flag.wait());
         loop {
             let now = metrics.borrow_watched().clone();
             let running = now.running_state.clone();
-            if located != *now.membership_config.log_id() {
-                located = *now.membership_config.log_id();
+            if membership_id != *now.membership_config.log_id() {
+                membership_id = *now.membership_config.log_id();
                 channels.set_members(&members(&now));
             }
-            let mut leadership = leadership(&now, own);
+            let mut leadership = leadership(&now, own_id);
             // An engine that has stopped does not lead.
             leadership.is_leader &= running.is_ok();
             sender.send_if_modified(|old| {
@@ -48,12 +50,13 @@ pub fn follow(
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() {
                     if !stop.is_cancelled() {
-                        fatal_flag.raise(FatalError::Engine("it has ended".into()));
+                        fatal_flag.raise(FatalError::Engine("it stopped unexpectedly".into()));
                     }
                     break;
                 },
                 () = stop.cancelled() => break,
-                // A member that must end does not lead, even if the engine still says so.
+                // After a fatal error this member is not the leader, even if the engine still reports that it
+                // is.
                 _ = &mut fatal => break,
             }
         }
@@ -62,14 +65,14 @@ pub fn follow(
     (task, receiver)
 }
 
-fn leadership(metrics: &RaftMetrics<TypeConfig>, own: u64) -> Leadership {
+fn leadership(metrics: &RaftMetrics<TypeConfig>, own_id: u64) -> Leadership {
     let leader =
         metrics.current_leader.and_then(|id| members(metrics).into_iter().find(|member| member.id == id));
-    let is_leader = metrics.state == ServerState::Leader && metrics.current_leader == Some(own);
+    let is_leader = metrics.state == ServerState::Leader && metrics.current_leader == Some(own_id);
     Leadership { term: metrics.current_term, is_leader, leader }
 }
 
-/// All members, by name.
+/// Returns all members, sorted by name.
 pub fn members(metrics: &RaftMetrics<TypeConfig>) -> Vec<Member> {
     let membership = metrics.membership_config.membership();
     let mut members: Vec<Member> = membership

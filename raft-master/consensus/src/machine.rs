@@ -3,19 +3,20 @@
 /// The replicated state. Every replica applies the same commands in the same order, so an implementation
 /// must be deterministic: no clock, randomness, environment or configuration inside `apply`.
 pub trait Machine: Send + Sync + 'static {
-    /// Applies one committed command and returns its response, which the proposer gets.
+    /// Applies a committed command and returns the response for its proposer.
     ///
-    /// `index` is the command's index in the log. It only grows, with gaps: membership changes and the blank entries of new leaders have
-    /// indexes too. A refusal of the command is a *response*; the
-    /// error says that this program cannot understand the command and stops the node for good.
+    /// `index` is the command's log index. It increases with gaps, because membership changes and the blank
+    /// entries of new leaders also have indexes. A rejected command is a *response*. An error means that this
+    /// version cannot understand the command, and stops the member permanently.
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Vec<u8>, Incompatible>;
 
-    /// Newest version of the commands that it applies. Members tell it to each other, see `Consensus::least_version`.
+    /// Returns the newest command version that this state machine supports. Members exchange it: see
+    /// `Consensus::min_voter_version`.
     fn version(&self) -> u64 {
         0
     }
 
-    /// The whole state as bytes, for the snapshot file and for replicas that lag behind.
+    /// Serialises the complete state, for the snapshot file and for lagging replicas.
     fn snapshot(&self) -> Vec<u8>;
 
     /// Replaces the whole state by that of a snapshot.
@@ -31,7 +32,7 @@ pub struct Incompatible {
 }
 
 impl Incompatible {
-    /// An incompatibility with its reason.
+    /// Creates the error from its reason.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into() }
     }
@@ -46,7 +47,7 @@ pub struct RestoreError {
 }
 
 impl RestoreError {
-    /// A failure with its reason.
+    /// Creates the error from its reason.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into() }
     }

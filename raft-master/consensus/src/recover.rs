@@ -1,4 +1,4 @@
-//! Recovery after the majority of a cluster is lost: reading the data directory of one member, and making a new cluster from it.
+//! Recovery from the loss of a majority: reads one member's data directory and creates a new cluster from it.
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use openraft::EntryPayload;
@@ -13,26 +13,26 @@ use crate::{
     types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, log_id},
 };
 
-/// What the data directory of one member of a lost cluster holds.
+/// The state read from the data directory of one member of a lost cluster.
 pub struct SurvivingState<M> {
     /// Name of the member.
     pub member: String,
-    /// Its cluster; empty when it never belonged to one.
+    /// The member's cluster id, or an empty string if it never joined a cluster.
     pub cluster_id: String,
-    /// Term of the last entry in `machine`. Of several members the one with the greatest term knows the most, and among
-    /// those of one term the one with the greatest index.
+    /// The term of the last entry in `machine`. The member with the highest (term, index) is the most up to
+    /// date.
     pub term: u64,
-    /// Index of that entry.
+    /// The index of the last entry in `machine`.
     pub index: u64,
-    /// The state with all entries of the log, also those that a majority may never have confirmed.
+    /// The state after all log entries, including those that may never have been committed.
     pub machine: M,
     /// What is damaged or missing in the data directory, one sentence each.
     pub problems: Vec<String>,
 }
 
 impl<M: Machine> SurvivingState<M> {
-    /// Reads a data directory without changing it. Takes its lock, so the member must not run. `scratch` is an empty folder that
-    /// only this user can read, with enough space for a copy of the log.
+    /// Reads a data directory without modifying it. Takes its lock, so the member must be stopped. `scratch`
+    /// must be an empty, owner-only directory with enough space for a copy of the log.
     pub fn read(dir: &Path, scratch: &Path, mut machine: M) -> Result<Self, StartError> {
         let dir = DataDir::open_read_only(dir)?;
         let (last, problems) = replay(&dir, scratch, &mut machine)?;
@@ -48,8 +48,9 @@ impl<M: Machine> SurvivingState<M> {
     }
 }
 
-/// Brings `machine` to the end of a directory's log without changing the directory; the log is copied into `scratch`. Gives the last
-/// entry that was applied, and what is damaged or missing. `Refused` means that a later version has written to the directory.
+/// Applies a data directory's snapshot and log to `machine`, reading the log from a copy in `scratch`.
+/// Returns the last applied entry and a list of what is damaged or missing. Fails with `Refused` if a later
+/// version has written to the directory.
 pub fn replay<M: Machine>(
     dir: &DataDir,
     scratch: &Path,
@@ -57,20 +58,20 @@ pub fn replay<M: Machine>(
 ) -> Result<(Option<LogId>, Vec<String>), StartError> {
     let path = dir.path();
     let io = |what: &'static str| move |error| StartError::io(format!("{what} of {}", path.display()), error);
-    let refused = |what: String| StartError::Refused(format!("reading {}: {what}", path.display()));
+    let refused = |what: String| StartError::Refused(format!("cannot read {}: {what}", path.display()));
     let acknowledged = match Sentinel::open_read_only(&path.join("sentinel")) {
         Err(error) if Later::caused(&error) => return Err(refused(error.to_string())),
         sentinel => sentinel.map(|sentinel| sentinel.tail()),
     };
     let snapshots = SnapshotFolder::new(path.join("snapshots"));
-    let (stored, mut problems) = snapshots.newest().map_err(io("reading the snapshots"))?;
+    let (stored, mut problems) = snapshots.newest().map_err(io("cannot read the snapshots"))?;
     let mut last = None;
     if let Some(stored) = stored {
         machine.restore(&stored.data).map_err(|error| refused(error.to_string()))?;
         last = stored.meta.last_log_id;
     }
     // Opening sled's files changes them.
-    copy(&path.join("log"), &scratch.join("log")).map_err(io("copying the log"))?;
+    copy(&path.join("log"), &scratch.join("log")).map_err(io("cannot copy the Raft log"))?;
     let mut unknown = None;
     let tail = acknowledged.as_ref().ok().copied().flatten();
     let read = entries_after(&scratch.join("log"), (last, tail), |entry| {
@@ -93,18 +94,20 @@ pub fn replay<M: Machine>(
     }
     match acknowledged {
         Ok(tail) if tail > last => problems.push(format!(
-            "the log ends with entry {}, and this member had stored entries up to {}: the changes after the first are lost",
+            "the log ends with entry {}, but this member had stored entries up to {}: the changes in \
+             between are lost",
             last.map_or(0, |id| id.index),
             tail.map_or(0, |id| id.index)
         )),
         Ok(_) => {}
-        Err(error) => problems.push(format!("whether the end of the log is missing can't be checked: {error}")),
+        Err(error) => problems.push(format!("cannot check whether the end of the log is missing: {error}")),
     }
     Ok((last, problems))
 }
 
-/// Makes the data directory of a new cluster of one member. Its log begins after `index`. A directory that holds data of a member is
-/// refused. After a crash the directory is either complete, or in a state in which no member starts with it.
+/// Creates the data directory of a new single-member cluster whose log starts after `index`. Rejects a
+/// directory that already holds a member's data. After a crash, the directory is either complete or rejected
+/// at start-up.
 pub fn create_recovered<M: Machine>(
     config: &ConsensusConfig,
     cluster_id: &str,
@@ -113,11 +116,13 @@ pub fn create_recovered<M: Machine>(
 ) -> Result<(), StartError> {
     let config = config.clone().validated()?;
     let path = &config.data_dir;
-    let io = |error| StartError::io(format!("making the data directory {}", path.display()), error);
+    let io = |error| StartError::io(format!("cannot create the data directory {}", path.display()), error);
     disk::make_private_dir(path).map_err(io)?;
     if let Some(part) = PARTS.iter().find(|part| path.join(part).exists()) {
-        let message =
-            format!("{} holds `{part}` of a member already; name an empty data directory", path.display());
+        let message = format!(
+            "{} already contains `{part}` of a member; specify an empty data directory",
+            path.display()
+        );
         return Err(StartError::Refused(message));
     }
     let unfinished = path.join("recovering");
@@ -125,7 +130,7 @@ pub fn create_recovered<M: Machine>(
     let mut dir = DataDir::open(&unfinished, &config.name)?;
     let id = dir.member().node_id;
     let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
-    // Term 0: the first election of the new cluster begins above it.
+    // Use term 0, so that the first election of the new cluster has a higher term.
     let last = Some(log_id(0, index));
     let alone = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]))
         .map_err(|error| StartError::Engine(error.to_string()))?;

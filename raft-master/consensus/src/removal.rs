@@ -1,4 +1,5 @@
-//! A member that was removed while it was down, or cut off, does not learn it from its log: it asks the others.
+//! Detects that this member was removed while it was down or partitioned. Its own log does not show that, so
+//! it polls the other members.
 use std::{sync::Arc, time::Duration};
 
 use openraft::{RaftMetrics, ServerState};
@@ -11,7 +12,6 @@ use crate::{
     types::TypeConfig,
 };
 
-/// Time between two questions to the others.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Finds out whether this member was removed from the cluster.
@@ -21,18 +21,20 @@ pub struct Removal {
     pub channels: Arc<Channels>,
     /// Peer addresses of other members in this member's configuration.
     pub configured: Vec<String>,
-    /// Deadline of a question.
+    /// Timeout of a request to another member.
     pub timeout: Duration,
-    /// After so long without a call from a leader the others are asked.
+    /// Time without contact from a leader after which polling starts.
     pub silence: Duration,
-    /// When the others were asked last.
+    /// When the other members were last polled.
     pub asked: Option<Instant>,
-    /// A leader has said once that it does not know this member. It counts the second time: the leader may be about to lose that change.
+    /// Whether a leader has already reported that it does not know this member. Only the second report
+    /// counts, because the leader may be about to lose that membership change.
     pub told: bool,
 }
 
 impl Removal {
-    /// Asks the others while no leader calls. Gives the error that ends the process, once the removal is certain.
+    /// Polls the other members while no leader contacts this member. Returns a fatal error once its removal
+    /// is certain.
     pub async fn check(&mut self, metrics: &RaftMetrics<TypeConfig>) -> Option<FatalError> {
         let identity = &self.identity;
         let in_contact = identity.hears_leader(self.silence) || metrics.state == ServerState::Leader;
@@ -62,8 +64,8 @@ impl Removal {
             }
             let leader = hello.node.unwrap_or_default().name;
             return Some(FatalError::Refused(format!(
-                "`{}` was removed from cluster {own}, as its leader `{leader}` says. To have it back, wipe its data directory {} and start it \
-                 with --join and without --initial-cluster",
+                "`{}` was removed from cluster {own}, according to the leader `{leader}`. To add it \
+                 again, wipe its data directory {} and start it with --join and without --initial-cluster",
                 identity.node.name,
                 identity.path().display()
             )));

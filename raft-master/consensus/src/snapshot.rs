@@ -15,18 +15,18 @@ use crate::{
     types::{LogId, SnapshotData, SnapshotMeta},
 };
 
-/// Its last character is the format.
+/// The file signature. Its last character is the format version.
 const MAGIC: &[u8; 8] = b"RDMSNAP1";
 const SUFFIX: &str = ".snapshot";
 const GENERATIONS: usize = 2;
 
-/// The folder of snapshot files.
+/// The directory of snapshot files.
 #[derive(Debug, Clone)]
 pub struct SnapshotFolder {
     path: PathBuf,
 }
 
-/// A snapshot read back and checked.
+/// A snapshot that was read from disk and verified.
 #[derive(Debug)]
 pub struct Stored {
     pub meta: SnapshotMeta,
@@ -54,7 +54,8 @@ impl SnapshotFolder {
         Ok(())
     }
 
-    /// The newest snapshot that is intact, and what is wrong with newer ones. One of a later format is an error.
+    /// Returns the newest intact snapshot and the problems of any newer ones. Fails on a snapshot of a later
+    /// format.
     pub fn newest(&self) -> io::Result<(Option<Stored>, Vec<String>)> {
         let mut problems = Vec::new();
         for (name, path) in self.files()? {
@@ -69,7 +70,7 @@ impl SnapshotFolder {
         Ok((None, problems))
     }
 
-    /// All snapshot files, the newest first.
+    /// Lists the snapshot files, newest first.
     fn files(&self) -> io::Result<Vec<(String, PathBuf)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -84,18 +85,19 @@ impl SnapshotFolder {
     }
 }
 
-/// Names sort by index, then term.
+/// Returns the file name of a snapshot that ends at `id`. Names sort by index, then by term.
 fn file_name(id: Option<&LogId>) -> String {
     let (term, index) = id.map_or((0, 0), |id| (id.leader_id.term, id.index));
     format!("{index:020}-{term:020}{SUFFIX}")
 }
 
+/// Reads and verifies a snapshot file. Corruption is reported as `InvalidData`.
 fn read(path: &Path) -> io::Result<Stored> {
     let bytes = SnapshotData::from(fs::read(path)?);
     let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let word = |at: usize| {
         let word = bytes.get(at..at + 4).and_then(|word| word.try_into().ok());
-        word.map(u32::from_be_bytes).ok_or_else(|| bad("too short"))
+        word.map(u32::from_be_bytes).ok_or_else(|| bad("the file is too short"))
     };
     let [letters @ .., known] = MAGIC;
     match bytes.strip_prefix(letters).and_then(<[u8]>::first) {
@@ -107,7 +109,7 @@ fn read(path: &Path) -> io::Result<Stored> {
         _ => return Err(bad("not a snapshot file")),
     }
     let (length, crc) = (word(8)? as usize, word(12)?);
-    let header = bytes.get(16..16 + length).ok_or_else(|| bad("too short"))?;
+    let header = bytes.get(16..16 + length).ok_or_else(|| bad("the file is too short"))?;
     if crc32fast::hash(header) != crc {
         return Err(bad("the header's checksum does not match"));
     }
@@ -122,10 +124,10 @@ fn read(path: &Path) -> io::Result<Stored> {
 /// Checks the length and checksum of snapshot data against its header.
 pub fn check_data(header: &pb::SnapshotMeta, data: &[u8]) -> Result<(), &'static str> {
     if header.data_bytes != data.len() as u64 {
-        return Err("the length of the data does not match");
+        return Err("the length of the snapshot data does not match its header");
     }
     if header.data_crc != crc32fast::hash(data) {
-        return Err("the checksum of the data does not match");
+        return Err("the checksum of the snapshot data does not match its header");
     }
     Ok(())
 }
@@ -142,14 +144,14 @@ mod tests {
     #[test]
     fn two_generations_are_kept_and_damage_falls_back() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = SnapshotFolder::new(dir.path().to_owned());
-        assert!(folder.newest().unwrap().0.is_none());
+        let snapshots = SnapshotFolder::new(dir.path().to_owned());
+        assert!(snapshots.newest().unwrap().0.is_none());
         for index in [5, 50, 500] {
-            folder.write(&meta(index), "c", format!("data {index}").as_bytes()).unwrap();
+            snapshots.write(&meta(index), "c", format!("data {index}").as_bytes()).unwrap();
         }
-        let files = folder.files().unwrap();
+        let files = snapshots.files().unwrap();
         assert_eq!(files.len(), 2);
-        let (stored, problems) = folder.newest().unwrap();
+        let (stored, problems) = snapshots.newest().unwrap();
         let stored = stored.unwrap();
         assert_eq!(
             (stored.meta, stored.cluster_id.as_str(), &stored.data[..]),
@@ -163,10 +165,10 @@ mod tests {
             fs::write(&files[0].1, &bad).unwrap();
             if (b'2'..=b'9').contains(&bad[7]) {
                 // No checksum covers the format's digit.
-                assert!(Later::caused(&folder.newest().unwrap_err()), "bit {bit}");
+                assert!(Later::caused(&snapshots.newest().unwrap_err()), "bit {bit}");
                 continue;
             }
-            let (stored, problems) = folder.newest().unwrap();
+            let (stored, problems) = snapshots.newest().unwrap();
             assert_eq!(stored.unwrap().meta, meta(50), "bit {bit}");
             assert_eq!(problems.len(), 1);
         }

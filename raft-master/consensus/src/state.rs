@@ -54,33 +54,36 @@ impl<M> std::fmt::Debug for AppliedState<M> {
 }
 
 impl<M: Machine> AppliedState<M> {
-    /// The state of the newest intact snapshot. It must contain all entries up to `purged`, the last one that is no longer in the log.
+    /// Restores `machine` from the newest intact snapshot. Fails unless the snapshot covers `purged`, the
+    /// last entry that was removed from the log.
     pub fn open(
-        folder: SnapshotFolder,
+        snapshots: SnapshotFolder,
         mut machine: M,
         purged: Option<LogId>,
         cluster_id: watch::Receiver<Option<String>>,
         fatal_flag: FatalFlag,
     ) -> Result<Self, StartError> {
         let (stored, problems) =
-            folder.newest().map_err(|error| StartError::io("reading the snapshots", error))?;
+            snapshots.newest().map_err(|error| StartError::io("cannot read the Raft snapshots", error))?;
         for problem in &problems {
             tracing::warn!(%problem, "ignoring a damaged snapshot");
         }
-        let reaches = stored.as_ref().and_then(|stored| stored.meta.last_log_id);
-        if reaches < purged {
+        let snapshot_end = stored.as_ref().and_then(|stored| stored.meta.last_log_id);
+        if snapshot_end < purged {
             return Err(StartError::Refused(format!(
-                "the log begins after entry {:?}, but the snapshot reaches only {:?} ({}). {REMEDY}",
+                "the Raft log begins after entry {:?}, but the snapshot ends at entry {:?} ({}). {REMEDY}",
                 purged.map(|id| id.index),
-                reaches.map(|id| id.index),
-                if problems.is_empty() { "a snapshot is gone".into() } else { problems.join("; ") },
+                snapshot_end.map(|id| id.index),
+                if problems.is_empty() { "a snapshot is missing".into() } else { problems.join("; ") },
             )));
         }
         let mut inner_meta = SnapshotMeta::default();
         if let Some(stored) = stored {
             let known = cluster_id.borrow().clone();
             if known.as_deref().unwrap_or_default() != stored.cluster_id {
-                return Err(StartError::Refused(format!("the snapshot is of another cluster. {REMEDY}")));
+                return Err(StartError::Refused(format!(
+                    "the Raft snapshot belongs to another cluster. {REMEDY}"
+                )));
             }
             machine.restore(&stored.data).map_err(|error| StartError::Refused(error.to_string()))?;
             inner_meta = stored.meta;
@@ -92,7 +95,9 @@ impl<M: Machine> AppliedState<M> {
             membership: inner_meta.last_membership,
         });
         let files = Mutex::new(());
-        Ok(Self { shared: Arc::new(Shared { inner, applied, folder, files, cluster_id, fatal_flag }) })
+        Ok(Self {
+            shared: Arc::new(Shared { inner, applied, folder: snapshots, files, cluster_id, fatal_flag }),
+        })
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner<M>> {
@@ -109,7 +114,7 @@ impl<M: Machine> AppliedState<M> {
         f(&inner.machine, inner.last_applied.map_or(0, |id| id.index))
     }
 
-    /// Index of the last applied entry.
+    /// Subscribes to the index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.shared.applied.subscribe()
     }
@@ -119,6 +124,7 @@ impl<M: Machine> AppliedState<M> {
         self.shared.applied.send_if_modified(|applied| std::mem::replace(applied, index) != index);
     }
 
+    /// Applies one log entry and returns its response. An unsupported command raises a fatal error.
     fn apply_one(
         &self,
         index: LogId,
@@ -159,9 +165,9 @@ impl<M: Machine> AppliedState<M> {
 
     async fn store(&self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let cluster_id = self.shared.cluster_id.borrow().clone().unwrap_or_default();
-        let written = self.on_files(move |folder| folder.write(&meta, &cluster_id, &data)).await;
+        let written = self.on_files(move |snapshots| snapshots.write(&meta, &cluster_id, &data)).await;
         if let Err(error) = &written {
-            self.shared.fatal_flag.raise(FatalError::Storage(format!("writing a snapshot: {error}")));
+            self.shared.fatal_flag.raise(FatalError::Storage(format!("cannot write a snapshot: {error}")));
         }
         written
     }
@@ -193,7 +199,8 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
         Ok(())
     }
 
-    /// The state is copied here, so that it matches the metadata whatever is applied until it is written.
+    /// Copies the state immediately, so that the snapshot matches its metadata even if more entries are
+    /// applied before it is written.
     async fn get_snapshot_builder(&mut self) -> Builder<M> {
         let inner = self.read();
         let meta =

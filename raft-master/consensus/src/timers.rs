@@ -1,7 +1,9 @@
-//! When heartbeats are sent and elections begin. Neither decides what is right: the engine checks every vote and lease itself.
+//! Schedules heartbeats and elections. Safety does not depend on these timers: openraft checks every vote and
+//! lease itself.
 //!
-//! The engine's own timers stay on, but are not enough. It gives a heartbeat only the time until the next one. And it begins an election
-//! at a random time after the lease, which has to be long beside a round trip and two syncs, or votes are split. Here the voters take turns.
+//! openraft's own timers stay enabled, but are not sufficient. Its heartbeat timeout equals the heartbeat
+//! interval. It also starts an election at a random time after the lease, and that range must be long
+//! compared with a round trip and two syncs, or votes are split. Here the voters take turns instead.
 use std::{
     convert::Infallible,
     sync::{
@@ -21,23 +23,24 @@ pub struct Timers<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub config: ConsensusConfig,
     pub evicted: Arc<AtomicBool>,
-    /// Set here for the network, see [`is_quiet`].
+    /// Tells the network layer to hold back requests. See [`is_quiet`].
     pub quiet: Arc<AtomicBool>,
 }
 
 impl<M: Machine> Timers<M> {
-    /// Runs until it is dropped.
+    /// Triggers heartbeats and elections until the future is dropped.
     pub async fn run(self) -> Infallible {
-        let mut stood = None;
-        // Whoever follows the engine's metrics reports that it has ended.
-        while let Ok(pause) = self.step(&mut stood).await {
+        let mut last_election = None;
+        // If the engine stops, the task that watches its metrics reports that.
+        while let Ok(pause) = self.step(&mut last_election).await {
             sleep(pause.min(self.config.heartbeat)).await;
         }
         std::future::pending().await
     }
 
-    /// Does what is due, and gives the time until the next step. `stood` is when this member last stood for election.
-    async fn step(&self, stood: &mut Option<Instant>) -> Result<Duration, Fatal<TypeConfig>> {
+    /// Sends a heartbeat or starts an election if one is due, and returns the time until the next step.
+    /// `last_election` is when this member last stood for election.
+    async fn step(&self, last_election: &mut Option<Instant>) -> Result<Duration, Fatal<TypeConfig>> {
         let (config, own) = (&self.config, *self.raft.node_id());
         let (vote, since_vote) = self
             .raft
@@ -53,31 +56,33 @@ impl<M: Machine> Timers<M> {
             return Ok(config.heartbeat);
         }
         self.quiet.store(false, Ordering::Relaxed);
-        // The member that has led, or tried to, is the one that is probably gone.
+        // The previous leader or candidate is probably down, so its turn comes last.
         voters.sort_by_key(|id| (*id == vote.leader_id.voted_for, *id));
-        let place = voters.iter().position(|id| *id == own);
-        let Some(place) = place.filter(|_| !alone && !self.evicted.load(Ordering::Relaxed)) else {
+        let rank = voters.iter().position(|id| *id == own);
+        let Some(rank) = rank.filter(|_| !alone && !self.evicted.load(Ordering::Relaxed)) else {
             return Ok(config.heartbeat);
         };
         // A turn is long enough for the request for votes to reach the next voter.
         let turns = |count: usize| config.heartbeat * 2 * u32::try_from(count).unwrap_or(u32::MAX);
-        // Another follower may have heard the leader a little later, and refuses until its own lease has ended.
+        // Another follower may have received the last heartbeat slightly later, and rejects votes until its
+        // own lease expires.
         let lease = config.election_max + config.heartbeat / 3;
-        let first = if vote.committed { lease } else { config.election_min } + turns(place);
-        let again = turns(voters.len() - 1).max(config.election_min);
+        let first = if vote.committed { lease } else { config.election_min } + turns(rank);
+        let retry_delay = turns(voters.len() - 1).max(config.election_min);
         let wait = first.saturating_sub(since_vote);
-        let wait = stood.map_or(wait, |at| wait.max(again.saturating_sub(at.elapsed())));
+        let wait = last_election.map_or(wait, |at| wait.max(retry_delay.saturating_sub(at.elapsed())));
         if !wait.is_zero() {
             return Ok(wait);
         }
-        *stood = Some(Instant::now());
+        *last_election = Some(Instant::now());
         self.raft.trigger().elect(true).await?;
         Ok(config.heartbeat)
     }
 }
 
-/// Whether a leader that no majority has confirmed for so long sends nothing, as the engine decides it for heartbeats. Its messages may
-/// arrive although the answers don't, and would keep the others from electing.
+/// Returns whether a leader that has had no majority for `unconfirmed` must stay silent, by the rule that
+/// openraft applies to heartbeats. Its requests may arrive although the responses are lost, and would prevent
+/// an election.
 fn is_quiet(config: &ConsensusConfig, unconfirmed: Duration) -> bool {
     let period = config.quiet_period().as_nanos();
     unconfirmed
@@ -90,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_a_majority_is_quiet_and_tries_in_turns() {
+    fn a_leader_without_a_majority_alternates_between_silence_and_retries() {
         let config = ConsensusConfig::new("a", "/nowhere");
         let quiet =
             [0, 899, 900, 2699, 2700, 4499, 4500].map(|ms| is_quiet(&config, Duration::from_millis(ms)));

@@ -9,7 +9,7 @@ pub struct Command(pub Vec<u8>);
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the content: commands have passwords in them.
+        // Never print the content: commands contain passwords.
         write!(f, "{} bytes", self.0.len())
     }
 }
@@ -20,10 +20,10 @@ impl fmt::Debug for Command {
     }
 }
 
-/// Name and addresses of a member, as the membership has them.
+/// A member's name and addresses, as stored in the membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PeerNode {
-    /// The operator's name.
+    /// The configured name.
     pub name: String,
     /// `host:port` of the peer service.
     pub peer_addr: String,
@@ -32,7 +32,7 @@ pub struct PeerNode {
 }
 
 impl PeerNode {
-    /// A member and its addresses.
+    /// Creates a node from its name and addresses.
     pub fn new(name: &str, peer_addr: &str, client_addr: &str) -> Self {
         Self { name: name.to_owned(), peer_addr: peer_addr.to_owned(), client_addr: client_addr.to_owned() }
     }
@@ -63,7 +63,7 @@ pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub type SnapshotData = bytes::Bytes;
 pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// A log id of a term and index.
+/// Creates a log id from a term and an index.
 pub fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
 }

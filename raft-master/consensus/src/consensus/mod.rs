@@ -1,4 +1,4 @@
-//! One running member of the group.
+//! A running member of the Raft group.
 mod start;
 
 use std::{
@@ -34,23 +34,23 @@ use crate::{
     types::{Command, TypeConfig},
 };
 
-/// Deadline of an admission, which waits for the new member to catch up.
+/// Timeout for admitting a new member, which includes waiting for it to catch up.
 pub(crate) const ADMISSION_DEADLINE: Duration = Duration::from_secs(60);
-/// A shutdown may take this long as a whole: a hung disk must not keep the process alive.
+/// Timeout of the entire shutdown: a hung disk must not keep the process alive.
 const STOP_DEADLINE: Duration = Duration::from_secs(3);
 
 /// A committed command's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposed {
-    /// Its index in the log, which is also the revision of the first state that contains it.
+    /// The command's log index, which is also the revision of the first state that contains it.
     pub index: u64,
-    /// The term it was proposed in.
+    /// The term in which the command was proposed.
     pub term: u64,
-    /// What the machine answered.
+    /// The state machine's response.
     pub response: Vec<u8>,
 }
 
-/// One running member of the group; clones share it.
+/// A handle to a running member of the Raft group. Clones refer to the same member.
 pub struct Consensus<M: Machine> {
     pub(crate) inner: Arc<Inner<M>>,
 }
@@ -62,12 +62,12 @@ pub(crate) struct Inner<M: Machine> {
     store: Log,
     leadership: watch::Receiver<Leadership>,
     pub(crate) channels: Arc<Channels>,
-    /// Newest version of the commands that the machine applies.
+    /// The newest command version that the state machine supports.
     version: u64,
     /// Whether an operator has told this member not to stand for election.
     pub(crate) evicted: Arc<AtomicBool>,
     fatal_flag: FatalFlag,
-    /// Bytes that further proposals may have while those in flight are not committed.
+    /// The byte budget for uncommitted proposals, one permit per byte.
     in_flight: Semaphore,
     pub(crate) config: ConsensusConfig,
     stop: CancellationToken,
@@ -89,22 +89,23 @@ impl<M: Machine> std::fmt::Debug for Consensus<M> {
 }
 
 impl<M: Machine> Consensus<M> {
-    /// This member's id.
+    /// Returns this member's id.
     pub fn node_id(&self) -> u64 {
         self.inner.identity.node_id
     }
 
-    /// This member's name.
+    /// Returns this member's name.
     pub fn name(&self) -> &str {
         &self.inner.identity.node.name
     }
 
-    /// The group's id, once known: 32 hexadecimal digits, made at bootstrap, the same on every member.
+    /// Returns the cluster id once it is known: 32 hexadecimal digits, generated at bootstrap and the same on
+    /// every member.
     pub fn cluster_id(&self) -> Option<String> {
         self.inner.identity.cluster_id()
     }
 
-    /// The group's id as a watch.
+    /// Subscribes to the cluster id.
     pub fn cluster_id_watch(&self) -> watch::Receiver<Option<String>> {
         self.inner.identity.cluster_watch()
     }
@@ -118,7 +119,8 @@ impl<M: Machine> Consensus<M> {
         self.alive().map_err(ProposeError::Fatal)?;
         let permits = u32::try_from(size.max(1)).unwrap_or(u32::MAX);
         let proposal = async {
-            // A proposal that still waits here at the deadline was never made. The caller can't tell: `Unknown` is the safe answer.
+            // A proposal that times out here was never submitted. The caller cannot tell, so `Unknown` is the
+            // safe result.
             let Ok(_permits) = self.inner.in_flight.acquire_many(permits).await else {
                 return Err(ProposeError::Fatal("shutting down".into()));
             };
@@ -139,14 +141,15 @@ impl<M: Machine> Consensus<M> {
         match tokio::time::timeout(self.inner.config.request_timeout, proposal).await {
             Ok(outcome) => outcome,
             Err(_) => Err(ProposeError::Unknown(format!(
-                "no majority confirmed it within {} ms",
+                "no majority of the masters confirmed the command within {} ms",
                 self.inner.config.request_timeout.as_millis()
             ))),
         }
     }
 
-    /// Linearizable read (ReadIndex): once it returns, the state here contains everything that had been
-    /// acknowledged by anybody before the call, and this member was the leader meanwhile, in its own term.
+    /// Waits until the local state contains every command that any member acknowledged before the call, and
+    /// returns the read index. Success also proves that this member was the leader during the call (Raft's
+    /// ReadIndex).
     pub async fn read_barrier(&self) -> Result<u64, ReadError> {
         self.alive().map_err(ReadError::Fatal)?;
         let barrier = async {
@@ -169,7 +172,7 @@ impl<M: Machine> Consensus<M> {
         };
         match tokio::time::timeout(self.inner.config.request_timeout, barrier).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(ReadError::NoQuorum("no answer in time".into())),
+            Err(_) => Err(ReadError::NoQuorum("the request timed out".into())),
         }
     }
 
@@ -178,22 +181,24 @@ impl<M: Machine> Consensus<M> {
         self.inner.state.with(f)
     }
 
-    /// Index of the last log entry that is applied.
+    /// Subscribes to the index of the last applied log entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.state.applied()
     }
 
-    /// Who leads. A start begins without a leader, so that the first one is always a change.
+    /// Subscribes to leadership changes. The initial value has no leader, so the first leader is always seen
+    /// as a change.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// All members, by name.
+    /// Returns all members, sorted by name.
     pub fn members(&self) -> Vec<Member> {
         leadership::members(&self.inner.raft.metrics().borrow_watched())
     }
 
-    /// The least version of commands that a voter applies, and that voter's name. The error says who did not answer.
+    /// Returns the lowest command version among the voters, and the name of a voter that has it. The error
+    /// names a voter that did not respond.
     pub async fn least_version(&self) -> Result<(u64, String), String> {
         let inner = &self.inner;
         let mut least = (inner.version, inner.identity.node.name.clone());
@@ -204,17 +209,20 @@ impl<M: Machine> Consensus<M> {
                 &member.peer_addr,
                 inner.config.peer_timeout,
             );
-            let answer = hello.await.map_err(|status| format!("{}: {}", member.name, status.message()))?;
-            if answer.node_id != member.id {
-                return Err(format!("{}: another member answers at {}", member.name, member.peer_addr));
+            let response = hello.await.map_err(|status| format!("{}: {}", member.name, status.message()))?;
+            if response.node_id != member.id {
+                return Err(format!(
+                    "{}: a different member is listening at {}",
+                    member.name, member.peer_addr
+                ));
             }
-            least = least.min((answer.version, member.name));
+            least = least.min((response.version, member.name));
         }
         Ok(least)
     }
 
-    /// Whether this member leads and a majority has confirmed it within the last `election_max`. While this is false, a leader must
-    /// not tell workers anything.
+    /// Returns whether this member is the leader and a majority has acknowledged it within the last
+    /// `election_max`. While this is false, a leader must not send anything to workers.
     pub fn quorum_fresh(&self) -> bool {
         let Ok(leader) = self.inner.raft.as_leader() else { return false };
         if self.alive().is_err() || !self.inner.leadership.borrow().is_leader {
@@ -224,51 +232,52 @@ impl<M: Machine> Consensus<M> {
         alone || leader.last_quorum_acked().is_some_and(|at| at.elapsed() < self.inner.config.election_max)
     }
 
-    /// Whether this member leads with a majority behind it, or has heard a leader within this time. The vote on disk
-    /// names a leader too, but after a restart that one may have ended long ago.
+    /// Returns whether this member is a leader with a majority, or was contacted by a leader in the last
+    /// `within`. The vote on disk also names a leader, but after a restart that leader may be long gone.
     pub fn hears_leader(&self, within: Duration) -> bool {
         self.quorum_fresh() || self.inner.identity.hears_leader(within)
     }
 
-    /// Asks for a snapshot now; the log is purged behind it.
+    /// Triggers a snapshot, after which the log is purged.
     pub async fn snapshot_now(&self) -> Result<(), FatalError> {
-        let asked = self.inner.raft.trigger().snapshot().await;
-        asked.map_err(|error| FatalError::Engine(error.to_string()))
+        let triggered = self.inner.raft.trigger().snapshot().await;
+        triggered.map_err(|error| FatalError::Engine(error.to_string()))
     }
 
-    /// Index of the last entry in the newest snapshot, if there is one.
+    /// Returns the index of the last entry in the newest snapshot, if any.
     pub fn snapshot_index(&self) -> Option<u64> {
         self.inner.raft.metrics().borrow_watched().snapshot.map(|id| id.index)
     }
 
-    /// Index up to which the log has been purged.
+    /// Returns the index up to which the log has been purged.
     pub fn purged_index(&self) -> Option<u64> {
         self.inner.store.ends().1.map(|id| id.index)
     }
 
-    /// Completes with the reason when the process must end. It never does after [`Self::shutdown`].
+    /// Waits for an error that requires the process to exit. Never completes after [`Self::shutdown`].
     pub fn fatal(&self) -> impl Future<Output = FatalError> + Send + 'static {
         self.inner.fatal_flag.wait()
     }
 
-    /// Stops the member and waits for it, a few seconds at most. Transfer leadership before. May be called again.
+    /// Stops the member, waiting a few seconds at most. The caller should transfer leadership first.
+    /// Idempotent.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
-        let until = tokio::time::Instant::now() + STOP_DEADLINE;
+        let deadline = tokio::time::Instant::now() + STOP_DEADLINE;
         if inner.stopped.swap(true, Ordering::AcqRel) {
             return;
         }
         inner.in_flight.close();
         inner.stop.cancel();
-        match tokio::time::timeout_at(until, inner.raft.shutdown()).await {
+        match tokio::time::timeout_at(deadline, inner.raft.shutdown()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the consensus engine had panicked"),
-            Err(_) => tracing::warn!("the consensus engine did not stop in time"),
+            Ok(Err(error)) => tracing::warn!(%error, "the consensus engine panicked"),
+            Err(_) => tracing::warn!("timed out stopping the consensus engine"),
         }
         let tasks = std::mem::take(&mut *inner.tasks.lock());
         for mut task in tasks {
-            if tokio::time::timeout_at(until, &mut task).await.is_err() {
-                tracing::warn!("a task did not stop in time");
+            if tokio::time::timeout_at(deadline, &mut task).await.is_err() {
+                tracing::warn!("timed out stopping a background task of the consensus engine");
                 task.abort();
             }
         }
@@ -278,11 +287,12 @@ impl<M: Machine> Consensus<M> {
             drop(this.watchdog.lock().take());
             this.identity.release();
         });
-        if tokio::time::timeout_at(until, closing).await.is_err() {
-            tracing::warn!("the log did not close in time; the disk hangs");
+        if tokio::time::timeout_at(deadline, closing).await.is_err() {
+            tracing::warn!("timed out closing the Raft log; the disk is not responding");
         }
     }
 
+    /// Fails with the reason if this member was shut down or has a fatal error.
     pub(crate) fn alive(&self) -> Result<(), String> {
         if self.inner.stopped.load(Ordering::Acquire) {
             return Err("shut down".into());
@@ -293,7 +303,7 @@ impl<M: Machine> Consensus<M> {
         }
     }
 
-    /// The leader, unless this member believes itself to be it.
+    /// Returns the known leader, unless it is this member.
     pub(crate) fn other_leader(&self) -> Option<Member> {
         let leader = self.inner.leadership.borrow().leader.clone();
         leader.filter(|leader| leader.id != self.inner.identity.node_id)

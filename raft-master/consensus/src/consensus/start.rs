@@ -1,4 +1,4 @@
-//! Starting a member: its data directory, the engine, and the tasks beside it.
+//! Starts a member: its data directory, the openraft engine and the background tasks.
 use std::{
     io,
     sync::{Arc, atomic::AtomicBool},
@@ -33,24 +33,25 @@ use crate::{
     types::PeerNode,
 };
 
-/// Deadline of sending and installing one snapshot.
+/// Timeout for sending and installing a snapshot.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
 
 impl<M: Machine> Consensus<M> {
-    /// Opens the data directory and starts the member and its peer service.
+    /// Opens the data directory and starts the member and its peer service. Requires a multi-threaded
+    /// runtime.
     ///
-    /// Returns before the member belongs to a cluster: it founds or joins one in the background. [`Self::fatal`] tells
-    /// when that finds that this data directory must not be used. Needs a multi-thread runtime.
+    /// Returns before the member belongs to a cluster: it founds or joins one in the background. If the data
+    /// directory then turns out to be unusable, [`Self::fatal`] reports it.
     pub async fn start(config: ConsensusConfig, machine: M) -> Result<Self, StartError> {
         let config = config.validated()?;
         let listener = TcpListener::bind(&config.peer_listen)
             .await
-            .map_err(|error| StartError::io(format!("listening on {}", config.peer_listen), error))?;
+            .map_err(|error| StartError::io(format!("cannot listen on {}", config.peer_listen), error))?;
         let incoming = Listener::new(listener, config.security.clone()).incoming();
         Self::start_on(config, machine, incoming).await
     }
 
-    /// The same; `incoming` gives the connections of the other members.
+    /// Starts the member like [`Self::start`], but accepts peer connections from `incoming`.
     pub async fn start_on<I>(
         config: ConsensusConfig,
         machine: M,
@@ -80,7 +81,7 @@ impl<M: Machine> Consensus<M> {
         let engine = Arc::new(engine_config(&config)?);
         let started = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await;
         let raft = started.map_err(|error| match fatal_flag.get() {
-            // Found while the log was applied again: a restart of this version does not help.
+            // Replaying the log hit an unsupported command, so restarting this version does not help.
             Some(FatalError::Incompatible(text)) => StartError::Refused(text),
             _ => StartError::Engine(error.to_string()),
         })?;
@@ -89,7 +90,7 @@ impl<M: Machine> Consensus<M> {
             write_timers if write_timers.is_empty() => None,
             write_timers => Some(
                 Watchdog::start(write_timers, config.append_bound, fatal_flag.clone(), config.last_resort)
-                    .map_err(|error| StartError::io("starting the watchdog", error))?,
+                    .map_err(|error| StartError::io("cannot start the disk watchdog", error))?,
             ),
         };
 
@@ -115,7 +116,7 @@ impl<M: Machine> Consensus<M> {
             let (stop, fatal_flag, security) = (stop.clone(), fatal_flag.clone(), config.security.clone());
             async move {
                 if let Err(error) = network::serve(incoming, service, security, stop).await {
-                    fatal_flag.raise(FatalError::Engine(format!("the peer service ended: {error}")));
+                    fatal_flag.raise(FatalError::Engine(format!("the peer service stopped: {error}")));
                 }
             }
         };
@@ -134,7 +135,7 @@ impl<M: Machine> Consensus<M> {
         let joining = {
             let stop = stop.clone();
             async move {
-                // Cancelled at shutdown; each of its steps can be repeated.
+                // Cancelling at shutdown is safe, because every bootstrap step can be repeated.
                 stop.run_until_cancelled(bootstrap.run()).await;
             }
         };
@@ -146,10 +147,11 @@ impl<M: Machine> Consensus<M> {
                     biased;
                     () = stop.cancelled() => {}
                     error = fatal_flag.wait() => {
-                        // The process may take a while to end. The other members can elect a leader without waiting for that.
+                        // The process may take a while to exit. Let the other members elect a leader in the
+                        // meantime.
                         raft.runtime_config().heartbeat(false);
                         raft.runtime_config().elect(false);
-                        tracing::error!(%error, "this member must end");
+                        tracing::error!(%error, "this master must exit after a fatal error");
                     }
                     never = timers.run() => match never {},
                 }
@@ -189,6 +191,7 @@ impl<M: Machine> Consensus<M> {
 
 type Opened<M> = (Arc<Identity>, Log, AppliedState<M>);
 
+/// Opens the data directory and the log, and restores `machine` from the newest snapshot. Blocks on disk I/O.
 fn open<M: Machine>(
     config: &ConsensusConfig,
     mut machine: M,
@@ -204,9 +207,9 @@ fn open<M: Machine>(
     #[cfg(feature = "simulation")]
     let (dir, store) = Log::open(config, &fatal_flag)?;
     let cluster = watch::channel(dir.member().cluster_id.clone()).0;
-    let folder = SnapshotFolder::new(dir.path().join("snapshots"));
+    let snapshots = SnapshotFolder::new(dir.path().join("snapshots"));
     let purged = store.ends().1;
-    let state = AppliedState::open(folder, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
+    let state = AppliedState::open(snapshots, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
     let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
     let identity = Identity::new(dir, node, &config.initial_cluster, cluster, store.clone(), fatal_flag);
     Ok((identity, store, state))
@@ -219,14 +222,15 @@ fn millis(duration: Duration) -> u64 {
 fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
     let engine = Config {
         cluster_name: "raft-dm".into(),
-        // The engine takes this for the deadline of a heartbeat, too. `Timers` sends the heartbeats in between.
+        // openraft also uses this interval as the heartbeat timeout. `Timers` sends the heartbeats in
+        // between.
         heartbeat_interval: millis(config.heartbeat_deadline()),
         quorum_loss_probe_interval: Some(millis(config.quiet_period())),
         election_timeout_min: millis(config.election_min),
         election_timeout_max: millis(config.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_DEADLINE),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
-        // A follower behind the log gets a snapshot; one within it gets entries.
+        // A follower gets a snapshot only if it needs entries that are no longer in the log.
         replication_lag_threshold: config.snapshot_every.max(config.log_keep) + config.log_keep,
         max_in_snapshot_log_to_keep: config.log_keep,
         purge_batch_size: config.log_keep.clamp(1, 256),

@@ -9,7 +9,8 @@ use tonic::transport::{Channel, Endpoint};
 use super::MAX_MESSAGE;
 use crate::Member;
 
-/// What a connection is for. A snapshot must not hold up a heartbeat by flow control.
+/// The traffic that a connection carries. Separate connections keep a snapshot's flow control from delaying
+/// heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Purpose {
     /// Log entries, votes, admission.
@@ -20,9 +21,9 @@ pub enum Purpose {
     Snapshot,
 }
 
-/// Longest wait for a connection, unless the lease is longer.
+/// The connect timeout, unless the lease is longer.
 pub const CONNECT: Duration = Duration::from_secs(1);
-/// Connections that are kept: a bound for those to former addresses.
+/// Maximum number of cached connections. It keeps connections to outdated addresses from accumulating.
 const MAX_OPEN: usize = 128;
 
 /// The open connections, and the addresses of the members.
@@ -31,14 +32,14 @@ pub struct Channels {
     security: Security,
     connect: Duration,
     open: Mutex<HashMap<(String, Purpose), Channel>>,
-    /// Addresses by the newest membership: the engine keeps its clients when only an address changes.
+    /// The addresses in the newest membership. openraft keeps its clients when only an address changes.
     addresses: Mutex<HashMap<u64, String>>,
-    /// Members that were found at another address than the membership has: that address, and the present one.
+    /// Members that were found at a new address, as (address in the membership, actual address).
     moved: Mutex<HashMap<u64, (String, String)>>,
 }
 
 impl Channels {
-    /// Without connections.
+    /// Creates an empty connection cache.
     pub fn new(security: Security, lease: Duration) -> Self {
         let connect = CONNECT.max(lease);
         Self {
@@ -50,22 +51,22 @@ impl Channels {
         }
     }
 
-    /// Takes the addresses of a new membership.
+    /// Updates the addresses from a new membership.
     pub fn set_members(&self, members: &[Member]) {
         let mut addresses = self.addresses.lock();
         *addresses = members.iter().map(|member| (member.id, member.peer_addr.clone())).collect();
-        // A member that has another address in the membership is found there.
+        // A changed address in the membership supersedes a discovered address.
         let mut moved = self.moved.lock();
         moved.retain(|id, (from, _)| addresses.get(id) == Some(&*from));
     }
 
-    /// A member was found at another address than the membership has.
+    /// Records that member `id`, which the membership lists at `from`, was found at `to`.
     pub fn moved(&self, id: u64, from: &str, to: &str) {
         let mut moved = self.moved.lock();
         moved.insert(id, (from.to_owned(), to.to_owned()));
     }
 
-    /// The address of a member, if it is in the newest membership.
+    /// Returns the current address of a member, if it is in the newest membership.
     pub fn address(&self, id: u64) -> Option<String> {
         let known = self.addresses.lock().get(&id).cloned()?;
         let moved = self.moved.lock();
@@ -73,7 +74,7 @@ impl Channels {
         Some(found.map_or(known, |(_, to)| to.clone()))
     }
 
-    /// The connection to `addr`; made when first used, and again whenever it broke.
+    /// Returns the channel to `addr`. It connects on first use and reconnects after a failure.
     pub fn get(&self, addr: &str, purpose: Purpose) -> Result<Channel, tonic::transport::Error> {
         let mut open = self.open.lock();
         let key = (addr.to_owned(), purpose);
@@ -84,7 +85,7 @@ impl Channels {
             .connect_timeout(self.connect)
             .tcp_nodelay(true)
             .tcp_keepalive(Some(Duration::from_secs(5)))
-            // Without these a connection whose packets are dropped looks alive for ever.
+            // Without keep-alive pings, a connection whose packets are dropped would look alive for ever.
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
@@ -97,7 +98,7 @@ impl Channels {
     }
 }
 
-/// A client over a connection.
+/// Creates a peer service client on `channel`, with the message size limits set.
 pub fn peer_client(channel: Channel) -> PeerClient<Channel> {
     PeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
 }
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_is_found_where_it_was_before() {
+    fn a_member_can_move_back_to_its_previous_address() {
         let channels = Channels::new(Security::default(), CONNECT);
         let set_members = |peer_addr: &str| {
             let (name, client_addr) = ("m1".to_owned(), String::new());

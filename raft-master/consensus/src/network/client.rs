@@ -1,4 +1,4 @@
-//! Calls to other members, each with a deadline.
+//! Requests to other members, each with a timeout.
 use std::{
     future::Future,
     sync::{
@@ -27,15 +27,16 @@ use crate::{
     types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote},
 };
 
-/// Makes clients for the engine.
+/// Creates peer clients for openraft.
 #[derive(Debug, Clone)]
 pub struct NetworkFactory {
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
-    /// Deadline of a call that waits for the other's disk.
+    /// Timeout of a request that waits for the peer's disk.
     pub timeout: Duration,
-    /// Whether this member leads without a majority and lets the others elect. The engine holds back only its heartbeats then, but
-    /// entries and snapshots renew a follower's lease as well.
+    /// Whether this member is a leader without a majority that stays silent so that the others can hold an
+    /// election. openraft suppresses only its heartbeats then, but entries and snapshots also renew a
+    /// follower's lease.
     pub quiet: Arc<AtomicBool>,
 }
 
@@ -61,7 +62,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     }
 }
 
-/// Calls to one member for one purpose.
+/// A client for one member and one kind of traffic.
 #[derive(Debug)]
 pub struct Client {
     factory: NetworkFactory,
@@ -88,15 +89,18 @@ impl Client {
         }
     }
 
+    /// Fails if entries and snapshots are being held back because this leader has lost its majority.
     fn unless_quiet(&self) -> Rpc<()> {
         match self.purpose != Purpose::Heartbeat && self.factory.quiet.load(Ordering::Relaxed) {
-            true => {
-                Err(unreachable(&Malformed("no majority confirms this leader; it lets the others elect")))
-            }
+            true => Err(unreachable(&Malformed(
+                "this leader has lost its majority and has paused replication to allow an election",
+            ))),
             false => Ok(()),
         }
     }
 
+    /// Sends one request to the member's current address with a timeout, and translates failures into
+    /// openraft's errors.
     async fn call<F, Fut, T>(&self, action: RPCTypes, timeout: Duration, call: F) -> Rpc<T>
     where
         F: FnOnce(PeerClient<Channel>) -> Fut,
@@ -105,19 +109,19 @@ impl Client {
         let addr = self.factory.channels.address(self.target);
         let addr = addr.as_ref().unwrap_or(&self.addr);
         let channel = self.factory.channels.get(addr, self.purpose).map_err(|error| unreachable(&error))?;
-        let late = || {
+        let timed_out = || {
             let id = self.factory.identity.node_id;
             RPCError::Timeout(Timeout { action, id, target: self.target, timeout })
         };
         match tokio::time::timeout(timeout, call(peer_client(channel))).await {
-            Err(_) => Err(late()),
+            Err(_) => Err(timed_out()),
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) if status.code() == Code::DeadlineExceeded => Err(late()),
+            Ok(Err(status)) if status.code() == Code::DeadlineExceeded => Err(timed_out()),
             Ok(Err(status)) => {
                 if status.code() == Code::FailedPrecondition {
-                    tracing::warn!(%addr, message = status.message(), "a peer refused a call");
+                    tracing::warn!(%addr, message = status.message(), "a peer rejected a Raft request");
                 }
-                // Also a refusal counts as unreachable, so that the engine repeats the call with a back-off.
+                // A rejection also counts as unreachable, so that the engine retries with a back-off.
                 Err(unreachable(&status))
             }
         }
@@ -127,7 +131,7 @@ impl Client {
         &self,
         request: VoteRequest<TypeConfig>,
         option: &RPCOption,
-        pre: bool,
+        is_pre_vote: bool,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         let message = pb::VoteRequest {
             header: self.header()?,
@@ -135,11 +139,12 @@ impl Client {
             last_log_id: request.last_log_id.as_ref().map(codec::log_id_to_pb),
             leadership_transfer: request.leadership_transfer,
         };
-        // The engine gives up by itself at its own bound; a grant needs the other's disk, so use all of it.
+        // The engine enforces its own timeout. Granting a vote needs the peer's disk, so use all of that
+        // time.
         let timeout = option.hard_ttl();
         let response = self
             .call(RPCTypes::Vote, timeout, |mut client| async move {
-                match pre {
+                match is_pre_vote {
                     true => client.pre_vote(message).await,
                     false => client.vote(message).await,
                 }
@@ -169,7 +174,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
             entries: request.entries.iter().map(codec::entry_to_pb).collect(),
             leader_commit: request.leader_commit.as_ref().map(codec::log_id_to_pb),
         };
-        // The engine's own bound for entries is that of a heartbeat, less than many entries on a busy disk take.
+        // The engine's timeout for entries equals the heartbeat timeout, which is too short for many entries
+        // on a busy disk.
         let timeout = match self.purpose {
             Purpose::Heartbeat => option.hard_ttl(),
             _ => self.factory.timeout,
@@ -178,16 +184,18 @@ impl RaftNetworkV2<TypeConfig> for Client {
             .call(RPCTypes::AppendEntries, timeout, |mut client| async move { client.append(message).await })
             .await?;
         use pb::append_response::Result as Answer;
-        Ok(match response.result.ok_or(Malformed("no result")).map_err(malformed)? {
-            Answer::Success(_) => AppendEntriesResponse::Success,
-            Answer::Partial(partial) => {
-                AppendEntriesResponse::PartialSuccess(partial.matching.map(codec::log_id_from_pb))
-            }
-            Answer::Conflict(_) => AppendEntriesResponse::Conflict,
-            Answer::HigherVote(vote) => {
-                AppendEntriesResponse::HigherVote(codec::vote_from_pb(Some(vote)).map_err(malformed)?)
-            }
-        })
+        Ok(
+            match response.result.ok_or(Malformed("the append response has no result")).map_err(malformed)? {
+                Answer::Success(_) => AppendEntriesResponse::Success,
+                Answer::Partial(partial) => {
+                    AppendEntriesResponse::PartialSuccess(partial.matching.map(codec::log_id_from_pb))
+                }
+                Answer::Conflict(_) => AppendEntriesResponse::Conflict,
+                Answer::HigherVote(vote) => {
+                    AppendEntriesResponse::HigherVote(codec::vote_from_pb(Some(vote)).map_err(malformed)?)
+                }
+            },
+        )
     }
 
     async fn vote(
@@ -271,7 +279,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
     }
 
-    /// Short, so that a member that comes back does not wait long for its leader.
+    /// Returns short retry delays, so that a restarted member does not wait long for its leader.
     fn backoff(&self) -> Option<Backoff> {
         let steps = [50, 100, 200].into_iter().chain(std::iter::repeat(300));
         Some(Backoff::new(steps.map(Duration::from_millis)))

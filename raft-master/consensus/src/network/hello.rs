@@ -1,4 +1,4 @@
-//! Asking a member who it is.
+//! The request that identifies a peer.
 use std::time::Duration;
 
 use dm_proto::peer as pb;
@@ -7,7 +7,7 @@ use tonic::Status;
 use super::{Channels, Purpose, peer_client};
 use crate::identity::Identity;
 
-/// Asks whoever listens at a peer address which member it is, and what it knows of this one.
+/// Queries the identity of the member at `addr`, and whether its membership contains this member.
 pub async fn hello(
     identity: &Identity,
     channels: &Channels,
@@ -23,6 +23,6 @@ pub async fn hello(
     let mut client = peer_client(channel);
     match tokio::time::timeout(timeout, client.hello(request)).await {
         Ok(response) => Ok(response?.into_inner()),
-        Err(_) => Err(Status::deadline_exceeded("no answer in time")),
+        Err(_) => Err(Status::deadline_exceeded("the request timed out")),
     }
 }

@@ -1,4 +1,4 @@
-//! Calls between members: gRPC on a port of its own.
+//! Requests between members: gRPC on a dedicated port.
 
 mod channels;
 mod client;
@@ -10,9 +10,9 @@ pub use client::NetworkFactory;
 pub use hello::hello;
 pub use server::{PeerService, serve};
 
-/// Bound of one message: a megabyte of entries, one more entry, and what is around them.
+/// Maximum size of a message, in bytes: a megabyte of entries, one more entry, and the framing.
 pub const MAX_MESSAGE: usize = 32 << 20;
-/// Bytes of one chunk of a snapshot.
+/// Size of a snapshot chunk, in bytes.
 pub const SNAPSHOT_CHUNK: usize = 1 << 20;
-/// Bound of a snapshot as a whole.
+/// Maximum size of a snapshot, in bytes.
 pub const MAX_SNAPSHOT: u64 = 1 << 30;

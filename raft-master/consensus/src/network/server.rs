@@ -1,4 +1,4 @@
-//! Calls from other members.
+//! Handles requests from other members.
 use std::{
     io,
     pin::pin,
@@ -42,7 +42,7 @@ use crate::{
     types::{Snapshot, SnapshotData, TypeConfig},
 };
 
-/// A snapshot's next chunk has to come within this time.
+/// Timeout for receiving the next chunk of a snapshot.
 const CHUNK_WAIT: Duration = Duration::from_secs(10);
 
 /// The peer service of one member.
@@ -51,17 +51,17 @@ pub struct PeerService<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
-    /// Deadline of a call to another member.
+    /// Timeout of a request to another member.
     pub timeout: Duration,
-    /// Deadline of a join.
+    /// Timeout of a join request.
     pub admission: Duration,
-    /// Newest version of the commands that the machine applies.
+    /// The newest command version that the state machine supports.
     pub version: u64,
     /// Whether an operator has told this member not to stand for election.
     pub evicted: Arc<AtomicBool>,
 }
 
-/// Serves until `stop`; then finishes running calls within a bound.
+/// Serves peer requests until `stop`, then gives running requests one second to finish.
 pub async fn serve<M: Machine, I>(
     incoming: impl Stream<Item = io::Result<I>>,
     service: PeerService<M>,
@@ -91,7 +91,7 @@ where
         result = &mut server => return result,
         () = stop.cancelled() => {}
     }
-    // Idle connections close at once. A call that does not end is aborted.
+    // Idle connections close immediately. A request that does not finish in time is aborted.
     match tokio::time::timeout(Duration::from_secs(1), server).await {
         Ok(result) => result,
         Err(_) => Ok(()),
@@ -123,7 +123,7 @@ fn vote_response(response: VoteResponse<TypeConfig>) -> Response<pb::VoteRespons
 }
 
 impl<M: Machine> PeerService<M> {
-    /// Whether this member leads and a majority has confirmed it recently.
+    /// Returns whether this member is the leader and a majority has acknowledged it recently.
     fn leads(&self) -> bool {
         let Ok(leader) = self.raft.as_leader() else { return false };
         let alone = self.raft.voter_ids().all(|id| id == self.identity.node_id);
@@ -156,9 +156,9 @@ impl<M: Machine> Peer for PeerService<M> {
         let admission = admission::admit_member(&self.raft, &self.identity, channels, timeout, request);
         match tokio::time::timeout(self.admission, admission).await {
             Ok(response) => response.map(Response::new),
-            Err(_) => {
-                Err(Status::deadline_exceeded("the new member did not catch up in time; it may ask again"))
-            }
+            Err(_) => Err(Status::deadline_exceeded(
+                "timed out waiting for the new member to catch up; the join can be retried",
+            )),
         }
     }
 
@@ -208,20 +208,22 @@ impl<M: Machine> Peer for PeerService<M> {
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
         let mut chunks = request.into_inner();
-        let late = |_| Status::deadline_exceeded("the next chunk of the snapshot did not come");
-        let first = tokio::time::timeout(CHUNK_WAIT, chunks.next()).await.map_err(late)?;
-        let first = first.ok_or_else(|| Status::invalid_argument("an empty snapshot stream"))??;
+        let timed_out =
+            |_| Status::deadline_exceeded("timed out waiting for the next chunk of the Raft snapshot");
+        let first = tokio::time::timeout(CHUNK_WAIT, chunks.next()).await.map_err(timed_out)?;
+        let first = first.ok_or_else(|| Status::invalid_argument("the Raft snapshot stream is empty"))??;
         self.identity.admit(first.header).await?;
         let vote = codec::vote_from_pb(first.vote).map_err(malformed)?;
-        let header = first.meta.ok_or_else(|| Status::invalid_argument("a snapshot without meta data"))?;
+        let header =
+            first.meta.ok_or_else(|| Status::invalid_argument("the Raft snapshot has no metadata"))?;
         if header.data_bytes > MAX_SNAPSHOT {
-            return Err(Status::resource_exhausted("a snapshot of more than 1 GiB"));
+            return Err(Status::resource_exhausted("the Raft snapshot exceeds the limit of 1 GiB"));
         }
         let mut data = first.data;
-        while let Some(chunk) = tokio::time::timeout(CHUNK_WAIT, chunks.next()).await.map_err(late)? {
+        while let Some(chunk) = tokio::time::timeout(CHUNK_WAIT, chunks.next()).await.map_err(timed_out)? {
             data.extend_from_slice(&chunk?.data);
             if data.len() as u64 > header.data_bytes {
-                return Err(Status::invalid_argument("a snapshot longer than it says"));
+                return Err(Status::invalid_argument("the Raft snapshot is longer than its declared size"));
             }
         }
         snapshot::check_data(&header, &data).map_err(Status::data_loss)?;

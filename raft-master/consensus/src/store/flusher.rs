@@ -1,4 +1,4 @@
-//! Group commit: one thread makes everything that has been written durable, then calls those who wait, in order.
+//! Group commit: one thread syncs everything written so far, then notifies the waiters in order.
 use std::{
     fs::File,
     io,
@@ -19,25 +19,25 @@ use crate::{
     types::{LogId, TypeConfig},
 };
 
-/// Jobs that may wait for the disk. The engine bounds their bytes.
+/// Maximum number of jobs waiting for the disk. The engine limits their size.
 const QUEUE: usize = 16 * 1024;
-/// Jobs made durable by one flush.
+/// Maximum number of queued jobs that join one flush.
 const GROUP: usize = 1024;
 
-/// What waits until everything that was written before is durable.
+/// A request that completes once all earlier writes are durable.
 pub enum Job {
     /// Entries up to `tail` were written.
     Append { callback: IOFlushed<TypeConfig>, tail: LogId },
-    /// Something else was written.
+    /// Something other than entries was written.
     Sync(oneshot::Sender<io::Result<()>>),
-    /// End the thread, after the jobs before it.
+    /// Stops the thread after the preceding jobs.
     Stop,
 }
 
-/// What the thread works with.
+/// The files and handles that the flush thread uses.
 pub struct Durable {
     pub db: sled::Db,
-    /// sled's file, opened once more: sled's own flush does not reach the disk on Linux.
+    /// A second handle to sled's file, because sled's own flush does not reach the disk on Linux.
     pub file: File,
     pub sentinel: Arc<Mutex<Sentinel>>,
     pub timer: WriteTimer,
@@ -55,11 +55,12 @@ impl Durable {
         self.file.sync_data()
     }
 
-    /// The sentinel, for as long as the guard lives.
+    /// Locks the sentinel file.
     pub fn sentinel(&self) -> MutexGuard<'_, Sentinel> {
         self.sentinel.lock()
     }
 
+    /// Syncs the log, then records `tail` in the sentinel file as its durable end.
     fn commit(&self, tail: Option<LogId>) -> io::Result<()> {
         if tail.is_some() {
             hold(Failpoint::BeforeFlush);
@@ -74,6 +75,7 @@ impl Durable {
         })
     }
 
+    /// Processes jobs in groups, with one sync per group, until it is stopped.
     fn run(self, jobs: &mpsc::Receiver<Job>) {
         // After a failed sync the kernel may have dropped the written pages: nothing is synced any more.
         let mut failed: Option<(io::ErrorKind, String)> = None;
@@ -86,7 +88,8 @@ impl Durable {
                     _ => None,
                 });
                 if let Err(error) = self.commit(tail) {
-                    self.fatal_flag.raise(FatalError::Storage(format!("making the log durable: {error}")));
+                    self.fatal_flag
+                        .raise(FatalError::Storage(format!("cannot sync the Raft log to disk: {error}")));
                     failed = Some((error.kind(), error.to_string()));
                 }
             }
@@ -110,7 +113,7 @@ impl Durable {
     }
 }
 
-/// The running thread.
+/// A handle to the flush thread.
 #[derive(Debug)]
 pub struct Flusher {
     jobs: mpsc::SyncSender<Job>,
@@ -127,26 +130,26 @@ impl Flusher {
 
     /// Queues a job; never blocks.
     pub fn submit(&self, job: Job) -> io::Result<()> {
-        self.jobs
-            .try_send(job)
-            .map_err(|_| io::Error::other("the log's flush thread has ended or is too far behind"))
+        self.jobs.try_send(job).map_err(|_| {
+            io::Error::other("the flush thread of the Raft log has stopped, or its queue is full")
+        })
     }
 
     /// Waits until everything written so far is durable.
     pub async fn sync(&self) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         self.submit(Job::Sync(done))?;
-        wait.await.map_err(|_| io::Error::other("the log's flush thread has ended"))?
+        wait.await.map_err(|_| io::Error::other("the flush thread of the Raft log has stopped"))?
     }
 
-    /// Ends the thread after the jobs in its queue. Blocks for as long as the disk does.
+    /// Stops the thread after the queued jobs. Blocks for as long as the disk does.
     pub fn stop(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
-            // It waits while the queue is full. An error means that the thread has ended.
+            // Sending blocks while the queue is full. An error means that the thread has already exited.
             self.jobs.send(Job::Stop).ok();
             if thread.join().is_err() {
-                tracing::error!("the log's flush thread had panicked");
+                tracing::error!("the flush thread of the Raft log panicked");
             }
         }
     }

@@ -14,10 +14,10 @@ use crate::{
     types::Entry,
 };
 
-/// Bytes of one part; with its envelope it stays under 4 KiB.
+/// Size of one part of an entry. With its envelope, a part stays under 4 KiB.
 const PART: usize = 4000;
 
-/// `(index, part)` as a key: order of keys is order of the log.
+/// Encodes `(index, part)` as a key. Keys sort in log order.
 pub fn key(index: u64, part: u16) -> [u8; 10] {
     let mut key = [0; 10];
     key[..8].copy_from_slice(&index.to_be_bytes());
@@ -25,13 +25,13 @@ pub fn key(index: u64, part: u16) -> [u8; 10] {
     key
 }
 
-/// Index and part of a key.
+/// Decodes a key into the entry's index and the part number.
 pub fn split(key: &[u8]) -> Option<(u64, u16)> {
     let (index, part) = key.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*index), u16::from_be_bytes(part.try_into().ok()?)))
 }
 
-/// Adds an entry to a batch. The first part starts with the length of the whole.
+/// Adds an entry to a batch, split into parts. The first part starts with the total length.
 pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     let message = codec::entry_to_pb(entry);
     let mut body = Vec::with_capacity(4 + message.encoded_len());
@@ -39,7 +39,8 @@ pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     body.extend_from_slice(&length.to_be_bytes());
     message.encode(&mut body).map_err(io::Error::other)?;
     for (part, bytes) in body.chunks(PART).enumerate() {
-        let part = u16::try_from(part).map_err(|_| io::Error::other("entry of more than 250 MB"))?;
+        let part = u16::try_from(part)
+            .map_err(|_| io::Error::other("a Raft log entry exceeds the limit of 250 MB"))?;
         let key = key(entry.log_id.index, part);
         batch.insert(&key, envelope::seal(&key, bytes));
     }
@@ -49,26 +50,26 @@ pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
 /// Why the log in the store can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDamage {
-    /// A key of another length.
-    #[error("a key that is not the index and part of a log entry")]
+    /// A key has the wrong length.
+    #[error("a key does not identify a log entry")]
     Key,
     /// A value that is damaged.
     #[error("log entry {index}: {damage}")]
     Value {
-        /// Of the entry.
+        /// The index of the entry.
         index: u64,
-        /// What is wrong with it.
+        /// What is wrong with the value.
         damage: Damage,
     },
     /// An entry whose parts don't fit together.
     #[error("log entry {index}: {what}")]
     Entry {
-        /// Of the entry.
+        /// The index of the entry.
         index: u64,
-        /// What is wrong with it.
+        /// What is wrong with the entry.
         what: String,
     },
-    /// No damage: an intact entry of a later version.
+    /// The entry is intact, but a later version wrote it.
     #[error(transparent)]
     Later(#[from] Later),
 }
@@ -82,7 +83,7 @@ impl From<LogDamage> for io::Error {
     }
 }
 
-/// Puts entries together from consecutive parts.
+/// Reassembles log entries from their consecutive parts.
 #[derive(Default)]
 pub struct Assembler {
     index: u64,
@@ -104,7 +105,8 @@ impl Assembler {
         })?;
         if part == 0 {
             self.finish()?;
-            let (length, bytes) = bytes.split_first_chunk::<4>().ok_or_else(|| wrong("no length"))?;
+            let (length, bytes) =
+                bytes.split_first_chunk::<4>().ok_or_else(|| wrong("its length is missing"))?;
             self.length = u32::from_be_bytes(*length) as usize;
             self.index = index;
             self.body.extend_from_slice(bytes);
@@ -118,7 +120,7 @@ impl Assembler {
             return Ok(None);
         }
         if self.body.len() > self.length {
-            return Err(wrong("longer than it says"));
+            return Err(wrong("it is longer than its declared length"));
         }
         let message = pb::Entry::decode(self.body.as_slice()).map_err(|error| wrong(&error.to_string()))?;
         if message.payload.is_none() {
@@ -128,13 +130,13 @@ impl Assembler {
         }
         let entry = codec::entry_from_pb(message).map_err(|error| wrong(&error.to_string()))?;
         if entry.log_id.index != index {
-            return Err(wrong("stored under another index"));
+            return Err(wrong("it is stored under the wrong index"));
         }
         *self = Self::default();
         Ok(Some(entry))
     }
 
-    /// Checks that nothing is left over.
+    /// Fails if an entry is only partly assembled.
     pub fn finish(&self) -> Result<(), LogDamage> {
         match self.next_part {
             0 => Ok(()),
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_every_size_come_back_and_gaps_are_found() {
+    fn entries_of_every_size_round_trip_and_gaps_are_detected() {
         let db = sled::Config::new().temporary(true).open().unwrap();
         let tree = db.open_tree("log").unwrap();
         let sizes = [0, 1, 3980, 4000, 4001, 8000, 200 * 1024];

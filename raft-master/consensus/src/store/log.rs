@@ -1,4 +1,4 @@
-//! openraft's log storage over the store.
+//! Implements openraft's log storage on sled.
 use std::{
     fmt::Debug,
     io,
@@ -30,12 +30,12 @@ use crate::{
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// Bytes of commands in one message to a follower.
+/// Approximate limit on the bytes of entries in one message to a follower.
 const READ_BUDGET: usize = 1 << 20;
-/// A batch of removals ends with the first whole entry after so many keys.
+/// A removal batch ends at the first entry boundary after this many keys.
 const REMOVE_BATCH: usize = 512;
 
-/// The log store; clones read and write the same one.
+/// The Raft log on disk. Clones share the same store.
 #[derive(Debug, Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
@@ -54,7 +54,7 @@ impl LogStore {
     /// Opens and checks the store of a data directory.
     pub fn open(dir: &DataDir, fatal_flag: FatalFlag) -> Result<Self, StartError> {
         let (trees, mut sentinel, file, found) = open::open(dir)?;
-        let io = |error| StartError::io("making the log durable", error);
+        let io = |error| StartError::io("cannot sync the Raft log to disk", error);
         if let Some(cluster_id) = &dir.member().cluster_id
             && sentinel.cluster_id().is_none()
         {
@@ -86,14 +86,14 @@ impl LogStore {
         let (last, purged) = store.ends();
         store
             .remove_before(after(purged))
-            .map_err(|error| StartError::io("removing purged entries", error))?;
+            .map_err(|error| StartError::io("cannot remove purged entries from the Raft log", error))?;
         store
             .remove_from(after(last))
-            .map_err(|error| StartError::io("removing truncated entries", error))?;
+            .map_err(|error| StartError::io("cannot remove truncated entries from the Raft log", error))?;
         Ok(store)
     }
 
-    /// The timers of the writes of engine and flusher, for the watchdog.
+    /// Returns the write timers of the engine and the flush thread, for the watchdog.
     pub fn write_timers(&self) -> Vec<WriteTimer> {
         self.shared.write_timers.to_vec()
     }
@@ -103,13 +103,13 @@ impl LogStore {
         self.sentinel().save_cluster(cluster_id)
     }
 
-    /// The last entry and the last purged one.
+    /// Returns the ids of the last entry and of the last purged entry.
     pub fn ends(&self) -> (Option<LogId>, Option<LogId>) {
         let state = self.state();
         (state.last, state.purged)
     }
 
-    /// Ends the flusher; later writes fail.
+    /// Stops the flush thread. Later writes fail.
     pub fn close(&self) {
         self.shared.flusher.stop();
     }
@@ -122,6 +122,7 @@ impl LogStore {
         self.shared.sentinel.lock()
     }
 
+    /// Runs `write` under the watchdog's timer.
     fn timed<R>(&self, write: impl FnOnce() -> io::Result<R>) -> io::Result<R> {
         self.shared.write_timers[1].time(write)
     }
@@ -131,7 +132,7 @@ impl LogStore {
         self.timed(|| self.shared.trees.meta.insert(key, value).map_err(io::Error::other).map(drop))
     }
 
-    /// Removes the entries before index `end`, the first one first.
+    /// Removes the entries before index `end`, oldest first.
     fn remove_before(&self, end: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
         while let Some(batch) = removal(tree.range(..keys::key(end, 0)).keys())? {
@@ -141,7 +142,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Removes the entries from index `start` on, the last one first: a crash leaves no gap.
+    /// Removes the entries from index `start` on, newest first, so that a crash leaves no gap.
     fn remove_from(&self, start: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
         while let Some(batch) = removal(tree.range(keys::key(start, 0)..).keys().rev())? {
@@ -151,6 +152,7 @@ impl LogStore {
         Ok(())
     }
 
+    /// Reads the entries in `start..end`, stopping after the entry that reaches `budget` bytes.
     fn read(&self, start: u64, end: Option<u64>, budget: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         if end.is_some_and(|end| start >= end) {
@@ -175,8 +177,8 @@ impl LogStore {
     }
 }
 
-/// A batch that removes the first of these keys; `None` when there are none. A batch is atomic and has whole entries, so a crash never
-/// leaves a part of one.
+/// Returns a batch that removes the leading keys of `found`, or `None` if there are none. A batch is atomic
+/// and covers complete entries, so a crash never leaves a partial entry.
 fn removal(found: impl Iterator<Item = sled::Result<sled::IVec>>) -> io::Result<Option<sled::Batch>> {
     let mut batch = None;
     let mut entry = None;
@@ -242,7 +244,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Not flushed: the next flush makes it durable, and a restarted member learns a later value from the leader.
+    /// Stores the commit index without a flush. The next flush makes it durable, and a restarted member
+    /// learns a newer value from the leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         match committed {
             Some(committed) => {
@@ -300,7 +303,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Not flushed: entries that come back after a crash are left over, and removed at the next start.
+    /// Removes the entries up to `log_id` without a flush. Entries that reappear after a crash are removed at
+    /// the next start.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         hold(Failpoint::BeforePurge);
         self.put(PURGED, &codec::log_id_to_pb(&log_id))?;

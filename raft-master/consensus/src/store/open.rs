@@ -1,4 +1,4 @@
-//! Opening the log store of a data directory, and deciding whether what it holds can be trusted.
+//! Opens the log store of a data directory and verifies its contents.
 use std::{fs::File, io, path::Path};
 
 use super::{
@@ -11,14 +11,16 @@ use crate::{
     later::Later,
 };
 
+/// Returns the start-up error for a corrupt log, with the workaround.
 fn damaged(path: &Path, what: &str) -> StartError {
     StartError::Refused(format!("the log in {} is damaged: {what}. {REMEDY}", path.display()))
 }
 
-/// The refusal for a log that can't be read.
+/// Returns the start-up error for a log that cannot be read, because it is corrupt or a later version wrote
+/// it.
 fn unreadable(path: &Path, error: io::Error) -> StartError {
     match Later::caused(&error) {
-        true => StartError::io(format!("reading {}", path.display()), error),
+        true => StartError::io(format!("cannot read {}", path.display()), error),
         false => damaged(path, &error.to_string()),
     }
 }
@@ -29,7 +31,7 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
     let refused = |what: String| StartError::Refused(format!("{what} in {}. {REMEDY}", dir.path().display()));
     let sentinel = Sentinel::open(&dir.path().join("sentinel")).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => refused(error.to_string()),
-        _ => StartError::io(format!("reading the sentinel file of {}", dir.path().display()), error),
+        _ => StartError::io(format!("cannot read the sentinel file of {}", dir.path().display()), error),
     })?;
     let member = dir.member();
     if sentinel.node_id() != member.node_id {
@@ -46,8 +48,8 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
         Ok(found)
     });
     let mut found = scanned.and_then(|found| found).map_err(|error| unreadable(&path, error))?;
-    let file =
-        File::open(path.join("db")).map_err(|error| StartError::io("opening the log's file", error))?;
+    let file = File::open(path.join("db"))
+        .map_err(|error| StartError::io("cannot open the file of the Raft log", error))?;
 
     if let Some(tail) = sentinel.tail() {
         let lost =
@@ -57,10 +59,10 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
             last => return Err(lost(format!("the log ends at {:?}", last.map(|last| last.index)))),
         }
         if found.purged.is_none_or(|purged| purged.index < tail.index) {
-            let there = catch_panic("reading the log", || trees.id_at(tail.index));
-            match there.and_then(|id| id).map_err(|error| unreadable(&path, error))? {
+            let stored = catch_panic("reading the log", || trees.id_at(tail.index));
+            match stored.and_then(|id| id).map_err(|error| unreadable(&path, error))? {
                 Some(id) if id == tail => {}
-                _ => return Err(lost("another entry is in its place".into())),
+                _ => return Err(lost("a different entry is stored at its index".into())),
             }
         }
     }
@@ -68,7 +70,9 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
         (Some(a), Some(b)) => match a.partial_cmp(&b) {
             Some(std::cmp::Ordering::Less) => Some(b),
             Some(_) => Some(a),
-            None => return Err(refused(format!("there are two votes of one term, {a} and {b},"))),
+            None => {
+                return Err(refused(format!("there are two conflicting votes for one term, {a} and {b},")));
+            }
         },
         (a, b) => a.or(b),
     };

@@ -1,9 +1,9 @@
-//! A small file beside the log store that knows the newest vote and the durable tail of the log.
+//! A small file next to the log store that records the newest vote and the durable tail of the log.
 //!
-//! sled may drop the damaged end of the log without an error. This file is how a member notices that. Four slots of
+//! sled may silently drop a damaged end of the log; this file lets a member detect that. It has four slots of
 //! 4 KiB: vote A/B and tail A/B. A vote is durable before it counts. The tail is written after the log is
-//! durable, so it never runs ahead of it; it is synced once a second and before it is lowered. Between two
-//! syncs only one slot of a pair is written, so at most one can be torn.
+//! durable, so it is never ahead of the log. It is synced once a second and when it is lowered. Between two
+//! syncs only one slot of a pair is written, so at most one slot can be torn.
 use std::{
     fs::{File, OpenOptions},
     io,
@@ -19,7 +19,7 @@ use crate::{
     types::{LogId, Vote, log_id},
 };
 
-/// Of each record; one that names none has format 1.
+/// The format of each record. A record without a `format` field has format 1.
 const FORMAT: u32 = 1;
 const SLOT: usize = 4096;
 const TAIL_SYNC: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ struct TailRecord {
     tail: Option<(u64, u64)>,
 }
 
-/// A record as it is written.
+/// A record with its format version, as stored.
 #[derive(Serialize)]
 struct Versioned<'a, T> {
     format: u32,
@@ -49,7 +49,7 @@ struct Versioned<'a, T> {
     record: &'a T,
 }
 
-/// The open file.
+/// An open sentinel file.
 #[derive(Debug)]
 pub struct Sentinel {
     file: File,
@@ -62,7 +62,7 @@ pub struct Sentinel {
 }
 
 impl Sentinel {
-    /// Makes the file of a new data directory.
+    /// Creates the sentinel file of a new data directory.
     pub fn create(path: &Path, node_id: u64) -> io::Result<()> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
         file.set_len(4 * SLOT as u64)?;
@@ -78,7 +78,7 @@ impl Sentinel {
         Self::of(OpenOptions::new().read(true).write(true).open(path)?)
     }
 
-    /// The same, for reading only.
+    /// Opens the file like [`Self::open`], but read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         Self::of(File::open(path)?)
     }
@@ -92,17 +92,17 @@ impl Sentinel {
         Ok(Self { file, vote, tail, vote_slot, tail_slot, tail_synced: Instant::now() })
     }
 
-    /// The node this file was made for.
+    /// Returns the id of the node that owns this file.
     pub fn node_id(&self) -> u64 {
         self.vote.node_id
     }
 
-    /// The cluster it belongs to, once it does.
+    /// Returns the cluster id, once it is recorded.
     pub fn cluster_id(&self) -> Option<&str> {
         self.vote.cluster_id.as_deref()
     }
 
-    /// The newest vote it knows.
+    /// Returns the newest recorded vote.
     pub fn vote(&self) -> Option<Vote> {
         self.vote.vote.map(|(term, node, committed)| match committed {
             true => Vote::new_committed(term, node),
@@ -110,18 +110,18 @@ impl Sentinel {
         })
     }
 
-    /// The last log entry known to be durable.
+    /// Returns the last log entry that is known to be durable.
     pub fn tail(&self) -> Option<LogId> {
         self.tail.tail.map(|(term, index)| log_id(term, index))
     }
 
-    /// Makes a vote durable.
+    /// Durably records a vote.
     pub fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.vote.vote = Some((vote.leader_id.term, vote.leader_id.voted_for, vote.committed));
         self.write_vote()
     }
 
-    /// Makes the cluster durable.
+    /// Durably records the cluster id.
     pub fn save_cluster(&mut self, cluster_id: &str) -> io::Result<()> {
         self.vote.cluster_id = Some(cluster_id.to_owned());
         self.write_vote()
@@ -135,7 +135,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Notes that the log is durable up to `tail`.
+    /// Records that the log is durable up to `tail`. The record itself is synced at most once a second.
     pub fn raise_tail(&mut self, tail: LogId) -> io::Result<()> {
         self.write_tail(Some(tail))?;
         if self.tail_synced.elapsed() >= TAIL_SYNC {
@@ -144,7 +144,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Makes durable that the log, as it was found at a start, counts as durable up to `tail`.
+    /// Durably raises the tail to `tail`, the last entry found in the log at start-up.
     pub fn found_tail(&mut self, tail: LogId) -> io::Result<()> {
         if self.tail() < Some(tail) {
             self.write_tail(Some(tail))?;
@@ -153,7 +153,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Makes durable that entries behind `tail` no longer count, before they are removed.
+    /// Durably lowers the tail to `tail`. Call it before removing the entries after `tail`.
     pub fn lower_tail(&mut self, tail: Option<LogId>) -> io::Result<()> {
         if self.tail() > tail {
             self.write_tail(tail)?;
@@ -190,6 +190,7 @@ fn write_slot<T: Serialize>(file: &File, slot: usize, record: &T) -> io::Result<
     file.write_all_at(&bytes, (slot * SLOT) as u64)
 }
 
+/// Reads the record in a slot. Returns `None` if the slot is empty or torn.
 fn read_slot<T: DeserializeOwned>(file: &File, slot: usize) -> io::Result<Option<T>> {
     let mut bytes = vec![0; SLOT];
     match file.read_exact_at(&mut bytes, (slot * SLOT) as u64) {
@@ -205,10 +206,10 @@ fn read_slot<T: DeserializeOwned>(file: &File, slot: usize) -> io::Result<Option
     Ok(serde_json::from_slice(body).ok())
 }
 
-/// The newest valid record of a pair of slots, and which slot to write next.
+/// Returns the newest valid record in a pair of slots, and the slot to write next.
 fn newest<T: DeserializeOwned>(file: &File, base: usize, seq: impl Fn(&T) -> u64) -> io::Result<(T, usize)> {
     match (read_slot::<T>(file, base)?, read_slot::<T>(file, base + 1)?) {
-        (None, None) => Err(damaged("no slot of a pair is valid")),
+        (None, None) => Err(damaged("both copies of a record are invalid")),
         (Some(a), None) => Ok((a, 1)),
         (None, Some(b)) => Ok((b, 0)),
         (Some(a), Some(b)) if seq(&a) >= seq(&b) => Ok((a, 1)),
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!(again.vote(), Some(Vote::new_committed(2, 9)));
         assert_eq!(again.cluster_id(), Some("c"));
         assert_eq!(again.tail(), Some(log_id(1, 5)));
-        // The newest vote slot torn: the older one counts (the log store has the vote too).
+        // If the newest vote slot is torn, the older slot counts. The log store also has the vote.
         let newest_slot = again.vote_slot ^ 1;
         again.file.write_all_at(b"garbage", (newest_slot * SLOT) as u64).unwrap();
         assert_eq!(Sentinel::open(&path).unwrap().vote(), Some(Vote::new_committed(2, 9)));

@@ -1,4 +1,4 @@
-//! The log store's trees in sled: opening them, and reading them whole.
+//! Opens and scans the sled trees of the log store.
 use std::{
     fs::{self, File},
     io,
@@ -32,7 +32,7 @@ pub struct Trees {
     pub meta: sled::Tree,
 }
 
-/// What the store holds, checked.
+/// The vote and the bounds of the log, as verified by a scan.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Found {
     pub vote: Option<Vote>,
@@ -53,7 +53,7 @@ impl Trees {
         Ok(Self { log: db.open_tree("log")?, meta: db.open_tree("meta")?, db })
     }
 
-    /// The message under `key` in the metadata.
+    /// Reads the message stored under `key` in the metadata tree.
     pub fn meta<T: Message + Default>(&self, key: &[u8]) -> io::Result<Option<T>> {
         let Some(value) = self.meta.get(key).map_err(io::Error::other)? else { return Ok(None) };
         let name = String::from_utf8_lossy(key);
@@ -66,8 +66,8 @@ impl Trees {
         T::decode(body).map(Some).map_err(|error| bad(&error))
     }
 
-    /// Reads the metadata and every entry that is not purged. `tail` is the sentinel's. Keys outside of what is found are left over
-    /// from a purge or a truncation that was cut off.
+    /// Reads and verifies the metadata and every unpurged entry. `tail` is the tail in the sentinel file.
+    /// Keys outside the returned bounds are left over from an interrupted purge or truncation.
     pub fn scan(&self, tail: Option<LogId>) -> io::Result<Found> {
         let vote = self.meta::<pb::Vote>(VOTE)?;
         let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(invalid)?;
@@ -77,15 +77,16 @@ impl Trees {
         let gap = self.walk(after(purged), |Entry { log_id: id, .. }| {
             match last.replace(id).is_some_and(|before| id.leader_id < before.leader_id) {
                 true => {
-                    Err(invalid(format!("the term of log entry {} is lower than that before it", id.index)))
+                    Err(invalid(format!("log entry {} has a lower term than the previous entry", id.index)))
                 }
                 false => Ok(true),
             }
         })?;
         let last = last.max(purged);
         if let Some(gap) = gap {
-            // Earlier versions truncated from the front, after they had lowered the sentinel's tail. If that was cut off, the gap
-            // begins right behind the tail, nothing in or behind it is committed, and the rest of the log is intact.
+            // Earlier versions lowered the sentinel's tail and then truncated from the front. If that was
+            // interrupted, the gap starts right after the tail, nothing in or after the gap is committed, and
+            // the rest of the log is intact.
             let truncated =
                 last == tail && after(committed) <= gap.start && self.walk(gap.end, |_| Ok(true))?.is_none();
             if !truncated {
@@ -101,12 +102,12 @@ impl Trees {
         self.log.range(..keys::key(after(purged), 0)).try_for_each(|pair| pair.map(drop).map_err(invalid))
     }
 
-    /// Calls `take` with the consecutive entries from index `next` on, until it returns false. If they end at a gap, gives the indexes
-    /// that are missing, or whose first part is.
+    /// Calls `visit` with consecutive entries from index `next` until it returns false. If the entries end at
+    /// a gap, returns the indexes that are missing or lack their first part.
     fn walk(
         &self,
         mut next: u64,
-        mut take: impl FnMut(Entry) -> io::Result<bool>,
+        mut visit: impl FnMut(Entry) -> io::Result<bool>,
     ) -> io::Result<Option<Range<u64>>> {
         let mut assembler = Assembler::default();
         for pair in self.log.range(keys::key(next, 0)..) {
@@ -119,7 +120,7 @@ impl Trees {
             }
             if let Some(entry) = assembler.push(&key, &value)? {
                 next += 1;
-                if !take(entry)? {
+                if !visit(entry)? {
                     return Ok(None);
                 }
             }
@@ -128,6 +129,7 @@ impl Trees {
         Ok(None)
     }
 
+    /// Returns the log id of the entry at `index`, if it exists.
     pub fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
         let mut id = None;
         self.walk(index, |entry| {
@@ -138,7 +140,7 @@ impl Trees {
     }
 }
 
-/// Index of the entry that follows `id`.
+/// Returns the index of the entry after `id`, or 0 for `None`.
 pub fn after(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
@@ -151,7 +153,7 @@ fn missing(gap: &Range<u64>) -> io::Error {
     invalid(format!("log entries {} to {} are missing", gap.start, gap.end - 1))
 }
 
-/// Makes an empty store.
+/// Creates an empty log store and syncs it to disk.
 pub fn create(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     let trees = Trees::open(path).map_err(io::Error::other)?;
@@ -166,7 +168,8 @@ pub fn create(path: &Path) -> io::Result<()> {
     disk::sync_dir(path)
 }
 
-/// sled panics on some kinds of damage. That counts as an error: the store can't be used.
+/// Runs `f` and converts a panic into an `InvalidData` error, because sled panics on some kinds of
+/// corruption.
 pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(f)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -175,24 +178,29 @@ pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
     })
 }
 
-/// Opens the files. The inner error says why what is in them can't be read.
+/// Opens sled's files. The outer error is an I/O or locking failure; the inner error means that the contents
+/// are unreadable.
 pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
     let started = Instant::now();
-    // Unfinished snapshots of sled's index: after a kill sled would take one for a finished one.
-    let entries = fs::read_dir(path).map_err(|error| StartError::io("reading the log folder", error))?;
+    // Remove unfinished snapshots of sled's index: after a kill, sled would mistake them for complete ones.
+    let entries = fs::read_dir(path)
+        .map_err(|error| StartError::io("cannot read the directory of the Raft log", error))?;
     for entry in entries.flatten() {
         let name = entry.file_name();
         if name.to_string_lossy().ends_with(".generating") {
-            fs::remove_file(entry.path()).map_err(|error| StartError::io("removing a left-over", error))?;
+            fs::remove_file(entry.path())
+                .map_err(|error| StartError::io("cannot remove a temporary file of the Raft log", error))?;
         }
     }
     loop {
         let error = match catch_panic("opening the log store", || Trees::open(path)) {
             Ok(Ok(trees)) => return Ok(Ok(trees)),
             Ok(Err(sled::Error::Io(error))) => error,
-            // This version of sled is the first one that was used.
+            // No release used an older sled, so a different version must be a later one.
             Ok(Err(sled::Error::Unsupported(text))) if text.contains("pagecache version") => {
-                return Ok(Err(Later("the log's files are of another version of sled".into()).into()));
+                return Ok(Err(
+                    Later("the Raft log has the file format of another version of sled".into()).into()
+                ));
             }
             Ok(Err(error)) => return Ok(Err(invalid(error))),
             Err(panic) => return Ok(Err(panic)),
@@ -205,21 +213,22 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
             // This process has the lock of the data directory, so sled's lock is left from an instance that is being closed.
             std::thread::sleep(Duration::from_millis(20));
         } else if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::StorageFull {
-            return Err(StartError::io("opening the log store", error));
+            return Err(StartError::io("cannot open the Raft log", error));
         } else {
             return Ok(Err(invalid(text)));
         }
     }
 }
 
-/// Calls `take` with the entries after `last`, in order, until it returns false. `tail` is the sentinel's. The error says what is
-/// damaged, missing or of a later version; `take` may have got the entries before that.
+/// Calls `visit` with the entries after `last`, in order, until it returns false. `tail` is the tail in the
+/// sentinel file. An error describes what is damaged, missing or from a later version; `visit` may already
+/// have received the preceding entries.
 pub fn entries_after(
     path: &Path,
     (last, tail): (Option<LogId>, Option<LogId>),
-    mut take: impl FnMut(Entry) -> bool,
+    mut visit: impl FnMut(Entry) -> bool,
 ) -> io::Result<()> {
-    let unopened = |error: &dyn std::fmt::Display| invalid(format!("the log can't be opened: {error}"));
+    let unopened = |error: &dyn std::fmt::Display| invalid(format!("cannot open the Raft log: {error}"));
     let trees = open_trees(path).map_err(|error| unopened(&error))?;
     let trees = trees.map_err(|error| if Later::caused(&error) { error } else { unopened(&error) })?;
     let end = match catch_panic("reading the log", || trees.scan(tail)).and_then(|found| found) {
@@ -228,7 +237,7 @@ pub fn entries_after(
         // The damage may be in entries that are not needed.
         Err(_) => u64::MAX,
     };
-    let walk = || trees.walk(after(last), |entry| Ok(entry.log_id.index < end && take(entry)));
+    let walk = || trees.walk(after(last), |entry| Ok(entry.log_id.index < end && visit(entry)));
     match catch_panic("reading the log", walk)?? {
         Some(gap) if gap.start < end => Err(missing(&gap)),
         _ => Ok(()),

@@ -1,4 +1,5 @@
-//! Measures writes to the log. A member whose disk hangs must end, so that another one can lead.
+//! Times writes to the log. A member whose disk hangs must exit, so that another member can become the
+//! leader.
 use std::{
     io,
     sync::{
@@ -12,11 +13,11 @@ use std::{
 
 use crate::{FatalError, fatal::FatalFlag};
 
-/// Measures the write that is going on, if there is one. Clones share it.
+/// Times the write in progress, if any. Clones share the timer.
 #[derive(Debug, Clone)]
 pub struct WriteTimer {
     base: Instant,
-    /// Milliseconds after `base`, plus one; zero while nothing is being written.
+    /// Start of the write in milliseconds after `base`, plus one. Zero while nothing is being written.
     since: Arc<AtomicU64>,
 }
 
@@ -27,7 +28,7 @@ impl Default for WriteTimer {
 }
 
 impl WriteTimer {
-    /// Runs `write` and measures it meanwhile.
+    /// Runs `write` with the timer running.
     pub fn time<R>(&self, write: impl FnOnce() -> R) -> R {
         let now = u64::try_from(self.base.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.since.store(now + 1, Ordering::Release);
@@ -36,7 +37,7 @@ impl WriteTimer {
         result
     }
 
-    /// For how long the current write has been going on.
+    /// Returns how long the current write has been running, or zero if there is none.
     pub fn pending(&self) -> Duration {
         match self.since.load(Ordering::Acquire) {
             0 => Duration::ZERO,
@@ -45,11 +46,11 @@ impl WriteTimer {
     }
 }
 
-/// Time that a process has to end by itself after a fatal error.
+/// Time that a process gets to exit gracefully after a fatal error.
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(5);
 
-/// A thread that ends the process when a write to the log hangs. It is no task, because the disk may block the runtime's threads, and it
-/// writes no log lines, because the log file may be on that disk.
+/// A thread that terminates the process when a write to the log hangs. It is not an async task, because the
+/// disk may block the runtime's threads. It does not log, because the log file may be on the same disk.
 #[derive(Debug)]
 pub struct Watchdog {
     stop: mpsc::Sender<()>,
@@ -57,16 +58,16 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Raises a fatal error once one of `write_timers` has been pending for longer than `bound`. Calls `last_resort` with
-    /// the exit code when the watchdog still runs a while after any fatal error.
+    /// Starts the thread. It raises a fatal error once a write has been pending for longer than `timeout`,
+    /// and calls `force_exit` with the exit code if it is still running a few seconds after any fatal error.
     pub fn start(
         write_timers: Vec<WriteTimer>,
-        bound: Duration,
+        timeout: Duration,
         fatal_flag: FatalFlag,
-        last_resort: Option<fn(u8)>,
+        force_exit: Option<fn(u8)>,
     ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel::<()>();
-        let tick = (bound / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
+        let tick = (timeout / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
         let watch = move || {
             let mut since: Option<Instant> = None;
             while let Err(mpsc::RecvTimeoutError::Timeout) = stopped.recv_timeout(tick) {
@@ -74,19 +75,19 @@ impl Watchdog {
                     if since.get_or_insert_with(Instant::now).elapsed() < LAST_RESORT_AFTER {
                         continue;
                     }
-                    if let Some(end) = last_resort {
+                    if let Some(end) = force_exit {
                         end(fatal.exit_code());
                     }
                     return;
                 }
                 if let Some(pending) =
-                    write_timers.iter().map(WriteTimer::pending).find(|pending| *pending > bound)
+                    write_timers.iter().map(WriteTimer::pending).find(|pending| *pending > timeout)
                 {
                     fatal_flag.raise(FatalError::Storage(format!(
-                        "a write to the log has been hanging for {} ms, longer than the bound of {} ms; \
+                        "a write to the log has been hanging for {} ms, longer than the timeout of {} ms; \
                          check the disk of the data directory",
                         pending.as_millis(),
-                        bound.as_millis()
+                        timeout.as_millis()
                     )));
                 }
             }
@@ -98,7 +99,7 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        // An error only says that the thread has ended by itself.
+        // An error only means that the thread has already exited.
         self.stop.send(()).ok();
         if let Some(thread) = self.thread.take() {
             thread.join().ok();
@@ -114,8 +115,9 @@ mod tests {
     fn a_hanging_write_is_fatal_and_a_quick_one_is_not() {
         let fatal_flag = FatalFlag::new();
         let timer = WriteTimer::default();
-        let dog = Watchdog::start(vec![timer.clone()], Duration::from_millis(100), fatal_flag.clone(), None)
-            .unwrap();
+        let watchdog =
+            Watchdog::start(vec![timer.clone()], Duration::from_millis(100), fatal_flag.clone(), None)
+                .unwrap();
         timer.time(|| ());
         assert_eq!(timer.pending(), Duration::ZERO);
         assert_eq!(fatal_flag.get(), None);
@@ -126,29 +128,29 @@ mod tests {
             }
         });
         assert!(matches!(fatal_flag.get(), Some(FatalError::Storage(_))));
-        drop(dog);
+        drop(watchdog);
     }
 
     static ENDED_WITH: AtomicU64 = AtomicU64::new(0);
 
     #[test]
-    fn a_process_that_does_not_end_by_itself_is_ended() {
+    fn a_process_that_does_not_exit_is_terminated() {
         fn end(code: u8) {
             ENDED_WITH.store(code.into(), Ordering::Release);
         }
         let fatal_flag = FatalFlag::new();
-        let bound = Duration::from_secs(60);
-        // One that ends in order in time, although it must end.
+        let timeout = Duration::from_secs(60);
+        // A process that shuts down in time after a fatal error is not terminated.
         fatal_flag.raise(FatalError::Refused("x".into()));
-        drop(Watchdog::start(Vec::new(), bound, fatal_flag.clone(), Some(end)).unwrap());
+        drop(Watchdog::start(Vec::new(), timeout, fatal_flag.clone(), Some(end)).unwrap());
         assert_eq!(ENDED_WITH.load(Ordering::Acquire), 0);
-        let dog = Watchdog::start(Vec::new(), bound, fatal_flag, Some(end)).unwrap();
-        let begun = Instant::now();
-        while ENDED_WITH.load(Ordering::Acquire) == 0 && begun.elapsed() < Duration::from_secs(30) {
+        let watchdog = Watchdog::start(Vec::new(), timeout, fatal_flag, Some(end)).unwrap();
+        let started = Instant::now();
+        while ENDED_WITH.load(Ordering::Acquire) == 0 && started.elapsed() < Duration::from_secs(30) {
             std::thread::sleep(Duration::from_millis(10));
         }
         assert_eq!(ENDED_WITH.load(Ordering::Acquire), 78, "with the code of the error");
-        assert!(begun.elapsed() >= LAST_RESORT_AFTER);
-        drop(dog);
+        assert!(started.elapsed() >= LAST_RESORT_AFTER);
+        drop(watchdog);
     }
 }

@@ -44,12 +44,13 @@ fn unpurged_entries() -> Vec<Entry> {
     (PURGED + 1..ENTRIES).map(|index| entry(1, index, 40 + index as usize % 300)).collect()
 }
 
-/// Whether the store still has everything; panics when it opened without.
+/// Opens the store and returns the reason if it is refused. Panics if it opens without the expected vote and
+/// entries.
 async fn check(path: &Path, expected: &[Entry]) -> Result<(), String> {
     let dir = DataDir::open(path, "m1").unwrap();
     let mut store = match LogStore::open(&dir, FatalFlag::new()) {
         Ok(store) => store,
-        Err(StartError::Refused(why)) => return Err(why),
+        Err(StartError::Refused(reason)) => return Err(reason),
         Err(other) => panic!("neither fine nor refused: {other}"),
     };
     assert_eq!(store.read_vote().await.unwrap(), Some(Vote::new_committed(2, 9)));
@@ -75,8 +76,8 @@ async fn check_flipped(
     println!("offset {offset} bit {bit}");
     let outcome = match check(copy, expected).await {
         Ok(()) => "fine",
-        Err(why) => {
-            assert!(why.contains("wipe its data directory"), "not instructive: {why}");
+        Err(reason) => {
+            assert!(reason.contains("wipe its data directory"), "not instructive: {reason}");
             "refused"
         }
     };
@@ -115,7 +116,7 @@ async fn flipped_bits_never_lose_anything_silently() {
         bytes.iter().enumerate().filter(|(_, byte)| **byte != 0).map(|(at, _)| at as u64).collect();
     let mut outcomes: BTreeMap<&str, u32> = BTreeMap::new();
     for round in 0..80 {
-        // Three of four where something is written, the rest anywhere.
+        // Three flips in four hit a non-zero byte; the rest may hit any byte.
         let offset = match round % 4 {
             0 => random.random_range(0..bytes.len() as u64),
             _ => used[random.random_range(0..used.len())],

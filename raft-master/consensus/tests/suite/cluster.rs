@@ -21,7 +21,8 @@ async fn three_members_elect_apply_and_survive_the_leader() {
     assert!(first.quorum_fresh());
     assert!(first.read_barrier().await.unwrap() >= done.index);
 
-    // Everybody applies it, knows the same cluster, members and leader; followers point at the leader.
+    // All members apply the command and agree on the cluster, members and leader. Followers redirect to the
+    // leader.
     let cluster = first.cluster_id().unwrap();
     assert_eq!(cluster.len(), 32);
     for node in &nodes {
@@ -65,7 +66,7 @@ async fn three_members_elect_apply_and_survive_the_leader() {
     let beyond = configs[0].max_command + 1;
     assert!(matches!(first.propose(vec![0; beyond]).await, Err(ProposeError::TooLarge { .. })));
 
-    // The leader goes; the others go on in a higher term; it comes back and catches up.
+    // The leader stops, and the others continue in a higher term. It then restarts and catches up.
     let gone = configs.iter().find(|config| config.name == first.name()).unwrap();
     first.shutdown().await;
     assert!(!first.leadership().borrow().is_leader);
@@ -81,7 +82,7 @@ async fn three_members_elect_apply_and_survive_the_leader() {
     applied(&back, index).await;
     assert!(holds(&back, b"one") && holds(&back, &large) && holds(&back, b"two"));
 
-    // Planned hand-over to a named member, at once.
+    // Leadership is transferred to a named member immediately.
     second.transfer_leader(Some(back.node_id())).await.unwrap();
     assert_eq!(leader(std::slice::from_ref(&back)).await.node_id(), id);
     rest.push(back);
@@ -118,7 +119,7 @@ async fn a_whole_cluster_restarts_and_a_wiped_member_is_refused() {
     wiped.shutdown().await;
     drop(wiped);
 
-    // Half-emptied directories are refused at once.
+    // A directory with a missing file is rejected at start-up.
     rest[1].shutdown().await;
     let gone = rest.remove(1);
     drop(gone);
@@ -128,7 +129,7 @@ async fn a_whole_cluster_restarts_and_a_wiped_member_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn an_isolated_leader_does_not_pass_for_fresh() {
+async fn an_isolated_leader_loses_its_quorum() {
     let temp = tempfile::tempdir().unwrap();
     let mut configs = configs(temp.path(), &["a", "b", "c"]);
     for config in &mut configs {
@@ -147,7 +148,7 @@ async fn an_isolated_leader_does_not_pass_for_fresh() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn an_unknown_command_stops_the_node_loudly() {
+async fn an_unknown_command_is_fatal() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["alone"]);
     let node = start(&configs[0]).await;
@@ -161,7 +162,8 @@ async fn an_unknown_command_stops_the_node_loudly() {
     node.leadership().wait_for(|now| !now.is_leader).await.unwrap();
     node.shutdown().await;
     drop(node);
-    // It is never skipped: the next life meets it again, at the latest when it leads.
+    // The command is never skipped: after a restart the member fails again, at the latest when it becomes the
+    // leader.
     match Consensus::start(configs[0].clone(), Ledger::default()).await {
         Err(StartError::Refused(text)) => assert!(text.contains("later version"), "{text}"),
         Err(other) => panic!("{other}"),

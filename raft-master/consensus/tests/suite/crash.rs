@@ -16,7 +16,7 @@ use crate::{
 const CHILD_DIR: &str = "RAFTDM_CRASH_TEST_DIR";
 const RUNS: usize = 20;
 
-/// Not a test by itself: the process that gets killed.
+/// Runs as the child process that gets killed. It does nothing in a normal test run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crash_child() {
     let Ok(dir) = std::env::var(CHILD_DIR) else { return };
@@ -26,24 +26,24 @@ async fn crash_child() {
     config.election_max = Duration::from_millis(100);
     config.snapshot_every = 100;
     config.log_keep = 20;
-    // The founder's list has to stay the same over all lives; a cluster of one calls nobody.
+    // The list must stay the same across restarts. A single-member cluster never connects to this address.
     config.initial_cluster = vec![("m1".into(), "127.0.0.1:1".into())];
     let node = start(&config).await;
     let node = leader(&[node]).await;
-    let say = |line: String| {
+    let report = |line: String| {
         let mut out = std::io::stdout().lock();
         writeln!(out, "@{line}").unwrap();
         out.flush().unwrap();
     };
-    say(format!("term {}", node.leadership().borrow().term));
+    report(format!("term {}", node.leadership().borrow().term));
     let held = node.with_state(|ledger, _| ledger.entries.clone());
-    say(format!("held {}", held.len()));
+    report(format!("held {}", held.len()));
     for (number, found) in held.iter().enumerate() {
         assert_eq!(*found, mark(format!("command {number}").as_bytes()), "wrong order");
     }
     for number in held.len().. {
         node.propose(format!("command {number}").into_bytes()).await.unwrap();
-        say(format!("acked {}", number + 1));
+        report(format!("acked {}", number + 1));
     }
 }
 
@@ -65,14 +65,14 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         let mut child = spawn(temp.path());
         let pid = child.id() as i32;
         let stdout = child.stdout.take().unwrap();
-        // Some are killed while still starting, most while writing.
-        let patience =
+        // Some children are killed during start-up, most while writing.
+        let kill_delay =
             Duration::from_millis(rand::rng().random_range(if run % 5 == 4 { 1..400 } else { 50..600 }));
         let from_start = run % 5 == 4;
         let killer = std::thread::spawn(move || {
             let lines = BufReader::new(stdout).lines().map_while(Result::ok);
             let (mut term, mut held, mut seen) = (None, None, 0);
-            let mut deadline = from_start.then(|| Instant::now() + patience);
+            let mut deadline = from_start.then(|| Instant::now() + kill_delay);
             let (sender, lines_of) = std::sync::mpsc::channel();
             let reader = std::thread::spawn(move || {
                 for line in lines {
@@ -93,7 +93,7 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
                             "term" => term = Some(value),
                             "held" => {
                                 held = Some(value);
-                                deadline.get_or_insert(Instant::now() + patience);
+                                deadline.get_or_insert(Instant::now() + kill_delay);
                             }
                             _ => seen = value,
                         }
@@ -114,7 +114,7 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
                         break;
                     }
                     Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => {
-                        panic!("the child ended by itself")
+                        panic!("the child exited before it was killed")
                     }
                 }
             }

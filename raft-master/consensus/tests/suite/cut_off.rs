@@ -1,4 +1,4 @@
-//! Purges and truncations of entries of several parts that are cut off: by a kill now, and as earlier versions left them.
+//! Interrupted purges and truncations of multi-part entries: after a kill, and as earlier versions left them.
 use std::{
     fs,
     ops::Range,
@@ -20,7 +20,8 @@ use crate::{
     storage::entry,
 };
 
-/// `DIR`, the failpoint's place, and before which batch the child is killed, one a line.
+/// The environment variable for the child, with three lines: the directory, the failpoint, and the batch
+/// before which it is killed.
 const CHILD: &str = "RAFTDM_CUT_OFF_TEST";
 const ENTRIES: u64 = 12;
 /// A purge removes the entries up to this one.
@@ -28,7 +29,8 @@ const PURGED: u64 = 9;
 /// A truncation keeps the entries up to this one.
 const KEPT: u64 = 1;
 
-/// Of 151 parts, so that 512 keys end within an entry; one has more parts than that.
+/// Returns an entry of 151 parts, so that a batch of 512 keys ends inside an entry. Entry 6 has more than 512
+/// parts.
 fn large(index: u64) -> Entry {
     entry(1, index, if index == 6 { 2_200_000 } else { 600_000 })
 }
@@ -53,7 +55,8 @@ async fn raw(path: &Path) -> sled::Db {
     eventually("the log's lock", async || sled::open(path.join("log")).ok()).await
 }
 
-/// The indexes that have keys, after a check that each has all its parts: earlier versions refuse half an entry.
+/// Returns the indexes of the stored entries, and asserts that each has all its parts: earlier versions
+/// reject a partial entry.
 async fn whole_entries(path: &Path) -> Vec<u64> {
     let mut parts = std::collections::BTreeMap::<u64, usize>::new();
     for key in raw(path).await.open_tree("log").unwrap().iter().keys() {
@@ -65,7 +68,7 @@ async fn whole_entries(path: &Path) -> Vec<u64> {
     parts.into_keys().collect()
 }
 
-/// The store opens with exactly these entries, and takes the next one.
+/// Asserts that the store opens with exactly these entries and accepts further appends.
 async fn goes_on(path: &Path, indexes: Range<u64>) {
     let mut expected: Vec<Entry> = indexes.clone().map(large).collect();
     for index in [indexes.end, indexes.end + 1] {
@@ -78,7 +81,7 @@ async fn goes_on(path: &Path, indexes: Range<u64>) {
     }
 }
 
-/// Not a test by itself: the process that gets killed.
+/// Runs as the child process that gets killed. It does nothing in a normal test run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child() {
     let Ok(order) = std::env::var(CHILD) else { return };
@@ -108,7 +111,7 @@ async fn child() {
     kill_process(getpid(), Signal::KILL).unwrap();
 }
 
-/// Copies of a log, each killed after one more batch of the removal.
+/// Returns copies of a log whose removal was killed after one batch, after two batches, and so on.
 async fn killed(base: &Path, at: Failpoint) -> Vec<PathBuf> {
     let original = filled(base.join("original")).await;
     let mut copies = Vec::new();
@@ -151,7 +154,7 @@ async fn a_truncation_is_killed_between_its_batches() {
     }
 }
 
-/// Removes so many keys from the beginning of an entry on, as earlier versions did.
+/// Removes `count` keys, starting at entry `from`, as earlier versions did.
 async fn remove_keys(path: &Path, from: u64, count: usize) {
     let db = raw(path).await;
     let tree = db.open_tree("log").unwrap();
@@ -161,7 +164,7 @@ async fn remove_keys(path: &Path, from: u64, count: usize) {
     db.flush().unwrap();
 }
 
-/// What `dm-master recover` finds.
+/// Returns the last index and the problems that `dm-master recover` would find.
 fn surviving(path: &Path) -> (u64, Vec<String>) {
     let scratch = tempfile::tempdir().unwrap();
     let found = SurvivingState::read(path, scratch.path(), Ledger::default()).unwrap();

@@ -1,4 +1,4 @@
-//! A full disk ends the member, loses nothing, and is over once there is room.
+//! A full disk stops the member without losing data. The member restarts once there is space.
 use std::{path::PathBuf, process::Command};
 
 use dm_consensus::{FatalError, ProposeError};
@@ -8,7 +8,7 @@ use crate::nodes::{PATIENCE, configs, leader, ledger, put, start};
 struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// None, loudly, where mounting is not permitted.
+    /// Mounts a tmpfs. Prints a notice and returns `None` if mounting is not permitted.
     fn mount(path: PathBuf, options: &str) -> Option<Self> {
         std::fs::create_dir_all(&path).unwrap();
         let status = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&path).status();
@@ -34,7 +34,7 @@ impl Drop for Tmpfs {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_full_disk_ends_the_member_and_loses_nothing() {
+async fn a_full_disk_stops_the_member_and_loses_nothing() {
     let temp = tempfile::tempdir().unwrap();
     let Some(disk) = Tmpfs::mount(temp.path().join("disk"), "size=6m") else { return };
     let configs = configs(&disk.0, &["m1"]);

@@ -1,4 +1,4 @@
-//! A disk that hangs: the member must end, and an orderly stop must not wait for it.
+//! When the disk hangs, the member must exit, and a graceful shutdown must not wait for the disk.
 use std::{
     path::PathBuf,
     process::Command,
@@ -11,14 +11,14 @@ use dm_consensus::{Consensus, FatalError, StartError};
 use crate::ledger::Ledger;
 use crate::nodes::{Node, PATIENCE, configs, eventually, holds, leader, put, start};
 
-/// One test looks for what hangs in the whole process.
+/// Serialises the tests, because each checks the entire process for blocked threads.
 static ONE_BY_ONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// A file system in a file, which can be frozen: writers hang until it thaws.
 struct Disk(PathBuf);
 
 impl Disk {
-    /// None, loudly, where mounting is not permitted.
+    /// Mounts a loop device. Prints a notice and returns `None` if mounting is not permitted.
     fn mount(base: &std::path::Path) -> Option<Self> {
         let (image, path) = (base.join("image"), base.join("disk"));
         std::fs::File::create(&image).unwrap().set_len(64 << 20).unwrap();
@@ -37,7 +37,7 @@ impl Disk {
         assert!(Command::new("fsfreeze").arg("-f").arg(&self.0).status().unwrap().success());
     }
 
-    /// Harmless when it is not frozen.
+    /// Unfreezes the file system, if it is frozen.
     fn thaw(&self) {
         Command::new("fsfreeze").arg("-u").arg(&self.0).output().ok();
     }
@@ -51,7 +51,7 @@ impl Drop for Disk {
     }
 }
 
-/// Waits until a thread of this process hangs in a write that the disk does not take.
+/// Waits until a thread of this process is blocked in a write to the frozen disk.
 async fn hanging() {
     eventually("a write that hangs", async || {
         let threads = std::fs::read_dir("/proc/self/task").unwrap();
@@ -85,13 +85,15 @@ async fn a_stop_does_not_wait_for_a_hung_disk() {
     put(std::slice::from_ref(&node), b"kept").await;
     let proposing = proposing_to_a_frozen_disk(&node, &disk).await;
     let begun = Instant::now();
-    tokio::time::timeout(Duration::from_secs(20), node.shutdown()).await.expect("it waits for the disk");
-    // The caller gives it four seconds.
+    tokio::time::timeout(Duration::from_secs(20), node.shutdown())
+        .await
+        .expect("the shutdown waits for the disk");
+    // The master allows four seconds for this shutdown.
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
     disk.thaw();
     proposing.await.unwrap();
     drop(node);
-    // What hung goes on behind and lets go of the directory last.
+    // The blocked write finishes in the background, and the directory is unlocked after that.
     let again = eventually("the directory", async || {
         match Consensus::start(config.clone(), Ledger::default()).await {
             Ok(node) => Some(node),
@@ -108,7 +110,7 @@ async fn a_stop_does_not_wait_for_a_hung_disk() {
 static ENDED_WITH: AtomicU8 = AtomicU8::new(0);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_hung_disk_ends_the_process_by_force_when_it_does_not_end_by_itself() {
+async fn a_hung_disk_forces_the_process_to_exit() {
     let _alone = ONE_BY_ONE.lock().await;
     let temp = tempfile::tempdir().unwrap();
     let Some(disk) = Disk::mount(temp.path()) else { return };
@@ -120,8 +122,8 @@ async fn a_hung_disk_ends_the_process_by_force_when_it_does_not_end_by_itself() 
     let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
     assert!(matches!(fatal, FatalError::Storage(_)), "{fatal}");
     node.leadership().wait_for(|now| !now.is_leader).await.unwrap();
-    assert_eq!(ENDED_WITH.load(Ordering::Acquire), 0, "it has a while to end by itself");
-    let code = eventually("the last resort", async || match ENDED_WITH.load(Ordering::Acquire) {
+    assert_eq!(ENDED_WITH.load(Ordering::Acquire), 0, "the process gets time to exit gracefully");
+    let code = eventually("the forced exit", async || match ENDED_WITH.load(Ordering::Acquire) {
         0 => None,
         code => Some(code),
     })

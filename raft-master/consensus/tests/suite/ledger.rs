@@ -10,7 +10,7 @@ pub struct Ledger {
     pub entries: Vec<(u32, u32)>,
 }
 
-/// How a command is remembered.
+/// Returns the length and checksum under which the ledger records a command.
 pub fn mark(command: &[u8]) -> (u32, u32) {
     (command.len() as u32, crc32fast::hash(command))
 }

@@ -1,4 +1,4 @@
-//! Members that lag, come, move and go.
+//! Members that lag, join, change their address or are removed.
 use std::{task::Poll, time::Duration};
 
 use dm_consensus::{ConsensusConfig, FatalError};
@@ -47,20 +47,20 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     let mut nodes = start_all(&configs).await;
     put(&nodes, b"before").await;
     let mut fourth = config("m4", &temp.path().join("m4"));
-    // Any member may be asked; followers name the leader.
+    // A join request may go to any member, because followers redirect to the leader.
     fourth.join = vec!["127.0.0.1:1".into(), configs[1].advertise_peer.clone()];
-    let was_voter = start(&fourth).await;
-    let id = was_voter.node_id();
+    let joined = start(&fourth).await;
+    let id = joined.node_id();
     eventually("a fourth voter", async || {
-        was_voter.members().into_iter().find(|member| member.id == id && member.voter)
+        joined.members().into_iter().find(|member| member.id == id && member.voter)
     })
     .await;
     let index = put(&nodes, b"after").await;
-    applied(&was_voter, index).await;
-    assert_eq!(was_voter.cluster_id(), nodes[0].cluster_id());
-    assert_eq!(ledger(&was_voter).entries.len(), 2);
+    applied(&joined, index).await;
+    assert_eq!(joined.cluster_id(), nodes[0].cluster_id());
+    assert_eq!(ledger(&joined).entries.len(), 2);
 
-    // A name that is taken is refused for good.
+    // A duplicate name is a fatal error.
     let mut twin = config("m4", &temp.path().join("twin"));
     twin.join = fourth.join.clone();
     let node = start(&twin).await;
@@ -68,13 +68,13 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     assert!(matches!(&fatal, FatalError::Refused(text) if text.contains("m4")), "{fatal}");
     node.shutdown().await;
 
-    // It comes back at another address, which all the others learn.
-    was_voter.shutdown().await;
-    drop(was_voter);
+    // The member restarts at a new address, which the others learn.
+    joined.shutdown().await;
+    drop(joined);
     fourth.peer_listen = free_addr();
     fourth.advertise_peer = fourth.peer_listen.clone();
-    let was_voter = start(&fourth).await;
-    assert_eq!(was_voter.node_id(), id);
+    let joined = start(&fourth).await;
+    assert_eq!(joined.node_id(), id);
     eventually("the new address is known", async || {
         nodes[0]
             .members()
@@ -83,10 +83,10 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     })
     .await;
     let index = put(&nodes, b"moved").await;
-    applied(&was_voter, index).await;
+    applied(&joined, index).await;
 
-    // Removed for good.
-    let first = leader(&[nodes.clone(), vec![was_voter.clone()]].concat()).await;
+    // The member is removed permanently.
+    let first = leader(&[nodes.clone(), vec![joined.clone()]].concat()).await;
     let first = if first.node_id() == id {
         first.transfer_leader(None).await.unwrap();
         leader(&nodes).await
@@ -96,12 +96,13 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     first.remove_member(id).await.unwrap();
     assert_eq!(first.members().len(), 3);
     put(&nodes, b"without").await;
-    says_that_it_was_removed(&was_voter).await;
-    nodes.push(was_voter);
+    says_that_it_was_removed(&joined).await;
+    nodes.push(joined);
     stop_all(nodes).await;
 }
 
-/// A majority acknowledges a command before the last member has heard of the cluster.
+/// Commits a command and waits until every member has applied it. A majority can acknowledge it before the
+/// last member has joined.
 async fn put_everywhere(nodes: &[Node]) {
     let index = put(nodes, b"before").await;
     for node in nodes {
@@ -117,9 +118,9 @@ async fn says_that_it_was_removed(node: &crate::nodes::Node) {
     assert_eq!(fatal.exit_code(), 78);
 }
 
-/// Its own log still says that it is a member, and its vote names a leader.
+/// The removed member's own log still lists it as a member, and its vote names a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_member_that_was_removed_while_it_was_down_says_so_and_ends() {
+async fn a_member_removed_while_down_reports_it_and_exits() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let mut nodes = start_all(&configs).await;
@@ -132,11 +133,11 @@ async fn a_member_that_was_removed_while_it_was_down_says_so_and_ends() {
     drop(down);
     first.remove_member(id).await.unwrap();
     let back = start(&configs[removed]).await;
-    assert!(!back.hears_leader(PATIENCE), "nobody calls it");
+    assert!(!back.hears_leader(PATIENCE), "no leader contacts a removed member");
     says_that_it_was_removed(&back).await;
     back.shutdown().await;
     drop(back);
-    // Where nobody can say it, it waits.
+    // Without a leader to confirm the removal, the member waits.
     for node in &nodes {
         node.shutdown().await;
     }
@@ -146,23 +147,23 @@ async fn a_member_that_was_removed_while_it_was_down_says_so_and_ends() {
     back.shutdown().await;
 }
 
-/// `data-dir` is relative, and the working directory another one.
+/// This happens when `data-dir` is relative and the working directory has changed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_member_started_elsewhere_is_told_so_before_anything_is_removed() {
+async fn a_wrong_working_directory_is_suggested_before_removal() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let mut nodes = start_all(&configs).await;
     put_everywhere(&nodes).await;
     nodes.remove(2).shutdown().await;
-    let mut new_directory_hint = configs[2].clone();
-    new_directory_hint.data_dir = temp.path().join("other").join("m3");
-    let node = start(&new_directory_hint).await;
+    let mut elsewhere = configs[2].clone();
+    elsewhere.data_dir = temp.path().join("other").join("m3");
+    let node = start(&elsewhere).await;
     let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap().to_string();
     let question = fatal.find("started elsewhere before?").unwrap_or_else(|| panic!("{fatal}"));
-    assert!(fatal.contains(new_directory_hint.data_dir.to_str().unwrap()), "{fatal}");
+    assert!(fatal.contains(elsewhere.data_dir.to_str().unwrap()), "{fatal}");
     assert!(fatal.find("offline-member").is_some_and(|advice| advice > question), "{fatal}");
     node.shutdown().await;
-    // Started where it was, it goes on.
+    // With its original directory, the member resumes.
     let back = start(&configs[2]).await;
     let index = put(&nodes, b"after").await;
     applied(&back, index).await;
@@ -171,7 +172,7 @@ async fn a_member_started_elsewhere_is_told_so_before_anything_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_wiped_founder_whom_others_joined_founds_no_second_cluster() {
+async fn a_wiped_founder_does_not_found_a_second_cluster() {
     let temp = tempfile::tempdir().unwrap();
     let founder = config("m1", &temp.path().join("m1"));
     let mut nodes = vec![start(&founder).await];
@@ -184,7 +185,7 @@ async fn a_wiped_founder_whom_others_joined_founds_no_second_cluster() {
         })
         .await;
     }
-    // It votes from the first of the change's two steps on, in which the founder can't be spared yet.
+    // m3 is a voter from the joint membership on, but that membership still needs the founder for a majority.
     let last = nodes[0].members().into_iter().find(|member| member.name == "m3").unwrap();
     eventually("the end of the change", async || nodes[0].add_member(last.clone()).await.ok()).await;
     nodes.remove(0).shutdown().await;
@@ -199,11 +200,11 @@ async fn a_wiped_founder_whom_others_joined_founds_no_second_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn first_members_that_were_wiped_one_after_the_other_found_a_new_cluster() {
+async fn initial_members_wiped_one_by_one_found_a_new_cluster() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let mut nodes = vec![start(&configs[0]).await];
-    // The last one of the former cluster, before it is wiped too.
+    // Act as the last member of the previous cluster, before it is wiped too.
     let mut former = PeerClient::connect(format!("http://{}", configs[0].advertise_peer)).await.unwrap();
     let header = Some(Header { cluster_id: "former".into(), from_node: 3, to_node: 1 });
     let refused = former.pre_vote(VoteRequest { header, ..Default::default() }).await.unwrap_err();
@@ -214,7 +215,7 @@ async fn first_members_that_were_wiped_one_after_the_other_found_a_new_cluster()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_first_member_whose_address_was_wrong_is_found_under_the_right_one() {
+async fn an_initial_member_joins_after_its_address_is_corrected() {
     let temp = tempfile::tempdir().unwrap();
     let mut configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let right = configs[1].advertise_peer.clone();
@@ -235,13 +236,13 @@ async fn a_first_member_whose_address_was_wrong_is_found_under_the_right_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn members_find_each_other_when_all_have_moved() {
-    let (temp, new_directory_hint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (temp, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let names = ["m1", "m2", "m3"];
     let before = configs(temp.path(), &names);
     let nodes = start_all(&before).await;
     put_everywhere(&nodes).await;
     stop_all(nodes).await;
-    let mut after = configs(new_directory_hint.path(), &names);
+    let mut after = configs(elsewhere.path(), &names);
     for (config, before) in after.iter_mut().zip(before) {
         config.data_dir = before.data_dir;
     }
@@ -256,25 +257,26 @@ async fn members_find_each_other_when_all_have_moved() {
     stop_all(nodes).await;
 }
 
-/// Starts to remove a follower of four members, and drops that call between its two entries. Gives the leader and the follower's id.
+/// Starts removing one follower of four members, and cancels the call between its two log entries. Returns
+/// the leader and the follower's id.
 async fn half_a_removal(nodes: &[Node]) -> (Node, u64) {
     let first = leader(nodes).await;
     let before = put(std::slice::from_ref(&first), b"before").await;
     let id = nodes.iter().map(Node::node_id).find(|id| *id != first.node_id()).unwrap();
-    // The first entry is applied before its caller hears of it.
+    // The first entry is applied before its caller is notified.
     let mut removal = Box::pin(first.remove_member(id));
     let cut = std::future::poll_fn(|context| match *first.applied().borrow() > before {
         true => Poll::Ready(None),
         false => removal.as_mut().poll(context).map(Some),
     });
-    assert!(cut.await.is_none(), "the removal was not cut");
+    assert!(cut.await.is_none(), "the removal was not interrupted");
     drop(removal);
     assert_eq!(first.members().len(), 4);
     (first, id)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_change_that_was_cut_in_two_is_finished_by_the_next_leader_or_the_same() {
+async fn an_interrupted_membership_change_is_completed_by_any_leader() {
     for leader_ends in [true, false] {
         let temp = tempfile::tempdir().unwrap();
         let mut nodes = start_all(&configs(temp.path(), &["m1", "m2", "m3", "m4"])).await;

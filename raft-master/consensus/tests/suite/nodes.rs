@@ -1,4 +1,4 @@
-//! Members in this process, on free ports and temporary folders.
+//! Runs members in this process, with free ports and temporary directories.
 use std::{
     net::TcpListener,
     path::{Path, PathBuf},
@@ -17,14 +17,14 @@ pub fn free_addr() -> String {
     listener.local_addr().unwrap().to_string()
 }
 
-/// Calls `probe` until it gives something; fails loudly after [`PATIENCE`].
+/// Polls `probe` until it returns a value. Panics after [`WAIT_TIMEOUT`].
 pub async fn eventually<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut probe: F) -> T {
     let started = Instant::now();
     loop {
         if let Some(found) = probe().await {
             return found;
         }
-        assert!(started.elapsed() < PATIENCE, "never happened: {what}");
+        assert!(started.elapsed() < PATIENCE, "timed out waiting for: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -34,7 +34,7 @@ pub fn config(name: &str, dir: &Path) -> ConsensusConfig {
     config.peer_listen = free_addr();
     config.advertise_peer = config.peer_listen.clone();
     config.advertise_client = format!("127.0.0.1:{}", 10_000 + name.len());
-    // The machine that runs the tests is busy: calm timing, except where timing is the subject.
+    // The test machine is busy, so timeouts are generous unless a test is about timing.
     config.heartbeat = Duration::from_millis(100);
     config.election_min = Duration::from_millis(600);
     config.election_max = Duration::from_millis(900);
@@ -43,7 +43,7 @@ pub fn config(name: &str, dir: &Path) -> ConsensusConfig {
     config
 }
 
-/// Settings of a cluster of its own.
+/// Returns the settings for the members of a new cluster.
 pub fn configs(base: &Path, names: &[&str]) -> Vec<ConsensusConfig> {
     let mut configs: Vec<_> = names.iter().map(|name| config(name, &base.join(name))).collect();
     let initial: Vec<_> = configs
@@ -68,6 +68,7 @@ pub async fn start_all(configs: &[ConsensusConfig]) -> Vec<Node> {
     nodes
 }
 
+/// Asserts that the member refuses to start, and returns the error message.
 pub async fn refused(config: &ConsensusConfig) -> String {
     match Consensus::start(config.clone(), Ledger::default()).await {
         Err(error @ StartError::Refused(_)) => {
@@ -79,7 +80,7 @@ pub async fn refused(config: &ConsensusConfig) -> String {
     }
 }
 
-/// The node that leads, once one does and can prove it.
+/// Waits for a leader that passes a read barrier, and returns it.
 pub async fn leader(nodes: &[Node]) -> Node {
     eventually("a leader", async || {
         for node in nodes {
@@ -92,7 +93,7 @@ pub async fn leader(nodes: &[Node]) -> Node {
     .await
 }
 
-/// Proposes on whoever leads until it is acknowledged.
+/// Retries a proposal on all nodes until it is acknowledged, and returns its log index.
 pub async fn put(nodes: &[Node], command: &[u8]) -> u64 {
     eventually("an acknowledgement", async || {
         for node in nodes {

@@ -1,4 +1,4 @@
-//! openraft's own suite on our store, and what it leaves out: opening again.
+//! Runs openraft's storage test suite on our store, and tests reopening, which that suite does not cover.
 use dm_consensus::internals::{
     AppliedState, Command, DataDir, Entry, FatalFlag, LogStore, SnapshotFolder, TypeConfig, Vote, log_id,
 };
@@ -52,7 +52,7 @@ async fn a_reopened_store_has_everything_that_was_acknowledged() {
         store.blocking_append((40..60).map(|index| entry(2, index, 5000))).await.unwrap();
         store.purge(log_id(1, 9)).await.unwrap();
         store.save_committed(Some(log_id(2, 45))).await.unwrap();
-        // Rides on the next append's flush.
+        // The next append also flushes the commit index.
         store.blocking_append([entry(2, 60, 10)]).await.unwrap();
         store.close();
         assert!(store.blocking_append([entry(2, 61, 10)]).await.is_err(), "closed");
@@ -75,9 +75,9 @@ async fn a_reopened_store_has_everything_that_was_acknowledged() {
     assert_eq!(store.limited_get_log_entries(62, 70).await.unwrap().len(), 2);
 }
 
-/// Removes what a damaged page would: the entries behind `last`, as if they had never been.
+/// Removes the entries after `last` without a trace, as a damaged page would.
 async fn drop_behind(path: &std::path::Path, last: u64) {
-    // sled lets go of its lock a moment after the store is dropped.
+    // sled releases its lock a moment after the store is dropped.
     let db = crate::nodes::eventually("the log's lock", async || sled::open(path.join("log")).ok()).await;
     let tree = db.open_tree("log").unwrap();
     let keys: Vec<_> = tree.range((last + 1).to_be_bytes().to_vec()..).keys().map(Result::unwrap).collect();
@@ -106,7 +106,7 @@ async fn entries_found_at_a_start_may_not_be_lost_later() {
     {
         let dir = DataDir::open(&path, "m1").unwrap();
         let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
-        // From here on the engine tells others that it has these.
+        // From here on, the engine reports these entries to other members as stored.
         assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(log_id(1, 19)));
         store.close();
     }

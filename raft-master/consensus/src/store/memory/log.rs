@@ -1,4 +1,4 @@
-//! The real log or the simulated one, as the engine uses it.
+//! Dispatches openraft's storage calls to the real or the simulated log.
 use std::{
     fmt::Debug,
     fs, io,
@@ -20,15 +20,15 @@ use crate::{
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// Entries in one message to a follower.
+/// Maximum number of entries in one message to a follower.
 const READ_MOST: usize = 64;
 
-/// The log that a member of a build for simulations uses.
+/// The log store of a build with the `simulation` feature.
 #[derive(Debug, Clone)]
 pub enum Log {
-    /// The real one.
+    /// The real log, on disk.
     Sled(LogStore),
-    /// The simulated one.
+    /// The simulated log.
     Memory(MemoryLog),
 }
 
@@ -40,11 +40,11 @@ impl Log {
             let store = LogStore::open(&dir, fatal_flag.clone())?;
             return Ok((dir, Self::Sled(store)));
         };
-        let nothing = |path: &Path| {
+        let create_placeholder = |path: &Path| {
             fs::create_dir(path)?;
             fs::write(path.join("db"), b"")
         };
-        let dir = DataDir::open_with(&config.data_dir, &config.name, nothing)?;
+        let dir = DataDir::open_with(&config.data_dir, &config.name, create_placeholder)?;
         log.open();
         Ok((dir, Self::Memory(log.clone())))
     }

@@ -42,12 +42,11 @@ enum Job {
 
 #[derive(Default)]
 struct Disk {
-    /// What a power failure leaves.
+    /// The contents that survive a power failure.
     durable: Image,
-    /// What has been written.
+    /// The contents including unflushed writes.
     now: Image,
     jobs: VecDeque<Job>,
-    /// Longest time of a flush.
     slowest: Duration,
     vote_not_flushed: bool,
 }
@@ -70,17 +69,17 @@ impl MemoryLog {
         self.disk.lock()
     }
 
-    /// How long a flush takes at most.
-    pub fn set_slowest(&self, slowest: Duration) {
-        self.disk().slowest = slowest;
+    /// Sets the maximum duration of a simulated flush.
+    pub fn set_slowest(&self, max_flush_time: Duration) {
+        self.disk().slowest = max_flush_time;
     }
 
-    /// Breaks a promise, to prove that the simulation notices: a vote is given, and no flush makes it durable.
+    /// Injects a bug as a negative control for the simulation: votes are granted but never become durable.
     pub fn break_vote(&self) {
         self.disk().vote_not_flushed = true;
     }
 
-    /// The process has ended; with `power_lost` everything that was not flushed is gone.
+    /// Simulates a process crash. With `power_lost`, all unflushed writes are lost.
     pub fn crash(&self, power_lost: bool) {
         let mut disk = self.disk();
         disk.jobs.clear();
@@ -89,9 +88,9 @@ impl MemoryLog {
         }
     }
 
-    /// `(index, term, checksum)` of every entry that a power failure would leave.
+    /// Returns `(index, term, checksum)` of every entry that would survive a power failure.
     pub fn durable(&self) -> Vec<(u64, u64, u32)> {
-        let of = |entry: &Entry| {
+        let summarise = |entry: &Entry| {
             let text = format!("{:?}", entry.payload);
             let body = match &entry.payload {
                 openraft::EntryPayload::Normal(command) => command.0.as_slice(),
@@ -99,9 +98,10 @@ impl MemoryLog {
             };
             (entry.log_id.index, entry.log_id.leader_id.term, crc32fast::hash(body))
         };
-        self.disk().durable.entries.values().map(of).collect()
+        self.disk().durable.entries.values().map(summarise).collect()
     }
 
+    /// Simulates opening the log after a restart, and spawns the flush task.
     fn open(&self) {
         {
             let mut disk = self.disk();
@@ -112,10 +112,10 @@ impl MemoryLog {
         tokio::spawn(self.clone().flush_for_ever());
     }
 
-    /// The flusher: one flush at a time, for all that was written before it began.
+    /// Runs one flush at a time. Each flush covers the writes made before it began.
     async fn flush_for_ever(self) {
         loop {
-            let (jobs, image, slowest) = {
+            let (jobs, image, max_flush_time) = {
                 let mut disk = self.disk();
                 (std::mem::take(&mut disk.jobs), disk.now.clone(), disk.slowest)
             };
@@ -123,8 +123,8 @@ impl MemoryLog {
                 self.work.notified().await;
                 continue;
             }
-            let most = u64::try_from(slowest.as_micros()).unwrap_or(u64::MAX);
-            tokio::time::sleep(Duration::from_micros(rand::random_range(0..=most))).await;
+            let limit = u64::try_from(max_flush_time.as_micros()).unwrap_or(u64::MAX);
+            tokio::time::sleep(Duration::from_micros(rand::random_range(0..=limit))).await;
             let mut disk = self.disk();
             let vote = disk.durable.vote;
             disk.durable = image;
@@ -153,7 +153,7 @@ impl MemoryLog {
         wait.await.map_err(io::Error::other)
     }
 
-    fn read(&self, from: Bound<u64>, to: Bound<u64>, most: usize) -> Vec<Entry> {
+    fn read(&self, from: Bound<u64>, to: Bound<u64>, limit: usize) -> Vec<Entry> {
         let empty = match (from, to) {
             (Bound::Included(a), Bound::Excluded(b)) => a >= b,
             (Bound::Included(a), Bound::Included(b)) => a > b,
@@ -162,6 +162,6 @@ impl MemoryLog {
         if empty {
             return Vec::new();
         }
-        self.disk().now.entries.range((from, to)).take(most).map(|(_, entry)| entry.clone()).collect()
+        self.disk().now.entries.range((from, to)).take(limit).map(|(_, entry)| entry.clone()).collect()
     }
 }
