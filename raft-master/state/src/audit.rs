@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 use dm_proto::raft::{AuditEntry, AuditedAction, Outcome, outcome::Result};
 use prost::Message;
 
-/// Entries that are kept.
 const KEPT: usize = 1000;
-/// Bytes that all entries may have together: they are part of every snapshot.
+/// Maximum total size of the entries, which are part of every snapshot.
 const KEPT_BYTES: usize = 256 << 10;
 
-/// The last commands of people that changed something, or were refused.
+/// The most recent user commands that changed something or were rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditLog {
     entries: VecDeque<AuditEntry>,
@@ -17,7 +16,7 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Records a command with its outcome, unless it has changed nothing.
+    /// Records a command with its outcome, unless it succeeded without changing anything.
     pub fn record(&mut self, at_ms: u64, action: &AuditedAction, outcome: &Outcome) {
         let (code, refused) = match &outcome.result {
             Some(Result::Refused(refused)) => (refused.code, refused.message.clone()),
@@ -36,12 +35,12 @@ impl AuditLog {
         }
     }
 
-    /// Oldest first.
+    /// Returns the entries, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &AuditEntry> + ExactSizeIterator {
         self.entries.iter()
     }
 
-    /// The inverse of [`Self::iter`].
+    /// Rebuilds the log from a snapshot's entries, oldest first.
     pub fn restore(entries: Vec<AuditEntry>) -> Self {
         let mut log = Self::default();
         entries.into_iter().for_each(|entry| log.push(entry));

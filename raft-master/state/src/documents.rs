@@ -5,26 +5,27 @@ use dm_proto::raft::{Outcome, PutDocument};
 
 use crate::outcome::{code, done, refused};
 
-/// More documents are refused: they are part of every snapshot.
+/// Maximum number of documents, which are part of every snapshot.
 pub const MAX_DOCUMENTS: usize = 1000;
-/// Bytes that all documents may have together.
+/// Maximum total size of the documents.
 const MAX_BYTES: usize = 64 << 20;
 
-/// Documents by kind and name. The cluster does nothing with them.
+/// Documents by kind and name. The cluster stores them without interpreting them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Documents(BTreeMap<(String, String), String>);
 
 impl Documents {
-    /// Name and text of the documents of a kind.
+    /// Returns the name and text of each document of a kind.
     pub fn of<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
         self.0.iter().filter(move |((k, _), _)| k == kind).map(|((_, name), text)| (name, text))
     }
 
-    /// The text of a document.
+    /// Returns the text of a document.
     pub fn get(&self, kind: &str, name: &str) -> Option<&String> {
         self.0.get(&(kind.to_owned(), name.to_owned()))
     }
 
+    /// Stores a document, or deletes it if the text is empty. Rejects a document that exceeds the limits.
     pub(crate) fn put(&mut self, c: &PutDocument) -> Outcome {
         let key = (c.kind.clone(), c.name.clone());
         if c.text.is_empty() {

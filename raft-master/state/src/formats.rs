@@ -1,7 +1,8 @@
-//! Checkpoint formats: a source goes only to a worker that reads what its tasks have stored at their targets.
+//! Checkpoint formats: a source is bound only to a worker that can read the checkpoints of its tasks.
 //!
-//! A worker writes to a target only for a subtask whose meta stage is committed, and only under a binding. So the commands that
-//! commit either also record the worker's format for the subtask, before the worker hears of them.
+//! A worker writes to a target only for a subtask whose meta stage is committed, and only under a binding.
+//! The commands that commit either one therefore also record the worker's format for the subtask, before the
+//! worker learns of them.
 use std::collections::BTreeMap;
 
 use dm_proto::{
@@ -11,16 +12,17 @@ use dm_proto::{
 
 use crate::state::State;
 
-/// Cluster version from which on formats are recorded. Before it none is, and every worker may get every source.
+/// The first cluster version that records checkpoint formats. Before it, any worker may be assigned any
+/// source.
 pub const FORMATS_SINCE: u64 = 8;
 
 impl State {
-    /// The latest format that a checkpoint of the source may have; 0 where none is known.
+    /// Returns the newest format that a checkpoint of the source may have, or 0 if none is recorded.
     pub fn checkpoint_format(&self, source_id: &str) -> u32 {
         self.tasks_of(source_id).map(|(_, subtask)| subtask.checkpoint_format).max().unwrap_or(0)
     }
 
-    /// The same of all sources that have tasks, in one pass.
+    /// Returns [`Self::checkpoint_format`] for every source that has tasks, in one pass.
     pub(crate) fn checkpoint_formats(&self) -> BTreeMap<&String, u32> {
         let mut formats = BTreeMap::new();
         for (source_id, subtask) in self.tasks.values().flat_map(|task| &task.subtasks) {
@@ -30,25 +32,27 @@ impl State {
         formats
     }
 
-    /// Whether the worker's registered process reads checkpoints of this format.
+    /// Returns whether the worker's registered process can read checkpoints of this format.
     pub fn reads(&self, worker: &str, format: u32) -> bool {
         self.workers.get(worker).is_some_and(|w| w.checkpoint_format >= format)
     }
 
-    /// The command that records the format which a worker's process has told, unless it is recorded or can't be yet.
-    pub fn format_to_record(&self, worker: &str, incarnation: u64, told: u32) -> Option<Body> {
+    /// Returns the command that records the checkpoint format reported by a worker process. Returns `None` if
+    /// the format is already recorded or cannot be recorded yet.
+    pub fn format_to_record(&self, worker: &str, incarnation: u64, reported: u32) -> Option<Body> {
         let registered =
             self.workers.get(worker).filter(|w| w.incarnation == incarnation && incarnation != 0)?;
-        (self.cluster_version >= FORMATS_SINCE && registered.checkpoint_format < told).then(|| {
+        (self.cluster_version >= FORMATS_SINCE && registered.checkpoint_format < reported).then(|| {
             Body::SetWorkerFormat(SetWorkerFormat {
                 name: worker.to_owned(),
                 incarnation,
-                checkpoint_format: told,
+                checkpoint_format: reported,
             })
         })
     }
 
-    /// From now on the source's owner may write its format for each subtask that has meta rows.
+    /// Raises the checkpoint format of the source's subtasks that have meta rows to that of the bound worker,
+    /// which may write it from then on.
     pub(crate) fn record_owners_format(&mut self, source_id: &str) {
         let binding = self.binding(source_id).filter(|b| self.binding_is_current(b));
         let Some(format) = binding.and_then(|b| self.workers.get(&b.worker)).map(|w| w.checkpoint_format)

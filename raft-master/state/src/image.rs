@@ -1,4 +1,4 @@
-//! The state as a snapshot holds it.
+//! Converts the state to and from its image, the protobuf message stored in a Raft snapshot.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
@@ -17,16 +17,16 @@ use crate::versions::known_version;
 
 /// Layout of [`StateImage`] that this program writes.
 pub const FORMAT: u64 = 1;
-/// Cluster version from which on every master reads snapshots with each task's configuration once.
+/// The first cluster version whose snapshots store a task's configuration once instead of once per subtask.
 const CONFIGS_ONCE_SINCE: u64 = 6;
 
-/// A snapshot that can't be taken as the state.
+/// Why a snapshot cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The bytes are no snapshot.
+    /// The bytes are not a snapshot.
     #[error("the snapshot cannot be decoded: {0}")]
     Undecodable(String),
-    /// Written by a later version.
+    /// A later version wrote the snapshot.
     #[error(
         "the snapshot has format {format} and cluster version {cluster_version}; this program reads up to {FORMAT} and {}; \
          run the version that the other masters run",
@@ -39,7 +39,7 @@ pub enum RestoreError {
         cluster_version: u64,
     },
     /// A field with a value that no version of this format writes.
-    #[error("the snapshot has {field} = {value}")]
+    #[error("the snapshot has an unsupported value: {field} = {value}")]
     BadValue {
         /// Name of the field.
         field: &'static str,
@@ -48,12 +48,12 @@ pub enum RestoreError {
     },
 }
 
-/// The state as bytes; equal states give equal bytes.
+/// Serialises the state. Equal states produce equal bytes.
 pub fn encode(state: &State) -> Vec<u8> {
     image(state).encode_to_vec()
 }
 
-/// The inverse of [`encode`].
+/// Deserialises a state written by [`encode`].
 pub fn decode(bytes: &[u8]) -> Result<State, RestoreError> {
     restore(StateImage::decode(bytes).map_err(|e| RestoreError::Undecodable(e.to_string()))?)
 }
@@ -108,9 +108,11 @@ fn source_image(id: &str, source: &Source) -> SourceImage {
     }
 }
 
+/// Converts a task for a snapshot. With `configs_once`, a configuration equal to that of the previous subtask
+/// is omitted.
 fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
-    let mut before: Option<&Arc<str>> = None;
-    let mut config = |config| match configs_once && before.replace(config) == Some(config) {
+    let mut previous_config: Option<&Arc<str>> = None;
+    let mut config = |config| match configs_once && previous_config.replace(config) == Some(config) {
         true => (String::new(), true),
         false => (config.to_string(), false),
     };
@@ -137,7 +139,7 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
     TaskImage { name: name.to_owned(), subtasks: subtasks.collect() }
 }
 
-/// The state of an image. One that a later version has written is refused.
+/// Rebuilds the state from a snapshot image. Rejects an image written by a later version.
 pub fn restore(image: StateImage) -> Result<State, RestoreError> {
     if image.format != FORMAT || image.cluster_version > known_version() {
         return Err(RestoreError::Later { format: image.format, cluster_version: image.cluster_version });
@@ -165,18 +167,19 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         state.sources.insert(s.source_id, source);
     }
     for t in image.tasks {
-        let mut before = Arc::default();
-        let subtasks = t.subtasks.into_iter().map(|s| subtask(s, &mut before));
+        let mut previous_config = Arc::default();
+        let subtasks = t.subtasks.into_iter().map(|s| subtask(s, &mut previous_config));
         let subtasks: Result<BTreeMap<_, _>, _> = subtasks.collect();
         state.tasks.insert(t.name, Task { subtasks: subtasks? });
     }
     Ok(state)
 }
 
-/// `before` is the configuration of the previous subtask.
-fn subtask(s: SubtaskImage, before: &mut Arc<str>) -> Result<(String, Subtask), RestoreError> {
-    if !s.config_as_before && **before != *s.config {
-        *before = s.config.into();
+/// Rebuilds a subtask and its source id from a snapshot. It shares `previous_config`, the configuration of
+/// the previous subtask, or else replaces it.
+fn subtask(s: SubtaskImage, previous_config: &mut Arc<str>) -> Result<(String, Subtask), RestoreError> {
+    if !s.config_as_before && **previous_config != *s.config {
+        *previous_config = s.config.into();
     }
     let desired = Stage::try_from(s.desired)
         .map_err(|_| RestoreError::BadValue { field: "desired", value: s.desired })?;
@@ -185,7 +188,7 @@ fn subtask(s: SubtaskImage, before: &mut Arc<str>) -> Result<(String, Subtask), 
     let operators = Operators::restore(s.operators)
         .map_err(|value| RestoreError::BadValue { field: "operator kind", value })?;
     let subtask = Subtask {
-        config: before.clone(),
+        config: previous_config.clone(),
         revision: s.revision,
         desired,
         meta,
@@ -216,7 +219,7 @@ mod tests {
     use crate::{apply, command};
 
     #[test]
-    fn a_tasks_configuration_is_written_once_where_every_master_reads_that() {
+    fn a_task_configuration_is_stored_once_if_every_master_supports_it() {
         let config = "x".repeat(1000);
         let size = |cluster_version| {
             let mut state = State { cluster_version, ..State::default() };
@@ -234,7 +237,7 @@ mod tests {
             let restored = decode(&encode(&state)).unwrap();
             assert_eq!(restored, state);
             let of = |source: &str| &restored.tasks["b"].subtasks[source].config;
-            assert!(Arc::ptr_eq(of("s0"), of("s8")), "and in memory");
+            assert!(Arc::ptr_eq(of("s0"), of("s8")), "the configuration is shared in memory too");
             encode(&state).len()
         };
         assert!(size(CONFIGS_ONCE_SINCE - 1) > 18_000);

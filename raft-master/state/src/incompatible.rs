@@ -1,20 +1,23 @@
 //! Why a replica can't apply a command.
 use crate::versions::known_version;
 
-/// A command that this program does not know. The replica must stop: a skipped command would make its state another one.
+/// A command that this version does not support. The replica must stop: skipping the command would make its
+/// state diverge.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Incompatible {
-    /// A kind of command made by a later version.
+    /// A later version introduced this kind of command.
     #[error(
-        "a command of a kind that this version does not know; run the version that the other masters run"
+        "the command is of a kind that this version does not know; run the version that the other masters \
+         run"
     )]
     UnknownKind,
-    /// The bytes are no command.
-    #[error("a command that cannot be decoded: {0}")]
+    /// The bytes are not a command.
+    #[error("the command cannot be decoded: {0}")]
     Undecodable(String),
     /// The cluster was founded by a later version.
     #[error(
-        "a cluster of version {found}; this program knows up to {}; run the version that the other masters run",
+        "the cluster has version {found}, but this dm-master supports up to {}; run the version that the \
+         other masters run",
         known_version()
     )]
     LaterCluster {
@@ -22,7 +25,7 @@ pub enum Incompatible {
         found: u64,
     },
     /// A known command with an enum value of a later version.
-    #[error("a command with {field} = {value}, which this version does not know")]
+    #[error("the command has {field} = {value}, which this version does not know")]
     UnknownValue {
         /// Name of the field.
         field: &'static str,

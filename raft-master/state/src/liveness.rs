@@ -1,12 +1,13 @@
 //! The condition of the workers, as the scheduler needs it.
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Input of the scheduler beside the state. It has no times: the leader has turned them into conditions.
+/// The scheduler's input in addition to the state. It contains no times: the leader has already turned them
+/// into conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
     /// By worker name; a registered worker that is absent is [`Condition::Unknown`].
     pub workers: BTreeMap<String, WorkerLiveness>,
-    /// By source id: epoch of the binding, and the higher epoch that its worker has found at a target.
+    /// By source id: the epoch of the binding, and the higher epoch that its worker found on a target.
     pub epochs_found: BTreeMap<String, (u64, u64)>,
     /// Sources that have moved too often recently, or whose binding an operation is changing: the scheduler does not bind them.
     pub not_movable: BTreeSet<String>,
@@ -15,31 +16,32 @@ pub struct Liveness {
 /// Condition of the process with this incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerLiveness {
-    /// The process.
+    /// Identifies the worker process.
     pub incarnation: u64,
-    /// Its condition.
+    /// The condition of the process.
     pub condition: Condition,
-    /// The checkpoint format that it has told; 0 = none yet.
+    /// The checkpoint format that the process has reported, or 0 if it has not reported yet.
     pub checkpoint_format: u32,
 }
 
-/// What the leader takes a worker process for. A mistake costs time and never rows: the fence at the target keeps a former owner out.
+/// The leader's view of a worker process. A wrong view costs time but never data, because the fence on the
+/// target rejects a previous owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// It has not reported to this leader yet. It keeps its sources, and gets no others.
+    /// The worker has not reported to this leader yet. It keeps its sources and gets no new ones.
     Unknown,
-    /// Has a session and was heard within the lease.
+    /// The worker has a session and has reported within the lease.
     Live,
-    /// Has a session and is about to leave. It keeps its sources, and gets no others.
+    /// The worker has a session and is shutting down. It keeps its sources and gets no new ones.
     Leaving,
-    /// Has released all sources and is about to exit.
+    /// The worker has released all its sources and is about to exit.
     Released,
-    /// Its process is gone, or it was silent for a lease.
+    /// The worker's process is gone, or its lease has expired.
     Dead,
 }
 
 impl Liveness {
-    /// Condition of a worker process; another incarnation than the one observed is unknown.
+    /// Returns the condition of a worker process, or `Unknown` if that incarnation has not been observed.
     pub fn condition(&self, worker: &str, incarnation: u64) -> Condition {
         match self.workers.get(worker) {
             Some(w) if w.incarnation == incarnation => w.condition,

@@ -1,12 +1,12 @@
-//! Error operators (`dmctl binlog`): what a person wants done with single events of a source's binlog.
+//! Binlog operators (`dmctl binlog`), which skip or replace a single binlog event or inject statements at it.
 use dm_proto::worker::{ErrorOperator, OperatorKind};
 
-/// More statements than this for one event are refused; a worker numbers them in one byte.
+/// Maximum number of statements for one event. A worker numbers them in one byte.
 pub const MAX_STATEMENTS: usize = 255;
-/// Bound on the operators that one subtask may have pending.
+/// Maximum number of pending binlog operators per subtask.
 pub const MAX_OPERATORS: usize = 1000;
 
-/// The pending operators of one subtask, in the order of the binlog: numbers of files compare as numbers.
+/// The pending binlog operators of one subtask, in binlog order. File suffixes are compared numerically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operators(Vec<ErrorOperator>);
 
@@ -16,41 +16,41 @@ fn key(operator: &ErrorOperator) -> (u64, &str, u64) {
 }
 
 impl Operators {
-    /// In the order of the binlog.
+    /// Returns the operators in binlog order.
     pub fn iter(&self) -> impl Iterator<Item = &ErrorOperator> {
         self.0.iter()
     }
 
-    /// The one for the event at a position.
+    /// Returns the operator for the event at a binlog position.
     pub fn at(&self, file: &str, pos: u64) -> Option<&ErrorOperator> {
         self.0.iter().find(|o| o.file == file && o.pos == pos)
     }
 
-    /// Whether one with this id is pending.
+    /// Returns whether an operator with this id is pending.
     pub fn has(&self, id: u64) -> bool {
         self.0.iter().any(|o| o.id == id)
     }
 
-    /// How many are pending.
+    /// Returns the number of pending operators.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Removes those for which `wanted` is false; gives whether there were any.
-    pub(crate) fn retain(&mut self, wanted: impl FnMut(&ErrorOperator) -> bool) -> bool {
+    /// Removes the operators for which `keep` returns false, and returns whether any were removed.
+    pub(crate) fn retain(&mut self, keep: impl FnMut(&ErrorOperator) -> bool) -> bool {
         let before = self.0.len();
-        self.0.retain(wanted);
+        self.0.retain(keep);
         self.0.len() != before
     }
 
-    /// Adds an operator in place of the one for the same event.
+    /// Adds an operator, replacing any operator for the same event.
     pub(crate) fn put(&mut self, operator: ErrorOperator) {
         self.0.retain(|o| o.file != operator.file || o.pos != operator.pos);
         let at = self.0.partition_point(|o| key(o) < key(&operator));
         self.0.insert(at, operator);
     }
 
-    /// From a snapshot. The error is a kind of operator that is not known.
+    /// Rebuilds the list from a snapshot. The error is the number of an unknown operator kind.
     pub(crate) fn restore(operators: Vec<ErrorOperator>) -> Result<Self, i32> {
         let mut all = Self::default();
         for operator in operators {

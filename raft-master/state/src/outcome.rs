@@ -1,8 +1,8 @@
-//! Short ways to build commands and their outcomes.
+//! Constructors for commands and their outcomes.
 use dm_proto::raft;
 use raft::{Command, Outcome, command::Body};
 
-/// DM's error codes that applying a command can answer.
+/// The error codes with which a command can be rejected.
 pub mod code {
     /// A worker with this name exists.
     pub const WORKER_EXISTS: i32 = 46003;
@@ -10,7 +10,7 @@ pub mod code {
     pub const WORKER_NOT_EXIST: i32 = 46004;
     /// The worker is online.
     pub const WORKER_ONLINE: i32 = 46005;
-    /// A state does not allow this change (also a compare-and-swap that lost).
+    /// The current state does not allow this change, or a compare-and-swap failed.
     pub const INVALID_TRANSITION: i32 = 46006;
     /// A source with this id exists.
     pub const SOURCE_EXISTS: i32 = 46007;
@@ -24,7 +24,7 @@ pub mod code {
     pub const STAGE_INVALID: i32 = 46015;
     /// No such task, or not on these sources.
     pub const TASK_NOT_EXIST: i32 = 46018;
-    /// An operation that is not known, or not in this form.
+    /// The operation is unknown or has invalid arguments.
     pub const OPERATION_INVALID: i32 = 38041;
     /// The cluster was initialised with another id.
     pub const FOREIGN_CLUSTER: i32 = 38038;
@@ -32,17 +32,18 @@ pub mod code {
     pub const WORKER_TOO_OLD: i32 = 51091;
 }
 
-/// A command with the proposer's time (milliseconds since 1970).
+/// Creates a command with the proposer's time, in milliseconds since the Unix epoch.
 pub fn command(proposed_at_ms: u64, body: Body) -> Command {
     Command { proposed_at_ms, body: Some(body), ..Command::default() }
 }
 
-/// The command was carried out. `epoch` is that of a binding, else 0.
+/// Returns the outcome of a successful command. `epoch` is the binding's epoch for `Bind`, and 0 otherwise.
 pub fn done(changed: bool, epoch: u64) -> Outcome {
     Outcome { result: Some(raft::outcome::Result::Done(raft::Done { changed, epoch })) }
 }
 
-/// The command was refused and has changed nothing.
+/// Returns the outcome of a rejected command. The audit log stores `message`, so all releases must produce
+/// the same text.
 pub fn refused(code: i32, message: impl Into<String>) -> Outcome {
     Outcome { result: Some(raft::outcome::Result::Refused(raft::Refused { code, message: message.into() })) }
 }

@@ -8,9 +8,9 @@ use crate::{
     state::{Source, State},
 };
 
-/// Commands to propose now; empty when nothing has to change. Every source goes to a live worker that reads its checkpoints, the one
-/// with the fewest sources first; a bound source stays where it is until its worker is dead, leaves, or is another process.
-/// The caller wraps the bodies with its time, and calls again after they are applied.
+/// Returns the scheduling commands to propose, if any. Each source is bound to the live worker with the
+/// fewest sources among those that support its checkpoint format. A bound source stays until its worker dies,
+/// leaves or restarts. The caller adds its time to the commands, and calls again after they are applied.
 pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
     let mut commands = Vec::new();
     for (name, worker) in &state.workers {
@@ -21,7 +21,8 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
             commands.extend(format_to_record(state, liveness, name));
         }
     }
-    // Such a worker is live, and may be the emptiest: sources are placed once its format is recorded.
+    // A worker whose format is about to be recorded may be the least loaded, so assign sources only
+    // afterwards.
     if commands.iter().any(|command| matches!(command, Body::SetWorkerFormat(_))) {
         return commands;
     }
@@ -37,12 +38,14 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
     commands
 }
 
+/// Returns the command that records the worker's reported checkpoint format, if one is needed.
 fn format_to_record(state: &State, liveness: &Liveness, worker: &str) -> Option<Body> {
-    let told = liveness.workers.get(worker)?;
-    state.format_to_record(worker, told.incarnation, told.checkpoint_format)
+    let reported = liveness.workers.get(worker)?;
+    state.format_to_record(worker, reported.incarnation, reported.checkpoint_format)
 }
 
-/// A process gets no source before its format is recorded.
+/// Returns a worker's condition for scheduling. A live process counts as unknown, and gets no source, until
+/// its checkpoint format is recorded.
 fn condition(state: &State, liveness: &Liveness, worker: &str, incarnation: u64) -> Condition {
     match liveness.condition(worker, incarnation) {
         Condition::Live if format_to_record(state, liveness, worker).is_some() => Condition::Unknown,
@@ -50,7 +53,7 @@ fn condition(state: &State, liveness: &Liveness, worker: &str, incarnation: u64)
     }
 }
 
-/// Live workers, and the number of sources of each.
+/// Returns the number of sources bound to each live worker.
 fn live_load(state: &State, liveness: &Liveness) -> BTreeMap<String, usize> {
     let mut load: BTreeMap<String, usize> = state
         .workers
@@ -68,6 +71,8 @@ fn live_load(state: &State, liveness: &Liveness) -> BTreeMap<String, usize> {
     load
 }
 
+/// Returns the command that binds, rebinds or unbinds a source, if one is needed. Counts a new assignment in
+/// `load`.
 fn place(
     state: &State,
     liveness: &Liveness,
@@ -88,21 +93,21 @@ fn place(
                 incarnation => condition(state, liveness, &b.worker, incarnation),
             };
             match condition {
-                // Either it answers soon, or it is dead after a lease.
+                // The worker either reports soon, or is declared dead when its lease expires.
                 Condition::Unknown => return None,
                 Condition::Released => return None, // WorkerGone unbinds first
                 Condition::Live | Condition::Leaving if registered == b.incarnation && floor == 0 => {
                     return None;
                 }
                 Condition::Leaving if registered == b.incarnation => return None,
-                // It was started again with an earlier program.
+                // The worker was restarted with an earlier version.
                 Condition::Live if !state.reads(&b.worker, state.checkpoint_format(source_id)) => {
                     return Some(Body::Unbind(Unbind {
                         source_id: source_id.to_owned(),
                         expected_epoch: b.epoch,
                     }));
                 }
-                // The source stays with the worker: it is another process of it, or it needs a higher epoch.
+                // The source stays with its worker, which has restarted or needs a higher epoch.
                 Condition::Live => return Some(bind(state, source_id, &b.worker, b.epoch, floor)),
                 Condition::Leaving | Condition::Dead => (b.epoch, floor),
             }

@@ -1,22 +1,25 @@
-//! Recovery: the state of a lost cluster becomes that of a new one.
+//! Turns the state of a lost cluster into the state of a new cluster.
 use dm_proto::worker::{MetaStage, Stage};
 
 use crate::State;
 
-/// The lost members may have given out epochs that this state does not have. The new ones begin so much higher.
+/// How far recovery advances the epoch counter. The lost members may have assigned epochs that this state
+/// does not contain.
 const UNKNOWN_EPOCHS: u64 = 1 << 32;
 
-/// Makes the state that of a new cluster with the workers and targets of the former one.
+/// Returns the state of a new cluster that inherits the workers and targets of the lost cluster.
 ///
-/// Every source is bound again, with an epoch above all that a target can have. That fences a worker which still follows the old cluster.
+/// Every source is then rebound with an epoch above any that a target can hold. That fences a worker that
+/// still follows the lost cluster.
 pub fn recovered(mut state: State, cluster_id: &str) -> State {
-    let former = std::mem::replace(&mut state.cluster_id, cluster_id.to_owned());
+    let previous = std::mem::replace(&mut state.cluster_id, cluster_id.to_owned());
     // The cluster may have been lost before its first command.
-    if !former.is_empty() {
-        state.former_clusters.push(former);
+    if !previous.is_empty() {
+        state.former_clusters.push(previous);
     }
     state.epoch_counter = state.epoch_counter.saturating_add(UNKNOWN_EPOCHS);
-    // Whether the target's meta rows were removed already is not known. Continuing from them is safer than beginning again.
+    // The meta rows on the target may already have been removed. Resuming from them is safer than starting
+    // over.
     state.meta_to_remove.clear();
     let subtasks = state.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());
     for subtask in subtasks.filter(|s| s.meta != MetaStage::MetaCreated && s.begins_anew()) {
@@ -38,7 +41,7 @@ mod tests {
     use crate::{apply, command, decode, encode};
 
     #[test]
-    fn sources_are_bound_anew_above_every_epoch_of_the_former_cluster() {
+    fn sources_are_rebound_above_every_epoch_of_the_lost_cluster() {
         let mut state = State::default();
         let mut run = |body| apply(&mut state, &command(0, body)).unwrap();
         run(Body::InitCluster(raft::InitCluster { cluster_id: "old".into(), cluster_version: 4 }));

@@ -1,22 +1,22 @@
-//! Ids of requests that have been carried out.
+//! Deduplicates requests by id.
 use std::collections::VecDeque;
 
-/// Ids that are kept: more than clients can have waiting during an election.
+/// Number of ids kept. It exceeds the number of requests that clients can have waiting during an election.
 const KEPT: usize = 1000;
 
-/// Ids of the last requests. Without them a call that is repeated after an unknown outcome would be carried out twice, perhaps with the
-/// opposite call of another client between.
+/// The ids of the most recent requests. Without them, a request retried after an unknown outcome would be
+/// executed twice, possibly undoing another client's request in between.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Requests(VecDeque<Vec<u8>>);
 
 impl Requests {
-    /// Whether it has been carried out already.
+    /// Returns whether the request with this id has already been executed.
     pub fn contains(&self, request: &[u8]) -> bool {
-        // A repeated request is among the last ones.
+        // Search backwards, because a retried request is recent.
         self.0.iter().rev().any(|kept| kept == request)
     }
 
-    /// Keeps one more, and forgets the oldest.
+    /// Records a request id, evicting the oldest if the list is full.
     pub fn push(&mut self, request: Vec<u8>) {
         if self.0.len() >= KEPT {
             self.0.pop_front();
@@ -24,12 +24,12 @@ impl Requests {
         self.0.push_back(request);
     }
 
-    /// Oldest first.
+    /// Returns the ids, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.0.iter()
     }
 
-    /// As [`Self::iter`] gave them.
+    /// Rebuilds the list from a snapshot's ids, oldest first.
     pub fn restore(requests: Vec<Vec<u8>>) -> Self {
         Self(requests.into())
     }

@@ -1,4 +1,5 @@
-//! Shard DDL locks as `dmctl shard-ddl-lock` shows them: merged tables whose shards have not had the same DDL.
+//! Shard DDL locks as `dmctl shard-ddl-lock` shows them: merged tables whose shards have not all applied the
+//! same DDL.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -10,11 +11,11 @@ use crate::{
 /// One source table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shard {
-    /// Source.
+    /// The source that holds the table.
     pub source_id: String,
-    /// Schema at the source; empty while the source has not reported its tables.
+    /// The schema on the source. It is empty until the source has reported its tables.
     pub schema: String,
-    /// The same.
+    /// The table on the source. It is empty until the source has reported its tables.
     pub table: String,
 }
 
@@ -23,42 +24,43 @@ pub struct Shard {
 pub struct ShardAtDdl {
     /// The shard.
     pub shard: Shard,
-    /// It has the turn: its worker examines or executes the DDL.
+    /// Whether the shard has the turn, so that its worker is checking or executing the DDL.
     pub granted: bool,
-    /// Why it waits for other shards or for a person; empty if it waits only for its turn.
+    /// Why the shard waits for other shards or for the operator. It is empty if the shard only waits for its
+    /// turn.
     pub reason: String,
 }
 
 impl ShardAtDdl {
-    /// Whether it waits for other shards or for a person.
+    /// Returns whether the shard waits for other shards or for the operator.
     pub fn waits(&self) -> bool {
         !self.reason.is_empty()
     }
 }
 
-/// A table of the target whose shards differ by a DDL.
+/// A target table whose shards differ by a DDL statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardLock {
-    /// Task.
+    /// The task name.
     pub task: String,
-    /// Table of the target.
+    /// The schema on the target.
     pub schema: String,
-    /// The same.
+    /// The table on the target.
     pub table: String,
-    /// The shard that came first to the DDL.
+    /// The shard that reached the DDL first.
     pub owner: Shard,
-    /// The DDL that other shards have not had, with the target's names.
+    /// The statements that other shards have not applied, with the target's names.
     pub ddls: Vec<String>,
-    /// Shards that have had it, or have come to it.
+    /// The shards that have applied or reached the DDL.
     pub synced: Vec<Shard>,
-    /// Shards that have not come to it.
+    /// The shards that have not reached the DDL.
     pub unsynced: Vec<Shard>,
-    /// Shards that have stopped at it.
+    /// The shards that are blocked at the DDL.
     pub at_ddl: Vec<ShardAtDdl>,
 }
 
 impl ShardLock {
-    /// DM's name of it.
+    /// Returns the lock id in DM's format.
     pub fn id(&self) -> String {
         format!("{}-`{}`.`{}`", self.task, self.schema, self.table)
     }
@@ -72,13 +74,13 @@ struct Entry<'a> {
     open: Option<&'a OpenDdl>,
 }
 
-/// The locks of a task, or of all tasks for an empty name.
+/// Returns the shard DDL locks of a task, or of all tasks if `task` is empty.
 pub fn shard_locks(state: &State, task: &str) -> Vec<ShardLock> {
     let tasks = state.tasks.iter().filter(|(name, _)| task.is_empty() || *name == task);
     tasks.flat_map(|(name, task)| locks_of(name, task)).collect()
 }
 
-/// Number of merged tables of a task at which a shard waits for others or for a person.
+/// Counts the task's merged tables that have a shard waiting for other shards or for the operator.
 pub fn waiting_tables(task: &Task) -> usize {
     let executing = executing(task);
     let open = all(task).filter_map(|shards| shards.open.as_ref()).map(|open| (open.target(), open));
@@ -98,7 +100,7 @@ fn locks_of(name: &str, task: &Task) -> Vec<ShardLock> {
         };
         let mut before = 0;
         for t in &shards.report.tables {
-            let of = tables
+            let merged = tables
                 .entry(target(&t.target_schema, &t.target_table))
                 .or_insert_with(|| (&t.target_schema, &t.target_table, Vec::new()));
             if shards.open.as_ref().is_some_and(|open| open.is_about(t)) {
@@ -106,36 +108,38 @@ fn locks_of(name: &str, task: &Task) -> Vec<ShardLock> {
                 continue;
             }
             let (ddl, shape) = (shards.text(t.ddl), shards.text(t.shape));
-            of.2.push(Entry { shard: shard(&t.schema, &t.table), ddl, ddls: t.ddls, shape, open: None });
+            merged.2.push(Entry { shard: shard(&t.schema, &t.table), ddl, ddls: t.ddls, shape, open: None });
         }
         if let Some(open) = &shards.open {
             let (request, ddls) = (&open.request, before + 1);
-            let of = tables
+            let merged = tables
                 .entry(open.target())
                 .or_insert_with(|| (&request.target_schema, &request.target_table, Vec::new()));
             let shard = shard(&request.schema, &request.table);
-            of.2.push(Entry { shard, ddl: &request.ddl, ddls, shape: &request.shape, open: Some(open) });
+            merged.2.push(Entry { shard, ddl: &request.ddl, ddls, shape: &request.shape, open: Some(open) });
         }
     }
-    let silent = task.subtasks.iter().filter(|(_, s)| s.shards.is_none());
-    let silent: Vec<Shard> =
-        silent.map(|(id, _)| Shard { source_id: id.clone(), ..Shard::default() }).collect();
+    let unreported = task.subtasks.iter().filter(|(_, s)| s.shards.is_none());
+    let unreported: Vec<Shard> =
+        unreported.map(|(id, _)| Shard { source_id: id.clone(), ..Shard::default() }).collect();
     let executing = executing(task);
     tables
         .into_iter()
         .filter_map(|(target, (schema, table, entries))| {
-            lock(name, schema, table, entries, executing.get(&target).copied(), &silent)
+            lock(name, schema, table, entries, executing.get(&target).copied(), &unreported)
         })
         .collect()
 }
 
+/// Returns the lock of one target table, or `None` if its shards are in step. `unreported` lists the sources
+/// that have not reported their tables.
 fn lock(
     task: &str,
     schema: &str,
     table: &str,
     entries: Vec<Entry<'_>>,
-    executes: Option<&str>,
-    silent: &[Shard],
+    executing_source: Option<&str>,
+    unreported: &[Shard],
 ) -> Option<ShardLock> {
     let first = entries.iter().filter_map(|e| Some((e.open?.serial, e))).min_by_key(|(serial, _)| *serial);
     let ahead = || entries.iter().filter(|e| !e.ddl.is_empty()).max_by_key(|e| e.ddls);
@@ -151,7 +155,7 @@ fn lock(
             Some(ShardAtDdl {
                 shard: e.shard.clone(),
                 granted: open.granted,
-                reason: open.wait_reason(executes),
+                reason: open.wait_reason(executing_source),
             })
         })
         .collect();
@@ -172,7 +176,7 @@ fn lock(
         owner: first.shard.clone(),
         ddls,
         synced: names(&synced),
-        unsynced: [&names(&unsynced), silent].concat(),
+        unsynced: [&names(&unsynced), unreported].concat(),
         at_ddl,
     })
 }

@@ -1,4 +1,5 @@
-//! What the worker of a merged shard is told: whose turn it is, and what the other shards are like.
+//! Builds the shard instructions for a worker: whether it has the turn, and the table definitions of the
+//! other shards.
 use std::collections::BTreeMap;
 
 use dm_proto::worker::{ShardGroup, ShardOrder, ShardTable, ShardTurn, ShardVerdict, Stage};
@@ -8,10 +9,11 @@ use crate::{
     state::{State, Task},
 };
 
-/// Tables of a group that are named; of further ones only the number is given.
+/// Maximum number of tables listed by name in a group. The rest are only counted.
 const MAX_NAMED: usize = 10;
 
-/// What the worker of a subtask is told; `None` before it has reported its tables.
+/// Returns the instructions for a subtask's worker about its pending shard DDL, or `None` until it has
+/// reported its tables.
 pub fn shard_order(state: &State, task: &str, source_id: &str) -> Option<ShardOrder> {
     let task = state.tasks.get(task)?;
     let shards = task.subtasks.get(source_id)?.shards.as_ref()?;
@@ -31,11 +33,11 @@ pub(crate) fn all(task: &Task) -> impl Iterator<Item = &Shards> {
     task.subtasks.values().filter_map(|subtask| subtask.shards.as_ref())
 }
 
-/// By column of a table of the target: the serial at which it was last added.
-fn made(task: &Task, wanted: &(String, String)) -> BTreeMap<String, u64> {
+/// Returns, for each column of a target table, the DDL serial at which it was last added.
+fn made(task: &Task, target_table: &(String, String)) -> BTreeMap<String, u64> {
     let mut made = BTreeMap::new();
     let tables = all(task).flat_map(|shards| &shards.report.tables);
-    for table in tables.filter(|t| target(&t.target_schema, &t.target_table) == *wanted) {
+    for table in tables.filter(|t| target(&t.target_schema, &t.target_table) == *target_table) {
         for (column, seen) in &table.made {
             let last = made.entry(column.clone()).or_insert(0);
             *last = (*last).max(*seen);
@@ -44,27 +46,27 @@ fn made(task: &Task, wanted: &(String, String)) -> BTreeMap<String, u64> {
     made
 }
 
-/// The other shards of the same table, those with the same definition as one group.
+/// Returns the other shards of the target table that `own` alters, grouped by source and table definition.
 fn others(task: &Task, source_id: &str, own: &OpenDdl) -> Vec<ShardGroup> {
-    let wanted = own.target();
+    let target_table = own.target();
     let mut groups: BTreeMap<(String, String, bool, bool), Vec<String>> = BTreeMap::new();
     for (id, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
         let Some(shards) = &subtask.shards else {
             groups.insert((id.clone(), String::new(), false, false), Vec::new());
             continue;
         };
-        let stands = shards.open.as_ref().filter(|open| open.target() == wanted);
+        let pending = shards.open.as_ref().filter(|open| open.target() == target_table);
         let mut add = |schema: &str, table: &str, shape: &str, at_ddl: bool| {
-            let group = (id.clone(), shape.to_owned(), stands.is_some(), at_ddl);
+            let group = (id.clone(), shape.to_owned(), pending.is_some(), at_ddl);
             groups.entry(group).or_default().push(format!("`{schema}`.`{table}`"));
         };
-        if let Some(open) = stands.filter(|_| id != source_id) {
-            // Its table may just be created by this DDL.
+        if let Some(open) = pending.filter(|_| id != source_id) {
+            // The table may be missing from the report, because this DDL may create it.
             add(&open.request.schema, &open.request.table, &open.request.shape, true);
         }
-        let same = |t: &&ShardTable| target(&t.target_schema, &t.target_table) == wanted;
+        let same = |t: &&ShardTable| target(&t.target_schema, &t.target_table) == target_table;
         for table in
-            shards.report.tables.iter().filter(same).filter(|t| !stands.is_some_and(|o| o.is_about(t)))
+            shards.report.tables.iter().filter(same).filter(|t| !pending.is_some_and(|o| o.is_about(t)))
         {
             add(&table.schema, &table.table, shards.text(table.shape), false);
         }
@@ -81,7 +83,8 @@ fn others(task: &Task, source_id: &str, own: &OpenDdl) -> Vec<ShardGroup> {
     groups.into_iter().map(group).collect()
 }
 
-/// Tables of the target at which a person has told a source to execute its DDL, until that is done.
+/// Returns, by target table, the source that the operator has told to execute its DDL and that has not
+/// finished yet.
 pub(crate) fn executing(task: &Task) -> BTreeMap<(String, String), &str> {
     let open =
         task.subtasks.iter().filter_map(|(id, s)| Some((id.as_str(), s.shards.as_ref()?.open.as_ref()?)));

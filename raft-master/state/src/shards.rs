@@ -1,36 +1,37 @@
-//! Merged tables: what the workers have reported of their shards.
+//! The workers' reports on the shards of merged tables.
 //!
-//! One source at a time has the turn to change a table of the target. Its worker decides what of the DDL may be executed, knowing the
-//! definitions of all other shards. These don't change until it is done, because no other source has the turn.
+//! One source at a time has the turn to alter a target table. Its worker decides which parts of the DDL to
+//! execute, based on the definitions of all other shards. Those definitions cannot change meanwhile, because
+//! no other source has the turn.
 use dm_proto::{
     raft::ShardsImage,
     worker::{ShardDdl, ShardReport, ShardTable, ShardVerdict},
 };
 
-/// Cluster version from which on shards are merged.
+/// The first cluster version that supports merging shards.
 pub const SHARDS_SINCE: u64 = 6;
 
-/// What the worker of a subtask has reported of its merged tables.
+/// A worker's report on the merged tables of one subtask.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shards {
     /// The last complete report, without its DDL.
     pub(crate) report: ShardReport,
     pub(crate) open: Option<OpenDdl>,
-    /// Serial of the last DDL to which the subtask came.
+    /// The serial of the last DDL that the subtask reached.
     pub(crate) serial: u64,
 }
 
-/// The DDL at which a subtask has stopped until it has the turn.
+/// The DDL at which a subtask is blocked until it has the turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OpenDdl {
     pub request: ShardDdl,
-    /// Grows with every DDL to which any subtask comes.
+    /// Increases with every DDL that any subtask reaches.
     pub serial: u64,
     pub granted: bool,
     pub verdict: ShardVerdict,
 }
 
-/// The name of a table at the target, for comparison: without case.
+/// Returns a case-insensitive key for a target table.
 pub(crate) fn target(schema: &str, table: &str) -> (String, String) {
     (schema.to_lowercase(), table.to_lowercase())
 }
@@ -44,10 +45,10 @@ impl OpenDdl {
         self.request.schema == table.schema && self.request.table == table.table
     }
 
-    /// Why it waits for other shards or for a person; empty if it does not. `executes` is the source that was told to execute its DDL at the same
-    /// table first.
-    pub fn wait_reason(&self, executes: Option<&str>) -> String {
-        match (self.verdict, executes) {
+    /// Returns why the DDL waits for other shards or for the operator, or an empty string if it does not.
+    /// `executing_source` is the source that was told to execute its DDL on the same table first.
+    pub fn wait_reason(&self, executing_source: Option<&str>) -> String {
+        match (self.verdict, executing_source) {
             (ShardVerdict::ShardOpen, _) if self.request.waits => self.request.reason.clone(),
             (ShardVerdict::ShardSkip, Some(source)) if !self.granted => format!(
                 "its DDL is skipped once source {source} has executed its own; if that can't happen, `unlock -s {source} --force-remove` ends \
@@ -59,17 +60,17 @@ impl OpenDdl {
 }
 
 impl Shards {
-    /// Digest of the reported tables.
+    /// Returns the digest of the reported tables.
     pub fn digest(&self) -> u64 {
         self.report.digest
     }
 
-    /// Whether a report says the same as the stored one.
+    /// Returns whether `report` has the same tables and pending DDL as the stored report.
     pub fn has(&self, report: &ShardReport) -> bool {
         self.report.digest == report.digest && self.open.as_ref().map(|o| &o.request) == report.ddl.as_ref()
     }
 
-    /// The text that a table refers to by number; empty for 0.
+    /// Returns an entry of the report's string table by its 1-based number, or an empty string for 0.
     pub(crate) fn text(&self, number: u32) -> &str {
         let index = number.checked_sub(1).and_then(|n| usize::try_from(n).ok());
         index.and_then(|n| self.report.texts.get(n)).map_or("", String::as_str)
@@ -86,7 +87,7 @@ impl Shards {
         }
     }
 
-    /// From a snapshot. The error is a verdict that is not known.
+    /// Rebuilds the report from a snapshot. The error is the number of an unknown verdict.
     pub(crate) fn restore(image: ShardsImage) -> Result<Self, i32> {
         let verdict = ShardVerdict::try_from(image.verdict).map_err(|_| image.verdict)?;
         let (serial, granted) = (image.serial, image.granted);

@@ -21,15 +21,16 @@ use crate::{
 /// Desired state of the whole cluster. Ordered maps only: iteration is part of determinism.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// Made at bootstrap; empty before [`dm_proto::raft::InitCluster`] is applied. Targets remember it.
+    /// Generated at bootstrap, and empty until [`dm_proto::raft::InitCluster`] is applied. Targets store it.
     pub cluster_id: String,
-    /// Clusters that this one was recovered from, the oldest first. Their workers and targets are its own.
+    /// The clusters that this cluster was recovered from, oldest first. It inherits their workers and
+    /// targets.
     pub former_clusters: Vec<String>,
     /// A version that every voter supported when it was raised; a command of a later one may not be proposed.
     pub cluster_version: u64,
-    /// Last epoch given to a binding; only grows.
+    /// The last epoch assigned to a binding. It never decreases.
     pub epoch_counter: u64,
-    /// Last task revision given out; only grows.
+    /// The last task revision assigned. It never decreases.
     pub revision_counter: u64,
     /// By worker name.
     pub workers: BTreeMap<String, Worker>,
@@ -37,13 +38,13 @@ pub struct State {
     pub sources: BTreeMap<String, Source>,
     /// By task name; a task without subtasks does not exist.
     pub tasks: BTreeMap<String, Task>,
-    /// The last requests that were carried out.
+    /// The ids of the most recently executed requests.
     pub requests: Requests,
     /// The audit log.
     pub audit: AuditLog,
     /// Documents that the cluster stores for its users, by kind and name.
     pub documents: Documents,
-    /// Task and source of removed subtasks whose meta rows at the target have to be removed by the next start.
+    /// The (task, source) of removed subtasks whose meta rows the next start must delete from the target.
     pub meta_to_remove: BTreeSet<(String, String)>,
 }
 
@@ -52,13 +53,13 @@ pub struct State {
 pub struct Worker {
     /// `host:port` where the leader dials it.
     pub address: String,
-    /// Names one process; 0 after the process left explicitly.
+    /// Identifies the worker's process. It is 0 after the process has left gracefully.
     pub incarnation: u64,
     /// The format of checkpoints that this process writes, and the latest that it reads; 0 = not recorded.
     pub checkpoint_format: u32,
 }
 
-/// An upstream database.
+/// A source database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
     /// Source YAML as given.
@@ -67,7 +68,7 @@ pub struct Source {
     pub binding: Option<Binding>,
     /// Milliseconds since 1970, from the command.
     pub created_at_ms: u64,
-    /// Desired state of its relay log; `None`: as its configuration says.
+    /// The desired state of the relay log. With `None`, the source's configuration decides.
     pub relay: Option<DesiredRelay>,
 }
 
@@ -89,53 +90,54 @@ pub struct Task {
     pub subtasks: BTreeMap<String, Subtask>,
 }
 
-/// What one task wants of one source.
+/// The desired state of one task on one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subtask {
-    /// Task YAML as given to the start that made this subtask, which its subtasks share.
+    /// The task YAML, shared by all subtasks that were started together.
     pub config: Arc<str>,
     /// Unique among all starts of all tasks.
     pub revision: u64,
-    /// Running or paused. Stopped means that it was never started, and no worker is told of it.
+    /// Running or paused. Stopped means that the subtask was never started and is not sent to any worker.
     pub desired: Stage,
-    /// How far the target's meta rows have got; only moves forward.
+    /// The progress of creating the meta rows on the target. It only moves forward.
     pub meta: MetaStage,
     /// Meta rows of another cluster are taken over while `meta` is CREATING.
     pub adopt_meta: bool,
     /// The cluster whose meta rows this start has taken over; empty = none.
     pub adopts: String,
-    /// Meta rows of a former subtask are removed while `meta` is CREATING.
+    /// Whether the meta rows of a previous subtask are removed while `meta` is CREATING.
     pub remove_meta: bool,
     /// Overrides every other start point; empty = none.
     pub start_time: String,
-    /// Grows with every resume.
+    /// Incremented on every resume.
     pub resume_serial: u64,
     /// Milliseconds since 1970, from the command.
     pub created_at_ms: u64,
-    /// Pending error operators.
+    /// The pending binlog operators.
     pub operators: Operators,
-    /// Bound on the speed of the full load, if one was set.
+    /// The throttle of the full load, if one was set.
     pub load_limit: Option<LoadLimit>,
     /// Its merged tables, once its worker has reported them.
     pub shards: Option<Shards>,
-    /// Its validation, if it was started, stopped or changed by a command. It counts more than the task's file.
+    /// The validation settings from commands, which override the task file.
     pub validation: Option<Validation>,
-    /// The latest format that its rows at the target may have; 0 = not known.
+    /// The newest format that the checkpoint on the target may have, or 0 if unknown.
     pub checkpoint_format: u32,
 }
 
 impl State {
-    /// The subtask of a task on a source.
+    /// Returns the subtask of a task on a source.
     pub fn subtask(&self, task: &str, source_id: &str) -> Option<&Subtask> {
         self.tasks.get(task)?.subtasks.get(source_id)
     }
 
-    /// The binding of a source.
+    /// Returns the source's binding to a worker, if any.
     pub fn binding(&self, source_id: &str) -> Option<&Binding> {
         self.sources.get(source_id)?.binding.as_ref()
     }
 
-    /// The subtasks of a task, for a command about these sources of it. The error is the refusal where one does not exist.
+    /// Returns all subtasks of a task, or a rejection if the task does not exist on every source in
+    /// `sources`.
     pub(crate) fn subtasks_mut(
         &mut self,
         task: &str,
@@ -156,59 +158,62 @@ impl State {
         Ok(subtasks)
     }
 
-    /// Sources bound to the worker named, in order.
+    /// Returns the sources bound to a worker, sorted by id.
     pub fn sources_of<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a Source)> {
         self.sources
             .iter()
             .filter(move |(_, source)| source.binding.as_ref().is_some_and(|b| b.worker == worker))
     }
 
-    /// Tasks that have a subtask on the source.
+    /// Returns the subtasks on a source, with their task names.
     pub fn tasks_of<'a>(&'a self, source_id: &'a str) -> impl Iterator<Item = (&'a String, &'a Subtask)> {
         self.tasks
             .iter()
             .filter_map(move |(name, task)| task.subtasks.get(source_id).map(|subtask| (name, subtask)))
     }
 
-    /// Whether the next start of a subtask removes its meta rows at the target, because an earlier `stop-task` has asked for it.
+    /// Returns whether an earlier `stop-task` requested that the subtask's next start delete its meta rows on
+    /// the target.
     pub fn removes_meta(&self, task: &str, source_id: &str) -> bool {
         self.meta_to_remove.contains(&(task.to_owned(), source_id.to_owned()))
     }
 
-    /// Whether the binding still names the process that the worker registered last.
+    /// Returns whether the binding refers to the worker's most recently registered process.
     pub fn binding_is_current(&self, binding: &Binding) -> bool {
         self.workers.get(&binding.worker).is_some_and(|w| w.incarnation == binding.incarnation)
     }
 }
 
 impl Subtask {
-    /// Whether a start asks for the same start point as the subtask has. A start that only replaces the configuration asks for none.
+    /// Returns whether `start` requests this subtask's start point. A command that only replaces the
+    /// configuration always matches.
     pub fn begins_as(&self, start: &raft::StartTask) -> bool {
-        let goes_on =
+        let resumes =
             start.replaces && !start.remove_meta && !start.adopt_meta && start.start_time.is_empty();
-        goes_on
+        resumes
             || self.remove_meta == start.remove_meta
                 && self.adopt_meta == start.adopt_meta
                 && self.start_time == start.start_time
     }
 
-    /// Whether it ignores the progress of a former subtask at the target.
+    /// Returns whether the subtask ignores the checkpoint that a previous subtask left on the target.
     pub(crate) fn begins_anew(&self) -> bool {
         self.remove_meta || !self.start_time.is_empty()
     }
 
-    /// Replaces a former subtask. What was set by commands stays, and so does the progress at the target, unless this subtask begins again.
-    pub(crate) fn replace(&mut self, former: Self) {
-        self.operators = former.operators;
-        self.load_limit = former.load_limit;
-        self.validation = former.validation;
+    /// Inherits the binlog operators, throttle and validation of the subtask being replaced. Also inherits
+    /// its progress, unless this subtask starts from scratch.
+    pub(crate) fn replace(&mut self, previous: Self) {
+        self.operators = previous.operators;
+        self.load_limit = previous.load_limit;
+        self.validation = previous.validation;
         if !self.begins_anew() {
-            self.meta = former.meta;
-            self.checkpoint_format = former.checkpoint_format;
-            self.remove_meta = former.remove_meta;
-            self.start_time = former.start_time;
-            self.adopt_meta |= former.adopt_meta;
-            self.adopts = former.adopts;
+            self.meta = previous.meta;
+            self.checkpoint_format = previous.checkpoint_format;
+            self.remove_meta = previous.remove_meta;
+            self.start_time = previous.start_time;
+            self.adopt_meta |= previous.adopt_meta;
+            self.adopts = previous.adopts;
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Which commands this program knows.
+//! Versions of the command set.
 
 /// Version of the command set that this program can propose and apply. 2: requests are remembered; 3: the load's limit; 4: sealed
 /// configurations; 5: the audit log, stopped tasks, replaced configurations, documents; 6: merged shards, relay logs,
 /// validation, each task's configuration once in a snapshot; 7: a start takes over from another cluster; 8: checkpoint formats.
 pub const CLUSTER_VERSION: u64 = 8;
 
-/// Newest version of the command set that this program applies.
+/// Returns the newest version of the command set that this program can apply.
 pub fn known_version() -> u64 {
     #[cfg(feature = "test-switches")]
     if is_next() {
@@ -17,7 +17,8 @@ pub fn known_version() -> u64 {
 #[cfg(feature = "test-switches")]
 static NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// For tests of upgrades: this program is the next version, with one more kind of command, which changes nothing.
+/// Makes this process act as the next version in upgrade tests. That version has one more kind of command,
+/// which changes nothing.
 #[cfg(feature = "test-switches")]
 pub fn be_next() {
     NEXT.store(true, std::sync::atomic::Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Who has changed what, as the replicated state remembers it.
+//! Tests the audit log in the replicated state.
 #![allow(clippy::unwrap_used)]
 
 use dm_proto::raft::{self, AuditedAction, Command, command::Body};
@@ -14,7 +14,7 @@ fn put(config: &str) -> Body {
 }
 
 #[test]
-fn what_people_changed_or_were_refused_is_kept_with_the_state() {
+fn changes_and_rejections_are_recorded() {
     let mut state = State { cluster_version: AUDIT_SINCE, ..State::default() };
     apply(&mut state, &asked(1, "create", put("a"))).unwrap();
     apply(&mut state, &asked(2, "create the same", put("a"))).unwrap();
@@ -36,7 +36,7 @@ fn a_master_of_an_earlier_version_holds_the_same_state() {
 }
 
 #[test]
-fn the_newest_are_kept_within_both_bounds() {
+fn the_newest_entries_are_kept_within_the_count_and_size_limits() {
     let note = |what: String| asked(1, &what, Body::Note(raft::Note {}));
     let last = |state: &State| state.audit.iter().last().unwrap().action.clone().unwrap().what;
     let mut state = State { cluster_version: AUDIT_SINCE, ..State::default() };

@@ -1,4 +1,4 @@
-//! What single commands do, and what no replica may do with them.
+//! Tests the effect of individual commands, and their compatibility across versions.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use dm_proto::{
     raft::{self, Command, Outcome, command::Body, outcome::Result as Res},
@@ -26,14 +26,18 @@ fn an_unknown_command_stops_the_replica() {
 #[test]
 fn meta_moves_one_step_at_a_time_and_only_for_the_present_owner() {
     let mut state = State::default();
-    let mut go = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
-    go(Body::RegisterWorker(raft::RegisterWorker {
+    let mut execute = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
+    execute(Body::RegisterWorker(raft::RegisterWorker {
         name: "w".into(),
         address: "a:1".into(),
         incarnation: 7,
     }));
-    go(Body::PutSource(raft::PutSource { source_id: "s".into(), config: "c".into(), ..Default::default() }));
-    go(Body::StartTask(raft::StartTask {
+    execute(Body::PutSource(raft::PutSource {
+        source_id: "s".into(),
+        config: "c".into(),
+        ..Default::default()
+    }));
+    execute(Body::StartTask(raft::StartTask {
         task: "t".into(),
         sources: vec!["s".into()],
         ..Default::default()
@@ -45,7 +49,7 @@ fn meta_moves_one_step_at_a_time_and_only_for_the_present_owner() {
         expected_epoch: 0,
         epoch_floor: 41,
     };
-    assert_eq!(go(Body::Bind(bind)), Res::Done(raft::Done { changed: true, epoch: 42 }));
+    assert_eq!(execute(Body::Bind(bind)), Res::Done(raft::Done { changed: true, epoch: 42 }));
     let mut set = |meta: MetaStage, epoch, task_revision| {
         let c = raft::SetMeta {
             task: "t".into(),
@@ -55,10 +59,10 @@ fn meta_moves_one_step_at_a_time_and_only_for_the_present_owner() {
             task_revision,
             adopts: "lost".into(),
         };
-        matches!(go(Body::SetMeta(c)), Res::Done(_))
+        matches!(execute(Body::SetMeta(c)), Res::Done(_))
     };
     assert!(!set(MetaStage::MetaCreated, 42, 1), "CREATING first");
-    assert!(!set(MetaStage::MetaCreating, 41, 1), "a former owner");
+    assert!(!set(MetaStage::MetaCreating, 41, 1), "a previous owner");
     assert!(!set(MetaStage::MetaCreating, 42, 9), "another start of the task");
     assert!(set(MetaStage::MetaCreating, 42, 1));
     assert!(set(MetaStage::MetaCreated, 42, 1));
@@ -105,7 +109,7 @@ fn a_version_is_raised_never_lowered_and_never_beyond_what_is_known() {
 }
 
 #[test]
-fn a_request_that_is_sent_again_is_carried_out_once() {
+fn a_retried_request_is_executed_once() {
     let named = |request: &[u8], body| Command { request: request.to_vec(), ..command(5, body) };
     let put = || {
         Body::PutSource(raft::PutSource { source_id: "s".into(), config: "c".into(), ..Default::default() })
@@ -117,25 +121,25 @@ fn a_request_that_is_sent_again_is_carried_out_once() {
         apply(&mut state, &command(1, Body::InitCluster(init))).unwrap();
         apply(&mut state, &named(b"mine", put())).unwrap();
         apply(&mut state, &named(b"somebody else's", remove())).unwrap();
-        // Also by a master that has it from a snapshot.
+        // Deduplication also works after a restore from a snapshot.
         let mut state = decode(&encode(&state)).unwrap();
         let again = apply(&mut state, &named(b"mine", put())).unwrap().result.unwrap();
         assert_eq!(state.sources.contains_key("s"), version == 1, "version 1 remembers nothing");
         assert!(matches!(again, Res::Done(d) if d.changed == (version == 1)));
-        // Another one is another one, and one without a name is never the same.
+        // A request with a different id, or without an id, is not deduplicated.
         apply(&mut state, &named(b"later", put())).unwrap();
         assert!(state.sources.contains_key("s"));
         apply(&mut state, &command(6, remove())).unwrap();
         apply(&mut state, &command(6, put())).unwrap();
         assert!(state.sources.contains_key("s"));
     }
-    // An attempt that was overtaken by its own repetition does nothing either, though the repetition found nothing to do.
+    // An attempt that was overtaken by its retry has no effect, even if the retry changed nothing.
     let mut state = State { cluster_version: 2, ..State::default() };
     apply(&mut state, &named(b"repeated", remove())).unwrap();
     apply(&mut state, &named(b"another", put())).unwrap();
     apply(&mut state, &named(b"repeated", remove())).unwrap();
     assert!(state.sources.contains_key("s"));
-    // A bounded number of them.
+    // The number of stored ids is limited.
     for n in 0..5000u32 {
         apply(&mut state, &named(&n.to_be_bytes(), if n % 2 == 0 { put() } else { remove() })).unwrap();
     }
@@ -146,7 +150,7 @@ fn a_request_that_is_sent_again_is_carried_out_once() {
 }
 
 #[test]
-fn only_the_process_that_was_found_offline_is_forgotten() {
+fn only_the_process_that_was_found_offline_is_removed() {
     let registered = |incarnation| {
         let mut state = State::default();
         let c = raft::RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation };
@@ -166,7 +170,7 @@ fn only_the_process_that_was_found_offline_is_forgotten() {
     let mut state = registered(9);
     apply(&mut state, &Command::decode(&b"\xaa\x01\x03\x0a\x01w"[..]).unwrap()).unwrap();
     assert!(state.workers.is_empty());
-    // It left by itself after it was looked at.
+    // The worker left gracefully after it was found offline.
     let mut state = registered(7);
     let gone = raft::WorkerGone { name: "w".into(), incarnation: 7 };
     apply(&mut state, &command(0, Body::WorkerGone(gone))).unwrap();
@@ -174,43 +178,43 @@ fn only_the_process_that_was_found_offline_is_forgotten() {
 }
 
 #[test]
-fn a_task_is_kept_until_it_is_started_and_gives_way_only_when_told_to() {
+fn a_stopped_task_is_stored_and_replaced_only_on_request() {
     let mut state = State { cluster_version: CLUSTER_VERSION, ..State::default() };
-    let mut go = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
+    let mut execute = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
     for id in ["s1", "s2"] {
-        go(Body::PutSource(raft::PutSource { source_id: id.into(), ..Default::default() }));
+        execute(Body::PutSource(raft::PutSource { source_id: id.into(), ..Default::default() }));
     }
     let start = |config: &str, sources: &[&str], stopped, replaces| {
         let sources = sources.iter().map(|s| (*s).to_owned()).collect();
         let (task, config) = ("t".to_owned(), config.to_owned());
         Body::StartTask(raft::StartTask { task, config, sources, stopped, replaces, ..Default::default() })
     };
-    assert!(matches!(go(start("a", &["s1", "s2"], true, false)), Res::Done(d) if d.changed));
+    assert!(matches!(execute(start("a", &["s1", "s2"], true, false)), Res::Done(d) if d.changed));
     assert!(
-        matches!(go(start("a", &["s1"], false, false)), Res::Refused(r) if r.code == code::SUBTASK_EXISTS)
+        matches!(execute(start("a", &["s1"], false, false)), Res::Refused(r) if r.code == code::SUBTASK_EXISTS)
     );
-    assert!(matches!(go(start("a", &["s1"], false, true)), Res::Done(d) if d.changed));
-    // Only where the target was written there is something to forget.
+    assert!(matches!(execute(start("a", &["s1"], false, true)), Res::Done(d) if d.changed));
+    // Only a subtask that has written to the target has meta rows to remove.
     state.tasks.get_mut("t").unwrap().subtasks.get_mut("s1").unwrap().meta = MetaStage::MetaCreating;
     let remove = raft::RemoveSubtasks { task: "t".into(), sources: vec![], forget: true };
     apply(&mut state, &command(0, Body::RemoveSubtasks(remove))).unwrap();
     assert!(state.removes_meta("t", "s1") && !state.removes_meta("t", "s2"));
-    // Kept again with another file, of a snapshot of it all, and started.
+    // Restore from a snapshot, store the task with a different file, and start it.
     let mut state = decode(&encode(&state)).unwrap();
-    let mut go = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
-    go(start("b", &["s1"], true, true));
-    go(start("b", &["s1"], false, true));
+    let mut execute = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
+    execute(start("b", &["s1"], true, true));
+    execute(start("b", &["s1"], false, true));
     let worker = raft::RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation: 7 };
-    go(Body::RegisterWorker(worker));
+    execute(Body::RegisterWorker(worker));
     let (source_id, worker) = ("s1".to_owned(), "w".to_owned());
-    go(Body::Bind(raft::Bind { source_id, worker, incarnation: 7, ..Default::default() }));
+    execute(Body::Bind(raft::Bind { source_id, worker, incarnation: 7, ..Default::default() }));
     assert_eq!(
         state.tasks["t"].subtasks.keys().collect::<Vec<_>>(),
         ["s1"],
-        "the task is as it was kept last"
+        "the task has the sources that were stored last"
     );
     assert_eq!(state.tasks["t"].subtasks["s1"].desired, Stage::Running);
-    // What the target knew is removed once.
+    // The previous meta rows are removed only once.
     for (meta, forgets) in [(MetaStage::MetaCreating, true), (MetaStage::MetaCreated, false)] {
         assert!(state.removes_meta("t", "s1") && !state.removes_meta("t", "s2"));
         let task_revision = state.tasks["t"].subtasks["s1"].revision;
@@ -229,7 +233,7 @@ fn a_task_is_kept_until_it_is_started_and_gives_way_only_when_told_to() {
 }
 
 #[test]
-fn documents_have_a_bounded_size_together() {
+fn the_total_size_of_documents_is_limited() {
     let mut state = State::default();
     let mut put = |name: &str, text: &str| {
         let c = raft::PutDocument { kind: "k".into(), name: name.into(), text: text.into() };
@@ -246,7 +250,7 @@ fn documents_have_a_bounded_size_together() {
 }
 
 #[test]
-fn documents_are_kept_in_bounded_number() {
+fn the_number_of_documents_is_limited() {
     let mut state = State::default();
     let mut put = |name: &str, text: &str| {
         let c = raft::PutDocument { kind: "k".into(), name: name.into(), text: text.into() };
@@ -263,7 +267,7 @@ fn documents_are_kept_in_bounded_number() {
 }
 
 #[test]
-fn what_takes_the_place_of_a_subtask_goes_on_with_what_is_known_of_it() {
+fn a_replacement_subtask_inherits_settings_and_progress() {
     let mut state = State::default();
     run(
         &mut state,

@@ -1,4 +1,5 @@
-//! Random lives of clusters whose workers run several versions, against a model of what the targets may hold.
+//! Checks random histories of mixed-version clusters against a model of the checkpoint formats on the
+//! targets.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ enum Step {
     Kill(&'static str),
     Leave(&'static str),
     StartTask(&'static str, &'static str),
-    /// Its file is replaced; with `true` it begins anew.
+    /// Replaces the task file. With `true`, the task starts from scratch.
     UpdateTask(&'static str, &'static str, bool),
     StopTask(&'static str, &'static str),
     NextMetaStage(&'static str, &'static str),
@@ -40,7 +41,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => worker().prop_map(Step::Kill),
         1 => worker().prop_map(Step::Leave),
         6 => (task(), source()).prop_map(|(t, s)| Step::StartTask(t, s)),
-        1 => (task(), source(), any::<bool>()).prop_map(|(t, s, anew)| Step::UpdateTask(t, s, anew)),
+        1 => (task(), source(), any::<bool>()).prop_map(|(t, s, from_scratch)| Step::UpdateTask(t, s, from_scratch)),
         1 => (task(), source()).prop_map(|(t, s)| Step::StopTask(t, s)),
         8 => (task(), source()).prop_map(|(t, s)| Step::NextMetaStage(t, s)),
         3 => (source(), worker()).prop_map(|(s, w)| Step::Transfer(s, w)),
@@ -67,7 +68,8 @@ impl Cluster {
         cluster
     }
 
-    /// Gives the code of a refusal. Workers write as soon as a command lets them.
+    /// Applies a command and returns its error code if it is rejected. The model's workers write as soon as
+    /// they are allowed to.
     fn run(&mut self, body: Body) -> Option<i32> {
         let outcome = apply(&mut self.state, &command(0, body)).unwrap();
         let state = &self.state;
@@ -100,7 +102,7 @@ impl Cluster {
             }
             commands.into_iter().for_each(|body| self.must(body));
         }
-        panic!("the scheduler does not come to rest: {:?}", self.state);
+        panic!("the scheduler does not converge: {:?}", self.state);
     }
 
     fn live(&self) -> BTreeSet<String> {
@@ -142,8 +144,8 @@ impl Cluster {
             Step::Start(name, checkpoint_format) => {
                 self.processes += 1;
                 let incarnation = self.processes;
-                let told = WorkerLiveness { incarnation, condition: Condition::Live, checkpoint_format };
-                self.liveness.workers.insert(name.into(), told);
+                let reported = WorkerLiveness { incarnation, condition: Condition::Live, checkpoint_format };
+                self.liveness.workers.insert(name.into(), reported);
                 let (name, address) = (name.into(), "a:1".into());
                 self.must(Body::RegisterWorker(raft::RegisterWorker { name, address, incarnation }));
             }
@@ -198,7 +200,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_source_has_a_worker_exactly_while_one_lives_that_reads_it(steps in prop::collection::vec(step(), 0..80)) {
+    fn a_source_is_bound_exactly_while_a_compatible_worker_is_live(steps in prop::collection::vec(step(), 0..80)) {
         let mut cluster = Cluster::new(FORMATS_SINCE);
         for step in &steps {
             cluster.take(step);
@@ -210,7 +212,7 @@ proptest! {
         }
     }
 
-    /// An earlier master would end at the command, and lose the fields of a snapshot.
+    /// An earlier master would exit on the command, and would drop the new fields of a snapshot.
     #[test]
     fn nothing_is_recorded_before_every_master_knows_formats_and_then_no_source_moves(
         steps in prop::collection::vec(step(), 0..80),
@@ -224,7 +226,7 @@ proptest! {
                 prop_assert_eq!(cluster.is_served(source), !cluster.live().is_empty());
             }
         }
-        // What former owners have written is not known.
+        // The formats that previous owners wrote are unknown.
         cluster.written.clear();
         let before = cluster.state.sources.clone();
         cluster.must(Body::RaiseVersion(raft::RaiseVersion { version: FORMATS_SINCE }));

@@ -1,4 +1,4 @@
-//! Pending error operators in the replicated state.
+//! Tests pending binlog operators in the replicated state.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use dm_proto::{
     raft::{self, command::Body, outcome::Result as Res},
@@ -60,7 +60,7 @@ fn an_operator_resumes_its_subtask_and_survives_a_snapshot() {
 }
 
 #[test]
-fn setting_again_keeps_the_id_and_another_wish_at_the_same_place_gets_a_new_one() {
+fn a_repeated_operator_keeps_its_id_and_a_different_one_gets_a_new_id() {
     let mut state = started();
     let skip = operator(OperatorKind::OperatorSkip, "b.1", 4, &[]);
     go(&mut state, skip.clone());
@@ -71,7 +71,7 @@ fn setting_again_keeps_the_id_and_another_wish_at_the_same_place_gets_a_new_one(
     let second = ids(&state);
     assert_eq!(second.len(), 1);
     assert!(second[0].1 > first[0].1);
-    // The report that the first one was consumed comes late: the second one stays.
+    // A late report that the first operator was consumed does not remove the second.
     let remove = |id, pos| {
         Body::RemoveOperator(raft::RemoveOperator {
             task: "t".into(),
@@ -94,11 +94,11 @@ fn setting_again_keeps_the_id_and_another_wish_at_the_same_place_gets_a_new_one(
     go(&mut state, operator(OperatorKind::OperatorSkip, "b.1", 4, &[]));
     assert!(ids(&state)[0].1 > second[0].1, "ids are never used twice");
     go(&mut state, remove(0, 4));
-    assert!(ids(&state).is_empty(), "revert goes by place");
+    assert!(ids(&state).is_empty(), "revert matches by position");
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_and_an_unknown_kind_stops_the_replica() {
+fn invalid_operators_are_rejected_and_an_unknown_kind_stops_the_replica() {
     let mut state = started();
     let before = state.clone();
     for body in [
@@ -126,10 +126,10 @@ fn what_makes_no_sense_is_refused_and_an_unknown_kind_stops_the_replica() {
 const BEFORE: &[u8] = b"\x08\x01\x12\x01c\x2a\x06\x0a\x01s\x12\x01y\x32\x13\x0a\x01t\x22\x0e\x0a\x01s\x10\x02\x18\x02\x28\x03\x32\x01x\x38\x01\x38\x01\x40\x01";
 
 #[test]
-fn a_snapshot_from_before_is_still_read() {
+fn a_snapshot_that_predates_operators_is_readable() {
     let state = decode(BEFORE).unwrap();
     let subtask = &state.tasks["t"].subtasks["s"];
     assert_eq!((subtask.desired, subtask.resume_serial, subtask.revision), (Stage::Running, 3, 1));
     assert_eq!(subtask.operators.iter().count(), 0);
-    assert_eq!(encode(&state), BEFORE, "and written the same while there are none");
+    assert_eq!(encode(&state), BEFORE, "the encoding is unchanged without operators");
 }

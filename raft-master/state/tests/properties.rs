@@ -1,4 +1,4 @@
-//! Random logs and random beliefs about the workers.
+//! Property tests with random logs and random worker conditions.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,7 +107,8 @@ fn condition() -> impl Strategy<Value = Condition> {
     ])
 }
 
-/// Lets the scheduler run until it has nothing to say; panics when it never ends.
+/// Runs the scheduler until it proposes nothing, and returns the number of rounds. Panics if it does not
+/// converge.
 fn settle(state: &mut State, liveness: &Liveness) -> usize {
     for round in 0..20 {
         let commands = plan(state, liveness);
@@ -119,7 +120,7 @@ fn settle(state: &mut State, liveness: &Liveness) -> usize {
             assert!(matches!(outcome.result, Some(Res::Done(_))), "{c:?}: {outcome:?}");
         }
     }
-    panic!("the scheduler does not come to rest: {state:?} {liveness:?}");
+    panic!("the scheduler does not converge: {state:?} {liveness:?}");
 }
 
 fn liveness_of(state: &State, conditions: &[Condition]) -> Liveness {
@@ -178,7 +179,7 @@ proptest! {
     }
 
     #[test]
-    fn a_repeated_command_is_answered_as_done_and_changes_nothing(log in log()) {
+    fn a_repeated_command_succeeds_and_changes_nothing(log in log()) {
         let mut state = State::default();
         for c in &log {
             let first = apply(&mut state, c).unwrap();
@@ -212,7 +213,7 @@ proptest! {
     }
 
     #[test]
-    fn the_scheduler_rests_binds_all_that_it_can_and_moves_nobody_without_need(
+    fn the_scheduler_converges_and_binds_sources_without_needless_moves(
         log in log(), conditions in prop::collection::vec(condition(), 3), found in prop::option::of(0..99u64),
     ) {
         let mut state = State::default();
@@ -246,15 +247,15 @@ proptest! {
                 }
             }
             if !live.is_empty() && old.is_none() {
-                prop_assert!(source.binding.is_some(), "a free source is bound while somebody lives");
+                prop_assert!(source.binding.is_some(), "an unbound source is bound while any worker is live");
             }
         }
-        // The scheduler is a function: asked again it says the same, and now nothing.
+        // The scheduler is pure, so it still proposes nothing when it is called again.
         prop_assert!(plan(&state, &liveness).is_empty());
     }
 
     #[test]
-    fn spreading_ends_even_and_moves_no_source_twice(
+    fn rebalancing_converges_and_moves_no_source_twice(
         on in prop::collection::vec(0..WORKERS.len(), 0..25), receives in any::<[bool; 3]>(), fixed in any::<u32>(),
     ) {
         let mut state = State::default();
@@ -316,7 +317,7 @@ proptest! {
         prop_assert!(count("w2").abs_diff(count("w3")) <= 1);
         for w in ["w2", "w3"] {
             for (id, s) in kept.sources_of(w) {
-                prop_assert_eq!(&state.sources[id], s, "sources of the living stay");
+                prop_assert_eq!(&state.sources[id], s, "sources of live workers do not move");
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Turns of merged tables: one at a time, and nobody is forgotten.
+//! Tests that one source at a time has the turn to alter a merged table, and that no waiting source is
+//! overlooked.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use std::collections::BTreeMap;
 
@@ -67,7 +68,7 @@ fn ddl(txn: &str, table: &str, waits: bool) -> ShardDdl {
     }
 }
 
-/// What the worker of a source says, with two tables that have the shapes named.
+/// Applies a source's report of two tables with the given definitions, and returns whether it was accepted.
 fn say(state: &mut State, source: &str, shapes: [&str; 2], ddl: Option<ShardDdl>) -> bool {
     let report = ShardReport {
         digest: 1 + shapes.concat().len() as u64,
@@ -93,7 +94,7 @@ fn granted(state: &State) -> Vec<&'static str> {
 }
 
 #[test]
-fn who_comes_first_decides_and_sees_the_others_as_they_are_then() {
+fn the_first_source_gets_the_turn_and_sees_the_current_definitions() {
     let mut state = started(&["s1", "s2"]);
     assert!(shard_order(&state, "t", "s1").is_none());
     assert!(say(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "b", false))));
@@ -102,7 +103,7 @@ fn who_comes_first_decides_and_sees_the_others_as_they_are_then() {
     assert!(unknown.iter().any(|g| g.source_id == "s1" && g.tables.is_empty() && g.shape.is_empty()));
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
     assert_eq!(granted(&state), ["s2"], "one at a time");
-    // Done, with its new shape.
+    // s2 finishes and reports its new definition.
     assert!(say(&mut state, "s2", ["old", "new"], None));
     assert_eq!(granted(&state), ["s1"]);
     let others = shard_order(&state, "t", "s1").unwrap().turn.unwrap().others;
@@ -113,18 +114,19 @@ fn who_comes_first_decides_and_sees_the_others_as_they_are_then() {
     let lock = shard_locks(&state, "").remove(0);
     assert_eq!((lock.id(), lock.owner.source_id.as_str()), ("t-`D`.`all`".to_owned(), "s1"));
     assert_eq!((lock.synced.len(), lock.unsynced.len(), lock.at_ddl.len()), (2, 2, 1));
-    // Who stands there counts with the shape that it is about to have.
+    // A shard that is blocked at a DDL counts with its definition after that DDL.
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
     assert!(say(&mut state, "s2", ["old", "new"], Some(ddl("2:2", "a", false))));
     assert_eq!(granted(&state), ["s2"]);
     let others = shard_order(&state, "t", "s2").unwrap().turn.unwrap().others;
-    let there = others.iter().find(|g| g.at_ddl).unwrap();
-    assert_eq!((&*there.source_id, &*there.shape, there.stopped), ("s1", "new", true));
+    let blocked = others.iter().find(|g| g.at_ddl).unwrap();
+    assert_eq!((&*blocked.source_id, &*blocked.shape, blocked.stopped), ("s1", "new", true));
 }
 
-/// A column may go and come again: who has come to its statement before that has seen the former one.
+/// A column may be dropped and added again. A shard that reached its DDL before that has seen the previous
+/// column.
 #[test]
-fn who_came_before_a_column_was_made_is_known() {
+fn serials_show_whether_a_ddl_predates_a_column() {
     let mut state = started(&["s1", "s2"]);
     let turn = |state: &State, source: &str| shard_order(state, "t", source).unwrap().turn.unwrap();
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
@@ -140,7 +142,7 @@ fn who_came_before_a_column_was_made_is_known() {
     assert!(report_of(&mut state, "s1", report));
     assert_eq!(turn(&state, "s2").made["c"], second.since);
     assert_eq!(turn(&decode(&encode(&state)).unwrap(), "s2"), turn(&state, "s2"));
-    // Numbers go on after the DDL is done, also over a snapshot.
+    // Serials keep increasing after the DDL is done, even across a snapshot.
     assert!(say(&mut state, "s2", ["old", "new"], None));
     let mut state = decode(&encode(&state)).unwrap();
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
@@ -148,7 +150,7 @@ fn who_came_before_a_column_was_made_is_known() {
 }
 
 #[test]
-fn a_person_ends_the_wait_and_a_source_that_leaves_takes_its_lock_along() {
+fn unlock_ends_the_wait_and_removing_a_source_removes_its_lock() {
     let mut state = started(&["s1", "s2"]);
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
     let words = vec![ShardWord { source_id: "s1".into(), verdict: ShardVerdict::ShardSkip.into() }];
@@ -161,7 +163,7 @@ fn a_person_ends_the_wait_and_a_source_that_leaves_takes_its_lock_along() {
     assert_eq!((turn.verdict(), turn.granted), (ShardVerdict::ShardSkip, false));
     assert!(!shard_locks(&state, "t")[0].at_ddl[0].waits());
     assert_eq!(waiting_tables(&state.tasks["t"]), 0);
-    // A turn that nobody uses is given back.
+    // An unused turn can be released.
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
     assert!(say(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "a", false))));
     assert_eq!(granted(&state), ["s1"]);
@@ -177,7 +179,7 @@ fn a_person_ends_the_wait_and_a_source_that_leaves_takes_its_lock_along() {
 }
 
 #[test]
-fn what_a_person_has_executed_is_there_before_others_leave_it_out() {
+fn a_forced_ddl_is_executed_before_other_sources_skip_it() {
     let mut state = started(&["s1", "s2"]);
     for source in ["s1", "s2"] {
         assert!(say(&mut state, source, ["old", "old"], Some(ddl("1:1", "a", true))));
@@ -197,11 +199,11 @@ fn what_a_person_has_executed_is_there_before_others_leave_it_out() {
     assert!(waiting.len() == 1 && waiting[0].shard.source_id == "s1", "{waiting:?}");
     assert!(waiting[0].reason.contains("source s2"), "{waiting:?}");
     assert_eq!(waiting_tables(&state.tasks["t"]), 1);
-    // Where it can't be executed, a person frees those who wait for it, or one of them.
-    for (released, goes_on) in [("s2", vec!["s1"]), ("s1", vec![])] {
+    // If the DDL cannot be executed, the operator releases either the executing source or a waiting source.
+    for (released, expected_turns) in [("s2", vec!["s1"]), ("s1", vec![])] {
         let mut state = state.clone();
         assert!(run(&mut state, unlock(vec![word(released, ShardVerdict::ShardOpen)], true)));
-        assert_eq!(granted(&state), goes_on);
+        assert_eq!(granted(&state), expected_turns);
         assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
         assert_eq!(granted(&state), ["s1"]);
     }
@@ -213,9 +215,9 @@ fn what_a_person_has_executed_is_there_before_others_leave_it_out() {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A source stands at the next DDL of a table; it may have to wait.
+    /// A source reaches the next DDL of a table, and may have to wait.
     Ask(usize, bool, bool),
-    /// What it stood at is done.
+    /// The source finishes its pending DDL.
     Done(usize),
     Release(usize),
     Leave(usize),
@@ -234,16 +236,17 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
-    /// Whatever comes in whatever order: at most one has the turn, and where somebody wants it somebody has it.
+    /// In any order of events, at most one source has the turn, and some source has it whenever any source
+    /// requests it.
     #[test]
-    fn one_has_the_turn_as_long_as_somebody_wants_it(steps in prop::collection::vec(step(), 1..40)) {
+    fn exactly_one_source_has_the_turn_while_any_requests_it(steps in prop::collection::vec(step(), 1..40)) {
         let mut state = started(&SOURCES);
         let mut wants: BTreeMap<&str, bool> = BTreeMap::new();
         let mut holder: Option<&str> = None;
         for (n, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Ask(s, b, waits) => {
-                    // The same one again, or the next.
+                    // Repeat the pending DDL, or report the next one.
                     let known = shard_order(&state, "t", SOURCES[s]).and_then(|o| o.turn);
                     let txn = known.and_then(|turn| turn.ddl).map_or(format!("{s}:{n}"), |ddl| ddl.transaction);
                     if say(&mut state, SOURCES[s], ["old", "old"], Some(ddl(&txn, if b { "b" } else { "a" }, waits))) {
@@ -271,7 +274,7 @@ proptest! {
             let now = granted(&state);
             prop_assert!(now.len() <= 1, "{now:?}");
             prop_assert_eq!(now.is_empty(), !wants.values().any(|wants| *wants));
-            // It is taken from nobody who still wants it.
+            // The turn is never taken from a source that still needs it.
             if let Some(before) = holder.filter(|before| wants.get(before) == Some(&true)) {
                 prop_assert_eq!(&now, &vec![before]);
             }

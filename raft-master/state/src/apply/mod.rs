@@ -1,4 +1,7 @@
 //! The transition function of the replicated state.
+//!
+//! Never reword the message of a rejection. The audit log copies it into the state, which must be identical
+//! on masters of different releases.
 mod operators;
 mod shards;
 mod sources;
@@ -17,22 +20,22 @@ use crate::{
     versions::known_version,
 };
 
-/// Cluster version from which on requests are remembered.
+/// The first cluster version that deduplicates requests by id.
 const REQUESTS_SINCE: u64 = 2;
-/// Cluster version from which on the audit log is kept.
+/// The first cluster version that keeps the audit log.
 pub const AUDIT_SINCE: u64 = 5;
 
-/// Applies one committed command. A refused command changes nothing. A command whose effect the state already has is answered as done, so
-/// that it can be repeated when its outcome is unknown. A command with a request id changes the state only once, whatever other commands come
-/// between.
+/// Applies one committed command. A rejected command changes nothing but the audit log. A command that is
+/// already in effect succeeds, so it can be retried after an unknown outcome. A command with a request id
+/// takes effect only once, even if other commands are applied between its attempts.
 pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Incompatible> {
-    // Not before every master does the same: an earlier version would carry the command out again.
+    // Deduplicate only once every master does: an earlier version would execute the command again.
     let remembered = !command.request.is_empty() && state.cluster_version >= REQUESTS_SINCE;
     if remembered && command.body.is_some() && state.requests.contains(&command.request) {
         return Ok(done(false, 0));
     }
     let outcome = carry_out(state, command)?;
-    // Also when it has changed nothing: an earlier attempt that is still on its way must not change something later.
+    // Record the id even if nothing changed, so that a delayed earlier attempt cannot take effect later.
     if remembered && matches!(&outcome.result, Some(raft::outcome::Result::Done(_))) {
         state.requests.push(command.request.clone());
     }
@@ -42,6 +45,7 @@ pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
     Ok(outcome)
 }
 
+/// Dispatches a command to its handler, without deduplication or auditing.
 fn carry_out(state: &mut State, command: &Command) -> Result<Outcome, Incompatible> {
     let at = command.proposed_at_ms;
     #[cfg(feature = "test-switches")]
@@ -78,6 +82,7 @@ fn carry_out(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
     }
 }
 
+/// Sets the cluster id and version. Rejects a different id once they are set.
 fn init_cluster(state: &mut State, c: &raft::InitCluster) -> Result<Outcome, Incompatible> {
     // The version comes from the command: replicas of different versions must have the same state.
     let version = known(c.cluster_version.max(1))?;
@@ -99,6 +104,7 @@ fn known(version: u64) -> Result<u64, Incompatible> {
     if version > known_version() { Err(Incompatible::LaterCluster { found: version }) } else { Ok(version) }
 }
 
+/// Raises the cluster version to `version`, and never lowers it.
 fn raise_version(state: &mut State, version: u64) -> Result<Outcome, Incompatible> {
     let changed = known(version)? > state.cluster_version;
     state.cluster_version = state.cluster_version.max(version);

@@ -1,4 +1,4 @@
-//! Commands about error operators (`dmctl binlog`).
+//! Commands for binlog operators (`dmctl binlog`).
 use dm_proto::{
     raft,
     worker::{ErrorOperator, OperatorKind, Stage},
@@ -11,23 +11,25 @@ use crate::{
     state::State,
 };
 
+/// Sets the binlog operator for an event, replacing a different operator at the same position, and resumes
+/// the subtask.
 pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Outcome, Incompatible> {
-    let Some(wanted) = &c.operator else {
+    let Some(requested) = &c.operator else {
         return Ok(refused(code::OPERATION_INVALID, "no operator is given"));
     };
-    let kind = OperatorKind::try_from(wanted.kind)
-        .map_err(|_| Incompatible::UnknownValue { field: "operator kind", value: wanted.kind })?;
-    let needs = match kind {
+    let kind = OperatorKind::try_from(requested.kind)
+        .map_err(|_| Incompatible::UnknownValue { field: "operator kind", value: requested.kind })?;
+    let needs_statements = match kind {
         OperatorKind::OperatorInvalid => return Ok(refused(code::OPERATION_INVALID, "no kind of operator")),
         OperatorKind::OperatorSkip => false,
         OperatorKind::OperatorReplace | OperatorKind::OperatorInject => true,
     };
-    if needs == wanted.sqls.is_empty() || wanted.sqls.len() > MAX_STATEMENTS {
+    if needs_statements == requested.sqls.is_empty() || requested.sqls.len() > MAX_STATEMENTS {
         let message =
             format!("replace and inject take 1 to {MAX_STATEMENTS} statements, and skip takes none");
         return Ok(refused(code::OPERATION_INVALID, message));
     }
-    if wanted.file.is_empty() || wanted.pos == 0 {
+    if requested.file.is_empty() || requested.pos == 0 {
         return Ok(refused(code::OPERATION_INVALID, "an operator needs a binlog file and position"));
     }
     let id = state.revision_counter + 1;
@@ -38,25 +40,28 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
     let Some(subtask) = subtasks.get_mut(&c.source_id) else {
         return Ok(refused(code::TASK_NOT_EXIST, format!("task {} is not on {}", c.task, c.source_id)));
     };
-    let there = subtask.operators.at(&wanted.file, wanted.pos);
-    let same = there.is_some_and(|o| {
-        o.kind == wanted.kind && o.sqls == wanted.sqls && (o.gtid == wanted.gtid || wanted.gtid.is_empty())
+    let existing = subtask.operators.at(&requested.file, requested.pos);
+    let same = existing.is_some_and(|o| {
+        o.kind == requested.kind
+            && o.sqls == requested.sqls
+            && (o.gtid == requested.gtid || requested.gtid.is_empty())
     });
-    if !same && there.is_none() && subtask.operators.len() >= MAX_OPERATORS {
+    if !same && existing.is_none() && subtask.operators.len() >= MAX_OPERATORS {
         let message = format!("{MAX_OPERATORS} operators are pending; revert those that are not needed");
         return Ok(refused(code::OPERATION_INVALID, message));
     }
-    // The subtask is resumed also when the operator is pending already.
+    // Resume the subtask even if the operator is already pending.
     subtask.desired = Stage::Running;
     subtask.resume_serial += 1;
     if !same {
-        subtask.operators.put(ErrorOperator { id, ..wanted.clone() });
+        subtask.operators.put(ErrorOperator { id, ..requested.clone() });
         // Ids come from the counter of task revisions, so that they are unique and only grow.
         state.revision_counter = id;
     }
     Ok(done(true, 0))
 }
 
+/// Removes a binlog operator by id, or by position if the id is 0.
 pub fn remove_operator(state: &mut State, c: &raft::RemoveOperator) -> raft::Outcome {
     let subtask = state.tasks.get_mut(&c.task).and_then(|t| t.subtasks.get_mut(&c.source_id));
     let Some(subtask) = subtask else { return done(false, 0) };

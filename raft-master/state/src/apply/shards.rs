@@ -1,4 +1,4 @@
-//! Commands about merged shards, and whose turn it is to change a table of the target.
+//! Commands for merged shards, and the choice of the source whose turn it is to alter a target table.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
@@ -14,6 +14,8 @@ use crate::{
     state::{State, Task},
 };
 
+/// Stores a worker's report of its shards and pending DDL, then grants any free turns. Rejects a report from
+/// an outdated epoch or task revision.
 pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     let epoch = state.sources.get(&c.source_id).and_then(|s| s.binding.as_ref()).map_or(0, |b| b.epoch);
     if epoch != c.epoch || epoch == 0 {
@@ -31,17 +33,17 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     if subtask.shards.as_ref().is_some_and(|shards| shards.has(report)) {
         return done(false, 0);
     }
-    let former = subtask.shards.clone().unwrap_or_default();
-    if !report.whole && former.report.digest != report.digest {
+    let previous = subtask.shards.clone().unwrap_or_default();
+    if !report.whole && previous.report.digest != report.digest {
         return refused(code::INVALID_TRANSITION, "the tables of these shards are not known");
     }
     let held = match report.whole {
         true => ShardReport { ddl: None, ..report.clone() },
-        false => former.report,
+        false => previous.report,
     };
     let serial = state.revision_counter + 1;
     let open = report.ddl.clone().map(|request| {
-        match former.open.filter(|open| open.request.transaction == request.transaction) {
+        match previous.open.filter(|open| open.request.transaction == request.transaction) {
             Some(open) => OpenDdl { granted: open.granted && !request.waits, request, ..open },
             None => OpenDdl { request, serial, granted: false, verdict: ShardVerdict::ShardOpen },
         }
@@ -50,15 +52,17 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     if is_new {
         state.revision_counter = serial;
     }
-    subtask.shards = Some(Shards { report: held, open, serial: if is_new { serial } else { former.serial } });
+    subtask.shards =
+        Some(Shards { report: held, open, serial: if is_new { serial } else { previous.serial } });
     if let Some(task) = state.tasks.get_mut(&c.task) {
         grant_turns(task);
     }
     done(true, 0)
 }
 
-/// Grants the turn for each table of the target to the source that came first to a DDL, unless another one has it. A source that has to skip
-/// its DDL gets the turn after the DDL was executed by another one: the rows after it need the altered table.
+/// Grants the turn to alter each target table to the source that reached a DDL first, unless another source
+/// holds it. A source that must skip its DDL gets the turn only after another source has executed the DDL,
+/// because the following rows need the altered table.
 pub fn grant_turns(task: &mut Task) {
     let executing = executing(task);
     let mut taken = BTreeSet::new();
@@ -85,16 +89,18 @@ pub fn grant_turns(task: &mut Task) {
     }
 }
 
+/// Records the operator's decision to execute or skip each source's pending DDL. With `release`, revokes
+/// those sources' turns instead.
 pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcome, Incompatible> {
     let wanted = target(&c.target_schema, &c.target_table);
     let Some(task) = state.tasks.get_mut(&c.task) else {
         return Ok(refused(code::TASK_NOT_EXIST, format!("task {} does not exist", c.task)));
     };
     let mut changed = false;
-    for word in &c.words {
-        let verdict = ShardVerdict::try_from(word.verdict)
-            .map_err(|_| Incompatible::UnknownValue { field: "shard verdict", value: word.verdict })?;
-        let shards = task.subtasks.get_mut(&word.source_id).and_then(|s| s.shards.as_mut());
+    for decision in &c.words {
+        let verdict = ShardVerdict::try_from(decision.verdict)
+            .map_err(|_| Incompatible::UnknownValue { field: "shard verdict", value: decision.verdict })?;
+        let shards = task.subtasks.get_mut(&decision.source_id).and_then(|s| s.shards.as_mut());
         let open = shards.and_then(|s| s.open.as_mut()).filter(|open| open.target() == wanted);
         let Some(open) = open else { continue };
         if c.release {

@@ -10,7 +10,8 @@ use crate::{
     state::{Binding, Source, State},
 };
 
-pub fn put_source(state: &mut State, c: &raft::PutSource, at: u64) -> Outcome {
+/// Creates a source, or replaces its configuration if the command sets `replaces`.
+pub fn put_source(state: &mut State, c: &raft::PutSource, proposed_at_ms: u64) -> Outcome {
     match state.sources.get_mut(&c.source_id) {
         Some(source) if *source.config == c.config => done(false, 0),
         Some(source) if c.replaces => {
@@ -23,14 +24,19 @@ pub fn put_source(state: &mut State, c: &raft::PutSource, at: u64) -> Outcome {
             refused(code::SOURCE_EXISTS, format!("source config with ID {} already exists", c.source_id))
         }
         None => {
-            let source =
-                Source { config: c.config.as_str().into(), binding: None, created_at_ms: at, relay: None };
+            let source = Source {
+                config: c.config.as_str().into(),
+                binding: None,
+                created_at_ms: proposed_at_ms,
+                relay: None,
+            };
             state.sources.insert(c.source_id.clone(), source);
             done(true, 0)
         }
     }
 }
 
+/// Removes a source, unless it still has tasks.
 pub fn remove_source(state: &mut State, c: &raft::RemoveSource) -> Outcome {
     if !state.sources.contains_key(&c.source_id) {
         return done(false, 0);
@@ -45,6 +51,8 @@ pub fn remove_source(state: &mut State, c: &raft::RemoveSource) -> Outcome {
     done(true, 0)
 }
 
+/// Binds a source to a worker process under a new epoch, provided that its current epoch is the expected one
+/// and the worker supports its checkpoint format.
 pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     let Some(worker) = state.workers.get(&c.worker) else {
         return refused(code::WORKER_NOT_EXIST, format!("dm-worker with name {} not exists", c.worker));
@@ -63,15 +71,15 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     let Some(source) = state.sources.get_mut(&c.source_id) else {
         return refused(code::SOURCE_NOT_EXIST, format!("source config with ID {} not exists", c.source_id));
     };
-    let now = source.binding.as_ref().map_or(0, |b| b.epoch);
-    if now != c.expected_epoch {
-        // A repeated command finds the binding that its first attempt has made.
+    let current_epoch = source.binding.as_ref().map_or(0, |b| b.epoch);
+    if current_epoch != c.expected_epoch {
+        // A retried command finds the binding that its first attempt created.
         if let Some(b) = &source.binding
             && (b.worker == c.worker && b.incarnation == c.incarnation && b.epoch > c.epoch_floor)
         {
             return done(false, b.epoch);
         }
-        let message = format!("source {} has epoch {now}, not {}", c.source_id, c.expected_epoch);
+        let message = format!("source {} has epoch {current_epoch}, not {}", c.source_id, c.expected_epoch);
         return refused(code::INVALID_TRANSITION, message);
     }
     let Some(epoch) = state.epoch_counter.max(c.epoch_floor).checked_add(1) else {
@@ -83,6 +91,7 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     done(true, epoch)
 }
 
+/// Removes a source's binding if it still has the expected epoch.
 pub fn unbind(state: &mut State, c: &raft::Unbind) -> Outcome {
     let Some(source) = state.sources.get_mut(&c.source_id) else { return done(false, 0) };
     match &source.binding {
@@ -106,8 +115,8 @@ pub fn set_relay(state: &mut State, c: &raft::SetRelay) -> Result<Outcome, Incom
         let message = format!("source config with ID {} not exists", c.source_id);
         return Ok(refused(code::SOURCE_NOT_EXIST, message));
     };
-    let former = source.relay.unwrap_or_default();
-    let resume_serial = former.resume_serial + u64::from(stage == Stage::Running);
+    let previous = source.relay.unwrap_or_default();
+    let resume_serial = previous.resume_serial + u64::from(stage == Stage::Running);
     let desired = DesiredRelay { desired: stage.into(), resume_serial };
     let changed = source.relay.replace(desired) != Some(desired);
     Ok(done(changed, 0))

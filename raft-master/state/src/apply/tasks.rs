@@ -14,7 +14,9 @@ use crate::{
     state::{State, Subtask},
 };
 
-pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
+/// Creates a subtask on each of the command's sources, under a new revision. Existing subtasks are replaced
+/// only if the command sets `replaces`.
+pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -> Outcome {
     if c.task.is_empty() || c.sources.is_empty() {
         return refused(code::TASK_NOT_EXIST, "a task needs a name and at least one source");
     }
@@ -28,13 +30,13 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
             *x.config == c.config
                 && x.begins_as(c)
                 && (x.desired == Stage::Stopped) == c.stopped
-                // A paused subtask has not begun again yet.
+                // A paused subtask has not been restarted yet.
                 && (!c.replaces || c.stopped || x.desired == Stage::Running)
         })
     };
-    let whole = c.stopped && c.replaces;
-    let stays = !whole || existing.keys().all(|s| c.sources.contains(s));
-    if c.sources.iter().all(same) && stays {
+    let replaces_task = c.stopped && c.replaces;
+    let keeps_sources = !replaces_task || existing.keys().all(|s| c.sources.contains(s));
+    if c.sources.iter().all(same) && keeps_sources {
         return done(false, 0);
     }
     let taken: Vec<&String> = c.sources.iter().filter(|s| existing.contains_key(*s)).collect();
@@ -45,7 +47,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
     state.revision_counter += 1;
     let revision = state.revision_counter;
     let task = state.tasks.entry(c.task.clone()).or_default();
-    let mut former = match whole {
+    let mut previous = match replaces_task {
         true => std::mem::take(&mut task.subtasks),
         false => c.sources.iter().filter_map(|s| task.subtasks.remove_entry(s)).collect(),
     };
@@ -61,15 +63,15 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
             remove_meta: c.remove_meta,
             start_time: c.start_time.clone(),
             resume_serial: 0,
-            created_at_ms: at,
+            created_at_ms: proposed_at_ms,
             operators: Operators::default(),
             load_limit: None,
             shards: None,
             validation: None,
             checkpoint_format: 0,
         };
-        if let Some(former) = former.remove(source) {
-            subtask.replace(former);
+        if let Some(previous) = previous.remove(source) {
+            subtask.replace(previous);
         }
         task.subtasks.insert(source.clone(), subtask);
     }
@@ -77,6 +79,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
     done(true, 0)
 }
 
+/// Pauses or resumes a task on the listed sources, or on all sources if the list is empty.
 pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
@@ -109,6 +112,7 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
     Ok(done(changed, 0))
 }
 
+/// Sets or clears the load throttle on the listed sources, or on all sources if the list is empty.
 pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
     let task = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(task) => task,
@@ -122,13 +126,15 @@ pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
     done(changed, 0)
 }
 
+/// Removes a task from the listed sources, or from all sources if the list is empty. With `forget`, the next
+/// start deletes the meta rows on the target.
 pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     let Some(task) = state.tasks.get_mut(&c.task) else { return done(false, 0) };
     let before = task.subtasks.len();
     let meta_to_remove = &mut state.meta_to_remove;
     task.subtasks.retain(|source, subtask| {
         let stays = !c.sources.is_empty() && !c.sources.contains(source);
-        // Without meta rows at the target there is nothing to remove.
+        // Without meta rows on the target there is nothing to remove.
         if c.forget && !stays && subtask.meta != MetaStage::MetaNone {
             meta_to_remove.insert((c.task.clone(), source.clone()));
         }
@@ -142,6 +148,7 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     done(changed, 0)
 }
 
+/// Advances a subtask's meta stage by one step. Rejects a command from an outdated epoch or task revision.
 pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "meta", value: c.meta };
     let meta = MetaStage::try_from(c.meta).map_err(|_| unknown)?;
@@ -167,7 +174,7 @@ pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompa
         subtask.adopts.clone_from(&c.adopts);
     }
     if meta == MetaStage::MetaCreated {
-        // The former meta rows are removed by now.
+        // The previous meta rows have been removed by this stage.
         state.meta_to_remove.remove(&(c.task.clone(), c.source_id.clone()));
     }
     state.record_owners_format(&c.source_id);

@@ -1,4 +1,4 @@
-//! Commands about continuous validation, which add to what the task's file says.
+//! Commands for continuous validation. They take precedence over the task file.
 use dm_proto::{
     raft,
     worker::{RowVerdict, RowVerdictKind, Stage, Validation},
@@ -10,9 +10,11 @@ use crate::{
     state::State,
 };
 
-/// Verdicts that one subtask may have pending. They are pending until the worker has written them to the target.
+/// Maximum number of pending verdicts per subtask. A verdict is pending until the worker has written it to
+/// the target.
 pub const MAX_VERDICTS: usize = 1000;
 
+/// Starts or stops validation. A different mode or start time restarts it under a new revision.
 pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft::Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
@@ -20,7 +22,7 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
         let message = format!("a validation can't be asked to be {}", stage.as_str_name());
         return Ok(refused(code::STAGE_INVALID, message));
     }
-    // Unique among all starts, also those of a task that was removed: the target keeps the revision.
+    // The revision must be unique even across removed tasks, because the target stores it.
     let revision = state.revision_counter + 1;
     let subtasks = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(subtasks) => subtasks,
@@ -29,11 +31,11 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
     let (mut changed, mut started) = (false, false);
     for (_, subtask) in subtasks.iter_mut().filter(|(id, _)| c.sources.is_empty() || c.sources.contains(id)) {
         let validation = subtask.validation.get_or_insert_with(Validation::default);
-        let other = |given: &String, there: &String| !given.is_empty() && given != there;
+        let differs = |given: &String, current: &String| !given.is_empty() && given != current;
         let starts = stage == Stage::Running
             && (validation.stage() != Stage::Running
-                || other(&c.start_time, &validation.start_time)
-                || other(&c.mode, &validation.mode));
+                || differs(&c.start_time, &validation.start_time)
+                || differs(&c.mode, &validation.mode));
         if starts {
             validation.revision = revision;
             started = true;
@@ -51,6 +53,7 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
     Ok(done(changed, 0))
 }
 
+/// Queues the operator's verdict on a range of validation errors, for the workers to write to the target.
 pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcome, Incompatible> {
     let verdict = c.verdict.unwrap_or_default();
     let kind = RowVerdictKind::try_from(verdict.kind)
@@ -88,6 +91,7 @@ pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcom
     Ok(done(changed, 0))
 }
 
+/// Removes the pending verdicts with the given ids.
 pub fn drop_verdicts(state: &mut State, c: &raft::DropVerdicts) -> raft::Outcome {
     let subtask = state.tasks.get_mut(&c.task).and_then(|t| t.subtasks.get_mut(&c.source_id));
     let Some(validation) = subtask.and_then(|s| s.validation.as_mut()) else { return done(false, 0) };
@@ -96,6 +100,7 @@ pub fn drop_verdicts(state: &mut State, c: &raft::DropVerdicts) -> raft::Outcome
     done(validation.verdicts.len() != before, 0)
 }
 
+/// Sets or clears the binlog position and GTID set of the validation's cutover.
 pub fn set_cutover(state: &mut State, c: &raft::SetCutover) -> raft::Outcome {
     let subtasks = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(subtasks) => subtasks,

@@ -6,6 +6,7 @@ use crate::{
     state::{State, Worker},
 };
 
+/// Registers a worker process, replacing a previous process with the same name.
 pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
     if c.name.is_empty() || c.address.is_empty() || c.incarnation == 0 {
         return refused(
@@ -13,7 +14,7 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
             "a worker registers with a name, an address and an incarnation",
         );
     }
-    // Another process may be of another version.
+    // A new process may run a different version, so it does not inherit the format.
     let same = state.workers.get(&c.name).filter(|w| w.incarnation == c.incarnation);
     let checkpoint_format = same.map_or(0, |w| w.checkpoint_format);
     let worker = Worker { address: c.address.clone(), incarnation: c.incarnation, checkpoint_format };
@@ -29,6 +30,7 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
     done(true, 0)
 }
 
+/// Records the checkpoint format that a worker process supports.
 pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcome {
     let process =
         state.workers.get_mut(&c.name).filter(|w| w.incarnation == c.incarnation && c.incarnation != 0);
@@ -36,7 +38,7 @@ pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcom
         return done(false, 0);
     };
     worker.checkpoint_format = c.checkpoint_format;
-    // It has sources already where they were bound before the cluster recorded formats.
+    // The worker may already have sources that were bound before the cluster recorded formats.
     let sources: Vec<String> = state.sources_of(&c.name).map(|(id, _)| id.clone()).collect();
     for source_id in &sources {
         state.record_owners_format(source_id);
@@ -44,6 +46,7 @@ pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcom
     done(true, 0)
 }
 
+/// Records that a worker process has left, and unbinds its sources. The worker stays registered.
 pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
     let Some(worker) = state.workers.get_mut(&c.name) else { return done(false, 0) };
     if worker.incarnation != c.incarnation || c.incarnation == 0 {
@@ -58,9 +61,10 @@ pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
     done(true, 0)
 }
 
+/// Unregisters an offline worker and unbinds its sources.
 pub fn remove_worker(state: &mut State, c: &raft::RemoveWorker) -> Outcome {
     let Some(worker) = state.workers.get(&c.name) else { return done(false, 0) };
-    // A worker that has left since the command was given is still offline. Another process of it is not.
+    // A worker that has left since the command was proposed is still offline. A restarted worker is not.
     if c.incarnation != 0 && ![0, c.incarnation].contains(&worker.incarnation) {
         let message = format!("dm-worker with name {} is online again", c.name);
         return refused(code::WORKER_ONLINE, message);
