@@ -15,9 +15,14 @@ use crate::{nodes::copy_dir, storage::entry};
 const ENTRIES: u64 = 1500;
 const PURGED: u64 = 99;
 
-/// Fills a new store, and returns the offsets of the bytes in its file that the purge has changed.
-async fn fill(path: &Path) -> Vec<u64> {
-    let mut changed = Vec::new();
+/// Fills a new store, with a purge about halfway through.
+async fn fill(path: &Path) {
+    fill_and_purge(path, 750).await;
+}
+
+/// Fills a new store, with a purge after `purge_at` entries. Returns the log file as it was before the purge.
+async fn fill_and_purge(path: &Path, purge_at: u64) -> Vec<u8> {
+    let mut before = Vec::new();
     let dir = DataDir::open(path, "m1").unwrap();
     let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
     store.save_vote(&Vote::new(1, 1)).await.unwrap();
@@ -26,18 +31,32 @@ async fn fill(path: &Path) -> Vec<u64> {
             .blocking_append((start..start + 50).map(|index| entry(1, index, 40 + index as usize % 300)))
             .await
             .unwrap();
-        if start == 700 {
-            let before = fs::read(path.join("log/db")).unwrap();
+        if start + 50 == purge_at {
+            before = fs::read(path.join("log/db")).unwrap();
             store.purge(log_id(1, PURGED)).await.unwrap();
             // Saving the vote flushes the purge.
             store.save_vote(&Vote::new_committed(2, 9)).await.unwrap();
-            let after = fs::read(path.join("log/db")).unwrap();
-            let differs = |at: &usize| after[*at] != before.get(*at).copied().unwrap_or(0);
-            changed.extend((0..after.len()).filter(differs).map(|at| at as u64));
         }
     }
     store.close();
-    changed
+    before
+}
+
+/// Adds the page index that sled writes when it opens a store, and checks that the store is intact.
+///
+/// With the index, sled finds damage when it reads a page instead of truncating its file during recovery. The index is taken
+/// from a copy, because an open store relocates pages in the background.
+async fn add_page_index(path: &Path, scratch: &Path, expected: &[Entry]) {
+    let (indexed, control) = (scratch.join("indexed"), scratch.join("control"));
+    copy_dir(path, &indexed);
+    check(&indexed, expected).await.unwrap();
+    for file in fs::read_dir(indexed.join("log")).unwrap().map(Result::unwrap) {
+        if file.file_name().to_string_lossy().starts_with("snap.") {
+            fs::copy(file.path(), path.join("log").join(file.file_name())).unwrap();
+        }
+    }
+    copy_dir(path, &control);
+    check(&control, expected).await.unwrap();
 }
 
 fn unpurged_entries() -> Vec<Entry> {
@@ -90,13 +109,24 @@ async fn check_flipped(
 async fn damage_in_the_pages_of_purged_entries_is_refused_with_advice() {
     let temp = tempfile::tempdir().unwrap();
     let original = temp.path().join("original");
-    let written_by_purge = fill(&original).await;
+    // Purge last, so that no later write relocates the pages.
+    let before = fill_and_purge(&original, ENTRIES).await;
+    let after = fs::read(original.join("log/db")).unwrap();
+    let differs = |at: &usize| after[*at] != before.get(*at).copied().unwrap_or(0);
+    let written_by_purge: Vec<u64> = (0..after.len()).filter(differs).map(|at| at as u64).collect();
     let expected = unpurged_entries();
-    check(&original, &expected).await.unwrap();
+    add_page_index(&original, temp.path(), &expected).await;
+    // Most of these bytes are superseded page versions. If a pass misses the live bytes, the next is shifted by one.
+    const STRIDE: usize = 32;
     let mut refusals = 0;
-    for offset in written_by_purge.into_iter().step_by(32) {
-        let copy = temp.path().join(format!("copy{offset}"));
-        refusals += u32::from(check_flipped(&original, &copy, (offset, 0), &expected).await == "refused");
+    for shift in 0..STRIDE {
+        for &offset in written_by_purge.iter().skip(shift).step_by(STRIDE) {
+            let copy = temp.path().join(format!("copy{offset}"));
+            refusals += u32::from(check_flipped(&original, &copy, (offset, 0), &expected).await == "refused");
+        }
+        if refusals > 0 {
+            break;
+        }
     }
     assert!(refusals > 0, "no flip was noticed");
 }
