@@ -1,4 +1,4 @@
-//! What a master says of where it is.
+//! Tests the addresses that a master advertises.
 use dm_proto::pb::{ListMemberRequest, members};
 
 use crate::{
@@ -7,14 +7,14 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_is_not_reached_is_told_so_and_becomes_no_member() {
+async fn an_unreachable_master_logs_the_reason_and_does_not_join() {
     let mut cluster = Cluster::start(1).await;
     let here = format!("http://127.0.0.1:{}", free_port());
     let nowhere = "http://127.0.0.1:1";
     cluster.ask_with(&["--peer-urls", &here, "--advertise-peer-urls", nowhere]);
     until("the reason", || async {
         let text = cluster.masters[1].log_text();
-        text.contains("`m1` does not reach `m2` at 127.0.0.1:1").then_some(())
+        text.contains("`m1` cannot reach `m2` at 127.0.0.1:1").then_some(())
     })
     .await;
     let request = ListMemberRequest { master: true, ..Default::default() };

@@ -1,4 +1,4 @@
-//! One clear error, nothing half created.
+//! Invalid requests produce one clear error and create nothing.
 use dm_proto::{
     pb::{
         CheckTaskRequest, ListMemberRequest, OperateSourceRequest, PurgeWorkerRelayRequest, SourceOp,
@@ -39,7 +39,7 @@ async fn sources() {
     assert!(!result && msg.contains("no-such-key"), "{msg}");
     let large = format!("{}# {}\n", files::source("s1"), "x".repeat(5 << 20));
     let (result, msg, _) = cluster.create_source(large).await;
-    assert!(!result && msg.contains("more than the bound of"), "{msg}");
+    assert!(!result && msg.contains("exceeds the limit of"), "{msg}");
     assert!(cluster.create_source(files::source("s1")).await.0);
     let (result, msg, _) = cluster.create_source(files::source("s1")).await;
     assert!(!result && msg.contains("code=46007") && msg.contains("already exists"), "{msg}");
@@ -94,7 +94,7 @@ async fn tasks_and_commands() {
 
     let mut master = cluster.via_follower().await;
     let nothing = master.purge_worker_relay(PurgeWorkerRelayRequest::default()).await.unwrap().into_inner();
-    assert!(!nothing.result && nothing.msg.contains("purge-relay needs"), "{nothing:?}");
+    assert!(!nothing.result && nothing.msg.contains("purge-relay requires"), "{nothing:?}");
     let mode = Some(start_validation_request::Mode::ModeValue("slow".into()));
     let slow = StartValidationRequest { mode, task_name: "t1".into(), ..Default::default() };
     let slow = master.start_validation(slow).await.unwrap().into_inner();
@@ -110,7 +110,7 @@ async fn tasks_and_commands() {
     let text = format!("{all:?}");
     assert_eq!(text.matches("alive: true").count(), 3, "{text}");
 
-    // Another process of the same name at another address, while the first one lives.
+    // A second process registers under the same name from another address while the first is still running.
     let other = FakeWorker::start("w1", None, 999);
     let taken = other.register(&cluster).await;
     assert!(!taken.result && taken.msg.contains("code=46003"), "{taken:?}");

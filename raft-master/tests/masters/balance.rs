@@ -1,9 +1,9 @@
-//! Sources spread by themselves, and never against a person.
+//! Sources are rebalanced automatically, but a manual transfer is never undone.
 use dm_proto::{pb::TransferSourceRequest, worker::ProcessError};
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
-/// Longer than it takes to move a source: some pings of a worker.
+/// Waits for several pings, which takes longer than moving a source.
 async fn a_while(worker: &FakeWorker) {
     let pings = worker.with(|s| s.pings);
     until("some pings", || async { worker.with(|s| (s.pings > pings + 5).then_some(())) }).await;
@@ -14,7 +14,7 @@ fn count(worker: &FakeWorker) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sources_spread_when_all_is_calm_and_stay_where_a_person_has_put_them() {
+async fn sources_are_rebalanced_when_healthy_and_manual_transfers_are_kept() {
     let cluster = Cluster::start_with(3, &["--balance-after", "700ms"]).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     for source in ["s1", "s2", "s3", "s4"] {
@@ -22,7 +22,7 @@ async fn sources_spread_when_all_is_calm_and_stay_where_a_person_has_put_them() 
     }
     assert!(cluster.start_task(files::task("t1", &["s1"]), &[]).await.result);
 
-    // Not while a task has an error.
+    // Nothing is rebalanced while a task has an error.
     one.with(|s| s.fail = Some(ProcessError { code: 10006, message: "no".into(), ..Default::default() }));
     let mut two = FakeWorker::join(&cluster, "w2", 102).await;
     a_while(&two).await;
@@ -32,7 +32,8 @@ async fn sources_spread_when_all_is_calm_and_stay_where_a_person_has_put_them() 
     a_while(&two).await;
     assert_eq!((count(&one), two.with(|s| s.epochs.len())), (2, 2), "no move too many");
 
-    // A person empties a worker, perhaps to stop its machine. Once it has started again, it works.
+    // The operator drains a worker, perhaps for maintenance. The worker gets sources again only after it
+    // restarts.
     let on_two: Vec<String> =
         two.with(|s| s.assignment.sources.iter().map(|s| s.source_id.clone()).collect());
     for source in on_two {

@@ -1,4 +1,4 @@
-//! What a master does with certificates that it can't use, and who is in the audit log without any.
+//! Tests unusable certificates, and the caller's identity in the audit log without certificates.
 use std::process::Command;
 
 use dm_proto::pb::{ShowAuditRequest, TaskOp};
@@ -13,26 +13,26 @@ fn unusable_certificates_are_named_before_a_port_is_opened() {
     replace(&dir.path().join("ca.pem"), &ca.pem).unwrap();
     ca.expired(dir.path(), "late", "dm").unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
-    let start = |words: &[&str]| {
+    let start = |args: &[&str]| {
         let address = format!("127.0.0.1:{}", free_port());
         let mut master = Command::new(dm_tests::program_path!("dm-master"));
-        master.args(["--name", "m1", "--master-addr", &address, "--data-dir", &file("data")]).args(words);
-        let ended = master.output().unwrap();
-        assert_eq!(ended.status.code(), Some(2), "{ended:?}");
-        String::from_utf8(ended.stderr).unwrap()
+        master.args(["--name", "m1", "--master-addr", &address, "--data-dir", &file("data")]).args(args);
+        let output = master.output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
     };
     let (ca, cert, key) = (file("ca.pem"), file("late.pem"), file("late.key"));
-    let told = start(&["--ssl-ca", &ca, "--ssl-cert", &cert]);
-    assert!(told.contains("code=11112") && told.contains("`ssl-key` is missing"), "{told}");
-    let told = start(&["--ssl-ca", &ca, "--ssl-cert", &cert, "--ssl-key", &key]);
+    let stderr = start(&["--ssl-ca", &ca, "--ssl-cert", &cert]);
+    assert!(stderr.contains("code=11112") && stderr.contains("`ssl-key` is missing"), "{stderr}");
+    let stderr = start(&["--ssl-ca", &ca, "--ssl-cert", &cert, "--ssl-key", &key]);
     assert!(
-        told.contains(&format!("`ssl-cert` {cert}: can't be used: its certificate has expired")),
-        "{told}"
+        stderr.contains(&format!("`ssl-cert` {cert}: cannot be used: its certificate has expired")),
+        "{stderr}"
     );
     assert!(!dir.path().join("data").exists());
 }
 
-/// Also where a follower passed the command on, and after another was elected.
+/// The address is also recorded when a follower forwards the command, and survives a leader change.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_certificates_the_address_is_in_the_audit_log() {
     let mut cluster = Cluster::start(3).await;

@@ -1,4 +1,4 @@
-//! dm-master processes on free ports, in a folder of their own.
+//! Runs dm-master processes on free ports, in a temporary directory.
 use std::{
     fs::File,
     path::{Path, PathBuf},
@@ -20,7 +20,7 @@ pub use dm_tests::free_port;
 pub struct Master {
     pub client: String,
     args: Vec<String>,
-    /// Of its next start.
+    /// The environment for the next start.
     pub env: Vec<(&'static str, &'static str)>,
     log: PathBuf,
     pub data: PathBuf,
@@ -33,10 +33,10 @@ pub struct Cluster {
 }
 
 impl Master {
-    fn new(folder: &Path, name: &str, client: u16, peer: u16, how: &[&str]) -> Self {
+    fn new(dir: &Path, name: &str, client: u16, peer: u16, extra_args: &[&str]) -> Self {
         let client = format!("127.0.0.1:{client}");
         let peer = format!("http://127.0.0.1:{peer}");
-        let data = folder.join(name);
+        let data = dir.join(name);
         let data_dir = data.display().to_string();
         let common = [
             "--name",
@@ -50,8 +50,8 @@ impl Master {
             "-L",
             "debug",
         ];
-        let args = common.into_iter().chain(how.iter().copied()).map(str::to_owned).collect();
-        let log = folder.join(format!("{name}.log"));
+        let args = common.into_iter().chain(extra_args.iter().copied()).map(str::to_owned).collect();
+        let log = dir.join(format!("{name}.log"));
         let mut master = Self { client, args, env: Vec::new(), log, data, child: None };
         master.start();
         master
@@ -87,11 +87,11 @@ impl Master {
         self.start();
     }
 
-    pub fn add_words(&mut self, words: &[&str]) {
-        self.args.extend(words.iter().map(|word| (*word).to_owned()));
+    pub fn add_words(&mut self, extra_args: &[&str]) {
+        self.args.extend(extra_args.iter().map(|word| (*word).to_owned()));
     }
 
-    /// Its next start finds an empty data directory.
+    /// Switches to a new, empty data directory for the next start.
     pub fn move_data(&mut self) {
         let old = self.data.display().to_string();
         self.data.set_extension("new");
@@ -103,7 +103,7 @@ impl Master {
         self.args.iter_mut().filter(|w| *w == word).for_each(|w| by.clone_into(w));
     }
 
-    /// `dm-master recover` with its flags: whether it did, and all that it said.
+    /// Runs `dm-master recover`, and returns whether it succeeded and its output.
     pub fn recover(&self, from: &Path, force: bool) -> (bool, String) {
         let mut command = Command::new(dm_tests::program_path!("dm-master"));
         command.args(["recover", "--from"]).arg(from);
@@ -119,7 +119,7 @@ impl Master {
         std::fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Waits until it knows a leader.
+    /// Waits until the master knows a leader.
     pub async fn healthy(&self) {
         until("the master to know a leader", || async {
             self.get("/health").await.filter(|text| text.contains("\"true\""))
@@ -127,10 +127,10 @@ impl Master {
         .await;
     }
 
-    /// Waits for the end of a process that has been told to end.
+    /// Waits for the process to exit.
     pub async fn ended(&mut self) -> ExitStatus {
         let mut child = self.child.take().unwrap();
-        until("the process to end", || {
+        until("the process to exit", || {
             let status = child.try_wait().unwrap();
             async move { status }
         })
@@ -144,7 +144,7 @@ impl Master {
         Some(MasterClient::new(channel))
     }
 
-    /// Body of a GET, or nothing.
+    /// Returns the response body of an HTTP GET, or `None` if the request fails.
     pub async fn get(&self, path: &str) -> Option<String> {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let exchange = async {
@@ -175,9 +175,9 @@ impl Drop for Cluster {
             }
         }
         if std::thread::panicking()
-            && let Some(folder) = self.folder.take()
+            && let Some(dir) = self.folder.take()
         {
-            eprintln!("logs are kept in {}", folder.keep().display());
+            eprintln!("logs are kept in {}", dir.keep().display());
         }
     }
 }
@@ -187,9 +187,9 @@ impl Cluster {
         Self::start_with(n, &[]).await
     }
 
-    /// With more words on each master's command line.
-    pub async fn start_with(n: usize, words: &[&str]) -> Self {
-        let folder = tempfile::Builder::new().prefix("dm-master-").tempdir().unwrap();
+    /// Starts `n` masters with extra command-line arguments, and waits for a leader.
+    pub async fn start_with(n: usize, extra_args: &[&str]) -> Self {
+        let dir = tempfile::Builder::new().prefix("dm-master-").tempdir().unwrap();
         let ports: Vec<(u16, u16)> = (0..n).map(|_| (free_port(), free_port())).collect();
         let members: Vec<String> =
             ports.iter().enumerate().map(|(i, p)| format!("m{}=http://127.0.0.1:{}", i + 1, p.1)).collect();
@@ -197,15 +197,15 @@ impl Cluster {
         let mut masters = Vec::new();
         for (i, (client, peer)) in ports.iter().enumerate() {
             let name = format!("m{}", i + 1);
-            let how = [&["--initial-cluster", initial.as_str()], words].concat();
-            masters.push(Master::new(folder.path(), &name, *client, *peer, &how));
+            let args = [&["--initial-cluster", initial.as_str()], extra_args].concat();
+            masters.push(Master::new(dir.path(), &name, *client, *peer, &args));
         }
-        let cluster = Self { masters, folder: Some(folder) };
+        let cluster = Self { masters, folder: Some(dir) };
         cluster.leader().await;
         cluster
     }
 
-    /// One more master, which knows only the client address of the first.
+    /// Adds a master that joins through the first master's client address.
     pub async fn join(&mut self) {
         let name = format!("m{}", self.masters.len() + 1);
         let address = self.masters[0].client.clone();
@@ -213,22 +213,22 @@ impl Cluster {
         self.masters.push(new);
     }
 
-    /// A master in the place of one that was removed, under its name, in an empty directory.
+    /// Replaces a removed master with a new master of the same name. Its data directory must be empty.
     pub async fn replace(&mut self, lost: usize) {
         self.replace_by(lost, (lost + 1) % 3).await;
     }
 
-    /// The same, with the member to ask.
-    pub async fn replace_by(&mut self, lost: usize, asked: usize) {
-        let (name, address) = (format!("m{}", lost + 1), self.masters[asked].client.clone());
+    /// Replaces a removed master like [`Self::replace`], joining through the master `via`.
+    pub async fn replace_by(&mut self, lost: usize, via: usize) {
+        let (name, address) = (format!("m{}", lost + 1), self.masters[via].client.clone());
         self.masters[lost] = self.joining(&name, &address).await;
     }
 
-    /// One more master, which has found nobody at the address it knows.
+    /// Adds a master while the first master is down, and waits until its first join attempt has failed.
     pub async fn join_in_vain(&mut self) {
         let name = format!("m{}", self.masters.len() + 1);
         let new = self.asking(&name, &self.masters[0].client, &[]);
-        until("it to ask in vain", || async {
+        until("a failed join attempt", || async {
             new.log_text().contains("not a member of a cluster yet").then_some(())
         })
         .await;
@@ -241,18 +241,18 @@ impl Cluster {
         new
     }
 
-    /// One more master, with more words on its command line, which asks the first to be taken in.
-    pub fn ask_with(&mut self, words: &[&str]) {
+    /// Starts a master with extra arguments that joins through the first master. Does not wait for the join.
+    pub fn ask_with(&mut self, extra_args: &[&str]) {
         let name = format!("m{}", self.masters.len() + 1);
-        self.masters.push(self.asking(&name, &self.masters[0].client, words));
+        self.masters.push(self.asking(&name, &self.masters[0].client, extra_args));
     }
 
-    fn asking(&self, name: &str, address: &str, words: &[&str]) -> Master {
-        let folder = self.folder.as_ref().unwrap().path();
-        Master::new(folder, name, free_port(), free_port(), &[&["--join", address], words].concat())
+    fn asking(&self, name: &str, address: &str, extra_args: &[&str]) -> Master {
+        let dir = self.folder.as_ref().unwrap().path();
+        Master::new(dir, name, free_port(), free_port(), &[&["--join", address], extra_args].concat())
     }
 
-    /// Of the commands that the cluster may use.
+    /// Returns the cluster version that the leader reports.
     #[cfg(feature = "test-switches")]
     pub async fn version(&self) -> u64 {
         until("the leader's status", || async {
@@ -263,7 +263,7 @@ impl Cluster {
         .await
     }
 
-    /// Index of the master that leads and acts as leader.
+    /// Waits for an active leader and returns its index.
     pub async fn leader(&self) -> usize {
         until("a leader", || async {
             for (i, master) in self.masters.iter().enumerate() {
@@ -278,11 +278,11 @@ impl Cluster {
 
     pub async fn follower(&self) -> usize {
         let leader = self.leader().await;
-        // Alone, the leader has to do.
+        // Fall back to the leader if no follower is running.
         (0..self.masters.len()).find(|i| *i != leader && self.masters[*i].child.is_some()).unwrap_or(leader)
     }
 
-    /// A client of some master that is no leader.
+    /// Returns a client connected to a follower, or to the leader if there is none.
     pub async fn via_follower(&self) -> MasterClient<Channel> {
         self.masters[self.follower().await].rpc().await.unwrap()
     }
@@ -291,7 +291,7 @@ impl Cluster {
         self.create_source_at(yaml, "").await
     }
 
-    /// At this worker, where one is named.
+    /// Creates a source on `worker`, or on any worker if the name is empty.
     pub async fn create_source_at(
         &self,
         yaml: String,
@@ -303,15 +303,15 @@ impl Cluster {
             worker_name: worker.to_owned(),
             ..Default::default()
         };
-        let answer = self.via_follower().await.operate_source(request).await.unwrap().into_inner();
-        (answer.result, answer.msg, answer.sources)
+        let response = self.via_follower().await.operate_source(request).await.unwrap().into_inner();
+        (response.result, response.msg, response.sources)
     }
 
-    /// Source `s1` and the task `t1`, which runs.
+    /// Creates the source `s1` and starts the task `t1`.
     pub async fn run_task(&self) {
         assert!(self.create_source(files::source("s1")).await.0);
-        let answer = self.start_task(files::task("t1", &["s1"]), &[]).await;
-        assert!(answer.result && answer.sources[0].result, "{answer:?}");
+        let response = self.start_task(files::task("t1", &["s1"]), &[]).await;
+        assert!(response.result && response.sources[0].result, "{response:?}");
     }
 
     pub async fn start_task(&self, yaml: String, sources: &[&str]) -> StartTaskResponse {
@@ -332,8 +332,8 @@ impl Cluster {
 
     pub async fn workers(&self) -> Vec<WorkerInfo> {
         let request = ListMemberRequest { worker: true, ..Default::default() };
-        let answer = self.via_follower().await.list_member(request).await.unwrap().into_inner();
-        match answer.members.into_iter().next().unwrap().member.unwrap() {
+        let response = self.via_follower().await.list_member(request).await.unwrap().into_inner();
+        match response.members.into_iter().next().unwrap().member.unwrap() {
             members::Member::Worker(list) => list.workers,
             other => panic!("{other:?}"),
         }

@@ -1,4 +1,4 @@
-//! What a person asks masters about themselves, and about what they were given.
+//! Tests configuration queries, unsupported requests and leader eviction.
 use dm_proto::{
     etcd::{RangeRequest, kv_client::KvClient},
     pb::{
@@ -32,9 +32,9 @@ async fn configurations_are_shown_without_their_secrets() {
     }
 }
 
-/// People give dmctl the wrong port, and monitoring asks for paths of other programs.
+/// Operators point dmctl at the wrong port, and monitoring requests the paths of other programs.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_port_does_not_serve_is_said() {
+async fn a_wrong_port_or_path_gets_a_helpful_error() {
     let cluster = Cluster::start(1).await;
     let master = &cluster.masters[0];
     let asked = dm_tests::send_http(&master.client, "GET", "/healthz", "Host: it", &serde_json::Value::Null);
@@ -51,9 +51,9 @@ async fn what_a_port_does_not_serve_is_said() {
     );
 }
 
-/// DM's `config export` asks an etcd at our address which workers hold relay logs.
+/// DM's `config export` queries etcd at the master's address for the workers that hold relay logs.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_question_to_an_etcd_has_an_answer() {
+async fn an_etcd_range_request_gets_an_empty_response() {
     let cluster = Cluster::start(1).await;
     let mut etcd = KvClient::connect(format!("http://{}", cluster.masters[0].client)).await.unwrap();
     let (key, range_end) = (b"/dm-master/relay-worker/".to_vec(), b"/dm-master/relay-worker0".to_vec());
@@ -61,11 +61,11 @@ async fn a_question_to_an_etcd_has_an_answer() {
     assert!(answer.header.is_some() && answer.kvs.is_empty(), "{answer:?}");
 }
 
-/// Two masters that are to be taken away do not hand leadership to each other.
+/// Two masters that are about to be removed must not transfer leadership to each other.
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_does_not_go_to_an_evicted_master() {
     let cluster = Cluster::start(3).await;
-    // Who is asked first depends on ids that nobody chooses.
+    // The order in which successors are tried depends on their random ids.
     for _ in 0..2 {
         let mut evicted = Vec::new();
         for _ in 0..2 {
@@ -87,9 +87,9 @@ async fn operate_leader(cluster: &Cluster, master: usize, op: LeaderOp) {
     assert!(answer.result, "{answer:?}");
 }
 
-/// A master that is to be taken away leads no more, whatever becomes of the others.
+/// An evicted master does not stand for election, even if its successor fails.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_evicted_leader_does_not_lead_again_until_it_may() {
+async fn an_evicted_leader_is_not_re_elected() {
     let mut cluster = Cluster::start(3).await;
     let evicted = cluster.leader().await;
     operate_leader(&cluster, evicted, LeaderOp::EvictLeaderOp).await;

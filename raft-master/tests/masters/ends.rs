@@ -1,4 +1,4 @@
-//! `synced` needs an answer of the source, and no answer waits long for one.
+//! `synced` requires the source's current binlog position, but a status query never waits long for it.
 use std::time::{Duration, Instant};
 
 use dm_proto::pb::{QueryStatusResponse, sub_task_status::Status};
@@ -16,7 +16,7 @@ async fn status(cluster: &Cluster) -> (bool, QueryStatusResponse, Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn synced_is_not_claimed_where_the_source_says_nothing() {
+async fn synced_is_false_if_the_source_does_not_respond() {
     let cluster = Cluster::start(1).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -27,7 +27,10 @@ async fn synced_is_not_claimed_where_the_source_says_nothing() {
 
     worker.with(|s| s.sources_hang = true);
     let (synced, row, took) = status(&cluster).await;
-    assert!(!synced && row.result && row.msg.contains("has not said in time"), "{row:?}");
+    assert!(
+        !synced && row.result && row.msg.contains("timed out reading the current binlog position"),
+        "{row:?}"
+    );
     assert!(took < Duration::from_secs(1), "{took:?}");
     assert!(worker.with(|s| s.question) > asked);
 
@@ -37,9 +40,9 @@ async fn synced_is_not_claimed_where_the_source_says_nothing() {
     worker.with(|s| s.silent = false);
 }
 
-/// In a rolling upgrade masters of this version meet workers of the one before.
+/// During a rolling upgrade, new masters run with workers of the previous version.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_of_an_earlier_version_knows_no_end() {
+async fn synced_is_false_with_a_worker_of_an_earlier_version() {
     let cluster = Cluster::start(1).await;
     let worker = FakeWorker::start("w1", None, 101);
     worker.with(|s| s.earlier_version = true);

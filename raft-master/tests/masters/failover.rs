@@ -1,4 +1,4 @@
-//! Who dies, and what moves.
+//! Tests failures of masters and workers, and which sources move as a result.
 use std::time::{Duration, Instant};
 
 use dm_proto::{
@@ -9,7 +9,7 @@ use dm_proto::{
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_killed_and_nobody_moves() {
+async fn killing_the_leader_moves_no_source() {
     let mut cluster = Cluster::start(3).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     let _idle = FakeWorker::join(&cluster, "w2", 102).await;
@@ -21,28 +21,28 @@ async fn leader_killed_and_nobody_moves() {
     let mut rpc = cluster.masters[follower].rpc().await.unwrap();
     cluster.masters[leader].kill9();
     let killed = Instant::now();
-    // A call that meets the election rides it out.
-    let answer =
+    // A request sent during the election waits for the new leader.
+    let response =
         rpc.query_status(dm_proto::pb::QueryStatusListRequest::default()).await.unwrap().into_inner();
     println!("a follower answered {} ms after the leader was killed", killed.elapsed().as_millis());
-    assert!(answer.result && answer.sources[0].result, "{answer:?}");
-    until("the new leader to speak to the worker", || async {
+    assert!(response.result && response.sources[0].result, "{response:?}");
+    until("the new leader to contact the worker", || async {
         owner.with(|s| s.seen.term > term).then_some(())
     })
     .await;
     let paused = cluster.operate(TaskOp::Pause, "t1").await;
     assert!(paused.sources[0].result, "{paused:?}");
-    assert_eq!(owner.epoch("s1"), Some(epoch), "a change of the leader moves nobody");
+    assert_eq!(owner.epoch("s1"), Some(epoch), "a leader change moves no source");
     assert!(owner.with(|s| s.stale.is_empty()));
     cluster.masters[leader].restart();
-    until("the killed one to follow", || async {
+    until("the killed master to rejoin", || async {
         cluster.masters[leader].get("/health").await.filter(|t| t.contains("\"true\""))
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_killed_while_start_task_waits_and_the_caller_gets_its_answer() {
+async fn start_task_succeeds_if_the_leader_is_killed_while_it_waits() {
     let mut cluster = Cluster::start(3).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     assert!(cluster.create_source(files::source("s1")).await.0);
@@ -63,8 +63,8 @@ async fn leader_killed_while_start_task_waits_and_the_caller_gets_its_answer() {
     let new = cluster.leader().await;
     assert_ne!(new, leader);
     worker.with(|s| s.hold = false);
-    let answer = call.await.unwrap();
-    assert!(answer.result && answer.sources[0].result, "{answer:?}");
+    let response = call.await.unwrap();
+    assert!(response.result && response.sources[0].result, "{response:?}");
     let revision = worker.with(|s| s.assignment.sources[0].subtasks[0].task_revision);
     assert_eq!(revision, 1, "started once");
     let twice = rpc.start_task(request).await.unwrap().into_inner();
@@ -84,7 +84,7 @@ async fn killed_worker_is_replaced_at_once_and_a_restarted_one_keeps_its_source(
     let took = killed.elapsed();
     println!("rebound {} ms after the kill", took.as_millis());
     assert!(took < Duration::from_millis(2500), "faster than any lease: {took:?}");
-    // Killed and back under the same name and address at once: the same worker, a new epoch.
+    // A worker that restarts immediately with the same name and address keeps its source under a new epoch.
     let (address, mut two) = (two.address.clone(), two);
     two.kill();
     let again = until("the port to be free", || async {
@@ -119,7 +119,7 @@ async fn silent_worker_loses_its_source_after_the_lease_and_learns_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frozen_leader_is_replaced_and_says_nothing_after_it_thaws() {
+async fn a_frozen_leader_is_replaced_and_sends_nothing_after_it_thaws() {
     let cluster = Cluster::start(3).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -158,29 +158,29 @@ async fn frozen_leader_is_replaced_and_says_nothing_after_it_thaws() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_that_the_writing_worker_was_not_told_of_says_so() {
+async fn stop_task_warns_if_the_previous_worker_was_not_notified() {
     let cluster = Cluster::start(1).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
     let two = FakeWorker::join(&cluster, "w2", 102).await;
     let first = one.epoch("s1").unwrap();
-    // Cut off from the masters; for all they know it goes on writing.
+    // The worker is partitioned from the masters, which must assume that it is still writing.
     one.with(|s| s.silent = true);
     let stopped = cluster.operate(TaskOp::Delete, "t1").await;
     let row = &stopped.sources[0];
     assert!(stopped.result && row.result && row.worker == "w2", "{stopped:?}");
-    assert!(row.msg.contains("the former worker w1 of this source could not be told"), "{stopped:?}");
+    assert!(row.msg.contains("the previous worker w1 of this source could not be notified"), "{stopped:?}");
     assert!(two.epoch("s1").unwrap() > first);
-    // The new owner runs the next task itself: nothing to say.
+    // Only the new owner has run the next task, so there is no warning.
     one.with(|s| s.silent = false);
-    let answer = cluster.start_task(files::task("t2", &["s1"]), &[]).await;
-    assert!(answer.result && answer.sources[0].result, "{answer:?}");
+    let response = cluster.start_task(files::task("t2", &["s1"]), &[]).await;
+    assert!(response.result && response.sources[0].result, "{response:?}");
     let stopped = cluster.operate(TaskOp::Delete, "t2").await;
     assert!(stopped.sources[0].result && stopped.sources[0].msg.is_empty(), "{stopped:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_says_what_may_still_arrive_at_a_lost_target() {
+async fn stop_task_warns_of_a_commit_in_flight_to_an_unreachable_target() {
     let cluster = Cluster::start(1).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -190,11 +190,14 @@ async fn a_stop_says_what_may_still_arrive_at_a_lost_target() {
     let stopped = cluster.operate(TaskOp::Delete, "t1").await;
     let row = &stopped.sources[0];
     assert!(stopped.result && row.result, "{stopped:?}");
-    assert!(row.msg.contains("may still arrive") && row.msg.contains("connection refused"), "{stopped:?}");
+    assert!(
+        row.msg.contains("may still be applied") && row.msg.contains("connection refused"),
+        "{stopped:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_gives_no_name_away_before_a_lease_has_passed() {
+async fn a_new_leader_reserves_worker_names_for_one_lease() {
     let mut cluster = Cluster::start(1).await;
     let frozen = FakeWorker::join(&cluster, "w1", 101).await;
     frozen.with(|s| s.silent = true);
@@ -204,12 +207,12 @@ async fn a_new_leader_gives_no_name_away_before_a_lease_has_passed() {
     cluster.leader().await;
     let other = FakeWorker::start("w1", None, 999);
     until("the name to be free", || async {
-        let answer = other.register(&cluster).await;
+        let response = other.register(&cluster).await;
         assert!(
-            answer.result || answer.msg.contains("code=51021"),
-            "the worker has to try again: {answer:?}"
+            response.result || response.msg.contains("code=51021"),
+            "the worker has to try again: {response:?}"
         );
-        answer.result.then_some(())
+        response.result.then_some(())
     })
     .await;
     let took = restarted.elapsed();
@@ -217,7 +220,7 @@ async fn a_new_leader_gives_no_name_away_before_a_lease_has_passed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_assignment_that_no_message_can_hold_moves_nobody() {
+async fn an_oversized_assignment_moves_no_source() {
     let mut cluster = Cluster::start(1).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     let names: Vec<String> = (0..75).map(|i| format!("s{i:02}")).collect();
@@ -232,7 +235,7 @@ async fn an_assignment_that_no_message_can_hold_moves_nobody() {
     let mut rpc = cluster.masters[0].rpc().await.unwrap();
     let starting = tokio::spawn(async move {
         let request = dm_proto::pb::StartTaskRequest { task, ..Default::default() };
-        rpc.start_task(request).await.map(|answer| answer.into_inner().result)
+        rpc.start_task(request).await.map(|response| response.into_inner().result)
     });
     until("the log to say it", || async { cluster.logs().contains("code=51022").then_some(()) }).await;
     stays(&one, &two).await;
@@ -242,22 +245,22 @@ async fn an_assignment_that_no_message_can_hold_moves_nobody() {
     cluster.masters[0].restart();
     cluster.leader().await;
     stays(&one, &two).await;
-    // The way out.
+    // Stopping the task fixes the problem.
     let stopped = cluster.operate(TaskOp::Delete, "t1").await;
     assert!(stopped.result && stopped.sources.iter().all(|row| row.result), "{stopped:?}");
     assert!(one.with(|s| s.assignment.sources.len() == 75 && s.assignment.sources[0].subtasks.is_empty()));
 }
 
-/// For more than two leases' worth of pings the first keeps all and the second gets nothing.
+/// Asserts that `two` gets no source while `one` receives pings for more than two leases.
 async fn stays(one: &FakeWorker, two: &FakeWorker) {
     let pings = one.with(|s| s.pings);
     until("pings", || async { one.with(|s| s.pings >= pings + 14).then_some(()) }).await;
     assert!(two.with(|s| s.epochs.is_empty()), "{:?}", two.with(|s| s.epochs.clone()));
 }
 
-/// Whoever passed the call on has perhaps turned to another master by now.
+/// The master that forwarded the request may already have retried it on another master.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_a_master_passed_on_is_tried_once() {
+async fn a_forwarded_request_is_not_retried() {
     let mut cluster = Cluster::start(3).await;
     let left = cluster.follower().await;
     let mut rpc = cluster.masters[left].rpc().await.unwrap();
@@ -265,19 +268,19 @@ async fn a_call_that_a_master_passed_on_is_tried_once() {
         cluster.masters[other].kill9();
     }
     let message = dm_proto::pb::QueryStatusListRequest::default();
-    let mut passed_on = tonic::Request::new(message.clone());
-    passed_on.metadata_mut().insert("raftdm-hops", "1".parse().unwrap());
-    let once = rpc.query_status(passed_on).await.unwrap_err();
+    let mut forwarded = tonic::Request::new(message.clone());
+    forwarded.metadata_mut().insert("raftdm-hops", "1".parse().unwrap());
+    let once = rpc.query_status(forwarded).await.unwrap_err();
     assert_eq!(once.code(), tonic::Code::Unavailable, "{once:?}");
     assert!(!cluster.logs().contains("no leader yet"), "it was tried again");
-    // One that comes from a client is tried again until the master gives up.
+    // A request from a client is retried until it times out.
     let given_up = rpc.query_status(message).await.unwrap_err();
     assert!(given_up.message().contains("code=38043"), "{given_up:?}");
     assert!(cluster.logs().contains("no leader yet"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_nobody_confirms_does_not_show_itself_as_one() {
+async fn a_leader_without_a_majority_does_not_report_itself_as_leader() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let shown = async || {
@@ -301,7 +304,7 @@ async fn a_leader_that_nobody_confirms_does_not_show_itself_as_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn merged_tables_beyond_a_command_hold_up_no_failover() {
+async fn an_oversized_shard_report_does_not_block_failover() {
     let cluster = Cluster::start(1).await;
     let many = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -316,8 +319,8 @@ async fn merged_tables_beyond_a_command_hold_up_no_failover() {
     let tables = (0..18_000).map(table).collect();
     many.with(|s| s.shards = Some(ShardReport { digest: 1, whole: true, tables, ..Default::default() }));
     until("the reason", || async {
-        let answer = cluster.status("t1").await;
-        answer.sources[0].msg.contains("18000 tables of this source are merged").then_some(())
+        let response = cluster.status("t1").await;
+        response.sources[0].msg.contains("the 18000 sharded tables of this source").then_some(())
     })
     .await;
     let mut other = FakeWorker::join(&cluster, "w2", 102).await;

@@ -1,4 +1,4 @@
-//! A scripted worker: the protocol's other end without any database.
+//! A scripted worker that implements the session protocol without a database.
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
@@ -28,50 +28,51 @@ use crate::{
 
 #[derive(Default)]
 pub struct Script {
-    /// Neither hears nor speaks, as under SIGSTOP.
+    /// Whether the worker stops reading and sending messages, as under SIGSTOP.
     pub silent: bool,
-    /// What every check answers.
+    /// The result of every pre-check.
     pub check: Vec<CheckItem>,
     pub checks: Vec<CheckRequest>,
-    /// Checks take until this is false again.
+    /// While this is true, pre-checks block.
     pub holds_checks: bool,
-    /// Greatest authority seen.
+    /// The highest authority seen.
     pub seen: Authority,
-    /// Messages of a smaller authority, or of another cluster.
+    /// The authorities of rejected messages, which were outdated or from another cluster.
     pub stale: Vec<Authority>,
-    /// In force.
+    /// The current assignment.
     pub assignment: Assignment,
-    /// Every (source, epoch) in the order it came, with its time.
+    /// Every assigned (source, epoch) with its arrival time, in order.
     pub epochs: Vec<(String, u64, Instant)>,
-    /// A higher epoch than ours that the target shows.
+    /// The epoch found on the target. It is reported if it exceeds the assigned epoch.
     pub epoch_in_target: u64,
     /// Error that subtasks stop with.
     pub fail: Option<dm_proto::worker::ProcessError>,
-    /// What it tells of merged tables.
+    /// The report on merged tables.
     pub shards: Option<ShardReport>,
-    /// Why it does not reach its sources.
+    /// The connection error reported for every source.
     pub away: Option<dm_proto::worker::ProcessError>,
     pub leaving: bool,
-    /// Subtasks never get beyond New.
+    /// Whether subtasks stay in the stage New.
     pub hold: bool,
-    /// What it loses is not released yet.
+    /// Whether unassigned sources are still reported, as if they were draining.
     pub drains: bool,
-    /// A stopped task stays, since its target can't be reached.
+    /// The target error that keeps a stopped task in the stage Stopping.
     pub lingers: Option<dm_proto::worker::ProcessError>,
-    /// Stopped since then.
+    /// The reports of the subtasks that are held by `lingers`.
     lingering: Vec<SourceReport>,
-    /// Lost since then.
+    /// The reports of the sources that are held by `drains`.
     draining: Vec<SourceReport>,
-    /// The last question about the ends of sources; it answers none when its version is an earlier one.
+    /// The id of the last request for the sources' binlog positions. An earlier version does not respond to
+    /// these requests.
     pub question: u64,
     pub earlier_version: bool,
-    /// What its hello says; 0 = nothing.
+    /// The format reported in the hello message, or 0 for none.
     pub checkpoint_format: u32,
-    /// Nothing is said of them: the sources hang.
+    /// Whether requests for the binlog position go unanswered, as if the sources hung.
     pub sources_hang: bool,
-    /// Pings that were heard.
+    /// The number of pings received.
     pub pings: u64,
-    /// Tasks that were told to remove what the target remembers.
+    /// The tasks that were assigned with `remove_meta`.
     pub forgetful: BTreeSet<String>,
     /// Meta stages that were seen committed, in order.
     pub metas: Vec<MetaStage>,
@@ -99,7 +100,7 @@ impl Drop for FakeWorker {
 }
 
 impl FakeWorker {
-    /// Listens; registers nowhere yet.
+    /// Starts listening, without registering.
     pub fn start(name: &str, address: Option<String>, incarnation: u64) -> Self {
         let address = address.unwrap_or_else(|| format!("127.0.0.1:{}", free_port()));
         let runtime =
@@ -124,16 +125,16 @@ impl FakeWorker {
         cluster.via_follower().await.register_worker(request).await.unwrap().into_inner()
     }
 
-    /// Listens, registers through a follower, and is seen free.
+    /// Starts a worker, registers it through a follower, and waits until it is listed as free.
     pub async fn join(cluster: &Cluster, name: &str, incarnation: u64) -> Self {
         let worker = Self::start(name, None, incarnation);
-        let answer = worker.register(cluster).await;
-        assert!(answer.result, "{}", answer.msg);
+        let response = worker.register(cluster).await;
+        assert!(response.result, "{}", response.msg);
         cluster.wait_stage(name, "free").await;
         worker
     }
 
-    /// The process is gone: its port refuses, its connections are cut.
+    /// Simulates a killed process: closes the port and all connections.
     pub fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -144,7 +145,7 @@ impl FakeWorker {
         f(&mut self.script.lock())
     }
 
-    /// Epoch under which it owns a source now.
+    /// Returns the epoch under which this worker owns the source, if it does.
     pub fn epoch(&self, source: &str) -> Option<u64> {
         self.with(|s| s.assignment.sources.iter().find(|x| x.source_id == source).map(|x| x.epoch))
     }
@@ -157,7 +158,7 @@ impl FakeWorker {
     }
 
     pub async fn wait_without(&self, source: &str) {
-        until(format!("{} to be told that {source} is not its own", self.name), || async {
+        until(format!("{} to lose {source}", self.name), || async {
             self.epoch(source).is_none().then_some(())
         })
         .await;
@@ -281,7 +282,7 @@ impl WorkerSession for Service {
         let (up, outgoing) = mpsc::channel(16);
         let this = self.clone();
         tokio::spawn(async move {
-            let say = |body| Ok(Up { incarnation: this.incarnation, body: Some(body) });
+            let wrap = |body| Ok(Up { incarnation: this.incarnation, body: Some(body) });
             let (seen, earlier, checkpoint_format) = {
                 let script = this.script.lock();
                 (script.seen.clone(), script.earlier_version, script.checkpoint_format)
@@ -294,7 +295,7 @@ impl WorkerSession for Service {
                 uptime_ms: 1,
                 checkpoint_format,
             };
-            if up.send(say(up::Body::Hello(hello))).await.is_err() {
+            if up.send(wrap(up::Body::Hello(hello))).await.is_err() {
                 return;
             }
             let mut tick = tokio::time::interval(Duration::from_millis(200));
@@ -309,7 +310,7 @@ impl WorkerSession for Service {
                 while this.script.lock().silent {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                let mut answers = Vec::new();
+                let mut responses = Vec::new();
                 {
                     let mut script = this.script.lock();
                     match message.map(|m| (m.authority.unwrap_or_default(), m.body)) {
@@ -318,15 +319,15 @@ impl WorkerSession for Service {
                         }
                         Some((_, Some(down::Body::Ping(ping)))) => {
                             script.pings += 1;
-                            answers.push(up::Body::Pong(Pong { id: ping.id }));
+                            responses.push(up::Body::Pong(Pong { id: ping.id }));
                         }
                         Some((_, Some(down::Body::Question(question)))) => script.question = question.id,
                         _ => {}
                     }
-                    answers.push(up::Body::Report(script.report()));
+                    responses.push(up::Body::Report(script.report()));
                 }
-                for answer in answers {
-                    if up.send(say(answer)).await.is_err() {
+                for response in responses {
+                    if up.send(wrap(response)).await.is_err() {
                         return;
                     }
                 }
@@ -337,7 +338,8 @@ impl WorkerSession for Service {
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
         self.script.lock().checks.push(request.into_inner());
-        until("a check to be let go", || async { (!self.script.lock().holds_checks).then_some(()) }).await;
+        until("the pre-check to be unblocked", || async { (!self.script.lock().holds_checks).then_some(()) })
+            .await;
         Ok(Response::new(CheckResponse { items: self.script.lock().check.clone() }))
     }
 
@@ -352,11 +354,11 @@ impl WorkerSession for Service {
         Ok(Response::new(PurgeRelayAnswer { files: 1, ..Default::default() }))
     }
 
-    /// One table, which every task replicates into the schema `d`.
     async fn examine(&self, _: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
         Err(Status::unimplemented("examine"))
     }
 
+    /// Reports one table, which every task replicates into the schema `d`.
     async fn tables(&self, _: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {
         let place = ["shop", "orders", "d", "orders"].map(str::to_owned);
         let [schema, table, target_schema, target_table] = place;

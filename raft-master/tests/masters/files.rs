@@ -1,4 +1,4 @@
-//! Files as people write them.
+//! Sample source and task files.
 
 pub fn source(id: &str) -> String {
     format!(

@@ -1,14 +1,14 @@
-//! Workers of several versions: a source goes only to one that reads its checkpoints.
+//! With workers of several versions, a source is bound only to a worker that supports its checkpoint format.
 use dm_proto::pb::{GetOverviewRequest, TaskOp};
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files, transfer::transfer, wait::until};
 
-/// What a worker's hello says of it.
+/// The version information in a worker's hello message.
 #[derive(Clone, Copy)]
 enum Version {
-    /// Commit 9d37e4f: nothing. It has format 1.
+    /// Commit 9d37e4f reports nothing, and has format 1.
     First,
-    /// Commit 9776027: no format, and that it answers questions. It has format 2.
+    /// Commit 9776027 reports only `answers_questions`, and has format 2.
     Second,
     Tells(u32),
 }
@@ -26,7 +26,7 @@ async fn join(cluster: &Cluster, name: &str, incarnation: u64, version: Version)
     worker
 }
 
-/// The scheduler runs many times between two of them.
+/// Waits for `more` pings. The scheduler runs many times between two pings.
 async fn pings(worker: &FakeWorker, more: u64) {
     let wanted = worker.with(|s| s.pings) + more;
     until("pings", || async { worker.with(|s| (s.pings >= wanted).then_some(())) }).await;
@@ -37,7 +37,7 @@ async fn kill(cluster: &Cluster, worker: &mut FakeWorker) {
     cluster.wait_stage(&worker.name, "offline").await;
 }
 
-/// What `query-status` says once it names the versions as the reason.
+/// Waits until `query-status` reports that no worker supports the checkpoint format, and returns the message.
 async fn why_no_worker(cluster: &Cluster) -> String {
     until("the reason in the status", || async {
         let row = cluster.status("t1").await.sources.pop()?;
@@ -52,30 +52,30 @@ async fn a_source_waits_for_a_worker_that_reads_its_checkpoint_under_any_leader(
     let mut first = join(&cluster, "w1", 101, Version::First).await;
     cluster.run_task().await;
 
-    // Between workers of one format it moves freely, whether they tell it or not.
+    // A source moves freely between workers of the same format, whether or not they report it.
     let old = join(&cluster, "w2", 102, Version::First).await;
     kill(&cluster, &mut first).await;
     old.wait_epoch_above("s1", 0).await;
-    let mut told = join(&cluster, "w3", 103, Version::Tells(2)).await;
+    let mut reporting = join(&cluster, "w3", 103, Version::Tells(2)).await;
     assert!(transfer(&cluster, "s1", "w3").await.result);
     let mut silent = join(&cluster, "w4", 104, Version::Second).await;
-    kill(&cluster, &mut told).await;
+    kill(&cluster, &mut reporting).await;
     let epoch = silent.wait_epoch_above("s1", 0).await;
 
     let refused = transfer(&cluster, "s1", "w2").await;
-    for words in
+    for fragment in
         ["code=51091", "task t1 on source s1", "format 2", "w2 reads up to format 1", "`stop-task t1`"]
     {
-        assert!(!refused.result && refused.msg.contains(words), "{words}: {refused:?}");
+        assert!(!refused.result && refused.msg.contains(fragment), "{fragment}: {refused:?}");
     }
     assert_eq!(silent.epoch("s1"), Some(epoch));
 
-    // The next leader has never heard the worker that wrote the checkpoint.
+    // The next leader has never had a session with the worker that wrote the checkpoint.
     kill(&cluster, &mut silent).await;
     let leader = cluster.leader().await;
     cluster.masters[leader].kill9();
-    let why = why_no_worker(&cluster).await;
-    assert!(why.contains("written by a later version: run that one"), "{why}");
+    let reason = why_no_worker(&cluster).await;
+    assert!(reason.contains("written by a later version: run that one"), "{reason}");
     let overview = cluster.via_follower().await.get_overview(GetOverviewRequest::default()).await.unwrap();
     let findings = overview.into_inner().findings;
     assert!(findings.iter().any(|f| f.kind == "no-worker" && f.code == 51091), "{findings:?}");
@@ -87,14 +87,14 @@ async fn a_source_waits_for_a_worker_that_reads_its_checkpoint_under_any_leader(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_goes_back_gets_its_source_again_once_the_task_is_stopped() {
+async fn a_downgraded_worker_gets_its_source_back_once_the_task_is_stopped() {
     let cluster = Cluster::start(1).await;
     let mut later = join(&cluster, "w1", 101, Version::Tells(3)).await;
     cluster.run_task().await;
     kill(&cluster, &mut later).await;
     let earlier = join(&cluster, "w1", 102, Version::Tells(2)).await;
-    let why = why_no_worker(&cluster).await;
-    assert!(why.contains("format 3") && why.contains("w1 reads up to format 2"), "{why}");
+    let reason = why_no_worker(&cluster).await;
+    assert!(reason.contains("format 3") && reason.contains("w1 reads up to format 2"), "{reason}");
     cluster.wait_stage("w1", "free").await;
     assert!(earlier.with(|s| s.epochs.is_empty()));
 
@@ -111,11 +111,14 @@ async fn balancing_moves_only_what_the_empty_worker_reads() {
     for source in ["s1", "s2", "s3", "s4"] {
         assert!(cluster.create_source(files::source(source)).await.0);
     }
-    // Those that came last would be moved first.
+    // The most recently bound sources would be moved first.
     assert!(cluster.start_task(files::task("t1", &["s2", "s3", "s4"]), &[]).await.result);
     let earlier = join(&cluster, "w2", 102, Version::First).await;
     earlier.wait_epoch_above("s1", 0).await;
     pings(&earlier, 4).await;
     assert_eq!((later.with(|s| s.assignment.sources.len()), earlier.with(|s| s.epochs.len())), (3, 1));
-    assert!(!cluster.logs().contains("the source stays, although"), "no move was tried in vain");
+    assert!(
+        !cluster.logs().contains("cannot move the source to balance the workers"),
+        "an impossible move was attempted"
+    );
 }

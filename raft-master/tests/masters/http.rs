@@ -1,4 +1,4 @@
-//! `/api/v1`, at masters that lead and at masters that don't.
+//! Tests `/api/v1` on leaders and followers.
 use dm_proto::{
     pb::{CfgType, GetCfgRequest},
     worker::{CheckItem, MetaStage, ProcessError, Stage},
@@ -13,15 +13,19 @@ use crate::{
 };
 
 impl Master {
-    /// Status and body of an answer; null where there is no body.
+    /// Sends an API request, and returns the status and the body, which is null if empty. Asserts that no
+    /// password leaks.
     pub async fn api(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
-        let (status, answer) = dm_tests::call_api(&self.client, method, path, &body).await.unwrap();
-        assert!(!answer.to_string().contains("hunter2"), "a password is shown: {method} {path}: {answer}");
-        (status, answer)
+        let (status, response) = dm_tests::call_api(&self.client, method, path, &body).await.unwrap();
+        assert!(
+            !response.to_string().contains("hunter2"),
+            "a password is shown: {method} {path}: {response}"
+        );
+        (status, response)
     }
 }
 
-/// Asks a follower and the leader in turns.
+/// Sends requests alternately to a follower and to the leader.
 struct Anyone<'a> {
     cluster: &'a Cluster,
     turn: std::cell::Cell<usize>,
@@ -44,9 +48,9 @@ impl Anyone<'_> {
     }
 
     async fn does(&self, wanted: u16, method: &str, path: &str, body: Value) -> Value {
-        let (status, answer) = self.ask(method, path, body).await;
-        assert_eq!(status, wanted, "{method} {path}: {answer}");
-        answer
+        let (status, response) = self.ask(method, path, body).await;
+        assert_eq!(status, wanted, "{method} {path}: {response}");
+        response
     }
 }
 
@@ -78,37 +82,42 @@ async fn sources_over_http() {
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     let (name, state, message) = ("flavor".into(), "success".into(), "mariadb".into());
     worker.with(|s| s.check = vec![CheckItem { name, state, message, ..Default::default() }]);
-    let any = Anyone { cluster: &cluster, turn: Default::default() };
+    let client = Anyone { cluster: &cluster, turn: Default::default() };
 
-    let made = any.does(201, "POST", "/sources", json!({ "source": source("s1") })).await;
-    assert_eq!((&made["source_name"], &made["password"]), (&json!("s1"), &json!("******")));
-    assert_eq!((&made["flavor"], &made["purge"]["interval"]), (&json!("mariadb"), &json!(3600)), "{made}");
+    let created = client.does(201, "POST", "/sources", json!({ "source": source("s1") })).await;
+    assert_eq!((&created["source_name"], &created["password"]), (&json!("s1"), &json!("******")));
+    assert_eq!(
+        (&created["flavor"], &created["purge"]["interval"]),
+        (&json!("mariadb"), &json!(3600)),
+        "{created}"
+    );
     for _ in 0..2 {
-        let taken = any.does(409, "POST", "/sources", json!({ "source": source("s1") })).await;
+        let taken = client.does(409, "POST", "/sources", json!({ "source": source("s1") })).await;
         assert_eq!(taken["error_code"], 46007, "{taken}");
-        assert_eq!(any.does(404, "GET", "/sources/s9", Value::Null).await["error_code"], 46008);
+        assert_eq!(client.does(404, "GET", "/sources/s9", Value::Null).await["error_code"], 46008);
     }
-    let bad = any.does(400, "POST", "/sources", json!({ "source": { "password": "hunter2" } })).await;
+    let bad = client.does(400, "POST", "/sources", json!({ "source": { "password": "hunter2" } })).await;
     assert!(bad["error_msg"].as_str().unwrap().contains("missing field"), "{bad}");
     let epoch = worker.wait_epoch_above("s1", 0).await;
-    let found = any.gets("/sources?with_status=true").await;
+    let found = client.gets("/sources?with_status=true").await;
     assert_eq!(
         (&found["total"], &found["data"][0]["status_list"][0]["worker_name"]),
         (&json!(1), &json!("w1"))
     );
-    assert_eq!(any.gets("/sources/s1/status").await["data"][0]["source_name"], "s1");
-    assert_eq!(any.gets("/sources/s1/schemas").await, json!(["shop"]));
-    assert_eq!(any.gets("/sources/s1/schemas/shop").await, json!(["orders"]));
+    assert_eq!(client.gets("/sources/s1/status").await["data"][0]["source_name"], "s1");
+    assert_eq!(client.gets("/sources/s1/schemas").await, json!(["shop"]));
+    assert_eq!(client.gets("/sources/s1/schemas/shop").await, json!(["orders"]));
 
-    // A password that was not shown is kept, but not for another server; the worker has the new file at once.
+    // A redacted password is kept unless the server changes. The worker receives the new configuration
+    // immediately.
     let mut changed = found["data"][0].clone();
     changed["enable_gtid"] = json!(found["data"][0]["enable_gtid"] != json!(true));
-    any.does(200, "PUT", "/sources/s1", json!({ "source": changed })).await;
+    client.does(200, "PUT", "/sources/s1", json!({ "source": changed })).await;
     changed["host"] = json!("127.0.0.2");
-    let elsewhere = any.does(400, "PUT", "/sources/s1", json!({ "source": changed })).await;
+    let elsewhere = client.does(400, "PUT", "/sources/s1", json!({ "source": changed })).await;
     assert!(elsewhere["error_msg"].as_str().unwrap().contains("password is ******"), "{elsewhere}");
     changed["password"] = json!("hunter2");
-    any.does(200, "PUT", "/sources/s1", json!({ "source": changed })).await;
+    client.does(200, "PUT", "/sources/s1", json!({ "source": changed })).await;
     let config = until("the worker to have the new file", || async {
         worker
             .with(|s| s.assignment.sources.first().map(|s| s.config.clone()))
@@ -116,42 +125,48 @@ async fn sources_over_http() {
     });
     assert!(config.await.contains("hunter2"));
     assert_eq!(worker.epoch("s1"), Some(epoch), "it stays where it is");
-    any.does(409, "PUT", "/sources/s1", json!({ "source": source("s2") })).await;
-    any.does(404, "PUT", "/sources/s9", json!({ "source": source("s9") })).await;
+    client.does(409, "PUT", "/sources/s1", json!({ "source": source("s2") })).await;
+    client.does(404, "PUT", "/sources/s9", json!({ "source": source("s9") })).await;
 
-    // Its tasks follow the switch.
+    // Disabling the source pauses its tasks, and enabling it resumes them.
     assert!(cluster.start_task(files::task("t1", &["s1"]), &[]).await.result);
-    let stage = async || any.gets("/tasks/t1/status").await["data"][0]["stage"].clone();
-    any.does(200, "POST", "/sources/s1/disable", Value::Null).await;
-    assert_eq!((stage().await, &any.gets("/sources/s1").await["enable"]), (json!("Paused"), &json!(false)));
-    let off = any.does(409, "POST", "/tasks/t1/start", Value::Null).await;
+    let stage = async || client.gets("/tasks/t1/status").await["data"][0]["stage"].clone();
+    client.does(200, "POST", "/sources/s1/disable", Value::Null).await;
+    assert_eq!(
+        (stage().await, &client.gets("/sources/s1").await["enable"]),
+        (json!("Paused"), &json!(false))
+    );
+    let off = client.does(409, "POST", "/tasks/t1/start", Value::Null).await;
     assert!(off["error_msg"].as_str().unwrap().contains("/api/v1/sources/s1/enable"), "{off}");
     assert!(!cluster.start_task(files::task("t2", &["s1"]), &[]).await.result, "no new one either");
     assert_eq!(stage().await, "Paused");
-    any.does(200, "POST", "/sources/s1/enable", Value::Null).await;
-    assert_eq!((stage().await, &any.gets("/sources/s1").await["enable"]), (json!("Running"), &json!(true)));
-    assert_eq!(any.gets("/sources/s1").await["task_name_list"], json!(["t1"]));
+    client.does(200, "POST", "/sources/s1/enable", Value::Null).await;
+    assert_eq!(
+        (stage().await, &client.gets("/sources/s1").await["enable"]),
+        (json!("Running"), &json!(true))
+    );
+    assert_eq!(client.gets("/sources/s1").await["task_name_list"], json!(["t1"]));
 
     let other = FakeWorker::join(&cluster, "w2", 102).await;
-    any.does(404, "POST", "/sources/s1/transfer", json!({ "worker_name": "w9" })).await;
-    any.does(200, "POST", "/sources/s1/transfer", json!({ "worker_name": "w2" })).await;
+    client.does(404, "POST", "/sources/s1/transfer", json!({ "worker_name": "w9" })).await;
+    client.does(200, "POST", "/sources/s1/transfer", json!({ "worker_name": "w2" })).await;
     other.wait_epoch_above("s1", epoch).await;
 
-    any.does(200, "POST", "/sources/s1/relay/enable", Value::Null).await;
-    any.does(200, "POST", "/sources/s1/relay/purge", json!({ "relay_binlog_name": "b.000001" })).await;
-    let kept = any.gets("/sources?enable_relay=true&with_status=true").await;
+    client.does(200, "POST", "/sources/s1/relay/enable", Value::Null).await;
+    client.does(200, "POST", "/sources/s1/relay/purge", json!({ "relay_binlog_name": "b.000001" })).await;
+    let kept = client.gets("/sources?enable_relay=true&with_status=true").await;
     let (source, status) = (&kept["data"][0], &kept["data"][0]["status_list"][0]["relay_status"]);
     assert!(source["relay_config"]["enable_relay"] == true && status["stage"] == "Running", "{kept}");
-    any.does(200, "POST", "/sources/s1/relay/disable", Value::Null).await;
+    client.does(200, "POST", "/sources/s1/relay/disable", Value::Null).await;
     let begin = json!({ "relay_binlog_name": "b.000002" });
-    any.does(200, "POST", "/sources/s1/relay/enable", begin).await;
-    assert_eq!(any.gets("/sources/s1").await["relay_config"]["relay_binlog_name"], "b.000002");
-    any.does(200, "POST", "/sources/s1/relay/disable", Value::Null).await;
-    assert_eq!(any.gets("/sources?enable_relay=true").await["total"], 0);
-    assert_eq!(any.does(409, "DELETE", "/sources/s1", Value::Null).await["error_code"], 46010);
-    any.does(204, "DELETE", "/sources/s1?force=true", Value::Null).await;
-    any.does(404, "DELETE", "/sources/s1", Value::Null).await;
-    assert_eq!(any.gets("/sources").await, json!({ "total": 0, "data": [] }));
+    client.does(200, "POST", "/sources/s1/relay/enable", begin).await;
+    assert_eq!(client.gets("/sources/s1").await["relay_config"]["relay_binlog_name"], "b.000002");
+    client.does(200, "POST", "/sources/s1/relay/disable", Value::Null).await;
+    assert_eq!(client.gets("/sources?enable_relay=true").await["total"], 0);
+    assert_eq!(client.does(409, "DELETE", "/sources/s1", Value::Null).await["error_code"], 46010);
+    client.does(204, "DELETE", "/sources/s1?force=true", Value::Null).await;
+    client.does(404, "DELETE", "/sources/s1", Value::Null).await;
+    assert_eq!(client.gets("/sources").await, json!({ "total": 0, "data": [] }));
     assert!(!cluster.logs().contains("hunter2"), "no password in any log");
 }
 
@@ -159,11 +174,11 @@ async fn sources_over_http() {
 async fn tasks_over_http() {
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
-    let any = Anyone { cluster: &cluster, turn: Default::default() };
+    let client = Anyone { cluster: &cluster, turn: Default::default() };
     for name in ["s1", "s2"] {
-        any.does(201, "POST", "/sources", json!({ "source": source(name) })).await;
+        client.does(201, "POST", "/sources", json!({ "source": source(name) })).await;
     }
-    let told = |task: &str| {
+    let assigned = |task: &str| {
         worker.with(|s| {
             s.assignment
                 .sources
@@ -175,103 +190,105 @@ async fn tasks_over_http() {
         })
     };
     let stages = async |path: &str| {
-        let found = any.gets(path).await["data"].clone();
+        let found = client.gets(path).await["data"].clone();
         found.as_array().unwrap().iter().map(|s| s["stage"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
 
-    let made = any.does(201, "POST", "/tasks", json!({ "task": task("t1", &["s1", "s2"]) })).await;
-    assert!(made["check_result"].as_str().unwrap().contains("passed"), "{made}");
-    assert_eq!(made["task"]["target_config"]["password"], "******");
+    let created = client.does(201, "POST", "/tasks", json!({ "task": task("t1", &["s1", "s2"]) })).await;
+    assert!(created["check_result"].as_str().unwrap().contains("passed"), "{created}");
+    assert_eq!(created["task"]["target_config"]["password"], "******");
     assert_eq!(
-        any.does(409, "POST", "/tasks", json!({ "task": task("t1", &["s1"]) })).await["error_code"],
+        client.does(409, "POST", "/tasks", json!({ "task": task("t1", &["s1"]) })).await["error_code"],
         46014
     );
     assert_eq!(
-        any.does(404, "POST", "/tasks", json!({ "task": task("t2", &["s9"]) })).await["error_code"],
+        client.does(404, "POST", "/tasks", json!({ "task": task("t2", &["s9"]) })).await["error_code"],
         20031
     );
     assert_eq!(stages("/tasks/t1/status").await, ["Stopped", "Stopped"]);
-    assert!(told("t1").is_empty(), "no worker hears of it");
+    assert!(assigned("t1").is_empty(), "a stopped task is not assigned");
 
-    // It is changed before it starts, and starts source by source.
-    let mut changed = any.gets("/tasks/t1").await;
+    // The task is updated before it starts, and is then started one source at a time.
+    let mut changed = client.gets("/tasks/t1").await;
     changed["target_config"]["port"] = json!(4001);
-    any.does(400, "PUT", "/tasks/t1", json!({ "task": changed })).await;
+    client.does(400, "PUT", "/tasks/t1", json!({ "task": changed })).await;
     changed["target_config"]["password"] = json!("hunter2");
-    any.does(200, "PUT", "/tasks/t1", json!({ "task": changed })).await;
-    any.does(404, "POST", "/tasks/t9/start", Value::Null).await;
-    any.does(404, "POST", "/tasks/t1/start", json!({ "source_name_list": ["s9"] })).await;
-    // A copy has no place in the binlog to begin at. Nothing of the attempt stays.
+    client.does(200, "PUT", "/tasks/t1", json!({ "task": changed })).await;
+    client.does(404, "POST", "/tasks/t9/start", Value::Null).await;
+    client.does(404, "POST", "/tasks/t1/start", json!({ "source_name_list": ["s9"] })).await;
+    // A task with a full load cannot have a start time. The rejected request changes nothing.
     let time = json!({ "start_time": "2026-01-01T00:00:00+08:00" });
-    assert_eq!(any.does(400, "POST", "/tasks/t1/start", time).await["error_code"], 51025);
-    any.does(200, "POST", "/tasks/t1/start", json!({ "source_name_list": ["s1"] })).await;
+    assert_eq!(client.does(400, "POST", "/tasks/t1/start", time).await["error_code"], 51025);
+    client.does(200, "POST", "/tasks/t1/start", json!({ "source_name_list": ["s1"] })).await;
     assert_eq!(stages("/tasks/t1/status").await, ["Running", "Stopped"]);
     assert!(
-        told("t1").len() == 1
-            && told("t1")[0].config.contains("hunter2")
-            && told("t1")[0].config.contains("4001")
+        assigned("t1").len() == 1
+            && assigned("t1")[0].config.contains("hunter2")
+            && assigned("t1")[0].config.contains("4001")
     );
-    any.does(200, "POST", "/tasks/t1/start", Value::Null).await;
+    client.does(200, "POST", "/tasks/t1/start", Value::Null).await;
     assert_eq!(stages("/tasks/t1/status").await, ["Running", "Running"]);
     assert_eq!(stages("/tasks/t1/status?source_name_list=s2").await, ["Running"]);
     assert_eq!(
-        any.gets("/tasks?stage=Running&with_status=true").await["data"][0]["status_list"][0]["unit"],
+        client.gets("/tasks?stage=Running&with_status=true").await["data"][0]["status_list"][0]["unit"],
         "Sync"
     );
-    assert_eq!(any.gets("/tasks?stage=Paused").await["total"], 0);
-    assert_eq!(any.gets("/tasks?source_name_list=s1&source_name_list=s7").await["total"], 1);
-    assert_eq!(any.gets("/tasks?source_name_list=s7").await["total"], 0);
-    assert_eq!(any.gets("/tasks?stage=&source_name_list=").await, any.gets("/tasks").await);
-    any.does(400, "GET", "/tasks?stage=Jumping", Value::Null).await;
+    assert_eq!(client.gets("/tasks?stage=Paused").await["total"], 0);
+    assert_eq!(client.gets("/tasks?source_name_list=s1&source_name_list=s7").await["total"], 1);
+    assert_eq!(client.gets("/tasks?source_name_list=s7").await["total"], 0);
+    assert_eq!(client.gets("/tasks?stage=&source_name_list=").await, client.gets("/tasks").await);
+    client.does(400, "GET", "/tasks?stage=Jumping", Value::Null).await;
 
-    // What runs is not changed, not begun anew, and not removed by the way.
-    any.does(409, "PUT", "/tasks/t1", json!({ "task": task("t1", &["s1"]) })).await;
-    any.does(409, "POST", "/tasks/t1/start", json!({ "remove_meta": true })).await;
-    any.does(409, "DELETE", "/tasks/t1", Value::Null).await;
-    any.does(200, "POST", "/tasks/t1/stop", Value::Null).await;
+    // A running task cannot be updated, restarted from scratch, or deleted without `force`.
+    client.does(409, "PUT", "/tasks/t1", json!({ "task": task("t1", &["s1"]) })).await;
+    client.does(409, "POST", "/tasks/t1/start", json!({ "remove_meta": true })).await;
+    client.does(409, "DELETE", "/tasks/t1", Value::Null).await;
+    client.does(200, "POST", "/tasks/t1/stop", Value::Null).await;
     assert_eq!(stages("/tasks/t1/status").await, ["Paused", "Paused"]);
-    any.does(200, "PUT", "/tasks/t1", json!({ "task": task("t1", &["s1"]) })).await;
+    client.does(200, "PUT", "/tasks/t1", json!({ "task": task("t1", &["s1"]) })).await;
     assert_eq!(stages("/tasks/t1/status").await, ["Stopped"]);
-    any.does(200, "POST", "/tasks/t1/start", Value::Null).await;
-    assert!(!told("t1")[0].remove_meta, "it goes on where it stood");
-    any.does(200, "POST", "/tasks/t1/stop", Value::Null).await;
-    any.does(200, "POST", "/tasks/t1/start", json!({ "remove_meta": true })).await;
-    assert!(told("t1")[0].remove_meta);
+    client.does(200, "POST", "/tasks/t1/start", Value::Null).await;
+    assert!(!assigned("t1")[0].remove_meta, "the task resumes from its checkpoint");
+    client.does(200, "POST", "/tasks/t1/stop", Value::Null).await;
+    client.does(200, "POST", "/tasks/t1/start", json!({ "remove_meta": true })).await;
+    assert!(assigned("t1")[0].remove_meta);
 
     // An error that stops a subtask comes with the status.
     worker.with(|s| s.fail = Some(ProcessError { code: 10006, message: "no".into(), ..Default::default() }));
-    any.does(200, "POST", "/tasks/t1/start", Value::Null).await;
-    assert!(any.gets("/tasks/t1/status").await["data"][0]["error_msg"].as_str().unwrap().contains("10006"));
+    client.does(200, "POST", "/tasks/t1/start", Value::Null).await;
+    assert!(
+        client.gets("/tasks/t1/status").await["data"][0]["error_msg"].as_str().unwrap().contains("10006")
+    );
     worker.with(|s| s.fail = None);
 
-    // Deleted for good: another task of that name begins anew. With `keep_meta` it goes on.
-    for (query, anew) in [("force=true", true), ("force=true&keep_meta=true", false)] {
-        any.does(204, "DELETE", &format!("/tasks/t1?{query}"), Value::Null).await;
-        any.does(404, "GET", "/tasks/t1", Value::Null).await;
-        any.does(404, "DELETE", "/tasks/t1", Value::Null).await;
-        any.does(201, "POST", "/tasks", json!({ "task": task("t1", &["s1"]) })).await;
-        assert_eq!(worker.with(|s| s.checks.last().unwrap().begins_anew), anew);
+    // After a deletion, a new task of the same name starts from scratch. With `keep_meta` it resumes.
+    for (query, from_scratch) in [("force=true", true), ("force=true&keep_meta=true", false)] {
+        client.does(204, "DELETE", &format!("/tasks/t1?{query}"), Value::Null).await;
+        client.does(404, "GET", "/tasks/t1", Value::Null).await;
+        client.does(404, "DELETE", "/tasks/t1", Value::Null).await;
+        client.does(201, "POST", "/tasks", json!({ "task": task("t1", &["s1"]) })).await;
+        assert_eq!(worker.with(|s| s.checks.last().unwrap().begins_anew), from_scratch);
         worker.with(|s| s.forgetful.clear());
-        any.does(200, "POST", "/tasks/t1/start", Value::Null).await;
-        assert_eq!(worker.with(|s| s.forgetful.contains("t1")), anew);
-        let subtask = told("t1").remove(0);
+        client.does(200, "POST", "/tasks/t1/start", Value::Null).await;
+        assert_eq!(worker.with(|s| s.forgetful.contains("t1")), from_scratch);
+        let subtask = assigned("t1").remove(0);
         assert_eq!((subtask.meta(), subtask.desired()), (MetaStage::MetaCreated, Stage::Running));
     }
 
-    // dmctl starts what was only kept, from a file of its own.
-    any.does(201, "POST", "/tasks", json!({ "task": task("t2", &["s2"]) })).await;
+    // dmctl can replace a task that was created but never started.
+    client.does(201, "POST", "/tasks", json!({ "task": task("t2", &["s2"]) })).await;
     assert!(cluster.start_task(files::task("t2", &["s2"]), &[]).await.result);
     assert!(!cluster.start_task(files::task("t2", &["s2"]), &[]).await.result, "and what runs stays");
 
     let at = "/tasks/t1/sources/s1";
-    assert_eq!(any.gets(&format!("{at}/schemas")).await, json!(["shop"]));
-    assert_eq!(any.gets(&format!("{at}/schemas/shop")).await, json!(["orders"]));
+    assert_eq!(client.gets(&format!("{at}/schemas")).await, json!(["shop"]));
+    assert_eq!(client.gets(&format!("{at}/schemas/shop")).await, json!(["orders"]));
     assert_eq!(
-        any.gets(&format!("{at}/migrate_targets?table_pattern=^ord")).await["data"][0]["target_schema"],
+        client.gets(&format!("{at}/migrate_targets?table_pattern=^ord")).await["data"][0]["target_schema"],
         "d"
     );
-    assert_eq!(any.gets(&format!("{at}/migrate_targets?schema_pattern=x")).await["total"], 0);
-    any.does(404, "GET", "/tasks/t1/sources/s9/schemas", Value::Null).await;
+    assert_eq!(client.gets(&format!("{at}/migrate_targets?schema_pattern=x")).await["total"], 0);
+    client.does(404, "GET", "/tasks/t1/sources/s9/schemas", Value::Null).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -280,70 +297,70 @@ async fn templates_and_members_over_http() {
     let mut worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
     {
-        let any = Anyone { cluster: &cluster, turn: Default::default() };
-        any.does(201, "POST", "/tasks/templates", task("a", &["s1"])).await;
-        any.does(409, "POST", "/tasks/templates", task("a", &["s1"])).await;
-        let mut template = any.gets("/tasks/templates/a").await;
+        let client = Anyone { cluster: &cluster, turn: Default::default() };
+        client.does(201, "POST", "/tasks/templates", task("a", &["s1"])).await;
+        client.does(409, "POST", "/tasks/templates", task("a", &["s1"])).await;
+        let mut template = client.gets("/tasks/templates/a").await;
         template["target_config"]["user"] = json!("other");
-        any.does(200, "PUT", "/tasks/templates/a", template).await;
-        assert_eq!(any.gets("/tasks/templates/a").await["target_config"]["user"], "other");
+        client.does(200, "PUT", "/tasks/templates/a", template).await;
+        assert_eq!(client.gets("/tasks/templates/a").await["target_config"]["user"], "other");
         let mut rpc = cluster.via_follower().await;
         for (name, shown) in [("a", "user: other"), ("t1", "")] {
             let template = GetCfgRequest { r#type: CfgType::TaskTemplateType.into(), name: name.into() };
-            let answer = rpc.get_cfg(template).await.unwrap().into_inner();
-            // The running task t1 is no template.
-            assert!(answer.result != shown.is_empty() && answer.cfg.contains(shown), "{answer:?}");
+            let response = rpc.get_cfg(template).await.unwrap().into_inner();
+            // The running task t1 is not a template.
+            assert!(response.result != shown.is_empty() && response.cfg.contains(shown), "{response:?}");
         }
         for (overwrite, key) in [(false, "success"), (true, "success"), (false, "failed")] {
             let import =
-                any.does(202, "POST", "/tasks/templates/import", json!({ "overwrite": overwrite })).await;
+                client.does(202, "POST", "/tasks/templates/import", json!({ "overwrite": overwrite })).await;
             assert_eq!(import[format!("{key}_task_list")].as_array().unwrap().len(), 1, "{import}");
         }
-        assert_eq!(any.gets("/tasks/templates").await["total"], 2);
-        any.does(204, "DELETE", "/tasks/templates/a", Value::Null).await;
-        any.does(404, "GET", "/tasks/templates/a", Value::Null).await;
+        assert_eq!(client.gets("/tasks/templates").await["total"], 2);
+        client.does(204, "DELETE", "/tasks/templates/a", Value::Null).await;
+        client.does(404, "GET", "/tasks/templates/a", Value::Null).await;
 
-        // As DM's page sends it.
+        // DM's web page sends the task in this form.
         let mut form = task("c", &["s1"]);
         form["binlog_filter_rule_array"] = json!([{ "name": "r", "ignore_event": [] }]);
-        let file = any.does(201, "POST", "/tasks/converters", json!({ "task": form })).await;
+        let file = client.does(201, "POST", "/tasks/converters", json!({ "task": form })).await;
         assert_eq!(file["task"]["target_config"]["password"], "******");
         let back = json!({ "task_config_file": file["task_config_file"] });
-        let back = any.does(201, "POST", "/tasks/converters", back).await;
+        let back = client.does(201, "POST", "/tasks/converters", back).await;
         assert_eq!(back["task"]["table_migrate_rule"], task("c", &["s1"])["table_migrate_rule"]);
-        any.does(400, "POST", "/tasks/converters", json!({})).await;
+        client.does(400, "POST", "/tasks/converters", json!({})).await;
 
         let topology = json!({ "grafana_topology": { "host": "g", "port": 3000 } });
-        let id = any.gets("/cluster/info").await["cluster_id"].clone();
-        assert_eq!(any.does(200, "PUT", "/cluster/info", topology.clone()).await["topology"], topology);
-        assert_eq!(any.gets("/cluster/info").await, json!({ "cluster_id": id, "topology": topology }));
+        let id = client.gets("/cluster/info").await["cluster_id"].clone();
+        assert_eq!(client.does(200, "PUT", "/cluster/info", topology.clone()).await["topology"], topology);
+        assert_eq!(client.gets("/cluster/info").await, json!({ "cluster_id": id, "topology": topology }));
         assert_ne!(id, 0);
-        let masters = any.gets("/cluster/masters").await;
+        let masters = client.gets("/cluster/masters").await;
         assert_eq!(masters["data"].as_array().unwrap().iter().filter(|m| m["leader"] == true).count(), 1);
-        assert_eq!(any.gets("/cluster/workers").await["data"][0]["bound_source_name"], "s1");
-        any.does(409, "DELETE", "/cluster/workers/w1", Value::Null).await;
-        any.does(404, "DELETE", "/cluster/workers/w9", Value::Null).await;
-        any.does(404, "DELETE", "/cluster/masters/m9", Value::Null).await;
+        assert_eq!(client.gets("/cluster/workers").await["data"][0]["bound_source_name"], "s1");
+        client.does(409, "DELETE", "/cluster/workers/w1", Value::Null).await;
+        client.does(404, "DELETE", "/cluster/workers/w9", Value::Null).await;
+        client.does(404, "DELETE", "/cluster/masters/m9", Value::Null).await;
         worker.kill();
         cluster.wait_stage("w1", "offline").await;
-        let left = any.gets("/tasks/t1/status").await;
+        let left = client.gets("/tasks/t1/status").await;
         assert!(left["data"][0]["error_msg"].as_str().unwrap().contains("no dm-worker"), "{left}");
-        any.does(204, "DELETE", "/cluster/workers/w1", Value::Null).await;
+        client.does(204, "DELETE", "/cluster/workers/w1", Value::Null).await;
     }
-    // A majority is gone: nobody can answer, and says so.
+    // Without a majority, the remaining master responds with an error.
     let last = cluster.follower().await;
     for lost in (0..3).filter(|i| *i != last) {
         cluster.masters[lost].kill9();
     }
-    let (status, answer) = cluster.masters[last].api("GET", "/sources", Value::Null).await;
-    assert_eq!((status, &answer["error_code"]), (503, &json!(38043)), "{answer}");
+    let (status, response) = cluster.masters[last].api("GET", "/sources", Value::Null).await;
+    assert_eq!((status, &response["error_code"]), (503, &json!(38043)), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_api_is_there_when_it_is_asked_for() {
+async fn the_api_is_served_only_with_the_openapi_flag() {
     let off = Cluster::start(1).await;
-    let (status, answer) = off.masters[0].api("GET", "/sources", Value::Null).await;
-    assert!(status == 404 && answer["error_msg"].as_str().unwrap().contains("--openapi"), "{answer}");
+    let (status, response) = off.masters[0].api("GET", "/sources", Value::Null).await;
+    assert!(status == 404 && response["error_msg"].as_str().unwrap().contains("--openapi"), "{response}");
     assert!(off.masters[0].get("/api/v1/progress").await.unwrap().contains("\"leader\""));
     let on = Cluster::start_with(1, &["--openapi=true"]).await;
     let (status, document) = on.masters[0].api("GET", "/dm.json", Value::Null).await;
@@ -361,7 +378,7 @@ async fn the_api_is_there_when_it_is_asked_for() {
     assert!(on.masters[0].get("/api/v1/progress").await.unwrap().contains("\"leader\""));
 }
 
-/// They are never shown, so that nobody can give them back.
+/// Responses never contain the certificates, so a client cannot send them back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_is_changed_keeps_the_certificates_of_its_target() {
     let cluster = Cluster::start_with(1, &["--openapi"]).await;
@@ -371,12 +388,12 @@ async fn a_task_that_is_changed_keeps_the_certificates_of_its_target() {
     let file = files::task("t1", &["s1"])
         .replace("  user: root\n", &format!("  user: root\n  security: {security}\n"));
     assert!(cluster.start_task(file, &[]).await.result);
-    let any = Anyone { cluster: &cluster, turn: Default::default() };
-    any.does(200, "POST", "/tasks/t1/stop", Value::Null).await;
-    let mut changed = any.gets("/tasks/t1").await;
+    let client = Anyone { cluster: &cluster, turn: Default::default() };
+    client.does(200, "POST", "/tasks/t1/stop", Value::Null).await;
+    let mut changed = client.gets("/tasks/t1").await;
     changed["source_config"]["incr_migrate_conf"]["repl_threads"] = json!(3);
-    any.does(200, "PUT", "/tasks/t1", json!({ "task": changed })).await;
-    any.does(200, "POST", "/tasks/t1/start", Value::Null).await;
+    client.does(200, "PUT", "/tasks/t1", json!({ "task": changed })).await;
+    client.does(200, "POST", "/tasks/t1/start", Value::Null).await;
     let config = worker.with(|s| s.assignment.sources[0].subtasks[0].config.clone());
     let target = dm_proto::config::TaskConfig::parse(&config).unwrap().subtasks.remove(0);
     assert!(target.syncer.worker_count == 3 && target.target.tls.is_some(), "{config}");

@@ -1,4 +1,4 @@
-//! The ordinary life of sources and tasks, always through a master that is no leader.
+//! Tests the normal lifecycle of sources and tasks, through a follower if there is one.
 use dm_proto::{
     pb::{
         OperateSourceRequest, OperateTaskRequest, SourceOp, Stage, TaskOp, UnitType,
@@ -28,7 +28,7 @@ async fn a_task_from_registration_to_stop() {
     assert_eq!(answer.sources[0].worker, "w1");
     let metas = worker.with(|s| s.metas.clone());
     assert_eq!(metas, [MetaStage::MetaNone, MetaStage::MetaCreating, MetaStage::MetaCreated]);
-    assert_eq!(worker.epoch("s1"), Some(epoch), "starting a task moves nobody");
+    assert_eq!(worker.epoch("s1"), Some(epoch), "starting a task moves no source");
 
     let status = cluster.status("t1").await;
     let row = &status.sources[0];
@@ -102,7 +102,7 @@ async fn a_higher_epoch_in_a_target_is_overtaken_by_the_same_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_that_is_sent_again_after_a_lost_answer_is_done() {
+async fn a_stop_retried_after_a_lost_response_succeeds() {
     let cluster = Cluster::start(1).await;
     let _worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -125,7 +125,7 @@ async fn a_stop_that_is_sent_again_after_a_lost_answer_is_done() {
     assert!(again.result && again.sources[0].result, "{again:?}");
 }
 
-/// As dmctl marks a request that it sends a second time.
+/// Marks a request as a retry, as dmctl does.
 fn repeated<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert("raftdm-repeated", tonic::metadata::MetadataValue::from_static("true"));

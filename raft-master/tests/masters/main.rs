@@ -1,4 +1,4 @@
-//! Three real dm-master processes and workers that are scripted at the protocol's other end.
+//! Tests real dm-master processes with scripted workers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod addresses;

@@ -1,4 +1,5 @@
-//! The OpenAPI document against real answers: schemathesis makes thousands of requests of it, good and bad ones.
+//! Checks real responses against the OpenAPI document, with thousands of valid and invalid requests from
+//! schemathesis.
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
@@ -10,15 +11,16 @@ use tokio::process::Command;
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, http};
 
-/// Longest run; it is told to end well before.
+/// Timeout of the run. schemathesis is configured to finish well before it.
 const DEADLINE: Duration = Duration::from_secs(500);
 
-/// Installs the program where it is missing. On a developer's machine that may fail; the test says so and ends.
+/// Installs schemathesis if necessary and returns its path. Outside CI, a failure prints a notice and returns
+/// `None`.
 async fn program(root: &Path) -> Option<String> {
-    let made =
+    let output =
         Command::new(root.join("deploy/schemathesis.sh")).stderr(Stdio::inherit()).output().await.unwrap();
-    if made.status.success() {
-        return Some(String::from_utf8(made.stdout).unwrap().trim().to_owned());
+    if output.status.success() {
+        return Some(String::from_utf8(output.stdout).unwrap().trim().to_owned());
     }
     assert!(std::env::var_os("CI").is_none(), "schemathesis can't be installed");
     eprintln!(
@@ -28,7 +30,7 @@ async fn program(root: &Path) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_answer_is_as_the_document_says() {
+async fn every_response_conforms_to_the_openapi_document() {
     let here = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
     let Some(program) = program(&here.join("..")).await else { return };
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
@@ -41,19 +43,19 @@ async fn every_answer_is_as_the_document_says() {
         let task = http::task(name, &["s1", "s2"]);
         assert_eq!(leader.api("POST", "/tasks", json!({ "task": task })).await.0, 201);
     }
-    let asked = &cluster.masters[cluster.follower().await].client;
-    let folder = tempfile::tempdir().unwrap();
+    let address = &cluster.masters[cluster.follower().await].client;
+    let dir = tempfile::tempdir().unwrap();
     let run = Command::new(program)
         .arg("--config-file")
         .arg(here.join("tests/masters/schemathesis.toml"))
-        .args(["run", &format!("http://{asked}/api/v1/dm.json"), "--no-color"])
-        .current_dir(folder.path())
+        .args(["run", &format!("http://{address}/api/v1/dm.json"), "--no-color"])
+        .current_dir(dir.path())
         .kill_on_drop(true)
         .output();
     let run = tokio::time::timeout(DEADLINE, run).await.expect("schemathesis ends").unwrap();
-    let said = String::from_utf8_lossy(&run.stdout);
-    println!("{said}");
+    let stdout = String::from_utf8_lossy(&run.stdout);
+    println!("{stdout}");
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
-    assert!(!said.contains("hunter2") && !cluster.logs().contains("panicked"));
+    assert!(!stdout.contains("hunter2") && !cluster.logs().contains("panicked"));
     cluster.leader().await;
 }

@@ -1,13 +1,13 @@
-//! All masters are lost, and one data directory is left.
+//! Tests recovery from one surviving data directory after all masters are lost.
 use std::{collections::BTreeMap, path::Path};
 
 use dm_proto::pb::TaskOp;
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, wait::until};
 
-fn contents(folder: &Path) -> BTreeMap<String, Vec<u8>> {
+fn contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => files.extend(contents(&path)),
@@ -18,35 +18,35 @@ fn contents(folder: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_begins_with_what_one_master_has_left() {
+async fn a_cluster_is_recovered_from_one_data_directory() {
     let mut cluster = Cluster::start(3).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
     let epoch = worker.wait_epoch_above("s1", 0).await;
     let kept = cluster.leader().await;
-    let left = cluster.masters[kept].data.clone();
-    let (recovered, text) = cluster.masters[kept].recover(&left, false);
+    let surviving_dir = cluster.masters[kept].data.clone();
+    let (recovered, text) = cluster.masters[kept].recover(&surviving_dir, false);
     assert!(!recovered && text.contains("in use"), "{text}");
     for master in &mut cluster.masters {
         master.kill9();
     }
 
-    let before = contents(&left);
-    let (looked, text) = cluster.masters[kept].recover(&left, false);
-    assert!(looked && !text.contains("damaged"), "{text}");
+    let before = contents(&surviving_dir);
+    let (inspected, text) = cluster.masters[kept].recover(&surviving_dir, false);
+    assert!(inspected && !text.contains("damaged"), "{text}");
     for part in ["sources: s1\n", "tasks: t1\n", "workers: w1\n", "--force-new-cluster"] {
         assert!(text.contains(part), "{part}: {text}");
     }
-    let (recovered, text) = cluster.masters[kept].recover(&left, true);
-    assert!(!recovered && text.contains("name an empty data directory"), "{text}");
+    let (recovered, text) = cluster.masters[kept].recover(&surviving_dir, true);
+    assert!(!recovered && text.contains("specify an empty data directory"), "{text}");
     cluster.masters[kept].move_data();
-    let (recovered, text) = cluster.masters[kept].recover(&left, true);
+    let (recovered, text) = cluster.masters[kept].recover(&surviving_dir, true);
     assert!(recovered && text.contains("--join"), "{text}");
-    assert_eq!(contents(&left), before, "what is left stays as it is");
+    assert_eq!(contents(&surviving_dir), before, "the surviving directory is not modified");
 
     cluster.masters[kept].restart();
     cluster.masters[kept].healthy().await;
-    // The worker follows, and nobody who still obeys the lost cluster has a higher epoch.
+    // The worker follows the new cluster, with an epoch above any of the lost cluster.
     assert!(worker.wait_epoch_above("s1", epoch).await > 1 << 32);
     for other in [1, 2] {
         let lost = (kept + other) % 3;
@@ -55,7 +55,7 @@ async fn a_new_cluster_begins_with_what_one_master_has_left() {
     }
     let stopped = cluster.operate(TaskOp::Pause, "t1").await;
     assert!(stopped.result && stopped.sources[0].result, "{stopped:?}");
-    // Three again: one may go.
+    // With three masters again, the cluster tolerates one failure.
     let leader = cluster.leader().await;
     cluster.masters[leader].kill9();
     until("the task to run", || async { cluster.operate(TaskOp::Resume, "t1").await.result.then_some(()) })
@@ -64,7 +64,7 @@ async fn a_new_cluster_begins_with_what_one_master_has_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_follow_a_restored_master_once_it_has_begun_anew() {
+async fn workers_follow_a_restored_master_after_recovery() {
     let mut cluster = Cluster::start(1).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -77,9 +77,9 @@ async fn workers_follow_a_restored_master_once_it_has_begun_anew() {
     until("the remedy", || async { master.log_text().contains("dm-master recover --from").then_some(()) })
         .await;
     master.kill9();
-    let left = master.data.clone();
+    let surviving_dir = master.data.clone();
     master.move_data();
-    let (recovered, text) = master.recover(&left, true);
+    let (recovered, text) = master.recover(&surviving_dir, true);
     assert!(recovered, "{text}");
     master.restart();
     master.healthy().await;
@@ -88,7 +88,7 @@ async fn workers_follow_a_restored_master_once_it_has_begun_anew() {
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn no_cluster_begins_with_a_state_whose_snapshots_are_damaged() {
+async fn recovery_fails_if_all_snapshots_are_damaged() {
     let mut cluster = Cluster::start(1).await;
     let _worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -96,19 +96,19 @@ async fn no_cluster_begins_with_a_state_whose_snapshots_are_damaged() {
     cluster.masters[0].env.push(("RAFT_DM_SNAPSHOT_EVERY", "9"));
     cluster.masters[0].restart();
     cluster.masters[0].healthy().await;
-    // What a snapshot holds leaves the log.
+    // Write enough entries for the log to be purged behind a snapshot.
     for _ in 0..20 {
         cluster.operate(TaskOp::Pause, "t1").await;
         cluster.operate(TaskOp::Resume, "t1").await;
     }
     let master = &mut cluster.masters[0];
     master.kill9();
-    let left = master.data.clone();
-    for snapshot in std::fs::read_dir(left.join("snapshots")).unwrap() {
+    let surviving_dir = master.data.clone();
+    for snapshot in std::fs::read_dir(surviving_dir.join("snapshots")).unwrap() {
         std::fs::write(snapshot.unwrap().path(), "damaged").unwrap();
     }
     master.move_data();
-    let (recovered, text) = master.recover(&left, true);
-    assert!(!recovered && text.contains("nothing of the state can be read"), "{text}");
-    assert!(!master.data.exists(), "nothing was begun");
+    let (recovered, text) = master.recover(&surviving_dir, true);
+    assert!(!recovered && text.contains("cannot read any cluster state"), "{text}");
+    assert!(!master.data.exists(), "no data directory was created");
 }

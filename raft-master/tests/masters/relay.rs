@@ -1,4 +1,4 @@
-//! Relay logs are what people have said of them, whoever leads and whichever worker has the source.
+//! The desired state of a relay log survives leader changes and worker failover.
 use dm_proto::pb::{
     OperateRelayRequest, OperateRelayResponse, OperateWorkerRelayRequest, OperateWorkerRelayResponse,
     QueryStatusListRequest, RelayOp, RelayOpV2, RelayStatus, Stage,
@@ -24,7 +24,7 @@ async fn status(cluster: &Cluster) -> Option<RelayStatus> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_started_paused_and_stopped_for_whichever_worker_has_the_source() {
+async fn the_relay_stage_follows_the_source_to_any_worker() {
     let mut cluster = Cluster::start(3).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     assert!(cluster.create_source(files::source("s1")).await.0);
@@ -42,21 +42,22 @@ async fn it_is_started_paused_and_stopped_for_whichever_worker_has_the_source() 
     assert_eq!((running.stage(), running.result), (Stage::Running, None));
     let named = operate(&cluster, RelayOpV2::StartRelayV2, "s1", &["w1"]).await;
     assert!(named.sources[0].result && named.sources[0].worker == "w1", "{named:?}");
-    // A worker that doesn't have the source keeps none. That is said, and what others keep goes on.
+    // Only the source's worker keeps a relay log. Naming another worker returns a notice and changes nothing.
     let free = FakeWorker::join(&cluster, "w0", 103).await;
-    for (op, says) in
-        [(RelayOpV2::StartRelayV2, "w1 has the source"), (RelayOpV2::StopRelayV2, "`stop-relay -s s1`")]
-    {
+    for (op, expected) in [
+        (RelayOpV2::StartRelayV2, "the source is bound to w1"),
+        (RelayOpV2::StopRelayV2, "`stop-relay -s s1`"),
+    ] {
         let elsewhere = operate(&cluster, op, "s1", &["w0"]).await;
         let row = &elsewhere.sources[0];
-        assert!(elsewhere.result && row.result && row.msg.contains(says), "{elsewhere:?}");
+        assert!(elsewhere.result && row.result && row.msg.contains(expected), "{elsewhere:?}");
         assert_eq!(status(&cluster).await.unwrap().stage(), Stage::Running);
     }
     drop(free);
     let paused = change(&cluster, RelayOp::PauseRelay).await;
     assert!(paused.sources[0].result && paused.op() == RelayOp::PauseRelay, "{paused:?}");
 
-    // Another leader, another worker.
+    // Replace both the leader and the worker.
     let leader = cluster.leader().await;
     cluster.masters[leader].kill9();
     drop(one);

@@ -1,4 +1,4 @@
-//! Passwords reach the workers, and nobody else.
+//! Passwords are sent only to the workers.
 use std::path::Path;
 
 use dm_proto::{
@@ -10,9 +10,9 @@ use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
 const PASSWORD: &str = "hunter2";
 
-/// Whether a file below the folder has the password in it.
-fn is_readable(folder: &Path) -> bool {
-    std::fs::read_dir(folder).unwrap().any(|entry| {
+/// Returns whether any file under the directory contains the password in plaintext.
+fn is_readable(dir: &Path) -> bool {
+    std::fs::read_dir(dir).unwrap().any(|entry| {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => is_readable(&path),
@@ -26,7 +26,7 @@ fn told(worker: &FakeWorker) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_a_key_no_disk_and_no_export_tells_a_password() {
+async fn with_a_key_no_disk_or_export_contains_a_password() {
     let keys = tempfile::tempdir().unwrap();
     let key = |name: &str, digit: &str| {
         let path = keys.path().join(name);
@@ -48,7 +48,7 @@ async fn with_a_key_no_disk_and_no_export_tells_a_password() {
     let secret = rpc.encrypt(request).await.unwrap().into_inner();
     assert!(secret.result && file.contains(&secret.ciphertext), "{secret:?} {file}");
 
-    // The file goes back as it came.
+    // The exported file can be imported unchanged.
     cluster.operate(dm_proto::pb::TaskOp::Delete, "t1").await;
     let stop = OperateSourceRequest {
         op: SourceOp::StopSource.into(),
@@ -61,7 +61,7 @@ async fn with_a_key_no_disk_and_no_export_tells_a_password() {
     worker.wait_epoch_above("s1", 0).await;
     assert!(told(&worker));
 
-    // A master with another key leaves the lead to the others.
+    // A master with the wrong key does not act as the leader.
     let odd = cluster.leader().await;
     cluster.masters[odd].kill9();
     cluster.masters[odd].replace_word(&right, &wrong);
@@ -79,7 +79,7 @@ async fn with_a_key_no_disk_and_no_export_tells_a_password() {
     }
 }
 
-/// Shows also that the test above would find one.
+/// This is also the negative control for the previous test: it shows that a stored password is detected.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_key_exports_hide_passwords_and_disks_have_them() {
     let mut cluster = Cluster::start(1).await;
@@ -89,8 +89,8 @@ async fn without_a_key_exports_hide_passwords_and_disks_have_them() {
     let exported = rpc.list_source_configs(()).await.unwrap().into_inner().source_configs["s1"].clone();
     assert!(exported.contains("******") && !exported.contains(PASSWORD), "{exported}");
     let (result, msg, _) = cluster.create_source(exported.replace("s1", "s2")).await;
-    assert!(!result && msg.contains("Please put the password in its place"), "{msg}");
-    // One that is there is left alone, whatever its file says.
+    assert!(!result && msg.contains("Replace the placeholder with the password"), "{msg}");
+    // An existing source is left unchanged, whatever the file contains.
     let (result, msg, _) = cluster.create_source(exported).await;
     assert!(!result && msg.contains("already exist"), "{msg}");
     let mut asked = tonic::Request::new(());
@@ -105,7 +105,7 @@ async fn without_a_key_exports_hide_passwords_and_disks_have_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_is_none_is_refused_before_anything_is_opened() {
+async fn an_unreadable_key_is_rejected_at_start_up() {
     let mut cluster = Cluster::start(1).await;
     cluster.masters[0].kill9();
     cluster.masters[0].add_words(&["--secret-key-path", "/nowhere/key"]);
@@ -114,16 +114,20 @@ async fn a_key_that_is_none_is_refused_before_anything_is_opened() {
     until("the reason", || async { cluster.logs().contains("/nowhere/key").then_some(()) }).await;
 }
 
-/// DM's dmctl reads them for `start-task` and `operate-source`, and leaves their paths to the master for `check-task`.
+/// DM's dmctl reads the certificate files for `start-task` and `operate-source`, but sends only their paths
+/// for `check-task`.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_that_dmctl_has_not_read_are_read_by_the_master() {
     let cluster = Cluster::start(1).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("ca.pem");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("ca.pem");
     let file = files::source("s1") + &format!("  security:\n    ssl-ca: {}\n", path.display());
     let (result, msg, _) = cluster.create_source(file.clone()).await;
-    assert!(!result && msg.contains("code=11112") && msg.contains("ca.pem can't be read"), "{msg}");
+    assert!(
+        !result && msg.contains("code=11112") && msg.contains(&format!("cannot read {}", path.display())),
+        "{msg}"
+    );
     std::fs::write(&path, dm_tests::Authority::new("the authority").unwrap().pem).unwrap();
     assert!(cluster.create_source(file).await.0);
     worker.wait_epoch_above("s1", 0).await;

@@ -1,4 +1,4 @@
-//! Planned stops, lost majorities, refused directories.
+//! Tests graceful shutdown, the loss of a majority, and rejected data directories.
 use std::{
     fs::File,
     io::Write,
@@ -39,7 +39,7 @@ async fn term_hands_leadership_over_and_frees_the_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_hangs_does_not_keep_a_process_that_has_to_stop() {
+async fn a_blocked_log_file_does_not_prevent_shutdown() {
     const O_NONBLOCK: i32 = 0o4000;
     let folder = tempfile::tempdir().unwrap();
     let (fifo, client) = (folder.path().join("log"), format!("127.0.0.1:{}", free_port()));
@@ -67,7 +67,7 @@ async fn a_log_that_hangs_does_not_keep_a_process_that_has_to_stop() {
         async move { ended }
     })
     .await;
-    assert_eq!(status.code(), Some(3), "by force, and it says so");
+    assert_eq!(status.code(), Some(3), "the exit code shows a forced exit");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +84,8 @@ async fn without_a_majority_a_leader_says_no_leader() {
     no_leader(cluster, left).await;
 }
 
-/// All but one are killed: the answer is "no leader", within a second once an election is no longer likely.
+/// Kills all masters except `left`, and asserts that it reports "no leader" within a second once an election
+/// is no longer likely.
 async fn no_leader(mut cluster: Cluster, left: usize) {
     let mut rpc = cluster.masters[left].rpc().await.unwrap();
     assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
@@ -172,7 +173,7 @@ async fn a_frozen_master_is_shown_as_not_alive_and_delays_nobody() {
     let rpc = cluster.masters[leader].rpc().await.unwrap();
     cluster.masters[frozen].signal("-STOP");
     let name = format!("m{}", frozen + 1);
-    // Any answer that is quick will do: a busy machine may make a single one slow.
+    // One fast response is enough, because a busy machine may delay any single one.
     until("a quick answer that shows it", || {
         let asked = Instant::now();
         let (mut rpc, name) = (rpc.clone(), name.clone());
@@ -192,7 +193,7 @@ async fn a_frozen_master_is_shown_as_not_alive_and_delays_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_live_master_is_not_removed_while_the_rest_would_be_no_majority() {
+async fn a_live_master_is_not_removed_if_the_majority_would_be_lost() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|i| *i != leader).collect();
@@ -203,11 +204,12 @@ async fn a_live_master_is_not_removed_while_the_rest_would_be_no_majority() {
         let request = OfflineMemberRequest { r#type: "master".to_owned(), name: format!("m{}", master + 1) };
         rpc.offline_member(request).await.unwrap().into_inner()
     };
-    // At once: a master that died a moment ago has been heard within any time limit.
+    // Try immediately, while the dead master's last heartbeat is still recent.
     let refused = offline(live).await;
     assert!(!refused.result, "the change could never be committed");
     assert!(
-        refused.msg.contains("without it the members that answer are no majority; remove the dead one first"),
+        refused.msg.contains("without this member, the reachable members would have no majority; remove the unreachable member \
+         first"),
         "{}",
         refused.msg
     );
@@ -232,7 +234,7 @@ async fn a_lost_disk_is_replaced_under_a_new_id() {
     let answer = rpc.offline_member(request).await.unwrap().into_inner();
     assert!(answer.result, "{}", answer.msg);
     cluster.replace(lost).await;
-    // It votes: with another one gone, it is needed for a majority.
+    // The replacement is a voter: after another master fails, the majority depends on it.
     let third = (0..3).find(|i| *i != lost && *i != leader).unwrap();
     let asked = &cluster.masters[leader];
     until("three voters", || async {

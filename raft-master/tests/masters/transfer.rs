@@ -1,4 +1,4 @@
-//! `transfer-source`: who writes when.
+//! Tests `transfer-source`, and the automatic transfer of sources that their worker cannot reach.
 use dm_proto::{
     pb::{TransferSourceRequest, TransferSourceResponse},
     worker::CheckItem,
@@ -12,7 +12,7 @@ pub async fn transfer(cluster: &Cluster, source: &str, worker: &str) -> Transfer
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_new_worker_begins_when_the_former_has_released_and_not_before() {
+async fn the_new_worker_starts_only_after_the_previous_one_has_released_the_source() {
     let cluster = Cluster::start(3).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -21,7 +21,7 @@ async fn the_new_worker_begins_when_the_former_has_released_and_not_before() {
     one.with(|s| s.drains = true);
     let (moved, ()) = tokio::join!(transfer(&cluster, "s1", "w2"), async {
         one.wait_without("s1").await;
-        // The scheduler has had its chances: it looks at every report, and at least every 50 ms.
+        // Give the scheduler time to act: it runs on every report, and at least every 50 ms.
         let pings = one.with(|s| s.pings);
         until("two more pings", || async { one.with(|s| (s.pings > pings + 1).then_some(())) }).await;
         assert_eq!((one.epoch("s1"), two.epoch("s1")), (None, None), "nobody may write while it drains");
@@ -34,7 +34,7 @@ async fn the_new_worker_begins_when_the_former_has_released_and_not_before() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_begins_at_the_worker_that_its_creator_names() {
+async fn a_source_is_created_on_the_requested_worker() {
     let cluster = Cluster::start(3).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     let two = FakeWorker::join(&cluster, "w2", 102).await;
@@ -45,11 +45,11 @@ async fn a_source_begins_at_the_worker_that_its_creator_names() {
     assert_eq!((one.with(|s| s.epochs.len()), two.with(|s| s.epochs.len())), (0, 3), "none was elsewhere");
     let (result, msg, _) = cluster.create_source_at(files::source("s4"), "w9").await;
     assert!(!result && msg.contains("code=46004"), "{msg}");
-    assert!(cluster.create_source(files::source("s4")).await.0, "the refused one is not there");
+    assert!(cluster.create_source(files::source("s4")).await.0, "the rejected source was not created");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_can_not_be_transferred_stays_where_it_is() {
+async fn a_rejected_transfer_changes_nothing() {
     let cluster = Cluster::start(1).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     assert!(cluster.create_source(files::source("s1")).await.0);
@@ -57,10 +57,10 @@ async fn what_can_not_be_transferred_stays_where_it_is() {
     let epoch = one.epoch("s1");
     let refused = [("s2", "w2", "code=46008"), ("s1", "w3", "code=46004"), ("s1", "", "code=46004")];
     for (source, worker, code) in refused {
-        let answer = transfer(&cluster, source, worker).await;
-        assert!(!answer.result && answer.msg.contains(code), "{answer:?}");
+        let response = transfer(&cluster, source, worker).await;
+        assert!(!response.result && response.msg.contains(code), "{response:?}");
     }
-    // An account has other privileges where it comes from another host.
+    // An account may have different privileges when it connects from another host.
     for name in ["source_connection", "replication_privilege", "select_privilege"] {
         two.with(|s| s.check = vec![CheckItem { name: name.into(), ..failing_check() }]);
         let blind = transfer(&cluster, "s1", "w2").await;
@@ -73,9 +73,9 @@ async fn what_can_not_be_transferred_stays_where_it_is() {
     assert_eq!(one.epoch("s1"), epoch, "nothing was touched");
 }
 
-/// That is the same for every worker.
+/// The server's settings affect every worker equally.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_moves_however_its_server_is_set_up() {
+async fn server_settings_do_not_prevent_a_transfer() {
     let cluster = Cluster::start(1).await;
     let _one = FakeWorker::join(&cluster, "w1", 101).await;
     assert!(cluster.create_source(files::source("s1")).await.0);
@@ -87,37 +87,38 @@ async fn a_source_moves_however_its_server_is_set_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_its_worker_does_not_reach_moves_once_and_then_stays_with_the_reason() {
+async fn an_unreachable_source_moves_once_and_then_reports_why_it_stays() {
     let cluster = Cluster::start(3).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
     let two = FakeWorker::join(&cluster, "w2", 102).await;
     two.with(|s| s.check = vec![failing_check()]);
-    let away = failing_check().error;
-    one.with(|s| s.away.clone_from(&away));
-    let told = async |words: &str| {
-        until(words, || async {
-            let answer = cluster.status("t1").await.sources.remove(0);
-            (answer.msg.contains("code=10001") && answer.msg.contains(words)).then_some(())
+    let error = failing_check().error;
+    one.with(|s| s.away.clone_from(&error));
+    let wait_for_message = async |fragment: &str| {
+        until(fragment, || async {
+            let response = cluster.status("t1").await.sources.remove(0);
+            (response.msg.contains("code=10001") && response.msg.contains(fragment)).then_some(())
         })
         .await;
     };
-    told("dm-worker w2 can't use it either").await;
+    wait_for_message("dm-worker w2 cannot use it either").await;
     assert!(one.epoch("s1").is_some() && two.epoch("s1").is_none(), "nobody can do better");
 
     let three = FakeWorker::join(&cluster, "w3", 103).await;
-    three.with(|s| s.away = away);
+    three.with(|s| s.away = error);
     three.wait_epoch_above("s1", 0).await;
-    told("it was moved here since dm-worker w1 did not reach it").await;
+    wait_for_message("the source was moved to this worker because dm-worker w1 could not connect to it")
+        .await;
     one.with(|s| s.away = None);
-    // Longer than it took to move it.
+    // Wait longer than the first move took.
     let pings = three.with(|s| s.pings);
     until("many pings", || async { three.with(|s| (s.pings > pings + 12).then_some(())) }).await;
     assert!(three.epoch("s1").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_reached_again_while_another_worker_is_searched_stays() {
+async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker() {
     let cluster = Cluster::start(3).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
@@ -128,12 +129,12 @@ async fn a_source_that_is_reached_again_while_another_worker_is_searched_stays()
     until("w2 to be asked", || async { two.with(|s| (!s.checks.is_empty()).then_some(())) }).await;
     one.with(|s| s.away = None);
     until("the leader to hear that w1 reaches it", || async {
-        let answer = cluster.status("t1").await.sources.remove(0);
-        (!answer.msg.contains("code=10001")).then_some(())
+        let response = cluster.status("t1").await.sources.remove(0);
+        (!response.msg.contains("code=10001")).then_some(())
     })
     .await;
     two.with(|s| s.holds_checks = false);
-    // Longer than it takes to move it.
+    // Wait longer than a move takes.
     let pings = two.with(|s| s.pings);
     until("many pings", || async { two.with(|s| (s.pings > pings + 12).then_some(())) }).await;
     assert_eq!((one.epoch("s1"), two.epoch("s1")), (epoch, None));

@@ -1,10 +1,11 @@
-//! From this version to the next, which has one more command; the test's switch makes a program pass for it.
+//! Tests a rolling upgrade to the next version, which has one more command and is simulated with a test
+//! switch.
 use dm_proto::pb::TaskOp;
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, wait::until};
 
 const NEXT: (&str, &str) = ("RAFT_DM_NEXT_VERSION", "1");
-const SPOKEN: &str = "a command of the next version is carried out";
+const SPOKEN: &str = "committed a command of the next version";
 
 async fn commands_are_carried_out(cluster: &Cluster) {
     for op in [TaskOp::Pause, TaskOp::Resume] {
@@ -23,7 +24,8 @@ async fn masters_are_upgraded_one_after_the_other() {
     for i in (0..3).filter(|i| *i != last).chain([last]) {
         cluster.masters[i].signal("-TERM");
         assert!(cluster.masters[i].ended().await.success());
-        // Two versions, or one master less: the cluster works, and speaks what all understand.
+        // With mixed versions or one master down, the cluster works and uses only commands that all masters
+        // support.
         commands_are_carried_out(&cluster).await;
         assert_eq!(cluster.version().await, before);
         assert!(!cluster.logs().contains(SPOKEN));
@@ -35,7 +37,7 @@ async fn masters_are_upgraded_one_after_the_other() {
     until("its command", || async { cluster.logs().contains(SPOKEN).then_some(()) }).await;
     commands_are_carried_out(&cluster).await;
 
-    // Somebody installs the old program again.
+    // One master is downgraded.
     let old = cluster.follower().await;
     cluster.masters[old].kill9();
     cluster.masters[old].env.clear();
