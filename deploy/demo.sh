@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Copies and follows a sample database between two MariaDB servers with a cluster of real processes, kills the leader and
-# then the worker, and compares every row. Ends with OK, or with a failure and exit code 1.
-#   --keep   leave everything running, also after a failure, until Ctrl-C; says how to connect
+# Migrates a sample database between two MariaDB servers with a real cluster, kills the leader and then the worker, and
+# compares every row. Prints OK, or exits with code 1.
+#   --keep   leave everything running, even after a failure, until Ctrl-C; prints how to connect
 exec "$(dirname "$0")/chaos.sh" demo "$@"

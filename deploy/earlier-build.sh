@@ -1,18 +1,18 @@
 #!/bin/sh
 # Builds the programs of commit 9d37e4f, the earliest release, from this repository's history, for the tests of upgrades:
 #   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/build-9d37e4f/{dm-master,dm-worker,dmctl}
-# Does nothing when they are there. A build that is cut short is never left under that name.
+# Does nothing if they exist. An interrupted build is never left under that name.
 set -eu
 
 commit=9d37e4f
 cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 mkdir -p "$cache"
-folder=$(cd "$cache" && pwd)/build-$commit
+directory=$(cd "$cache" && pwd)/build-$commit
 repository=$(cd "$(dirname "$0")/.." && pwd)
-# One at a time: two runs side by side would build into the same folder.
-exec 9>"$folder.lock"
+# Concurrent runs would build into the same directory.
+exec 9>"$directory.lock"
 flock 9
-[ ! -d "$folder" ] || exit 0
+[ ! -d "$directory" ] || exit 0
 
 if ! git -C "$repository" cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "*** NOT TESTED: upgrades from $commit, which this copy's history lacks. Use a clone, or \`git fetch --unshallow\` ***" >&2
@@ -20,13 +20,13 @@ if ! git -C "$repository" cat-file -e "$commit^{commit}" 2>/dev/null; then
     exit 0
 fi
 
-partial=$folder.partial
+partial=$directory.partial
 rm -rf "$partial"
 trap 'rm -rf "$partial"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 mkdir -p "$partial/source" "$partial/programs"
-echo "building the programs of $commit in $folder"
+echo "building the programs of $commit in $directory"
 git -C "$repository" archive --output "$partial/source.tar" "$commit"
 tar -xf "$partial/source.tar" -C "$partial/source"
 (
@@ -36,7 +36,7 @@ tar -xf "$partial/source.tar" -C "$partial/source"
 )
 for program in dm-master dm-worker dmctl; do
     mv "$partial/target/debug/$program" "$partial/programs"
-    # Checked before the folder gets its name.
+    # Check the program before the directory is renamed into place.
     "$partial/programs/$program" --version
 done
-mv "$partial/programs" "$folder"
+mv "$partial/programs" "$directory"

@@ -6,7 +6,7 @@
 #   --full        also what tests/run.sh --full needs
 set -eu
 
-# command that shows the package is there : package
+# Each entry is COMMAND:PACKAGE. The package is installed if the command is missing.
 for_demo='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
 for_tests='mydumper:mydumper pt-online-schema-change:percona-toolkit faketime:faketime mkfs.ext4:e2fsprogs openssl:openssl
 ip:iproute2 ps:procps shellcheck:shellcheck npx:npm chromium:chromium chromedriver:chromium-driver certutil:libnss3-tools
@@ -26,7 +26,7 @@ for pair in $needed; do
     command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair#*:}"
 done
 [ "${1:-}" = --demo ] || python3 -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
-# For Chinese in the screenshots of the web page.
+# Screenshots of the web page need a Chinese font.
 [ "${1:-}" = --demo ] || [ -d /usr/share/fonts/truetype/wqy ] || missing="$missing fonts-wqy-microhei"
 [ -n "$missing" ] || exit 0
 
@@ -39,8 +39,8 @@ else
     exit 1
 fi
 
-# Debian asks this program whether a freshly installed service may be started; 101 says no. It is put there only for
-# the time of the installation, and never over one that the machine has already.
+# Exit code 101 from policy-rc.d keeps Debian from starting newly installed services. The file exists only during the
+# installation, and never replaces an existing one.
 policy=/usr/sbin/policy-rc.d
 placed=''
 remove_policy() {
@@ -56,5 +56,5 @@ fi
 
 echo "installing:$missing"
 $as_root apt-get update -q
-# shellcheck disable=SC2086 # words on purpose
+# shellcheck disable=SC2086 # the list must be split into words
 $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends $missing

@@ -6,15 +6,15 @@ set -eu
 name=${1:?which tool?}
 cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 versions=$(dirname "$0")/$name.txt
-folder=$cache/$name
+directory=$cache/$name
 mkdir -p "$cache"
-exec 9>"$folder.lock"
+exec 9>"$directory.lock"
 flock 9
-if ! cmp -s "$versions" "$folder/versions.txt"; then
-    rm -rf "$folder"
-    python3 -m venv "$folder" >&2
-    "$folder/bin/pip" install --quiet --disable-pip-version-check --requirement "$versions" >&2
-    # Last: a folder without it is made anew.
-    cp "$versions" "$folder/versions.txt"
+if ! cmp -s "$versions" "$directory/versions.txt"; then
+    rm -rf "$directory"
+    python3 -m venv "$directory" >&2
+    "$directory/bin/pip" install --quiet --disable-pip-version-check --requirement "$versions" >&2
+    # This file is written last, because it marks the installation as complete.
+    cp "$versions" "$directory/versions.txt"
 fi
-echo "$folder/bin/${2:-$name}"
+echo "$directory/bin/${2:-$name}"

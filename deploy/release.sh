@@ -1,8 +1,8 @@
 #!/bin/bash
-# Builds what people install: static programs, a tarball, a Debian package and a container image.
+# Builds a release: static programs, a tarball, a Debian package and a container image.
 # Needs Debian 12 or later with Rust, gcc, jq and buildah. See docs/install.md.
 #
-#   deploy/release.sh [--out DIR]      into DIR (default: dist in cargo's build folder), whose former release goes
+#   deploy/release.sh [--out DIR]      into DIR (default: dist in cargo's target directory), replacing its previous release
 #   deploy/release.sh [--out DIR] --from-build CARGO-COMMAND...
 #                                      for tests: from the libraries of that build, such as `cargo build --bins`.
 #                                      Only the three main.rs are compiled, and the build's own programs stay.
@@ -12,7 +12,7 @@ umask 022
 out='' build=()
 while [ $# -gt 0 ]; do
     case $1 in
-        --out) out=$(realpath -m "${2:?--out needs a folder}"); shift 2 ;;
+        --out) out=$(realpath -m "${2:?--out needs a directory}"); shift 2 ;;
         --from-build) : "${2:?--from-build needs a cargo command}"; build=("${@:2}"); break ;;
         -h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
         *) echo "unknown argument $1; see --help" >&2; exit 2 ;;
@@ -39,7 +39,7 @@ name=raft-dm-$version-linux-$(uname -m)
 glibc=$(dpkg-query --show --showformat '${source:Version}' "libc6:$(dpkg --print-architecture)")
 programs=(dm-master dm-worker dmctl)
 packages=("${programs[@]/#/--package=}")
-# Files have the time of the commit. Not exported: cargo would build C code again, and all that uses it.
+# Files get the commit's timestamp. Exporting the variable would make cargo rebuild all C code and its dependents.
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 level=9
 [ ${#build[@]} -eq 0 ] || level=1

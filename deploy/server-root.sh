@@ -1,9 +1,9 @@
 #!/bin/sh
-# Makes folders with a small Debian root that holds a database server, for the tests to run with chroot, and one with
-# systemd, which they boot to install the package:
+# Creates small Debian chroots for the tests: one for each database server, and one with systemd, in which the tests
+# install the package.
 #   deploy/server-root.sh [SERVER...]      mysql (9.7), mariadb-10.5, mariadb-11.8, systemd; all of them without an argument
 #   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/SERVER-root
-# Does nothing for one that is there. A root that is cut short is never left under that name.
+# Skips a root that exists. An interrupted installation is never left under that name.
 set -eu
 
 PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
@@ -33,7 +33,7 @@ make_root() {
     server=$1 suite=$2 packages=$3 program=$4
     shift 4
     root=$cache/$server-root
-    # One at a time: two runs side by side would build into the same folder.
+    # Concurrent runs would build into the same directory.
     exec 9>"$root.lock"
     flock 9
     [ ! -x "$root$program" ] || return 0
@@ -52,10 +52,10 @@ make_root() {
         echo "debootstrap failed; its log is $root.log" >&2
         exit 1
     fi
-    # Checked before it gets its name.
+    # Check the root before it is renamed into place.
     $as_root chroot "$partial" "$program" "$@" --version
     if [ -n "$as_root" ]; then
-        # The tests, run by this user, write data folders into it.
+        # The tests run as this user, and create data directories here.
         $as_root install -d -o "$(id -u)" -g "$(id -g)" "$partial/var/lib/raft-dm-templates"
         $as_root chmod 1777 "$partial/tmp"
     fi
@@ -76,6 +76,6 @@ for server; do
             make_root "$server" bookworm systemd,systemd-sysv,dbus,sudo,openssh-server,openssl,curl,man-db,mariadb-client-core \
                 /usr/bin/systemctl
             ;;
-        *) echo "no server is called $server" >&2; exit 2 ;;
+        *) echo "unknown server $server" >&2; exit 2 ;;
     esac
 done

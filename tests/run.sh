@@ -43,7 +43,7 @@ if [ -n "${RAFT_DM_TARGET:-}" ] && [ "${filters[*]-}" = target ]; then
     echo 'thousand rows there, and drops both. It changes no setting, and kills no connection but its own.'
     lint='' packages=(-p dm-tests) filters=(target::any_server::)
 else
-    # Nobody's server is written to without that word.
+    # Write to the user's server only if the argument `target` asks for it.
     unset RAFT_DM_TARGET
 fi
 # Tests run programs with test switches (worker/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
@@ -88,7 +88,7 @@ closing() {
     fi
 }
 trap closing EXIT
-# Without these a signal would end the script with the code of the last command that had ended well.
+# Without these traps, a signal would exit the script with the last command's successful status.
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
@@ -110,10 +110,9 @@ fi
 if [ -n "$lint" ]; then
     begin 'formatting'
     cargo fmt --all --check
-    # Build output outlives checkouts: a test that remembers where it was built looks for its files in a folder that is
-    # gone. `std::env::var` asks where it runs.
+    # Build output outlives checkouts, so a path that is compiled into a test may no longer exist.
     if git grep -n 'env!("CARGO_MANIFEST_DIR")' -- '*.rs'; then
-        echo 'ask std::env::var("CARGO_MANIFEST_DIR") when the test runs' >&2
+        echo 'read std::env::var("CARGO_MANIFEST_DIR") at run time instead' >&2
         exit 1
     fi
     git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck --external-sources --check-sourced

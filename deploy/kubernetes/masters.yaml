@@ -5,14 +5,14 @@ metadata:
   name: dm-master
 spec:
   clusterIP: None
-  # A master is ready only with a leader, and to elect one the masters have to find each other.
+  # A master is ready only once there is a leader, so the masters must find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
   ports:
     - {name: client, port: 8261}
     - {name: peer, port: 8291}
 ---
-# For dmctl and the web page: any master that hears a leader.
+# This service routes dmctl and the web page to any master that is in contact with a leader.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,9 +28,9 @@ metadata:
   name: dm-master
 spec:
   serviceName: dm-master
-  # As many as --initial-cluster names.
+  # This must match --initial-cluster.
   replicas: 3
-  # The cluster begins when all three are up.
+  # The cluster forms only when all three masters are up.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
@@ -40,7 +40,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The program ends within 20 s whatever hangs.
+      # The graceful shutdown has a timeout of 20 s.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -88,7 +88,7 @@ spec:
           readinessProbe:
             httpGet: {path: /health, port: client}
             periodSeconds: 2
-          # Not /health: a master without a leader has to live, or none is ever elected.
+          # /health would kill masters that have no leader, so none could ever be elected.
           livenessProbe:
             httpGet: {path: /status, port: client}
             timeoutSeconds: 5

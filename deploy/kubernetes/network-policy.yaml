@@ -1,5 +1,5 @@
-# These pods speak without TLS: the join token keeps others from acting, but whoever reaches them can look at tasks and sources.
-# So only they reach each other, and pods of this namespace with the label raft-dm/client=true, such as a Prometheus.
+# These pods do not use TLS. The join token prevents changes, but any client can read tasks and sources. This policy
+# admits only the cluster's own pods, and pods of this namespace with the label raft-dm/client=true, such as Prometheus.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Workers: two or more, so that the sources of one that fails have somewhere to go.
+# Run at least two workers, so that sources can fail over.
 # They need the secret raft-dm-token: see docs/install.md.
 apiVersion: v1
 kind: Service
@@ -6,7 +6,7 @@ metadata:
   name: dm-worker
 spec:
   clusterIP: None
-  # The leader dials a worker as soon as it has registered.
+  # The leader connects to a worker as soon as it has registered.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
   ports:
@@ -28,7 +28,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The program ends within 20 s whatever hangs.
+      # The graceful shutdown has a timeout of 20 s.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -64,7 +64,7 @@ spec:
             - --join=dm-master-0.dm-master:8261,dm-master-1.dm-master:8261,dm-master-2.dm-master:8261
             - --data-dir=/var/lib/raft-dm/worker
             - --join-token-path=/etc/raft-dm-token/join.token
-            # Large transactions wait on the volume. Relay logs and dump files need room beside them.
+            # Large transactions spill to the volume. Relay logs and dump files need additional space.
             - --spool-limit-mb=16384
           ports:
             - {name: worker, containerPort: 8262}

@@ -1,8 +1,8 @@
-# Alerts for raft-dm. `critical`: changes don't reach the target, or soon will not. `warning`: look at it the same day.
+# Alerts for raft-dm. `critical`: replication has stopped or soon will. `warning`: investigate the same day.
 # `level` is DM's name for `severity`.
 #
-# A worker has many sources, so series of tasks are matched by task and source. Labels that change with a failover are
-# taken out, for a new label would begin the time of `for` anew.
+# A worker has many sources, so task series are matched by task and source. Labels that change in a failover are
+# dropped, because a new label would restart the `for` timer.
 groups:
   - name: raft-dm-cluster
     rules:
@@ -11,30 +11,30 @@ groups:
         for: 2m
         labels: {severity: warning, level: warning}
         annotations:
-          summary: Master {{ $labels.instance }} does not answer
+          summary: Master {{ $labels.instance }} is not responding
           description: >-
-            The cluster works while most of its masters do. `dmctl list-member --master` shows which ones the leader hears.
-            Start dm-master on that host; its log says why it has ended.
+            The cluster works while a majority of masters is up. `dmctl list-member --master` shows which are alive.
+            Check the log of dm-master on that host, and start it.
 
       - alert: DM_master_no_leader
         expr: max without (instance) (dm_master_is_leader) == 0
         for: 1m
         labels: {severity: critical, level: critical}
         annotations:
-          summary: No master leads
+          summary: The cluster has no leader
           description: >-
-            No source can move, and the workers stop their tasks after master-loss-grace (10 minutes). Bring back a majority
-            of the masters, or the network between them, until `dmctl list-member --leader` names one.
+            Sources cannot fail over, and workers stop their tasks after master-loss-grace (10 minutes). Restore a
+            majority of the masters, or the network between them, until `dmctl list-member --leader` shows a leader.
 
       - alert: DM_master_all_down
         expr: max without (instance) (up{job="dm_master"}) == 0
         for: 1m
         labels: {severity: critical, level: critical}
         annotations:
-          summary: No master answers
+          summary: No master is responding
           description: >-
-            The workers stop their tasks after master-loss-grace (10 minutes). Start a majority of the masters. If
-            `dmctl list-member` answers, it is Prometheus that does not reach them.
+            Workers stop their tasks after master-loss-grace (10 minutes). Start a majority of the masters. If
+            `dmctl list-member` works, only Prometheus cannot reach them.
 
       - alert: DM_worker_offline
         expr: max without (instance) (dm_master_worker_state) == 0
@@ -43,17 +43,17 @@ groups:
         annotations:
           summary: Worker {{ $labels.worker }} is offline
           description: >-
-            Other workers have its sources, if there are any. Start it again. If it is gone for good, execute
-            `dmctl offline-member --worker --name '{{ $labels.worker }}'`.
+            Its sources have moved to other workers, if there are any. Restart the worker. If it is permanently gone,
+            run `dmctl offline-member --worker --name '{{ $labels.worker }}'`.
 
       - alert: DM_worker_not_scraped
         expr: max without (instance) (dm_master_worker_state) == 2 unless on (cluster, worker) dm_worker_info
         for: 5m
         labels: {severity: warning, level: warning}
         annotations:
-          summary: Prometheus does not see worker {{ $labels.worker }}
+          summary: Prometheus does not scrape worker {{ $labels.worker }}
           description: >-
-            It has sources, and no alert about their tasks can fire. `dmctl list-member --worker --name '{{ $labels.worker }}'`
+            No alert can fire for the tasks of this worker. `dmctl list-member --worker --name '{{ $labels.worker }}'`
             shows its address: add it to the job dm_worker.
 
       - alert: DM_source_without_worker
@@ -63,8 +63,8 @@ groups:
         annotations:
           summary: Source {{ $labels.source_id }} has no worker
           description: >-
-            Its tasks stand still. Start a worker, which gets the source by itself; `dmctl list-member --worker` shows those
-            that the masters know.
+            The tasks of this source are not running. Start a worker, which gets the source automatically.
+            `dmctl list-member --worker` lists the registered workers.
 
       - alert: DM_certificate_expires
         expr: ((dm_master_certificate_expires > 0) or (dm_worker_certificate_expires > 0)) - time() < 14 * 86400
@@ -73,40 +73,41 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: >-
-            Afterwards nobody can connect to it. Replace the files of ssl-cert and ssl-key, which it reads without a restart,
-            then see with `dmctl list-member` that everybody is there.
+            Connections fail after the expiry. Replace the ssl-cert and ssl-key files, which are reloaded without a
+            restart, then check with `dmctl list-member` that all members are online.
 
       - alert: DM_certificate_stale
         expr: dm_master_certificate_stale == 1 or dm_worker_certificate_stale == 1
         for: 5m
         labels: {severity: warning, level: warning}
         annotations:
-          summary: "{{ $labels.instance }} can't use its new certificate files"
+          summary: "{{ $labels.instance }} cannot use its new certificate files"
           description: >-
-            It goes on with the former ones, and would not start again. Its log says what is wrong with the files: correct
-            them, then see with `dmctl list-member` that everybody is there.
+            The member still uses the previous certificate, and would fail to restart. Fix the problem that its log
+            reports, then check with `dmctl list-member` that all members are online.
 
   - name: raft-dm-tasks
     rules:
-      # An error goes for a moment with each new try: the range bridges that, and is shorter than `for`.
+      # Each retry briefly clears the error. The range bridges that gap, and is shorter than `for`.
       - alert: DM_sync_process_exists_with_error
         expr: max without (instance, worker, unit, code) (max_over_time(dm_worker_task_error{unit=~"Check|Sync"}[1m]))
         for: 2m
         labels: {severity: critical, level: critical}
         annotations:
-          summary: Task {{ $labels.task }} has an error at source {{ $labels.source_id }}
+          summary: Task {{ $labels.task }} has an error on source {{ $labels.source_id }}
           description: >-
-            `dmctl query-status '{{ $labels.task }}'` shows the error and what to do. A task goes on by itself when a database
-            that was away is back; after other errors execute `dmctl resume-task '{{ $labels.task }}' -s '{{ $labels.source_id }}'`.
+            `dmctl query-status '{{ $labels.task }}'` shows the error and its fix. The task retries an unreachable
+            server automatically. After other errors, run
+            `dmctl resume-task '{{ $labels.task }}' -s '{{ $labels.source_id }}'`.
 
       - alert: DM_load_process_exists_with_error
         expr: max without (instance, worker, unit, code) (max_over_time(dm_worker_task_error{unit=~"Dump|Load"}[1m]))
         for: 2m
         labels: {severity: critical, level: critical}
         annotations:
-          summary: Task {{ $labels.task }} can't copy the tables of source {{ $labels.source_id }}
+          summary: Task {{ $labels.task }} cannot copy the tables of source {{ $labels.source_id }}
           description: >-
-            `dmctl query-status '{{ $labels.task }}'` shows the error and what to do. Then execute
+            `dmctl query-status '{{ $labels.task }}'` shows the error and what to do. Then run
             `dmctl resume-task '{{ $labels.task }}' -s '{{ $labels.source_id }}'`.
 
       - alert: DM_task_state
@@ -116,9 +117,9 @@ groups:
         for: 20m
         labels: {severity: warning, level: warning}
         annotations:
-          summary: Task {{ $labels.task }} is paused at source {{ $labels.source_id }}
+          summary: Task {{ $labels.task }} is paused on source {{ $labels.source_id }}
           description: >-
-            `dmctl audit` shows who has paused it. Execute `dmctl resume-task '{{ $labels.task }}' -s '{{ $labels.source_id }}'`
+            `dmctl audit` shows who has paused it. Run `dmctl resume-task '{{ $labels.task }}' -s '{{ $labels.source_id }}'`
             before the source purges the binlogs that the task needs.
 
       - alert: DM_no_rows_arrive
@@ -139,9 +140,9 @@ groups:
         annotations:
           summary: No rows of source {{ $labels.source_id }} arrive in task {{ $labels.task }}
           description: >-
-            The task runs without an error and has rows to write, but the target takes none. Look for a lock or a long DDL
-            statement with SHOW PROCESSLIST at the target; `dmctl query-status '{{ $labels.task }}'` shows the task's own
-            statement under blockingDDLs.
+            The task has no error and has rows to write, but nothing commits on the target. Check SHOW PROCESSLIST there
+            for a lock or long DDL. `dmctl query-status '{{ $labels.task }}'` shows the task's own statement under
+            blockingDDLs.
 
       - alert: DM_replication_lag
         expr: >-
@@ -152,7 +153,7 @@ groups:
         annotations:
           summary: Task {{ $labels.task }} is {{ $value | humanizeDuration }} behind source {{ $labels.source_id }}
           description: >-
-            `dmctl query-status '{{ $labels.task }}'` shows how fast it goes. A slow target needs a higher worker-count in the
+            `dmctl query-status '{{ $labels.task }}'` shows its rate. A slow target needs a higher worker-count in the
             task's syncers block; a busy worker needs fewer sources: `dmctl balance-sources --dry-run`.
 
       - alert: DM_pending_DDL
@@ -160,10 +161,11 @@ groups:
         for: 10m
         labels: {severity: critical, level: critical}
         annotations:
-          summary: A shard of task {{ $labels.task }} waits at a DDL statement
+          summary: A shard of task {{ $labels.task }} is blocked at a DDL statement
           description: >-
-            Its source stands still until the other shards have the same change. `dmctl shard-ddl-lock '{{ $labels.task }}'`
-            shows who waits for whom, and the command that ends the wait.
+            The source is blocked until the other shards make the same change.
+            `dmctl shard-ddl-lock '{{ $labels.task }}'` shows which shards are waiting, and the command that resolves
+            the lock.
 
       - alert: DM_validation_errors
         expr: max without (instance) (dm_validator_validator_error_count) > 0
@@ -172,7 +174,7 @@ groups:
         annotations:
           summary: Rows of task {{ $labels.task }} differ from source {{ $labels.source_id }} ({{ $value }})
           description: >-
-            `dmctl validation show-error '{{ $labels.task }}'` lists them. Correct them at the target, then execute
+            `dmctl validation show-error '{{ $labels.task }}'` lists them. Repair them on the target, then run
             `dmctl validation resolve-error '{{ $labels.task }}' --all`.
 
   - name: raft-dm-relay
@@ -185,9 +187,9 @@ groups:
           summary: The relay log of source {{ $labels.source_id }} has an error
           description: >-
             Tasks read from the source meanwhile. `dmctl query-status -s '{{ $labels.source_id }}'` shows the error under
-            relayStatus; remove its cause, then execute `dmctl resume-relay -s '{{ $labels.source_id }}'`.
+            relayStatus; remove its cause, then run `dmctl resume-relay -s '{{ $labels.source_id }}'`.
 
-      # Both bounds: a large disk is purged down to 15 GiB of free space, and a small one never has 10.
+      # Both limits are needed: a large disk is purged only to 15 GiB free, and a small disk never has 10 GiB.
       - alert: DM_remain_storage_of_relay_log
         expr: >-
           dm_relay_space{type="available"} < 10 * 1024 ^ 3
@@ -197,5 +199,5 @@ groups:
         annotations:
           summary: The disk of the relay logs of {{ $labels.instance }} has {{ $value | humanize1024 }}B left
           description: >-
-            Files stay as long as a task needs them: `dmctl query-status` shows tasks that are paused or far behind. Resume or
-            stop these, or make room on the disk.
+            Files are kept while a task needs them. `dmctl query-status` shows paused and lagging tasks. Resume or stop
+            them, or free disk space.

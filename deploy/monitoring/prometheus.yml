@@ -1,4 +1,4 @@
-# Prometheus for one raft-dm cluster. Put in your addresses, and keep the names of the jobs: rules and dashboards go by them.
+# Prometheus for one raft-dm cluster. Enter your addresses. Keep the job names, which rules and dashboards use.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -2,7 +2,7 @@
 # Part of deploy/release.sh: $work/copyright, with the licences of all that is linked into the programs.
 
 make_copyright() {
-    local crate folder file sum
+    local crate directory file sum
     local -A seen=()
     cargo tree --locked "${packages[@]}" --edges normal,no-proc-macro --prefix none --format '{p}' \
         | cut -d ' ' -f 1,2 | sort -u >"$work/linked"
@@ -25,8 +25,8 @@ The programs are linked statically with:
 
 END
         cut -f 1 "$work/crates" | sed 's/^/  /'
-        while IFS=$'\t' read -r crate folder; do
-            for file in "$folder"/{LICEN[CS]E,COPYING,COPYRIGHT,NOTICE,[Ll]icen[cs]e}*; do
+        while IFS=$'\t' read -r crate directory; do
+            for file in "$directory"/{LICEN[CS]E,COPYING,COPYRIGHT,NOTICE,[Ll]icen[cs]e}*; do
                 [ -f "$file" ] || continue
                 sum=$(sha256sum <"$file")
                 printf '\n==== %s, %s' "${crate%%:*}" "${file##*/}"

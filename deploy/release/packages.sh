@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # Part of deploy/release.sh: tarball, Debian package and image, in $work/out.
 
-# What tarball and package have in common, laid out as under /usr.
+# Collects the files that the tarball and the package share, laid out as under /usr.
 make_tree() {
     local program tree=$work/$name
     local share=$tree/share
@@ -19,7 +19,7 @@ make_tree() {
     done
     gzip -9n "$share"/man/man1/*
 
-    # Not among the documents, which small systems leave out.
+    # These files are not under share/doc, which minimal systems exclude.
     cp -r deploy/{samples,kubernetes} "$share/raft-dm"
     [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
     "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
@@ -37,7 +37,7 @@ make_tarball() {
     cp LICENSE "$top/share/doc/raft-dm"
     cp /usr/share/common-licenses/LGPL-2.1 "$top/share/doc/raft-dm/LICENSE.glibc"
     cp -rl "$work/$name"/* "$top"
-    # It is unpacked into /usr/local.
+    # The tarball is unpacked into /usr/local.
     sed -i 's|=/usr/bin/|=/usr/local/bin/|' "$top"/lib/systemd/system/*
     mv "$top"/share/zsh/{vendor-completions,site-functions}
     tar -C "$work/top" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$epoch" -c "$name" \
@@ -62,13 +62,13 @@ make_debian_package() {
 }
 
 make_image() {
-    # A store of its own: the machine's images stay as they are.
+    # A separate store leaves the machine's images unchanged.
     local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
     mkdir -p "$work/image/data"
     cp -rl "$work/bin" "$work/copyright" "$work/image"
     "${buildah[@]}" build --quiet --isolation chroot --timestamp "$epoch" --tag "localhost/raft-dm:$version" \
         --label "org.opencontainers.image.version=$version" --file deploy/container/Containerfile "$work/image" >/dev/null
-    # As `docker save` writes it. Not compressed: older versions of buildah could not read it then.
+    # The archive has the format of `docker save`. Older versions of buildah cannot read it compressed.
     "${buildah[@]}" push --quiet "localhost/raft-dm:$version" \
         "docker-archive:$work/out/$name-image.tar:localhost/raft-dm:$version"
 }

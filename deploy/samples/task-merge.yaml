@@ -3,7 +3,7 @@
 name: orders
 task-mode: all
 
-# A DDL statement that every shard gets is executed once at the target.
+# A DDL statement that runs on every shard is executed once on the target.
 shard-mode: optimistic
 
 target-database:

@@ -1,7 +1,7 @@
 # A task: which tables of which sources go to which target.
 # `dmctl check-task FILE` checks it and changes nothing; `dmctl start-task FILE` starts it.
 
-# Unique in the cluster. The target keeps the task's progress under this name.
+# The name must be unique in the cluster. The checkpoint on the target is stored under it.
 name: shop
 
 # all: copy the tables, then follow the binlog. full: only copy. incremental: only follow the binlog.
@@ -12,10 +12,10 @@ target-database:
   host: "127.0.0.1"
   port: 4000
   user: "dm"
-  # In clear, or as `dmctl encrypt` gives it.
+  # Plaintext, or the output of `dmctl encrypt`.
   password: ""
 
-# One entry for each source. A rule below counts only where an entry names it.
+# One entry per source. The rules below apply only if an entry names them.
 mysql-instances:
   - source-id: "mysql-replica-01"
     block-allow-list: shop
@@ -32,7 +32,7 @@ block-allow-list:
     do-dbs: ["shop"]
     #ignore-tables: [{db-name: "shop", tbl-name: "tmp_*"}]
 
-# Other names at the target.
+# Renames databases and tables on the target.
 #routes:
   #rename: {schema-pattern: "shop", target-schema: "shop_copy"}
 
@@ -44,14 +44,14 @@ block-allow-list:
 #expression-filter:
   #no-test-orders: {schema: "shop", table: "orders", insert-value-expr: "customer = 0"}
 
-# The copy: connections to the target, and a limit that `dmctl limit-load` changes while it runs.
+# The load: concurrent connections to the target, and a throttle that `dmctl limit-load` changes at run time.
 #loaders:
   #gentle: {pool-size: 4, max-bytes-per-second: "20MiB"}
 
-# Following the binlog: connections to the target.
+# Replication: concurrent connections to the target.
 #syncers:
   #wide: {worker-count: 32}
 
-# Compare each row that changes, at both ends.
+# Compares each changed row between source and target.
 #validators:
   #compare: {mode: full}
