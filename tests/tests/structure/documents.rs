@@ -1,59 +1,49 @@
-//! Documents name only files that exist.
+//! Checks that documents refer only to files and headings that exist.
 
-use std::{fmt::Write, fs, path::Path};
+use std::{fmt::Write, fs};
 
-use crate::workspace;
+use crate::{repository_files, workspace};
 
 #[test]
 fn documents_name_files_that_exist() {
     let root = workspace();
-    let mut files = Vec::new();
-    list(&root, "", &mut files);
+    let files = repository_files();
     let mut report = String::new();
     for document in files.iter().filter(|file| file.ends_with(".md")) {
         let text = fs::read_to_string(root.join(document)).expect("a document");
-        let folder = document.rsplit_once('/').map_or("", |(folder, _)| folder);
-        for name in links(&text) {
-            if !root.join(folder).join(&name).exists() {
-                let _ = writeln!(report, "{document}: the link to {name}");
+        let directory = document.rsplit_once('/').map_or("", |(directory, _)| directory);
+        for (name, anchor) in links(&text) {
+            let path = if name.is_empty() { root.join(document) } else { root.join(directory).join(name) };
+            let has_heading = || fs::read_to_string(&path).is_ok_and(|text| has_anchor(&text, anchor));
+            if !(path.exists() && (anchor.is_empty() || has_heading())) {
+                let _ = writeln!(report, "{document}: the link to {name}#{anchor}");
             }
         }
         for name in paths(&text) {
-            if !expanded(&name).iter().all(|path| is_there(path, folder, &files)) {
+            if !expand_braces(&name).iter().all(|path| path_exists(path, directory, &files)) {
                 let _ = writeln!(report, "{document}: {name}");
             }
         }
     }
-    assert!(report.is_empty(), "documents name what does not exist:\n{report}");
+    assert!(report.is_empty(), "documents have dead references:\n{report}");
 }
 
-/// All files and folders (these with a `/` at their end), without build output.
-fn list(root: &Path, folder: &str, files: &mut Vec<String>) {
-    let entries = fs::read_dir(root.join(folder)).expect("a folder").flatten();
-    for entry in entries {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let path = format!("{folder}{name}");
-        if (name.starts_with('.') && name != ".ci" && name != ".config") || path == "target" {
-            continue;
-        }
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            let path = format!("{path}/");
-            list(root, &path, files);
-            files.push(path);
-        } else {
-            files.push(path);
-        }
-    }
+/// Returns the file and the anchor of each Markdown link within the repository. Either can be empty.
+fn links(text: &str) -> Vec<(&str, &str)> {
+    let targets = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+    let local = targets.filter(|target| !target.contains(':'));
+    local.map(|target| target.split_once('#').unwrap_or((target, ""))).collect()
 }
 
-/// Targets of `[..](..)` inside the repository, without their anchors.
-fn links(text: &str) -> Vec<String> {
-    let targets = text.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
-    let targets = targets.map(|(target, _)| target.split('#').next().unwrap_or_default());
-    targets.filter(|target| !target.is_empty() && !target.contains(':')).map(str::to_owned).collect()
+/// Returns whether a heading of the document has this anchor, by GitHub's rules.
+fn has_anchor(document: &str, anchor: &str) -> bool {
+    document.lines().filter(|line| line.starts_with('#')).any(|heading| {
+        let heading = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        heading.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).eq(anchor.chars())
+    })
 }
 
-/// Paths in back quotes: those with a folder of the repository, and names of source files.
+/// Returns the words in backticks that start with a top-level directory or end with `.rs`.
 fn paths(text: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2).filter_map(|quoted| quoted.split_whitespace().next());
     let quoted = quoted.map(|word| word.trim_start_matches("./"));
@@ -63,19 +53,19 @@ fn paths(text: &str) -> Vec<String> {
 fn is_path(word: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./{},*".contains(c);
     let first = word.split('/').next().unwrap_or_default();
-    let folder = word.contains('/') && workspace().join(first).is_dir();
-    word.chars().all(plain) && !first.is_empty() && (folder || word.ends_with(".rs"))
+    let directory = word.contains('/') && workspace().join(first).is_dir();
+    word.chars().all(plain) && !first.is_empty() && (directory || word.ends_with(".rs"))
 }
 
-/// `a/{b,c}.rs` are two paths.
-fn expanded(path: &str) -> Vec<String> {
+/// Expands `a/{b,c}.rs` into two paths.
+fn expand_braces(path: &str) -> Vec<String> {
     let Some((before, rest)) = path.split_once('{') else { return vec![path.to_owned()] };
     let Some((list, after)) = rest.split_once('}') else { return vec![path.to_owned()] };
-    list.split(',').flat_map(|name| expanded(&format!("{before}{name}{after}"))).collect()
+    list.split(',').flat_map(|name| expand_braces(&format!("{before}{name}{after}"))).collect()
 }
 
-/// A path counts from the root, from the document's folder, or from a folder that the text has named before.
-fn is_there(path: &str, folder: &str, files: &[String]) -> bool {
+/// Resolves a path from the root or the document's directory. A Rust file can also be named by a suffix.
+fn path_exists(path: &str, directory: &str, files: &[String]) -> bool {
     let path = path.trim_end_matches('/');
     let matches = |file: &str| {
         let file = file.trim_end_matches('/');
@@ -85,19 +75,20 @@ fn is_there(path: &str, folder: &str, files: &[String]) -> bool {
         }
     };
     files.iter().any(|file| {
-        let in_folder = file.strip_prefix(folder).map(|file| file.trim_start_matches('/'));
+        let in_directory = file.strip_prefix(directory).map(|file| file.trim_start_matches('/'));
         let at_end = || file.match_indices('/').any(|(slash, _)| matches(&file[slash + 1..]));
-        matches(file) || in_folder.is_some_and(matches) || (path.ends_with(".rs") && at_end())
+        matches(file) || in_directory.is_some_and(matches) || (path.ends_with(".rs") && at_end())
     })
 }
 
 #[test]
-fn what_a_text_names_is_found() {
+fn links_and_paths_are_extracted() {
     let text = "See [the plan](docs/a.md#top), [it](https://x.org) and `./tests/{run,stop}.sh --lint`, `a::b` or `c.rs`.";
-    assert_eq!(links(text), ["docs/a.md"]);
+    assert_eq!(links(text), [("docs/a.md", "top")]);
+    assert!(has_anchor("## 1. DM's `rules`", "1-dms-rules") && !has_anchor("top", "top"));
     assert_eq!(paths(text), ["tests/{run,stop}.sh", "c.rs"]);
-    assert_eq!(expanded("tests/{run,stop}.sh"), ["tests/run.sh", "tests/stop.sh"]);
+    assert_eq!(expand_braces("tests/{run,stop}.sh"), ["tests/run.sh", "tests/stop.sh"]);
     let files = ["tests/src/".to_owned(), "tests/src/c.rs".to_owned()];
-    assert!(is_there("c.rs", "docs", &files) && is_there("src", "tests", &files));
-    assert!(is_there("tests/src/*.rs", "", &files) && !is_there("tests/c", "", &files));
+    assert!(path_exists("c.rs", "docs", &files) && path_exists("src", "tests", &files));
+    assert!(path_exists("tests/src/*.rs", "", &files) && !path_exists("tests/c", "", &files));
 }

@@ -1,15 +1,33 @@
-//! The shape of the repository: modules that don't need each other in circles, and documents that name files which exist.
+//! Checks the repository's structure: no import cycles between directories, and no dead references in documents.
 #![allow(clippy::expect_used)]
 
-mod arrows;
-mod circles;
+mod cycles;
 mod documents;
-mod modules;
 
-use std::{env, path::PathBuf};
+use std::{env, fs, path::PathBuf};
 
-/// The folder of the workspace.
+/// Returns the workspace's root directory.
 fn workspace() -> PathBuf {
     let tests = PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR"));
-    tests.parent().expect("the crate is a folder of the workspace").to_owned()
+    tests.parent().expect("the crate is inside the workspace").to_owned()
+}
+
+/// Lists all files and directories except build output, relative to the root. Directories end with `/`.
+fn repository_files() -> Vec<String> {
+    let (mut files, mut pending) = (Vec::new(), vec![String::new()]);
+    while let Some(directory) = pending.pop() {
+        for entry in fs::read_dir(workspace().join(&directory)).expect("a directory").flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let mut path = format!("{directory}{name}");
+            if (name.starts_with('.') && name != ".ci" && name != ".config") || path == "target" {
+                continue;
+            }
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                path.push('/');
+                pending.push(path.clone());
+            }
+            files.push(path);
+        }
+    }
+    files
 }
