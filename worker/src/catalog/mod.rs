@@ -23,7 +23,3 @@ pub use self::{
         table_comment_sql, table_create_time, table_names_sql, table_occupancies, table_occupancy,
     },
 };
-
-#[cfg(test)]
-pub use crate::connection::source_of; // SHIM
-pub use crate::connection::{Ask, Found, Reading, open, open_session, typed}; // SHIM

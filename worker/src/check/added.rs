@@ -12,10 +12,11 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
+    checkpoint::followed::Former,
     connection::is_missing_object,
     failure::{Failure, from_mysql},
     rules::stored::rules_text,
-    unit::added::{ADDED_TABLES, Former, GoesOn, Verdict},
+    unit::added::{ADDED_TABLES, GoesOn, Verdict},
 };
 
 /// Limits the scan of the binlog that the task has not applied yet, so that a slow link does not use up the

@@ -1,5 +1,4 @@
 //! Runs many queries in few round trips, as multi-statement requests.
-use dm_schema::TableName;
 use mysql_async::{Conn, Error, Result, Row, prelude::FromRow};
 
 use super::is_missing_object_code;
@@ -19,18 +18,6 @@ pub trait Ask: Send {
     /// Runs one query and returns its rows. The result is empty if the table does not exist.
     fn rows<T: FromRow>(&mut self, sql: String) -> impl Future<Output = Result<Vec<T>>> + Send {
         async { typed(self.each(&[sql]).await?.pop().flatten().unwrap_or_default()) }
-    }
-
-    // SHIM
-    fn of_tables(
-        &mut self,
-        tables: &[&TableName],
-        question: fn(&TableName) -> String,
-    ) -> impl Future<Output = Result<Vec<Found>>> + Send
-    where
-        Self: Sized,
-    {
-        crate::catalog::query_each_table(self, tables, question)
     }
 }
 

@@ -27,13 +27,6 @@ impl fmt::Display for DdlJobState {
     }
 }
 
-// SHIM
-impl PartialEq<str> for DdlJobState {
-    fn eq(&self, other: &str) -> bool {
-        matches!(self, Self::Paused) && other == "paused"
-    }
-}
-
 /// The progress of one DDL statement according to the server's job list.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listed {

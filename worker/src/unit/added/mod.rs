@@ -14,5 +14,3 @@ pub use self::{
     go_on::{store_rules, to_load},
     verdict::{ADDED_TABLES, GoesOn, Verdict},
 };
-
-pub use crate::checkpoint::followed::Former; // SHIM
