@@ -1,4 +1,4 @@
-//! Rules that take in more tables than those by which a task has run.
+//! Tests of rule changes that add tables to a task that has already run.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,7 +13,7 @@ use crate::{
 const DEADLINE: Duration = Duration::from_secs(60);
 const ADDED: u32 = 51041;
 
-/// The task migrates these databases, with more settings of the instance.
+/// Makes the task migrate the databases `dbs`, with the route `routes` unless it is empty.
 pub fn take(fixture: &mut WorkerFixture, dbs: &str, routes: &str) {
     let instance = if routes.is_empty() { "" } else { "    route-rules: [r]\n" };
     let routes = if routes.is_empty() { String::new() } else { format!("routes:\n  r: {routes}\n") };
@@ -23,34 +23,37 @@ pub fn take(fixture: &mut WorkerFixture, dbs: &str, routes: &str) {
     );
 }
 
+/// Runs the pre-check and returns its `added_tables` item.
 pub async fn item(fixture: &WorkerFixture) -> Result<CheckItem> {
     let items = checked(fixture).await?.items;
     let found = items.iter().find(|i| i.name == "added_tables").cloned();
-    found.with_context(|| format!("nothing is said of added tables: {items:?}"))
+    found.with_context(|| format!("the pre-check has no added_tables item: {items:?}"))
 }
 
-/// Starts with the present rules what was paused, and waits until it runs.
+/// Restarts the paused task with the current rules, waits until it has caught up, and pauses it again.
 pub async fn goes_on(fixture: &WorkerFixture, leader: &Leader, epoch: u64) -> Result<()> {
-    let told = item(fixture).await?;
-    assert_eq!(told.state, "success", "{told:?}");
+    let check = item(fixture).await?;
+    assert_eq!(check.state, "success", "{check:?}");
     leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
     let running = |s: &dm_proto::worker::SubtaskReport| s.unit == "Sync" && s.stage() == Stage::Running;
-    leader.until("it goes on", DEADLINE, running).await?;
+    leader.until("the sync unit runs", DEADLINE, running).await?;
     fixture.caught_up().await?;
     fixture.pause(leader).await
 }
 
-/// Both the pre-check and the worker refuse the present rules; gives what they say.
+/// Asserts that the pre-check and the worker both reject the current rules. Returns the message and the
+/// advice.
 pub async fn refused(fixture: &WorkerFixture, leader: &Leader, epoch: u64) -> Result<String> {
-    let told = item(fixture).await?;
-    assert_eq!(told.state, "failure", "{told:?}");
+    let check = item(fixture).await?;
+    assert_eq!(check.state, "failure", "{check:?}");
     leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
-    assert_eq!((seen.errors[0].code, &seen.errors[0].message), (ADDED as i32, &told.message), "{seen:?}");
+    let seen = leader.until("the rules are rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
+    assert_eq!((seen.errors[0].code, &seen.errors[0].message), (ADDED as i32, &check.message), "{seen:?}");
     fixture.pause(leader).await?;
-    Ok(format!("{} {}", told.message, told.instruction))
+    Ok(format!("{} {}", check.message, check.instruction))
 }
 
+/// Starts a task that migrates `shop` but not `late`, and pauses it after it has caught up.
 pub async fn fixture(flavor: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
@@ -75,8 +78,8 @@ pub async fn fixture(flavor: Flavor, gtid: bool) -> Result<(WorkerFixture, Leade
 
 async fn longer_list(flavor: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, gtid).await?;
-    // What is made while the task stands still comes by itself, whichever rules take it in. Applications make their tables each time
-    // they start.
+    // A table that is created while the task is paused arrives through the binlog, whichever rule selects it.
+    // Applications run CREATE TABLE IF NOT EXISTS each time they start.
     fixture
         .source
         .run(&[
@@ -95,15 +98,15 @@ async fn longer_list(flavor: Flavor, gtid: bool) -> Result<()> {
         same(&fixture, table, table).await?;
     }
 
-    // A shorter list that is undone at once has left nothing out.
+    // Remove a database from the list and add it again.
     take(&mut fixture, "shop", "");
     goes_on(&fixture, &leader, 4).await?;
     take(&mut fixture, "shop, fresh", "");
-    let why = refused(&fixture, &leader, 5).await?;
-    assert!(why.contains("`fresh`.`t`"), "what changed meanwhile is missing: {why}");
-    assert!(why.contains("DROP TABLE `fresh`.`t`;"), "{why}");
+    let error = refused(&fixture, &leader, 5).await?;
+    assert!(error.contains("`fresh`.`t`"), "the table that has missed changes is not named: {error}");
+    assert!(error.contains("DROP TABLE `fresh`.`t`;"), "{error}");
 
-    // A person has copied them.
+    // The operator has copied the added tables by hand.
     fixture
         .target
         .run(&[
@@ -125,26 +128,26 @@ async fn longer_list(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_longer_list_at_a_mariadb_source() -> Result<()> {
+async fn an_extended_allow_list_on_a_mariadb_source() -> Result<()> {
     longer_list(Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_longer_list_at_a_mysql_source() -> Result<()> {
+async fn an_extended_allow_list_on_a_mysql_source() -> Result<()> {
     longer_list(Flavor::MySql, true).await
 }
 
-/// What a build of the first release has left at the target does not say by which rules it ran.
+/// A checkpoint of the first release does not record the rules with which the task ran.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_of_an_older_build() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
-    let forget = "DELETE FROM dm_meta.t1_checkpoint WHERE stream > 0";
-    fixture.target.run(&[forget]).await?;
-    // A person who starts the task is told by the records of its load.
+    let delete_rules = "DELETE FROM dm_meta.t1_checkpoint WHERE stream > 0";
+    fixture.target.run(&[delete_rules]).await?;
+    // The pre-check finds the added table by means of the load's records.
     take(&mut fixture, "shop, late", "");
-    let told = item(&fixture).await?;
-    assert!(told.state == "failure" && told.message.contains("`late`.`t`"), "{told:?}");
-    // A worker that only goes on lets run what ran before.
+    let check = item(&fixture).await?;
+    assert!(check.state == "failure" && check.message.contains("`late`.`t`"), "{check:?}");
+    // A worker that only resumes the task does not stop it.
     leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     fixture.caught_up().await?;
     assert!(
@@ -155,34 +158,34 @@ async fn a_checkpoint_of_an_older_build() -> Result<()> {
     goes_on(&fixture, &leader, 3).await
 }
 
-/// A route leads elsewhere: the rows so far have to come along.
+/// When a route changes, the existing rows have to be moved to the new target table.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_with_another_route() -> Result<()> {
+async fn a_changed_route_requires_moving_the_rows() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
     take(&mut fixture, "shop", "{schema-pattern: shop, target-schema: store}");
-    let why = refused(&fixture, &leader, 2).await?;
+    let error = refused(&fixture, &leader, 2).await?;
     let sql = "CREATE DATABASE IF NOT EXISTS `store`; RENAME TABLE `shop`.`t` TO `store`.`t`;";
-    assert!(why.contains(sql), "{why}");
+    assert!(error.contains(sql), "{error}");
     fixture.target.run(&sql.split_terminator(';').collect::<Vec<_>>()).await?;
     goes_on(&fixture, &leader, 3).await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
     goes_on(&fixture, &leader, 4).await?;
     same(&fixture, "SELECT id FROM shop.t", "SELECT id FROM store.t").await?;
 
-    // The other table is there, without these rows.
+    // The new target table exists but lacks the rows.
     fixture.target.run(&["CREATE DATABASE all_shops", "CREATE TABLE all_shops.t LIKE store.t"]).await?;
     take(&mut fixture, "shop", "{schema-pattern: shop, target-schema: all_shops}");
-    let why = refused(&fixture, &leader, 5).await?;
+    let error = refused(&fixture, &leader, 5).await?;
     let sql = "INSERT INTO `all_shops`.`t` SELECT * FROM `store`.`t`; RENAME TABLE `store`.`t` TO `store`.`t_copied`;";
-    assert!(why.contains(sql), "{why}");
+    assert!(error.contains(sql), "{error}");
     fixture.target.run(&sql.split_terminator(';').collect::<Vec<_>>()).await?;
     goes_on(&fixture, &leader, 6).await?;
     same(&fixture, "SELECT id FROM shop.t", "SELECT id FROM all_shops.t").await
 }
 
-/// A copy that has ended is not made longer by a longer list.
+/// A finished task with `task-mode: full` does not load added tables.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_copy_that_has_ended() -> Result<()> {
+async fn a_finished_full_task_rejects_added_tables() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let tables = [
         "CREATE DATABASE shop",
@@ -197,8 +200,8 @@ async fn a_full_copy_that_has_ended() -> Result<()> {
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     leader.until_stage(Stage::Finished).await?;
     take(&mut fixture, "shop, late", "");
-    let why = refused(&fixture, &leader, 2).await?;
-    assert!(why.contains("`late`.`t`") && why.contains("`task-mode: full`"), "{why}");
+    let error = refused(&fixture, &leader, 2).await?;
+    assert!(error.contains("`late`.`t`") && error.contains("`task-mode: full`"), "{error}");
     take(&mut fixture, "shop", "");
     leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
     leader.until_stage(Stage::Finished).await.map(drop)

@@ -1,4 +1,4 @@
-//! Tables that are added to a task are loaded, and join its stream.
+//! Tables that are added to a task are loaded and then replicated.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
@@ -9,10 +9,10 @@ use crate::{
     leader::Leader,
 };
 
-/// The pre-check names the table, and the task comes up to the source.
+/// Asserts that the pre-check warns about `table`, then restarts the task and waits until it has caught up.
 async fn loads(fixture: &WorkerFixture, leader: &Leader, epoch: u64, table: &str) -> Result<()> {
-    let told = item(fixture).await?;
-    assert!(told.state == "warning" && told.message.contains(table), "{told:?}");
+    let check = item(fixture).await?;
+    assert!(check.state == "warning" && check.message.contains(table), "{check:?}");
     leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
     fixture.caught_up().await
 }
@@ -25,7 +25,8 @@ async fn equal(fixture: &WorkerFixture, tables: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Between the stream's position and the snapshot lies what the stream has to bring of one table and pass over of another.
+/// Adds tables to a task that lags. Between the checkpoint and the snapshot, the stream must apply the
+/// changes of the existing tables and skip those of the added tables.
 async fn behind_the_source(flavor: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, gtid).await?;
     fixture
@@ -57,13 +58,13 @@ async fn behind_the_source(flavor: Flavor, gtid: bool) -> Result<()> {
     goes_on(&fixture, &leader, 3).await?;
     equal(&fixture, &["shop.t", "late.t", "late.keyless", "twice.t"]).await?;
 
-    // Taken out and in again, as the refusal advises.
+    // Remove a database, add it again, and follow the advice of the error.
     take(&mut fixture, "shop, late", "");
     fixture.source.run(&["ALTER TABLE twice.t ADD w INT", "INSERT INTO twice.t VALUES (2, 2)"]).await?;
     goes_on(&fixture, &leader, 4).await?;
     take(&mut fixture, "shop, late, twice", "");
-    let (why, sql) = (refused(&fixture, &leader, 5).await?, "DROP TABLE `twice`.`t`");
-    assert!(why.contains(sql), "{why}");
+    let (error, sql) = (refused(&fixture, &leader, 5).await?, "DROP TABLE `twice`.`t`");
+    assert!(error.contains(sql), "{error}");
     fixture.target.run(&[sql]).await?;
     loads(&fixture, &leader, 6, "`twice`.`t`").await?;
     fixture.source.run(&["INSERT INTO twice.t VALUES (3, 3)"]).await?;
@@ -99,7 +100,7 @@ async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
         leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
         fixture.kill_at(failpoint).await?;
         if failpoint == "before_begin" {
-            // All its chunks are recorded as done.
+            // All chunks of this table are recorded as done.
             fixture.target.run(&["DROP TABLE late.t"]).await?;
         }
         for table in tables {
@@ -113,7 +114,7 @@ async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_that_is_given_up_at_its_keys_does_not_stop_the_stream() -> Result<()> {
+async fn a_load_abandoned_while_adding_indexes_does_not_stop_the_stream() -> Result<()> {
     let (mut fixture, _) = fixture(Flavor::MariaDb, true).await?;
     let keyed = "CREATE TABLE late.k (id INT PRIMARY KEY, v INT, KEY (v)) SELECT seq id, seq v FROM late.seq_1_to_5000";
     fixture.source.run(&[keyed, "ANALYZE TABLE late.k"]).await?;
@@ -125,9 +126,9 @@ async fn a_load_that_is_given_up_at_its_keys_does_not_stop_the_stream() -> Resul
     let leader = fixture.leader(3).await?;
     leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
     fixture.held("after_intent").await?;
-    // Those that create the tables come first.
-    let of_key = "SELECT 1 FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
-    while rows(&fixture.target, of_key).await?.is_empty() {
+    // The intents that create the tables come before the intent that adds the index.
+    let index_intents = "SELECT 1 FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
+    while rows(&fixture.target, index_intents).await?.is_empty() {
         fixture.hold("after_intent")?;
         fixture.release("after_intent")?;
         fixture.held("after_intent").await?;
@@ -141,15 +142,15 @@ async fn a_load_that_is_given_up_at_its_keys_does_not_stop_the_stream() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_shard_is_loaded_once_the_task_has_executed_what_concerns_its_table() -> Result<()> {
+async fn a_new_shard_is_loaded_only_after_pending_ddl_on_its_target_table() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
     let changes =
         ["UPDATE late.t SET id = id + 10", "TRUNCATE TABLE shop.t", "INSERT INTO shop.t VALUES (5)"];
     fixture.source.run(&changes).await?;
     let route = "{schema-pattern: late, target-schema: shop}";
     take(&mut fixture, "shop, late", route);
-    let why = refused(&fixture, &leader, 2).await?;
-    assert!(why.contains("TRUNCATE") && why.contains("former block-allow-list"), "{why}");
+    let error = refused(&fixture, &leader, 2).await?;
+    assert!(error.contains("TRUNCATE") && error.contains("former block-allow-list"), "{error}");
     take(&mut fixture, "shop", "");
     goes_on(&fixture, &leader, 3).await?;
     take(&mut fixture, "shop, late", route);
@@ -157,23 +158,23 @@ async fn a_new_shard_is_loaded_once_the_task_has_executed_what_concerns_its_tabl
     same(&fixture, "SELECT id FROM shop.t UNION ALL SELECT id FROM late.t", "SELECT id FROM shop.t").await
 }
 
-/// The target would delete the copied child when the stream comes to the earlier DELETE of its parent.
+/// The target would delete the copied child row when the stream reaches an earlier DELETE of its parent.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cascading_key_to_a_table_of_the_task_is_refused() -> Result<()> {
+async fn a_cascading_foreign_key_to_a_replicated_table_is_rejected() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
     fixture
         .source
         .run(&["ALTER TABLE late.t ADD FOREIGN KEY (id) REFERENCES shop.t (id) ON DELETE CASCADE"])
         .await?;
     take(&mut fixture, "shop, late", "");
-    let why = refused(&fixture, &leader, 2).await?;
-    assert!(why.contains("foreign key of `late`.`t` to `shop`.`t`"), "{why}");
-    assert!(rows(&fixture.target, "SHOW DATABASES LIKE 'late'").await?.is_empty(), "something was changed");
+    let error = refused(&fixture, &leader, 2).await?;
+    assert!(error.contains("foreign key of `late`.`t` to `shop`.`t`"), "{error}");
+    assert!(rows(&fixture.target, "SHOW DATABASES LIKE 'late'").await?.is_empty(), "the target was changed");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_of_an_added_table_that_was_made_anew_are_passed_over() -> Result<()> {
+async fn earlier_changes_of_a_recreated_added_table_are_skipped() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
     fixture
         .source
@@ -185,7 +186,7 @@ async fn changes_of_an_added_table_that_was_made_anew_are_passed_over() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_would_lose_or_double_copied_rows_is_refused() -> Result<()> {
+async fn settings_that_would_lose_or_duplicate_copied_rows_are_rejected() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t DROP PRIMARY KEY"]).await?;
     for (epoch, setting, words) in [
@@ -195,8 +196,8 @@ async fn what_would_lose_or_double_copied_rows_is_refused() -> Result<()> {
     ] {
         take(&mut fixture, "shop, late", "{schema-pattern: late, target-schema: shop}");
         fixture.with_more_rules(setting, "");
-        let told = item(&fixture).await?;
-        assert!(told.state == "failure" && told.message.contains(words), "{told:?}");
+        let check = item(&fixture).await?;
+        assert!(check.state == "failure" && check.message.contains(words), "{check:?}");
         leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
         leader
             .until(words, crate::fixture::CAUGHT_UP, |s| s.errors.iter().any(|e| e.message.contains(words)))

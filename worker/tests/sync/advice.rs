@@ -1,4 +1,4 @@
-//! What the errors advise leads to equal tables.
+//! Following an error's advice to reload the data leads to equal tables.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
@@ -13,17 +13,18 @@ use crate::{
 const A: &str = "SELECT * FROM shop.a";
 const B: &str = "SELECT * FROM shop.b";
 
-/// Purges what a paused task has not read yet; gives the error that it stops with.
-async fn purged(fixture: &WorkerFixture, leader: &Leader, changes: &[&str], new: &str) -> Result<String> {
+/// Pauses the task, runs `changes`, and purges the binlog up to `next_file`. Returns the error of the resumed
+/// task.
+async fn purged(fixture: &WorkerFixture, leader: &Leader, changes: &[&str], next_file: &str) -> Result<String> {
     fixture.pause(leader).await?;
     fixture.source.run(changes).await?;
-    purge(fixture, new).await?;
+    purge(fixture, next_file).await?;
     fixture.resume(leader).await?;
     stops(leader, 51009).await
 }
 
 #[tokio::test]
-async fn after_purged_binlogs_both_ways_of_loading_anew_work() -> Result<()> {
+async fn both_ways_to_reload_work_after_a_binlog_purge() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.load_first();
     fixture
@@ -51,14 +52,14 @@ async fn after_purged_binlogs_both_ways_of_loading_anew_work() -> Result<()> {
         assert!(advice.contains(part), "{part}: {advice}");
     }
 
-    // Written over: what the source has deleted stays, as the advice says.
+    // Reload over the existing rows. Rows that the source has deleted remain, as the advice warns.
     fixture.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
     until_sync(&leader).await?;
     fixture.caught_up().await?;
     same(&fixture, &format!("{A} UNION ALL SELECT 1, 1"), A).await?;
     same(&fixture, B, B).await?;
 
-    // Emptied: equal.
+    // Reload into empty tables, which makes them equal.
     let changes = ["DELETE FROM shop.a WHERE id = 2", "INSERT INTO shop.b VALUES (2, 2)"];
     purged(&fixture, &leader, &changes, "binlog.000003").await?;
     fixture.target.run(&["DELETE FROM shop.a", "DELETE FROM shop.b"]).await?;
@@ -71,9 +72,9 @@ async fn after_purged_binlogs_both_ways_of_loading_anew_work() -> Result<()> {
     Ok(())
 }
 
-/// Rows of several tables in one: whose they are is not known, and none of them takes another one's place.
+/// The origin of an existing row in a merged table is unknown, so the load must not overwrite it.
 #[tokio::test]
-async fn former_rows_of_merged_tables_stop_the_load() -> Result<()> {
+async fn existing_rows_in_a_merged_table_stop_the_load() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.load_first();
     fixture.with_rules(

@@ -1,4 +1,4 @@
-//! A slow DDL holds up the rows of its own table and no others.
+//! A slow DDL statement blocks only the row changes of its own table.
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, OperatorKind, Stage, SubtaskReport};
@@ -14,7 +14,7 @@ use crate::{
 pub const A: &str = "SELECT * FROM shop.a";
 pub const B: &str = "SELECT * FROM shop.b";
 
-/// Tables `a` and `b` at both ends; somebody holds `a` at the target.
+/// Starts the servers and calls [`start_task_and_lock_a`].
 pub async fn fixture(
     source: impl ServerChoice,
     target: impl ServerChoice,
@@ -23,7 +23,8 @@ pub async fn fixture(
     held(WorkerFixture::start(source, target, gtid).await?).await
 }
 
-/// The same of a fixture that is not followed yet.
+/// Starts the task, replicates the tables `a` and `b`, and locks `a` on the target. The returned connection
+/// holds the lock.
 pub async fn held(fixture: WorkerFixture) -> Result<(WorkerFixture, Leader, Conn)> {
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture
@@ -41,7 +42,7 @@ pub async fn held(fixture: WorkerFixture) -> Result<(WorkerFixture, Leader, Conn
     Ok((fixture, leader, holder))
 }
 
-/// Rows of `b` at the source.
+/// Inserts and updates rows of `b` on the source.
 async fn write_b(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
     for id in ids {
@@ -51,7 +52,7 @@ async fn write_b(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<(
     Ok(conn.disconnect().await?)
 }
 
-/// Rows of `b` get to the target.
+/// Writes rows to `b` on the source and waits until they reach the target.
 pub async fn b_goes_on(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<()> {
     write_b(fixture, ids.clone()).await?;
     wait_until(CAUGHT_UP, "rows of the other table", async || {
@@ -64,6 +65,7 @@ pub async fn b_goes_on(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Re
     .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())
 }
 
+/// Waits until the status shows a blocking DDL that contains `text`, or no blocking DDL if `text` is empty.
 pub async fn blocked(leader: &Leader, text: &str) -> Result<()> {
     let shows = |sql: &str| if text.is_empty() { sql.is_empty() } else { sql.contains(text) };
     leader
@@ -74,18 +76,19 @@ pub async fn blocked(leader: &Leader, text: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Rows of `b` go on while `a` is altered, also after a kill in the middle and by another owner, and rows of `a` come after it.
+/// Checks that `b` is replicated while `a` is altered, also after a takeover, and that rows of `a` wait for
+/// the DDL.
 async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
     let (mut fixture, leader, mut holder) = fixture(source, target, gtid).await?;
     let (file, pos) = fixture.end().await?;
     fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7, DROP COLUMN v"]).await?;
-    // Nobody is concerned by these.
+    // Statements on views block no table.
     fixture.source.run(&["CREATE VIEW shop.see AS SELECT id FROM shop.b", "DROP VIEW shop.see"]).await?;
     b_goes_on(&fixture, 1..20).await?;
-    // A start at the place that is shown would not leave it out.
+    // A task that started at the reported position must not miss the DDL.
     let before = format!("({file}, {pos})");
     leader
-        .until("the applied place stays before the DDL", CAUGHT_UP, |s| {
+        .until("the applied position stays before the DDL", CAUGHT_UP, |s| {
             s.sync.as_ref().is_some_and(|p| {
                 p.blocking_ddl.contains("ADD COLUMN") && p.transactions >= 38 && p.applied_binlog == before
             })
@@ -98,7 +101,7 @@ async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
     b_goes_on(&fixture, 20..40).await?;
     let synced = leader.until("a report", CAUGHT_UP, |s| s.sync.as_ref().is_some_and(|p| !p.synced)).await?;
     assert!(synced.errors.is_empty(), "{synced:?}");
-    // The table is altered again, and has new rows between and after.
+    // Alter the table again, with new rows between and after the statements.
     fixture
         .source
         .run(&[
@@ -115,7 +118,7 @@ async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
     same(&fixture, A, A).await?;
     same(&fixture, B, B).await?;
     blocked(&leader, "").await?;
-    let report = leader.until("it runs", CAUGHT_UP, |s| s.stage() == Stage::Running).await?;
+    let report = leader.until("the task runs", CAUGHT_UP, |s| s.stage() == Stage::Running).await?;
     assert_eq!(report.sync.context("no progress")?.rows_missed, 0);
     Ok(())
 }
@@ -140,7 +143,7 @@ async fn mariadb_to_80_position_rows_of_other_tables_continue() -> Result<()> {
     others_go_on(pairs::MARIADB_TO_80, false).await
 }
 
-/// Whoever reads the target misses what the DDL changes, however new the rows of other tables are.
+/// Readers of the target do not see the DDL's effect, however recent the rows of other tables are.
 #[tokio::test(flavor = "multi_thread")]
 async fn lag_is_measured_by_the_ddl_while_later_rows_are_applied() -> Result<()> {
     let (fixture, leader, mut holder) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -162,7 +165,8 @@ async fn lag_is_measured_by_the_ddl_while_later_rows_are_applied() -> Result<()>
     leader.until("no lag is left", CAUGHT_UP, caught_up).await.map(drop)
 }
 
-/// The DDL fails after later transactions were applied: the task stops at its place, and a person's word counts.
+/// Makes the DDL fail after later transactions were applied. The task must stop at the DDL's position and
+/// accept a binlog operator for it.
 async fn an_error_stops_at_its_place((source, target): Pair, gtid: bool) -> Result<()> {
     let (fixture, leader, mut holder) = fixture(source, target, gtid).await?;
     let (file, pos) = fixture.end().await?;
@@ -173,16 +177,16 @@ async fn an_error_stops_at_its_place((source, target): Pair, gtid: bool) -> Resu
     holder.query_drop("UNLOCK TABLES").await?;
     let report =
         leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && s.stopped_at.is_some()).await?;
-    let (error, at) = (&report.errors[0], report.stopped_at.clone().context("no place")?);
+    let (error, at) = (&report.errors[0], report.stopped_at.clone().context("no stop position")?);
     assert_eq!(error.code, 10006, "{error:?}");
-    let behind_gtid = crate::fixture::rows(
+    let event_after_gtid = crate::fixture::rows(
         &fixture.source,
         &format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1, 1"),
     )
     .await?;
     assert!(
-        behind_gtid[0].starts_with(&format!("'{}', '{}', 'Query'", at.file, at.pos)),
-        "{behind_gtid:?} {error:?}"
+        event_after_gtid[0].starts_with(&format!("'{}', '{}', 'Query'", at.file, at.pos)),
+        "{event_after_gtid:?} {error:?}"
     );
     for text in ["execute SQL: [ALTER TABLE `shop`.`a`", "startLocation: [position: ", "Duplicate column"] {
         assert!(format!("{} {}", error.message, error.raw_cause).contains(text), "{text}: {error:?}");
@@ -210,7 +214,8 @@ async fn mariadb_to_mariadb_position_an_error_stops_at_its_position() -> Result<
     an_error_stops_at_its_place(pairs::MARIADB_TO_MARIADB, false).await
 }
 
-/// Killed at each step of the DDL while rows of another table come; then paused and resumed while it waits.
+/// Kills the worker at each step of a DDL while another table is written, then pauses and resumes during a
+/// blocked DDL.
 async fn killed_at_each_step((source, target): Pair, gtid: bool) -> Result<()> {
     let (mut fixture, leader, mut holder) = fixture(source, target, gtid).await?;
     holder.query_drop("UNLOCK TABLES").await?;
@@ -228,7 +233,7 @@ async fn killed_at_each_step((source, target): Pair, gtid: bool) -> Result<()> {
             .source
             .run(&[&format!("ALTER TABLE shop.a ADD COLUMN c{n} INT NOT NULL DEFAULT {n}")])
             .await?;
-        // On their way, perhaps: a failpoint takes a thread away.
+        // Do not wait for these rows, because the failpoint blocks a thread.
         write_b(&fixture, next..next + 10).await?;
         next += 10;
         fixture.kill_at(step).await?;
@@ -268,7 +273,8 @@ async fn mariadb_to_mariadb_position_killed_at_each_step() -> Result<()> {
     killed_at_each_step(pairs::MARIADB_TO_MARIADB, false).await
 }
 
-/// Killed between intent and done of statements whose names the server makes up, or that swap columns: the definition tells.
+/// Kills the worker between the intent and the completion of statements that generate index names or swap
+/// columns. The table definition must show whether each statement was executed.
 async fn settled_by_the_definition(flavor: Flavor) -> Result<()> {
     let (mut fixture, leader, mut holder) = fixture(flavor, flavor, true).await?;
     holder.query_drop("UNLOCK TABLES").await?;
@@ -308,7 +314,7 @@ async fn settled_by_the_definition(flavor: Flavor) -> Result<()> {
             same(&fixture, "SHOW CREATE TABLE shop.s", "SHOW CREATE TABLE shop.s").await?;
         }
     }
-    // Nobody can see whether this one was executed.
+    // The definition does not show whether this statement was executed.
     fixture.hold("after_statement")?;
     fixture.source.run(&["ALTER TABLE shop.s CHANGE a b INT, CHANGE b a INT AFTER id"]).await?;
     fixture.kill_at("after_statement").await?;
@@ -322,16 +328,16 @@ async fn settled_by_the_definition(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_settled_by_the_definition() -> Result<()> {
+async fn mysql_interrupted_ddl_is_recovered_from_the_definition() -> Result<()> {
     settled_by_the_definition(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_settled_by_the_definition() -> Result<()> {
+async fn mariadb_interrupted_ddl_is_recovered_from_the_definition() -> Result<()> {
     settled_by_the_definition(Flavor::MariaDb).await
 }
 
-/// A child's rows wait for the DDL of its parent: it has a lock on both.
+/// Rows of a child table wait for DDL on the parent table, because that DDL locks both tables.
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_joined_by_foreign_keys_wait() -> Result<()> {
     let (fixture, _leader, mut holder) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
@@ -360,10 +366,10 @@ async fn tables_joined_by_foreign_keys_wait() -> Result<()> {
     Ok(())
 }
 
-/// The same with a DDL and rows that do not wait for each other must fail, or this file proves nothing.
+/// Negative control: the scenario must fail when rows do not wait for the DDL of their table.
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_overtake_their_tables_ddl_are_noticed() -> Result<()> {
+async fn rows_that_overtake_their_tables_ddl_are_detected() -> Result<()> {
     let (mut fixture, leader, mut holder) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
     fixture.worker().kill9()?;
     drop(leader);

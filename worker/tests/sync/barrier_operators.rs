@@ -1,4 +1,4 @@
-//! Operators and a DDL that is executed while rows of other tables go on.
+//! Binlog operators for a DDL statement that runs concurrently with row changes of other tables.
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{ErrorOperator, MetaStage, OperatorKind, StopPoint};
@@ -12,7 +12,7 @@ use crate::{
     operators::{consumed, operator},
 };
 
-/// What the worker knows by now is told to the leader.
+/// Waits for an up-to-date report and returns whether it lists binlog operator 3 as done.
 async fn told(leader: &Leader) -> Result<bool> {
     let mut reports = leader.reports.clone();
     for _ in 0..2 {
@@ -23,7 +23,7 @@ async fn told(leader: &Leader) -> Result<bool> {
     Ok(report.sources.iter().flat_map(|s| &s.subtasks).any(|s| s.operators_done.contains(&3)))
 }
 
-/// Another owner, which gets the operator again.
+/// Restarts the worker with a new epoch and sends it the binlog operator again.
 async fn taken_over(fixture: &mut WorkerFixture, leader: Leader, operator: ErrorOperator) -> Result<Leader> {
     fixture.worker().kill9()?;
     drop(leader);
@@ -35,8 +35,8 @@ async fn taken_over(fixture: &mut WorkerFixture, leader: Leader, operator: Error
     Ok(leader)
 }
 
-/// What stands in an event's place is no DDL beside rows: its operator is done with once it is executed, and a crash before
-/// that does not bring back the event.
+/// Checks that a replacement does not run concurrently with row changes: its binlog operator is done only
+/// after it was executed, and an earlier crash does not bring back the original event.
 async fn a_replacement_is_executed_before_its_operator_is_done_with(
     flavor: Flavor,
     gtid: bool,
@@ -51,16 +51,16 @@ async fn a_replacement_is_executed_before_its_operator_is_done_with(
     fixture.resume(&leader).await?;
     fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
     blocked(&leader, "ADD COLUMN").await?;
-    wait_until(CAUGHT_UP, "the replacement at the target", async || {
+    wait_until(CAUGHT_UP, "the replacement on the target", async || {
         let mut conn = fixture.target.conn().await?;
         let sql =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE%COLUMN%x%'";
-        let there: Option<u32> = conn.query_first(sql).await?;
+        let running: Option<u32> = conn.query_first(sql).await?;
         conn.disconnect().await?;
-        Ok(there == Some(1))
+        Ok(running == Some(1))
     })
     .await?;
-    assert!(!told(&leader).await?, "the operator is done with, and nothing is executed");
+    assert!(!told(&leader).await?, "the binlog operator is done before its statement was executed");
     let leader = taken_over(&mut fixture, leader, replace).await?;
     holder.query_drop("UNLOCK TABLES").await?;
     fixture.caught_up().await?;
@@ -69,16 +69,17 @@ async fn a_replacement_is_executed_before_its_operator_is_done_with(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_a_replacement_is_executed_before_its_operator_is_done_with() -> Result<()> {
+async fn mysql_gtid_a_replacement_runs_before_its_operator_is_done() -> Result<()> {
     a_replacement_is_executed_before_its_operator_is_done_with(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_a_replacement_is_executed_before_its_operator_is_done_with() -> Result<()> {
+async fn mariadb_position_a_replacement_runs_before_its_operator_is_done() -> Result<()> {
     a_replacement_is_executed_before_its_operator_is_done_with(Flavor::MariaDb, false).await
 }
 
-/// A person skips a DDL that is being executed: the stream is past its place, and after a new start it counts.
+/// Skips a DDL that is already running. The stream has passed its position, so the skip takes effect after a
+/// restart.
 async fn a_skip_waits_for_the_ddl_that_is_executed(flavor: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader, mut holder) = fixture(flavor, flavor, gtid).await?;
     let (file, pos) = fixture.end().await?;
@@ -89,7 +90,7 @@ async fn a_skip_waits_for_the_ddl_that_is_executed(flavor: Flavor, gtid: bool) -
     leader.change(|s| s.operators = vec![skip.clone()]).await?;
     told(&leader).await?;
     b_goes_on(&fixture, 5..20).await?;
-    assert!(!told(&leader).await?, "the operator is forgotten, and its event is met again");
+    assert!(!told(&leader).await?, "the binlog operator was discarded although its event can be read again");
     let leader = taken_over(&mut fixture, leader, skip).await?;
     b_goes_on(&fixture, 20..25).await?;
     consumed(&leader, 3).await?;
@@ -100,11 +101,11 @@ async fn a_skip_waits_for_the_ddl_that_is_executed(flavor: Flavor, gtid: bool) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_a_skip_waits_for_the_ddl_that_is_executed() -> Result<()> {
+async fn mysql_gtid_a_skip_is_kept_while_its_ddl_runs() -> Result<()> {
     a_skip_waits_for_the_ddl_that_is_executed(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_a_skip_waits_for_the_ddl_that_is_executed() -> Result<()> {
+async fn mariadb_position_a_skip_is_kept_while_its_ddl_runs() -> Result<()> {
     a_skip_waits_for_the_ddl_that_is_executed(Flavor::MariaDb, false).await
 }

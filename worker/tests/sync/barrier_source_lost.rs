@@ -1,4 +1,4 @@
-//! A DDL that runs at the target goes on, on its connection, while the source's stream is lost.
+//! A DDL statement keeps running on its target connection when the connection to the source is lost.
 
 use anyhow::{Context, Result};
 use dm_tests::{Flavor, Proxy, wait_until, wait_until_value};
@@ -10,7 +10,7 @@ use crate::{
     leader::Leader,
 };
 
-/// An ALTER that waits at the target, and the way to the source.
+/// An ALTER TABLE that is blocked on the target, and the proxy in front of the source.
 struct Altering {
     fixture: WorkerFixture,
     _leader: Leader,
@@ -22,24 +22,26 @@ struct Altering {
 impl Altering {
     async fn start(source: Flavor, gtid: bool) -> Result<Self> {
         let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;
-        let way = Proxy::start(fixture.source.port()).await?;
-        fixture.source_port = Some(way.port());
+        let source_proxy = Proxy::start(fixture.source.port()).await?;
+        fixture.source_port = Some(source_proxy.port());
         let (fixture, leader, mut holder) = held(fixture).await?;
-        // Unlike a table lock, an open transaction lets the worker read the definition, and holds up only the ALTER itself.
+        // Unlike a table lock, an open transaction lets the worker read the definition and blocks only the
+        // ALTER.
         holder.query_drop("UNLOCK TABLES; BEGIN; SELECT * FROM shop.a").await?;
         fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
         let connection =
-            wait_until_value(CAUGHT_UP, "the ALTER at the target", || altering(&fixture)).await?;
-        Ok(Self { fixture, _leader: leader, holder, way, connection })
+            wait_until_value(CAUGHT_UP, "the ALTER on the target", || altering(&fixture)).await?;
+        Ok(Self { fixture, _leader: leader, holder, way: source_proxy, connection })
     }
 
+    /// Waits until the worker has logged `text` at least `times` times.
     async fn logged(&self, text: &str, times: usize) -> Result<()> {
         let log = || std::fs::read_to_string(self.fixture.log());
         let logged = wait_until(CAUGHT_UP, text, async || Ok(log()?.matches(text).count() >= times));
         logged.await.with_context(|| log().unwrap_or_default())
     }
 
-    /// Lets the ALTER end; it has never been begun anew.
+    /// Unblocks the ALTER, and asserts that it was started only once and that the tables are equal.
     async fn end(mut self) -> Result<()> {
         assert_eq!(altering(&self.fixture).await?, Some(self.connection));
         self.holder.query_drop("COMMIT").await?;
@@ -55,7 +57,7 @@ impl Altering {
     }
 }
 
-/// The connection that executes the ALTER.
+/// Returns the id of the target connection that executes the ALTER, if there is one.
 async fn altering(fixture: &WorkerFixture) -> Result<Option<u64>> {
     let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ALTER TABLE%' AND info NOT LIKE '%processlist%'";
     Ok(fixture.target.conn().await?.query_first(sql).await?)
@@ -77,22 +79,22 @@ async fn rows_of_other_tables_go_on_too(source: Flavor, gtid: bool) -> Result<()
 }
 
 #[tokio::test]
-async fn mysql_gtid_the_stream_goes_on_beside_the_ddl() -> Result<()> {
+async fn mysql_gtid_the_stream_reconnects_during_the_ddl() -> Result<()> {
     rows_of_other_tables_go_on_too(Flavor::MySql, true).await
 }
 
 #[tokio::test]
-async fn mariadb_gtid_the_stream_goes_on_beside_the_ddl() -> Result<()> {
+async fn mariadb_gtid_the_stream_reconnects_during_the_ddl() -> Result<()> {
     rows_of_other_tables_go_on_too(Flavor::MariaDb, true).await
 }
 
 #[tokio::test]
-async fn mariadb_position_the_stream_goes_on_beside_the_ddl() -> Result<()> {
+async fn mariadb_position_the_stream_reconnects_during_the_ddl() -> Result<()> {
     rows_of_other_tables_go_on_too(Flavor::MariaDb, false).await
 }
 
 #[tokio::test]
-async fn the_ddl_ends_while_the_source_is_away() -> Result<()> {
+async fn the_ddl_completes_while_the_source_is_unreachable() -> Result<()> {
     let mut altering = Altering::start(Flavor::MariaDb, true).await?;
     altering.way.cut();
     altering.logged(LOST, 1).await?;
@@ -105,7 +107,7 @@ async fn the_ddl_ends_while_the_source_is_away() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_binlog_that_was_reset_meanwhile_is_not_followed() -> Result<()> {
+async fn a_binlog_reset_during_the_ddl_stops_the_task() -> Result<()> {
     let mut altering = Altering::start(Flavor::MariaDb, false).await?;
     altering.way.cut();
     altering.logged(LOST, 1).await?;

@@ -1,4 +1,4 @@
-//! What a server is set up for is checked before a task starts.
+//! The pre-check verifies the servers' configuration and the start position.
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -12,10 +12,11 @@ use crate::{
     start_time::next_second,
 };
 
-async fn item(fixture: &WorkerFixture, name: &str, words: &str) -> Result<CheckItem> {
+/// Runs the pre-check and returns the item `name` whose message contains `fragment`.
+async fn item(fixture: &WorkerFixture, name: &str, fragment: &str) -> Result<CheckItem> {
     let items = checked(fixture).await?.items;
-    let found = items.iter().find(|i| i.name == name && i.message.contains(words));
-    found.cloned().with_context(|| format!("no {name} with {words}: {items:?}"))
+    let found = items.iter().find(|i| i.name == name && i.message.contains(fragment));
+    found.cloned().with_context(|| format!("no {name} with {fragment}: {items:?}"))
 }
 
 async fn source(flavor: Flavor) -> Result<()> {
@@ -26,29 +27,30 @@ async fn source(flavor: Flavor) -> Result<()> {
     assert_eq!(item(&fixture, "binlog_db", "").await?.state, "success");
     assert_eq!(item(&fixture, "conn_number", "").await?.state, "success");
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT UNIQUE)"]).await?;
-    let left_out = item(&fixture, "binlog_db", "`shop`").await?;
-    assert_eq!(left_out.state, "failure", "{left_out:?}");
+    let unlogged = item(&fixture, "binlog_db", "`shop`").await?;
+    assert_eq!(unlogged.state, "failure", "{unlogged:?}");
     let keyless = item(&fixture, "table_keys", "`shop`.`t`").await?;
     assert_eq!(keyless.state, "warning", "{keyless:?}");
     fixture.with_more_rules("    mydumper-thread: 30\n", "");
-    let few = item(&fixture, "conn_number", "max_connections of the source is 20").await?;
-    assert_eq!(few.state, "failure", "{few:?}");
+    let connections = item(&fixture, "conn_number", "max_connections of the source is 20").await?;
+    assert_eq!(connections.state, "failure", "{connections:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mysql_source_that_can_not_serve_the_task() -> Result<()> {
+async fn a_misconfigured_mysql_source_is_reported() -> Result<()> {
     source(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mariadb_source_that_can_not_serve_the_task() -> Result<()> {
+async fn a_misconfigured_mariadb_source_is_reported() -> Result<()> {
     source(Flavor::MariaDb).await
 }
 
-/// The connection for the binlog is another one than those for SQL; what refuses it is said before a load, and not after it.
+/// The binlog needs a separate connection. If the source rejects it, the user must learn that before the
+/// load.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_account_that_gets_no_binlog() -> Result<()> {
+async fn an_account_that_cannot_open_a_binlog_connection_is_reported() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     assert_eq!(item(&fixture, "replication_privilege", "").await?.state, "success");
     fixture.source.create_user("narrow", fixture.source.password(), "ALL").await?;
@@ -67,7 +69,7 @@ async fn gtids(fixture: &WorkerFixture) -> Result<String> {
     fixture.source.conn().await?.query_first(sql).await?.context("no GTIDs")
 }
 
-/// Where the stream would begin: a place that is there, one that is not, a moment that has come, and one that has not.
+/// Checks existing and missing start positions, and past and future start times.
 async fn start(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, false).await?;
     let (file, pos) = fixture.end().await?;
@@ -78,10 +80,10 @@ async fn start(flavor: Flavor) -> Result<()> {
         let beyond = item(&fixture, "meta_position", "").await?;
         assert_eq!(beyond.state, "failure", "{beyond:?}");
     }
-    // Without GTIDs at the source a set says nothing.
+    // A GTID set is no start position if the source does not use GTIDs.
     fixture.start = "    meta:\n      binlog-gtid: '0-1-2'\n".to_owned();
-    let nowhere = item(&fixture, "meta_position", "only a GTID set").await?;
-    assert_eq!(nowhere.state, "failure", "{nowhere:?}");
+    let gtid_only = item(&fixture, "meta_position", "only a GTID set").await?;
+    assert_eq!(gtid_only.state, "failure", "{gtid_only:?}");
     fixture.follow_from(&file, "4")?;
     let now = next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
     for (time, state) in [
@@ -116,7 +118,8 @@ async fn a_start_point_that_a_mariadb_source_does_not_have() -> Result<()> {
     start(Flavor::MariaDb).await
 }
 
-/// The files of a standby may have other names than those of the server that the position is from.
+/// Starts from a GTID set with an unknown file name. A replica may name its binlog files differently from the
+/// server on which the position was recorded.
 async fn start_by_gtid(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
     fixture.source_lines = "enable-gtid: true\n";
@@ -139,7 +142,7 @@ async fn start_by_gtid(flavor: Flavor) -> Result<()> {
         let found = item(&fixture, "meta_position", "").await?;
         assert_eq!(found.state, state, "{meta}: {found:?}");
     }
-    // What the check lets pass does begin.
+    // The task starts from a position that the pre-check has accepted.
     fixture.start = format!("    meta:\n{}", named(&gtids));
     fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE three"]).await?;
@@ -147,16 +150,17 @@ async fn start_by_gtid(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_by_gtid_at_a_mysql_source() -> Result<()> {
+async fn a_start_by_gtid_on_a_mysql_source() -> Result<()> {
     start_by_gtid(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_by_gtid_at_a_mariadb_source() -> Result<()> {
+async fn a_start_by_gtid_on_a_mariadb_source() -> Result<()> {
     start_by_gtid(Flavor::MariaDb).await
 }
 
-/// As in DM: without `enable-gtid` of the source a GTID set beside a file says nothing.
+/// Starts from both a file position and a GTID set. As in DM, the set is ignored unless the source has
+/// `enable-gtid`.
 async fn start_by_file(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE one"]).await?;
@@ -169,28 +173,28 @@ async fn start_by_file(flavor: Flavor) -> Result<()> {
     fixture.caught_up().await?;
     let mut conn = fixture.target.conn().await?;
     let two: Option<String> = conn.query_first("SHOW DATABASES LIKE 'two'").await?;
-    assert_eq!(two, None, "it stands before the file's offset");
+    assert_eq!(two, None, "a statement before the start position was applied");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_by_file_beside_gtids_of_a_mysql_source() -> Result<()> {
+async fn a_start_by_file_ignores_the_gtid_set_on_a_mysql_source() -> Result<()> {
     start_by_file(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_by_file_beside_gtids_of_a_mariadb_source() -> Result<()> {
+async fn a_start_by_file_ignores_the_gtid_set_on_a_mariadb_source() -> Result<()> {
     start_by_file(Flavor::MariaDb).await
 }
 
-/// As in DM: where the source's binlog ends.
+/// Checks that a task without `meta` starts at the end of the source's binlog, as in DM.
 async fn start_without_meta(flavor: Flavor, gtid: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
     fixture.source.run(&["CREATE DATABASE one"]).await?;
     fixture.start.clear();
     assert_eq!(item(&fixture, "meta_position", "no `meta`").await?.state, "warning");
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    // The unit runs before it has asked where that is.
+    // The unit reports `Running` before it has queried the end of the binlog.
     let begun = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.total_events > 0);
     leader.until("the stream to begin", Duration::from_secs(60), begun).await?;
     fixture.source.run(&["CREATE DATABASE two"]).await?;
@@ -202,16 +206,17 @@ async fn start_without_meta(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_without_meta_at_a_mysql_source() -> Result<()> {
+async fn a_start_without_meta_on_a_mysql_source() -> Result<()> {
     start_without_meta(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_without_meta_at_a_mariadb_source() -> Result<()> {
+async fn a_start_without_meta_on_a_mariadb_source() -> Result<()> {
     start_without_meta(Flavor::MariaDb, false).await
 }
 
-/// The target is asked for all of them at once. Of a slow source as many are compared as there is time for.
+/// The pre-check reads all target tables at once. On a slow source it compares as many tables as its timeout
+/// allows.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
@@ -221,17 +226,17 @@ async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     let tables: String = (0..300).map(|n| format!("CREATE TABLE many.t{n} (id INT PRIMARY KEY);")).collect();
     fixture.source.run(&["CREATE DATABASE many", &tables]).await?;
     proxy.delay(Duration::from_millis(50));
-    let told = async |fixture: &WorkerFixture| {
+    let incomplete_warning = async |fixture: &WorkerFixture| {
         let items = checked(fixture).await?.items;
-        let bad: Vec<_> = items.iter().filter(|i| i.state == "failure").collect();
-        assert!(bad.is_empty(), "{bad:?}");
+        let failures: Vec<_> = items.iter().filter(|i| i.state == "failure").collect();
+        assert!(failures.is_empty(), "{failures:?}");
         anyhow::Ok(items.into_iter().find(|i| i.message.contains("of 300 tables were compared")))
     };
-    assert_eq!(told(&fixture).await?, None);
+    assert_eq!(incomplete_warning(&fixture).await?, None);
     let proxy = Proxy::start(fixture.source.port()).await?;
     (fixture.source_port, fixture.target_port) = (Some(proxy.port()), None);
     proxy.delay(Duration::from_millis(25));
-    assert_eq!(told(&fixture).await?.context("nothing is said")?.state, "warning");
+    assert_eq!(incomplete_warning(&fixture).await?.context("no warning")?.state, "warning");
     Ok(())
 }
 

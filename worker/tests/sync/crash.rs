@@ -1,4 +1,4 @@
-//! The worker dies at any moment; every change is applied exactly once.
+//! Every change is applied exactly once, whenever the worker is killed.
 use std::{
     sync::{
         Arc,
@@ -24,7 +24,8 @@ async fn killed_while_writing((source, target): Pair, gtid: bool) -> Result<()> 
     writing_and_killed(fixture).await.map(drop)
 }
 
-/// The worker is killed again and again while the source is written to; gives who leads the last one.
+/// Kills the worker repeatedly during writes to the source, and compares the tables. Returns the last leader
+/// session.
 pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFixture, Leader)> {
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture
@@ -48,7 +49,7 @@ pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFix
                 while !stop.load(Ordering::Relaxed) {
                     pace.tick().await;
                     n += 1;
-                    // An application tries again what the source's lock detection has rolled back.
+                    // Retry after a deadlock or a lock wait timeout, as an application would.
                     while let Err(error) = transaction(&mut conn, w, n).await {
                         match error {
                             mysql_async::Error::Server(e) if matches!(e.code, 1213 | 1205) => {
@@ -103,7 +104,7 @@ async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_planned_stop_leaves_explicitly() -> Result<()> {
+async fn a_graceful_shutdown_is_reported_to_the_leader() -> Result<()> {
     let (mut fixture, leader) = WorkerFixture::following().await?;
     let mut reports = leader.reports.clone();
     let (stopped, last) = tokio::join!(
@@ -116,7 +117,7 @@ async fn a_planned_stop_leaves_explicitly() -> Result<()> {
     Ok(())
 }
 
-/// One transaction of a writer: keyed and keyless rows; a delete of its own now and then.
+/// Runs transaction `n` of writer `w` on tables with and without a key. Every 50th call also deletes rows.
 async fn transaction(conn: &mut mysql_async::Conn, w: i32, n: i32) -> Result<(), mysql_async::Error> {
     conn.query_drop("BEGIN").await?;
     conn.query_drop(format!("INSERT INTO shop.k (v) VALUES ({n}), ({n})")).await?;

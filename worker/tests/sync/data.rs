@@ -1,6 +1,6 @@
-//! Tables and changes.
+//! A table with the common column types, and row changes for it.
 
-/// A table with common types; the same text works on both servers.
+/// The table's definition, which is valid on MySQL and MariaDB.
 pub const TYPES: &str = "CREATE TABLE shop.types (id BIGINT UNSIGNED NOT NULL PRIMARY KEY, ti TINYINT, tu TINYINT UNSIGNED, \
     si SMALLINT, mi MEDIUMINT, mu MEDIUMINT UNSIGNED, i INT, bu BIGINT UNSIGNED, de DECIMAL(20,6), f FLOAT, d DOUBLE, \
     b BIT(12), c CHAR(10), v VARCHAR(60) CHARACTER SET utf8mb4, l VARCHAR(20) CHARACTER SET latin1, bi BINARY(8), \
@@ -20,6 +20,7 @@ pub const TYPE_ROWS: &[&str] = &[
     "DELETE FROM shop.types WHERE id = 3",
 ];
 
-/// Everything comparable of that table; floats bit by bit.
+/// Selects every column in a form that is comparable between servers. Floating-point values keep all their
+/// bits.
 pub const TYPE_SELECT: &str = "SELECT id, ti, tu, si, mi, mu, i, bu, de, f+0e0, d, HEX(b), HEX(c), HEX(v), HEX(l), HEX(bi), \
     HEX(vb), HEX(t), HEX(bl), e+0, s+0, y, da, ti0, ti6, dt, dt3, UNIX_TIMESTAMP(ts), REPLACE(js, ' ', '') FROM shop.types";

@@ -1,4 +1,5 @@
-//! Statements on whole databases: they go where the tables go, and the target loses and changes nothing that is not the task's.
+//! DDL on databases follows the rules of their tables, and never drops or changes target objects outside the
+//! task.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, OperatorKind};
 use dm_tests::{Flavor, Pair, TARGET_USER, pairs};
@@ -8,7 +9,7 @@ use crate::{
     operators::{consumed, operator, set, stopped},
 };
 
-/// The databases of the target that are nobody's own.
+/// Lists the target's databases, except those of the server, the worker and the fixture.
 async fn databases(fixture: &WorkerFixture) -> Result<Vec<String>> {
     rows(
         &fixture.target,
@@ -25,7 +26,7 @@ async fn charset(fixture: &WorkerFixture, schema: &str) -> Result<Vec<String>> {
     rows(&fixture.target, &sql).await
 }
 
-/// The target has databases of its own, with the names of others at the source.
+/// Replicates database DDL to a target that has unrelated databases with the same names as the source's.
 async fn rules_are_followed((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     fixture
@@ -82,7 +83,7 @@ async fn rules_are_followed((source, target): Pair) -> Result<()> {
     assert_eq!(
         charset(&fixture, "plain").await?,
         ["'latin1', 'latin1_swedish_ci'"],
-        "nothing there is the task's"
+        "the database has no table of the task"
     );
     fixture
         .source
@@ -114,15 +115,15 @@ async fn statements_on_databases_follow_the_rules_of_their_tables_from_mariadb_t
     rules_are_followed(pairs::MARIADB_TO_MARIADB).await
 }
 
-/// Another task's table, a view, a routine and an event stand beside the task's tables; a person decides.
+/// The target database also has an unrelated table, view, routine and event, so the operator has to decide.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
+async fn drop_database_keeps_objects_outside_the_task() -> Result<()> {
     for flavor in [Flavor::MariaDb, Flavor::MySql] {
         let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
         // Only with these optional privileges does the account see routines and events.
         fixture.target.run(&[&format!("GRANT ALTER ROUTINE, EVENT ON `%`.* TO {TARGET_USER}")]).await?;
         for database in [&fixture.source, &fixture.target] {
-            // Neither of its tables has a row that the stream brings.
+            // The stream carries no row change for any table of this database.
             database.run(&["CREATE DATABASE shop", "CREATE TABLE shop.older (id INT PRIMARY KEY)"]).await?;
         }
         fixture.mark_start().await?;
@@ -160,7 +161,7 @@ async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
         consumed(&leader, 1).await?;
         fixture.caught_up().await?;
         assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
-        // A person may have all of it go.
+        // The operator can still choose to drop everything.
         fixture.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
         let at = stopped(&leader, 36067).await?;
         set(&leader, operator(2, OperatorKind::OperatorReplace, &at, &["DROP DATABASE shop"])).await?;
@@ -171,7 +172,7 @@ async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
     Ok(())
 }
 
-/// The first table of a database that had none comes with the stream.
+/// Checks that the load creates databases without tables, so that the stream can create their first table.
 async fn empty_ones_are_loaded(source: Flavor, target: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     fixture
@@ -211,7 +212,7 @@ async fn empty_ones_are_loaded(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn databases_without_tables_are_made_by_the_load() -> Result<()> {
+async fn the_load_creates_databases_without_tables() -> Result<()> {
     empty_ones_are_loaded(Flavor::MySql, Flavor::MariaDb).await?;
     empty_ones_are_loaded(Flavor::MariaDb, Flavor::MySql).await
 }

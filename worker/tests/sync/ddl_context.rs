@@ -11,7 +11,7 @@ use crate::{
 
 pub const DDL_CONTEXT: i32 = 51101;
 
-/// Starts a task that follows the database `d`.
+/// Starts the task and creates the database `d` on the source.
 pub async fn follow(fixture: &WorkerFixture) -> Result<Leader> {
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
@@ -41,18 +41,19 @@ pub async fn assert_same(fixture: &WorkerFixture, queries: &[&str]) -> Result<()
     Ok(())
 }
 
-/// Runs the statements in `d` and expects a stop with 51101 whose message has these words.
+/// Runs the statements in `d`, and asserts that the task stops with error 51101 and `fragment` in the
+/// message.
 pub async fn refused(
     fixture: &WorkerFixture,
     leader: &Leader,
     statements: &[&str],
-    words: &str,
+    fragment: &str,
 ) -> Result<StopPoint> {
     fixture.source.run(&[&["USE d"], statements].concat()).await?;
     let at = stopped(leader, DDL_CONTEXT).await?;
     let report = leader.until_stage(Stage::Paused).await?;
     let error = report.errors.first().context("no error")?;
-    assert!(error.message.contains(words), "{error:?}");
+    assert!(error.message.contains(fragment), "{error:?}");
     Ok(at)
 }
 
@@ -353,7 +354,7 @@ async fn the_default_character_set_is_that_of_the_source() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_accepts_old_dates_and_stops_before_it_cuts_text_differently() -> Result<()> {
+async fn a_rebuild_accepts_old_dates_and_stops_before_it_truncates_text_differently() -> Result<()> {
     let (fixture, leader) = start(pairs::MYSQL_80_TO_57).await?;
     let statements = [
         "SET sql_mode = 'ALLOW_INVALID_DATES'",

@@ -23,6 +23,7 @@ async fn into_tidb() -> Result<(WorkerFixture, StandIn)> {
     Ok((fixture, tidb))
 }
 
+/// Returns the worker's metric of skipped DDL for this type of object.
 async fn skipped_ddl(fixture: &WorkerFixture, object: &str) -> Result<Option<String>> {
     let mut stream = tokio::net::TcpStream::connect(&fixture.address).await?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;

@@ -21,11 +21,12 @@ async fn run(database: &Database, statements: &[impl AsRef<str>]) -> Result<()> 
     database.run(&statements.iter().map(AsRef::as_ref).collect::<Vec<_>>()).await
 }
 
-/// The statements with `{t}` replaced by a table of the database `shop`.
+/// Returns the statements with `{t}` replaced by `table` in the database `shop`.
 fn on(table: &str, statements: &[&str]) -> Vec<String> {
     statements.iter().map(|sql| sql.replace("{t}", &format!("shop.{table}"))).collect()
 }
 
+/// Runs the pre-check and returns its `target_definitions` items that have this state.
 async fn items(fixture: &WorkerFixture, state: &str) -> Result<Vec<CheckItem>> {
     let items = checked(fixture).await?.items;
     Ok(items.into_iter().filter(|item| item.name == ITEM && item.state == state).collect())
@@ -45,6 +46,7 @@ async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
     same(fixture, query, query).await
 }
 
+/// Returns the table's `SHOW CREATE TABLE` output, with `{t}` in place of its name.
 async fn definition(database: &Database, table: &str) -> Result<String> {
     let shown = rows(database, &format!("SHOW CREATE TABLE shop.{table}")).await?.concat();
     Ok(shown.replace(table, "{t}"))
@@ -73,7 +75,7 @@ async fn migrate(
         let query = format!(
             "SELECT GROUP_CONCAT(column_name) FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = '{table}'"
         );
-        // Named, because `*` leaves out invisible columns.
+        // List the columns, because `*` omits invisible ones.
         let columns = rows(&fixture.source, &query).await?.concat().replace('\'', "");
         assert_same(&fixture, &format!("SELECT {columns} FROM shop.{table}")).await?;
     }
@@ -187,7 +189,7 @@ async fn what_mysql_57_ignores_has_no_effect_on_mysql_8() -> Result<()> {
     Ok(())
 }
 
-/// One history of MySQL 8.0 for the targets that lack most of its syntax.
+/// Migrates DDL of MySQL 8.0 to a target that lacks most of its syntax.
 async fn syntax_of_mysql_80(pair: Pair) -> Result<()> {
     let create = [
         "CREATE TABLE {t} (id INT PRIMARY KEY, a INT CHECK (a > 0) NOT NULL, b VARCHAR(9) DEFAULT ('b') COMMENT 'b', \
@@ -210,7 +212,7 @@ async fn syntax_of_mysql_80(pair: Pair) -> Result<()> {
         "INSERT INTO {t} (id, a, h, d, x) VALUES (2, 2, 2, -2, 'x')",
     ];
     let (fixture, _leader) = migrate(between(pair).await?, &create, &changes).await?;
-    // The name that the source has generated.
+    // Drop a constraint by the name that the source has generated.
     fixture
         .source
         .run(&["ALTER TABLE shop.streamed DROP CHECK streamed_chk_1", "UPDATE shop.streamed SET a = -a"])
@@ -316,7 +318,7 @@ async fn a_timestamp_gains_no_automatic_update_on_mysql_57() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timestamp_keeps_its_definition_where_the_session_can_say_so() -> Result<()> {
+async fn a_timestamp_keeps_its_definition_if_the_session_can_set_explicit_defaults() -> Result<()> {
     let implicit = DatabaseOptions::default().line("explicit-defaults-for-timestamp=0");
     let fixture = WorkerFixture::start_between(
         (Server::MySql80, DatabaseOptions::default()),
@@ -414,7 +416,7 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
     assert!(!failure.message.contains("child"), "{failure:?}");
     let left = "SELECT schema_name FROM information_schema.schemata WHERE schema_name IN ('shop', 'dm_meta')";
     assert_eq!(rows(&fixture.target, left).await?, Vec::<String>::new());
-    // As the item advises.
+    // Follow the advice of the pre-check.
     fixture
         .target
         .run(&[

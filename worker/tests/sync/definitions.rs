@@ -1,4 +1,4 @@
-//! Changes of definitions: in another dialect, and under rules.
+//! DDL is replicated between server families, between server settings, and through the task's rules.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::fixture::{WorkerFixture, rows, same};
 
-/// The target's collation for each column of `shop.words`.
+/// Returns the collation of each text column of `shop.words` on the target.
 async fn collations(fixture: &WorkerFixture) -> Result<String> {
     let sql = "SELECT COLUMN_NAME, COLLATION_NAME FROM information_schema.COLUMNS \
                WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'words' AND COLLATION_NAME IS NOT NULL";
@@ -19,7 +19,7 @@ async fn collations(fixture: &WorkerFixture) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn collations_of_mysql_are_followed_to_mariadb() -> Result<()> {
+async fn collations_of_mysql_are_translated_for_mariadb() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture
@@ -41,7 +41,7 @@ async fn collations_of_mysql_are_followed_to_mariadb() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn collations_of_mariadb_are_followed_to_mysql() -> Result<()> {
+async fn collations_of_mariadb_are_translated_for_mysql() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture
@@ -79,7 +79,7 @@ async fn a_rename_by_alter_stays_within_the_rules() -> Result<()> {
             "CREATE DATABASE shop",
             "CREATE TABLE shop.o1 (id INT PRIMARY KEY)",
             "INSERT INTO shop.o1 VALUES (1)",
-            // Both names lead to one table at the target.
+            // Both names are routed to the same target table.
             "ALTER TABLE shop.o1 RENAME TO shop.o2",
             "INSERT INTO shop.o2 VALUES (2)",
             "RENAME TABLE shop.o2 TO shop.o3",
@@ -106,12 +106,13 @@ async fn a_rename_by_alter_stays_within_the_rules() -> Result<()> {
     Ok(())
 }
 
-/// What the source took for a comment and what it executed is the same at a target of another family and version.
+/// Asserts that a target of another family executes exactly those versioned comments that the source
+/// executed.
 async fn executable_comments(
     source: Flavor,
     target: Flavor,
     statements: &[&str],
-    want: &[&str],
+    expected_columns: &[&str],
 ) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, true).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -119,9 +120,9 @@ async fn executable_comments(
     fixture.source.run(statements).await?;
     fixture.caught_up().await?;
     let columns = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop'";
-    let want: Vec<String> = want.iter().map(|name| format!("'{name}'")).collect();
-    assert_eq!(rows(&fixture.source, columns).await?, want, "at the source");
-    assert_eq!(rows(&fixture.target, columns).await?, want, "at the target");
+    let expected_columns: Vec<String> = expected_columns.iter().map(|name| format!("'{name}'")).collect();
+    assert_eq!(rows(&fixture.source, columns).await?, expected_columns, "on the source");
+    assert_eq!(rows(&fixture.target, columns).await?, expected_columns, "on the target");
     let partitions = "SELECT COUNT(*) FROM information_schema.PARTITIONS WHERE TABLE_SCHEMA = 'shop'";
     same(&fixture, partitions, partitions).await
 }
@@ -144,9 +145,10 @@ async fn executable_comments_of_mariadb_mean_the_same_on_mysql() -> Result<()> {
     executable_comments(Flavor::MariaDb, Flavor::MySql, &statements, &["a", "c", "d", "e", "f"]).await
 }
 
-/// What a TIMESTAMP column is, where its definition does not say it, depends on a setting that may differ at the target.
+/// The implicit attributes of a TIMESTAMP column depend on `explicit_defaults_for_timestamp`, which may
+/// differ on the target.
 #[tokio::test(flavor = "multi_thread")]
-async fn timestamps_that_are_left_to_the_session_are_what_the_source_has_made_of_them() -> Result<()> {
+async fn implicit_timestamp_attributes_follow_the_source() -> Result<()> {
     for explicit in [false, true] {
         let set = |on: bool| {
             DatabaseOptions::default().line(format!("explicit-defaults-for-timestamp={}", u8::from(on)))
@@ -166,7 +168,7 @@ async fn timestamps_that_are_left_to_the_session_are_what_the_source_has_made_of
                 "ALTER TABLE shop.o MODIFY c TIMESTAMP(2) AFTER id",
                 "CREATE TABLE shop.p (id INT PRIMARY KEY, a TIMESTAMP, b TIMESTAMP, c TIMESTAMP NULL, d TIMESTAMP DEFAULT NOW())",
                 "INSERT INTO shop.p (id) VALUES (1)",
-                // The session's own, whatever the server has.
+                // The session's value overrides the server's.
                 &format!("SET explicit_defaults_for_timestamp = {}", u8::from(!explicit)),
                 "CREATE TABLE shop.q (id INT PRIMARY KEY, a TIMESTAMP, b TIMESTAMP)",
                 "INSERT INTO shop.q (id) VALUES (1)",
@@ -186,9 +188,9 @@ async fn timestamps_that_are_left_to_the_session_are_what_the_source_has_made_of
     Ok(())
 }
 
-/// What a statement leaves to the source's defaults is not left to the target's, under which other values are equal.
+/// An implicit collation must not become the target's default, under which other values are equal.
 #[tokio::test(flavor = "multi_thread")]
-async fn unnamed_collations_are_those_of_the_source() -> Result<()> {
+async fn implicit_collations_follow_the_source() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture
@@ -211,11 +213,11 @@ async fn unnamed_collations_are_those_of_the_source() -> Result<()> {
     Ok(())
 }
 
-/// A new column whose values the target would make up otherwise than the source; for a table without rows it is made.
+/// A column for which the target would generate other values than the source is added only to an empty table.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result<()> {
     for (table, change) in [
-        // Written by several lanes, its rows have another order at the target.
+        // Several lanes write the rows, so their order differs on the target.
         ("v INT", "ADD id INT AUTO_INCREMENT PRIMARY KEY"),
         ("v INT PRIMARY KEY", "ADD u CHAR(36) NOT NULL DEFAULT UUID()"),
     ] {
@@ -236,7 +238,7 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
         fixture.caught_up().await?;
         same(&fixture, "SELECT * FROM shop.empty", "SELECT * FROM shop.empty").await?;
         fixture.source.run(&[&alter("t")]).await?;
-        let seen = leader.until("it is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+        let seen = leader.until("the DDL is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
         let error = &seen.errors[0];
         assert!(error.message.contains("would get other values"), "{error:?}");
         assert!(error.workaround.contains("load it anew"), "{error:?}");
@@ -248,9 +250,10 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
     Ok(())
 }
 
-/// A source with `lower_case_table_names=1` logs statements as they were typed, and rows under the names that it keeps.
+/// A source with `lower_case_table_names=1` logs statements as they were typed, but row events with lowercase
+/// names.
 #[tokio::test(flavor = "multi_thread")]
-async fn letter_case_of_names_does_not_matter_to_a_source_in_lower_case() -> Result<()> {
+async fn names_are_case_insensitive_with_lower_case_table_names() -> Result<()> {
     let options = DatabaseOptions {
         gtid: true,
         extra: vec!["lower_case_table_names=1".to_owned()],

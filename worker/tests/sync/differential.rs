@@ -58,6 +58,7 @@ fn setup_of(seed: u64) -> Setup {
     (pairs::ALL[group % pairs::ALL.len()], group % 3 != 1)
 }
 
+/// Returns the cases that the environment variables select, or else the fixed seeds.
 fn inputs() -> Result<Vec<(Setup, Input)>> {
     if let Some(path) = std::env::var_os("RAFT_DM_DIFFERENTIAL_SCRIPTS") {
         let parse = |case: &str| {
@@ -119,7 +120,7 @@ async fn generate(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<(
     Ok(())
 }
 
-/// Returns the steps that ran, also when the case could not be completed.
+/// Runs one case. Returns the executed steps and the outcome, even if the case could not be completed.
 async fn run(servers: &mut Servers, grammar: &Grammar, input: &Input) -> (Vec<String>, Result<Outcome>) {
     let mut case = Case::new(servers);
     let outcome = async {

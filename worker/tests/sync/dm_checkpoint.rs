@@ -1,4 +1,4 @@
-//! Coming from DM, and going back.
+//! A task resumes from DM's checkpoint, and keeps a checkpoint from which DM can resume.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -15,7 +15,7 @@ const TABLES: &[&str] = &[
     "CREATE TABLE shop.nokey (v INT)",
 ];
 
-/// As DM makes it.
+/// The checkpoint table as DM creates it.
 const CHECKPOINT: &[&str] = &[
     "CREATE DATABASE IF NOT EXISTS dm_meta",
     "CREATE TABLE dm_meta.t1_syncer_checkpoint (id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, \
@@ -27,7 +27,7 @@ const CHECKPOINT: &[&str] = &[
      UNIQUE KEY uk_id_schema_table (id, cp_schema, cp_table))",
 ];
 
-/// File, position and GTIDs.
+/// A binlog file, a position and a GTID set.
 type Point = (String, u64, String);
 
 async fn now(fixture: &WorkerFixture) -> Result<Point> {
@@ -35,6 +35,8 @@ async fn now(fixture: &WorkerFixture) -> Result<Point> {
     Ok((file, pos, fixture.gtids().await?))
 }
 
+/// Writes DM's checkpoint row for `table`, or the global row if `table` is empty. `exit` is the safe mode
+/// exit point.
 async fn write(fixture: &WorkerFixture, id: &str, table: &str, at: &Point, exit: &Point) -> Result<()> {
     let schema = if table.is_empty() { "" } else { "shop" };
     let values = format!(
@@ -48,7 +50,8 @@ async fn write(fixture: &WorkerFixture, id: &str, table: &str, at: &Point, exit:
         exit.2,
         table.is_empty()
     );
-    // DM leaves the time to the server; it never writes in the second in which the row was made, as a test does.
+    // DM lets the server set `update_time`. Unlike this test, it never updates a row in the second of its
+    // creation.
     let sql = format!(
         "INSERT INTO dm_meta.t1_syncer_checkpoint SET id = '{id}', cp_schema = '{schema}', cp_table = '{table}', \
          {values} ON DUPLICATE KEY UPDATE {values}, update_time = CURRENT_TIMESTAMP + INTERVAL 1 SECOND"
@@ -60,7 +63,8 @@ fn nowhere() -> Point {
     (String::new(), 0, String::new())
 }
 
-/// Tables on both sides; the task file's own start is before them and must not count.
+/// Creates the tables on both servers, and DM's checkpoint table. The task file's start position precedes the
+/// tables, so the task has to ignore it.
 async fn fixture(flavor: Flavor, target: Flavor) -> Result<WorkerFixture> {
     let fixture = WorkerFixture::start(flavor, target, true).await?;
     fixture.source.run(TABLES).await?;
@@ -77,9 +81,9 @@ async fn equal(fixture: &WorkerFixture) -> Result<()> {
     Ok(())
 }
 
-/// DM stopped between two transactions: nothing comes twice, also without a key. By position and by GTID.
+/// DM stopped between two transactions. No change is applied twice, even to a table without a key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clean_stop_of_dm_is_gone_on_from_exactly() -> Result<()> {
+async fn a_task_resumes_exactly_after_a_clean_stop_of_dm() -> Result<()> {
     for (source, target, lines) in [
         (Flavor::MySql, Flavor::MariaDb, "enable-gtid: true\n"),
         (Flavor::MySql, Flavor::MySql, ""),
@@ -92,7 +96,7 @@ async fn a_clean_stop_of_dm_is_gone_on_from_exactly() -> Result<()> {
         fixture.target.run(applied).await?;
         let mut at = now(&fixture).await?;
         if lines.is_empty() {
-            // What DM knows of GTIDs without `enable-gtid` is not the whole set.
+            // Without `enable-gtid`, DM does not know the complete GTID set.
             at.2 = String::new();
         } else {
             at.0 = at.0.replace(".0", "|000001.0");
@@ -107,9 +111,9 @@ async fn a_clean_stop_of_dm_is_gone_on_from_exactly() -> Result<()> {
     Ok(())
 }
 
-/// DM was killed, or stopped in the middle: what it has applied above its checkpoint comes again and makes no difference.
+/// DM was killed or stopped uncleanly. Applying the changes after its checkpoint again has no effect.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_dm_applied_above_its_checkpoint_comes_again() -> Result<()> {
+async fn changes_after_the_checkpoint_of_dm_are_replayed_safely() -> Result<()> {
     for (source, lines, killed) in [
         (Flavor::MySql, "enable-gtid: true\n", true),
         (Flavor::MariaDb, "", false),
@@ -131,7 +135,7 @@ async fn what_dm_applied_above_its_checkpoint_comes_again() -> Result<()> {
         fixture.source.run(&["UPDATE shop.t SET v = 'd', u = u + 1"]).await?;
         let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
         equal(&fixture).await?;
-        // Afterwards a table without a key is as welcome as any, also after a restart.
+        // Afterwards tables without a key are accepted again, also after a restart.
         fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
         equal(&fixture).await?;
         fixture.pause(&leader).await?;
@@ -142,16 +146,17 @@ async fn what_dm_applied_above_its_checkpoint_comes_again() -> Result<()> {
     Ok(())
 }
 
+/// Starts the task and asserts that it fails with `code` and an error that contains `text`.
 async fn refused(fixture: &WorkerFixture, epoch: u64, code: i32, text: &str) -> Result<()> {
     let leader = fixture.leader(epoch).await?;
     fixture.start_anew(&leader, epoch, |_| {}).await?;
     let wanted = |s: &SubtaskReport| !s.errors.is_empty() && format!("{s:?}").contains(text);
-    let seen = leader.until("it is refused", DEADLINE, wanted).await?;
+    let seen = leader.until("the start is rejected", DEADLINE, wanted).await?;
     assert_eq!(seen.errors[0].code, code, "{seen:?}");
     Ok(())
 }
 
-/// A row without a key that may be there already.
+/// DM may already have inserted the row, and without a key that cannot be detected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_needs_a_clean_stop_of_dm() -> Result<()> {
     let fixture = fixture(Flavor::MySql, Flavor::MariaDb).await?;
@@ -163,9 +168,9 @@ async fn a_table_without_a_key_needs_a_clean_stop_of_dm() -> Result<()> {
     Ok(())
 }
 
-/// Never begun from somewhere else in silence.
+/// The task must never silently start from another position.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_that_does_not_say_where_to_begin_stops_the_task() -> Result<()> {
+async fn a_checkpoint_without_a_usable_position_stops_the_task() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, Flavor::MariaDb).await?;
     let at = now(&fixture).await?;
     write(&fixture, "other", "", &at, &at).await?;
@@ -186,14 +191,15 @@ async fn a_checkpoint_that_does_not_say_where_to_begin_stops_the_task() -> Resul
     refused(&fixture, 3, 51024, "has not begun to sync").await
 }
 
-/// The row that DM would go on from, and what happens when it has: we go on from there, and nothing comes twice.
+/// The worker writes the row from which DM resumes, and later resumes from DM's update without repeating a
+/// change.
 #[tokio::test(flavor = "multi_thread")]
-async fn there_and_back_again() -> Result<()> {
+async fn a_task_moves_to_dm_and_back() -> Result<()> {
     for (source, target, gtid, by_gtid) in [
         (Flavor::MySql, Flavor::MariaDb, true, true),
         (Flavor::MariaDb, Flavor::MySql, true, true),
         (Flavor::MySql, Flavor::MySql, false, false),
-        // DM counts positions of a source that we follow by GTID.
+        // DM uses file positions for a source that the worker reads by GTID.
         (Flavor::MySql, Flavor::MariaDb, true, false),
     ] {
         let mut fixture = WorkerFixture::start(source, target, gtid).await?;
@@ -219,7 +225,7 @@ async fn there_and_back_again() -> Result<()> {
                 "'s1', '', '', '{file}', '{pos}', '{gtids_text}', '{file}', '{pos}', '{gtids_text}', 'null', '1'"
             )]
         );
-        // DM goes on, and stops.
+        // Simulate that DM resumes, applies changes and stops.
         let by_dm = &["INSERT INTO shop.nokey VALUES (2)", "UPDATE shop.t SET v = 'by DM'"];
         fixture.source.run(by_dm).await?;
         fixture.target.run(by_dm).await?;
@@ -232,7 +238,7 @@ async fn there_and_back_again() -> Result<()> {
         fixture.start_anew(&leader, 2, |_| {}).await?;
         leader.until_stage(Stage::Running).await?;
         equal(&fixture).await?;
-        // The same through a crash.
+        // No change is repeated after a crash either.
         fixture.worker().kill9()?;
         fixture.source.run(&["INSERT INTO shop.nokey VALUES (4)"]).await?;
         fixture.start_worker()?;
@@ -242,16 +248,16 @@ async fn there_and_back_again() -> Result<()> {
     Ok(())
 }
 
-/// `--remove-meta`: where the former life has stopped is forgotten, what it has written stays.
+/// `--remove-meta` discards the checkpoint of the previous run and keeps the rows that it wrote.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_life_is_forgotten() -> Result<()> {
+async fn remove_meta_discards_the_previous_checkpoint() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(TABLES).await?;
     fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
     equal(&fixture).await?;
     fixture.pause(&leader).await?;
-    // Missed by both lives.
+    // Neither run replicates this row.
     fixture.source.run(&["INSERT INTO shop.nokey VALUES (9)"]).await?;
     fixture.target.run(&["INSERT INTO shop.nokey VALUES (9)"]).await?;
     fixture.mark_start().await?;
@@ -259,17 +265,18 @@ async fn a_former_life_is_forgotten() -> Result<()> {
     fixture.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
     leader.until_stage(Stage::Running).await?;
     equal(&fixture).await?;
-    // A load does not double what the former life has copied.
+    // A load must not duplicate the rows of the previous run.
     fixture.load_first();
     fixture.start_anew(&leader, 3, |s| s.remove_meta = true).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the load is rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(format!("{seen:?}").contains("nokey` has rows at the target and no key"), "{seen:?}");
     same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await
 }
 
-/// From positions to GTIDs and back, without a load and without a row twice: a new start where it was paused.
+/// A restart at the paused position switches between file positions and GTIDs, without a load or duplicate
+/// rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_changes_to_gtids_by_a_new_start() -> Result<()> {
+async fn a_restart_switches_between_positions_and_gtids() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(TABLES).await?;
@@ -277,7 +284,7 @@ async fn a_task_changes_to_gtids_by_a_new_start() -> Result<()> {
         fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
         equal(&fixture).await?;
         fixture.pause(&leader).await?;
-        let report = leader.until("it tells the position", DEADLINE, |s| s.sync.is_some()).await?;
+        let report = leader.until("the position is reported", DEADLINE, |s| s.sync.is_some()).await?;
         let applied = report.sync.map(|s| s.applied_binlog).unwrap_or_default();
         fixture.start_at(&applied)?;
         fixture

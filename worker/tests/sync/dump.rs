@@ -1,4 +1,4 @@
-//! `task-mode: dump`: files that other tools load.
+//! `task-mode: dump` writes files that other tools can load.
 use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result};
@@ -9,7 +9,7 @@ use crate::fixture::{WorkerFixture, same};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// Values that a line-wise reader, a charset or a session's settings could spoil.
+/// Values that a line-based reader, a character set or session settings could corrupt.
 pub const TYPES: [&str; 8] = [
     "CREATE DATABASE `odd names`",
     "CREATE TABLE `odd names`.`t 1` (id INT PRIMARY KEY AUTO_INCREMENT, s VARCHAR(50), b BLOB, f FLOAT, d DOUBLE, \
@@ -19,14 +19,16 @@ pub const TYPES: [&str; 8] = [
      ('it''s;\\n;\\r\\n\\\\ é', x'00ff27', 0.1, -0e0, 12345678901234567890.0123456789, 'b;', 'x,y', b'101010101', \
      '2020-02-29 12:00:00.123456', '9999-12-31'), (NULL, NULL, 1e-30, 1.7976931348623157e308, -1, NULL, '', 0, NULL, NULL)",
     "CREATE TABLE `odd names`.`empty` (id INT PRIMARY KEY)",
-    // Its definition is no UTF-8 at the source, and its name is that of an online schema change's remains.
+    // The definition is not UTF-8 on the source, and the name looks like a leftover of an online schema
+    // change.
     "CREATE TABLE `odd names`._old_old (e ENUM('klein','größer') DEFAULT 'größer', s VARCHAR(9)) CHARSET=latin1",
     "INSERT INTO `odd names`._old_old (s) VALUES ('é'), ('ß')",
-    // Stored without strict mode.
+    // The next value can be stored only outside strict mode.
     "SET sql_mode = ''",
     "INSERT INTO `odd names`.`t 1` (e) VALUES ('no member')",
 ];
 
+/// Returns the binlog file and position in the dump's `metadata` file.
 fn metadata(dir: &Path) -> Result<(String, String)> {
     let text = std::fs::read_to_string(dir.join("metadata"))?;
     let value = |name: &str| {
@@ -35,8 +37,8 @@ fn metadata(dir: &Path) -> Result<(String, String)> {
     Ok((value("\tLog: ")?, value("\tPos: ")?))
 }
 
-/// A dump that is made while somebody writes, loaded by myloader and followed from the place that its metadata names, is
-/// the source.
+/// Dumps during writes, loads the files with myloader, and replicates from the dump's position. The target
+/// must then equal the source.
 async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
     fixture.source.run(&TYPES).await?;
@@ -44,26 +46,26 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     let workload = Workload::start(fixture.source.opts(), options).await?;
     let dir = fixture.scratch.path().join("files");
     fixture.dump_into(&dir);
-    let folder = dir.clone();
-    // What no dump wrote stays, and stops the task.
-    std::fs::create_dir(&folder)?;
-    std::fs::write(folder.join("thesis.txt"), "years of work")?;
+    let dump_dir = dir.clone();
+    // An unrelated file in the directory is kept and stops the task.
+    std::fs::create_dir(&dump_dir)?;
+    std::fs::write(dump_dir.join("thesis.txt"), "years of work")?;
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let stopped = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    let refused = leader.until("the folder is refused", DEADLINE, stopped).await?;
-    assert_eq!(refused.errors[0].code, 32001, "{refused:?}");
-    assert!(refused.errors[0].message.contains("thesis.txt"), "{refused:?}");
-    std::fs::rename(folder.join("thesis.txt"), fixture.scratch.path().join("thesis.txt"))?;
+    let rejected = leader.until("the directory is rejected", DEADLINE, stopped).await?;
+    assert_eq!(rejected.errors[0].code, 32001, "{rejected:?}");
+    assert!(rejected.errors[0].message.contains("thesis.txt"), "{rejected:?}");
+    std::fs::rename(dump_dir.join("thesis.txt"), fixture.scratch.path().join("thesis.txt"))?;
     fixture.resume(&leader).await?;
     let done = leader.until_stage(Stage::Finished).await?;
     let load = done.load.context("progress")?;
     assert!(load.tables.len() >= 7 && load.tables.iter().all(|t| t.finished), "{load:?}");
     assert_eq!((done.unit.as_str(), load.rows_done), ("Dump", load.rows_total));
     workload.stop().await?;
-    let place = metadata(&folder)?;
+    let position = metadata(&dump_dir)?;
 
-    // Whoever has the source later knows that it is done.
+    // The next owner of the source must recognise that the dump is complete.
     fixture.worker().kill9()?;
     drop(leader);
     fixture.start_worker()?;
@@ -73,16 +75,16 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     fixture.pause(&leader).await?;
     fixture.resume(&leader).await?;
     leader.until_stage(Stage::Finished).await?;
-    assert_eq!(metadata(&folder)?, place, "it was dumped again");
+    assert_eq!(metadata(&dump_dir)?, position, "the dump was repeated");
 
     let loaded = Command::new("myloader")
         .args(["-h", "127.0.0.1", "-u", "root", "-P", &fixture.target.port().to_string()])
         .args(["-p", fixture.target.password(), "-v", "3", "-d"])
-        .arg(&folder)
+        .arg(&dump_dir)
         .output()?;
-    let said = String::from_utf8_lossy(&loaded.stderr);
-    assert!(loaded.status.success() && !said.contains("CRITICAL"), "{said}");
-    fixture.follow_from(&place.0, &place.1)?;
+    let stderr = String::from_utf8_lossy(&loaded.stderr);
+    assert!(loaded.status.success() && !stderr.contains("CRITICAL"), "{stderr}");
+    fixture.follow_from(&position.0, &position.1)?;
     fixture.start_anew(&leader, 3, |s| s.task_revision = 2).await?;
     fixture.caught_up().await?;
     assert_eq!(check_workload(fixture.target.opts(), "work").await?, Vec::<String>::new());

@@ -1,4 +1,4 @@
-//! Servers go and come back, owners change, transactions are large.
+//! Replication survives server restarts, takeovers and large transactions.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -14,14 +14,14 @@ use crate::{
 const SAME_B: &str = "SELECT COUNT(*), SUM(id), SUM(CRC32(v)), SUM(n) FROM shop.b";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_owner_that_still_runs_is_refused_and_does_not_fight() -> Result<()> {
+async fn a_previous_owner_that_still_runs_is_fenced() -> Result<()> {
     let (mut fixture, first) = WorkerFixture::following().await?;
-    // The leader of the first knows nothing of this: two owners at once.
+    // The first worker is not told about the takeover, so the source has two owners.
     let address = fixture.start_second()?;
     let second = Leader::open(&address, "w2", CLUSTER, 1).await?;
     second.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     second
-        .until("the second runs", Duration::from_secs(30), |s| {
+        .until("the second worker runs", Duration::from_secs(30), |s| {
             s.unit == "Sync" && s.stage() == Stage::Running
         })
         .await?;
@@ -29,21 +29,22 @@ async fn a_former_owner_that_still_runs_is_refused_and_does_not_fight() -> Resul
         .source
         .run(&["INSERT INTO shop.n VALUES (2), (2)", "DELETE FROM shop.n WHERE v = 1 LIMIT 1"])
         .await?;
-    let fenced = first.until("the first is fenced", Duration::from_secs(30), |s| s.epoch_found == 2).await?;
+    let fenced = first.until("the first worker is fenced", Duration::from_secs(30), |s| s.epoch_found == 2).await?;
     assert_eq!(fenced.errors[0].code, 51001, "{fenced:?}");
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     let alive = second
-        .until("the second still runs", Duration::from_secs(5), |s| s.stage() == Stage::Running)
+        .until("the second worker still runs", Duration::from_secs(5), |s| s.stage() == Stage::Running)
         .await?;
     assert!(alive.errors.is_empty(), "{alive:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_owner_reports_paused_only_once_the_former_one_can_no_longer_write() -> Result<()> {
+async fn a_new_owner_reports_paused_only_after_fencing_the_previous_owner() -> Result<()> {
     let (mut fixture, first) = WorkerFixture::following().await?;
-    // The first is cut off from the masters, not from the databases; the task is paused, and the source moves.
+    // The first worker has lost the masters but not the databases. The task is paused and the source is
+    // reassigned.
     let address = fixture.start_second()?;
     let second = Leader::open(&address, "w2", CLUSTER, 1).await?;
     let mut paused = fixture.bound(2, MetaStage::MetaCreated);
@@ -52,55 +53,56 @@ async fn a_new_owner_reports_paused_only_once_the_former_one_can_no_longer_write
     let report = second.until_stage(Stage::Paused).await?;
     assert!(report.errors.is_empty() && report.released, "{report:?}");
     fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
-    first.until("the first is fenced", Duration::from_secs(30), |s| s.epoch_found == 2).await?;
+    first.until("the first worker is fenced", Duration::from_secs(30), |s| s.epoch_found == 2).await?;
     let count = "SELECT COUNT(*) FROM shop.n";
-    let there: Option<u64> = fixture.target.conn().await?.query_first(count).await?;
-    assert_eq!(there, Some(2), "written after the pause was reported");
+    let row_count: Option<u64> = fixture.target.conn().await?.query_first(count).await?;
+    assert_eq!(row_count, Some(2), "rows were written after the pause was reported");
     fixture.resume(&second).await?;
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_restart_are_waited_for() -> Result<()> {
+async fn replication_resumes_after_server_restarts() -> Result<()> {
     let (mut fixture, leader) = WorkerFixture::following().await?;
     fixture.target.stop().await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
-    leader.until("the error shows", Duration::from_secs(30), |s| !s.errors.is_empty()).await?;
-    let away = || leader.reports.borrow().sources[0].error.clone();
-    assert_eq!(away(), None, "the source would be moved for the target's sake");
+    leader.until("the error is reported", Duration::from_secs(30), |s| !s.errors.is_empty()).await?;
+    let source_error = || leader.reports.borrow().sources[0].error.clone();
+    assert_eq!(source_error(), None, "a target failure must not cause the source to be reassigned");
     fixture.target.restart().await?;
     fixture.caught_up().await?;
     fixture.source.stop().await?;
-    leader.until("the error shows", Duration::from_secs(30), |s| !s.errors.is_empty()).await?;
-    assert!(away().is_some_and(|e| e.scope == "upstream"), "{:?}", away());
+    leader.until("the error is reported", Duration::from_secs(30), |s| !s.errors.is_empty()).await?;
+    assert!(source_error().is_some_and(|e| e.scope == "upstream"), "{:?}", source_error());
     fixture.source.restart().await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (3)"]).await?;
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     leader
-        .until("it runs without an error", Duration::from_secs(30), |s| {
+        .until("the task runs without an error", Duration::from_secs(30), |s| {
             s.errors.is_empty() && s.stage() == Stage::Running && s.unit == "Sync"
         })
         .await?;
-    assert_eq!(away(), None);
+    assert_eq!(source_error(), None);
     Ok(())
 }
 
-/// With `check-enable: false` a task does not go on by itself where it is; another worker may reach the source.
+/// With `check-enable: false` the task is not resumed automatically, but another worker may be able to reach
+/// the source.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_is_known_to_be_away_while_its_task_waits_for_a_person() -> Result<()> {
+async fn an_unreachable_source_is_reported_while_its_task_is_paused() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.source_lines = "enable-relay: false\nchecker: {check-enable: false}\n";
     let leader = fixture.followed().await?;
     fixture.source.stop().await?;
     leader
-        .until("a person is waited for", Duration::from_secs(60), |s| {
+        .until("the task is paused with an error", Duration::from_secs(60), |s| {
             s.stage() == Stage::Paused && !s.errors.is_empty()
         })
         .await?;
-    let away = leader.reports.borrow().sources[0].error.clone();
-    assert!(away.as_ref().is_some_and(|e| e.scope == "upstream"), "{away:?}");
+    let source_error = leader.reports.borrow().sources[0].error.clone();
+    assert!(source_error.as_ref().is_some_and(|e| e.scope == "upstream"), "{source_error:?}");
     Ok(())
 }
 
@@ -136,9 +138,9 @@ async fn large_transactions_and_long_backlogs() -> Result<()> {
     Ok(())
 }
 
-/// Definitions are read over a connection that may not be needed for longer than the source keeps idle ones.
+/// The connection that reads table definitions can stay idle for longer than the source allows.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stream_goes_on_when_the_source_closes_an_idle_connection() -> Result<()> {
+async fn the_stream_continues_when_the_source_closes_an_idle_connection() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let tables = ["CREATE DATABASE shop", "CREATE TABLE shop.a (v INT)", "CREATE TABLE shop.b (v INT)"];
     fixture.source.run(&tables).await?;
@@ -148,7 +150,7 @@ async fn the_stream_goes_on_when_the_source_closes_an_idle_connection() -> Resul
     fixture.source.run(&["INSERT INTO shop.a VALUES (1)"]).await?;
     fixture.caught_up().await?;
     let dumps = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Binlog Dump'";
-    // Others, which have looked for its beginning, are being closed.
+    // The connections that searched for the start position may still be closing.
     wait_until(Duration::from_secs(30), "one stream", || async {
         Ok(rows(&fixture.source, dumps).await?.len() == 1)
     })
@@ -159,12 +161,12 @@ async fn the_stream_goes_on_when_the_source_closes_an_idle_connection() -> Resul
         conn.query("SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Sleep'").await?;
     assert!(!idle.is_empty(), "no connection is kept");
     for id in idle {
-        // One of ours may just be closing.
+        // A connection of the test may just have closed.
         conn.query_drop(format!("KILL {id}")).await.ok();
     }
     conn.disconnect().await?;
     fixture.source.run(&["INSERT INTO shop.b VALUES (1)"]).await?;
     fixture.caught_up().await?;
-    assert_eq!(rows(&fixture.source, dumps).await?, stream, "the stream has begun anew");
+    assert_eq!(rows(&fixture.source, dumps).await?, stream, "the stream was restarted");
     Ok(())
 }

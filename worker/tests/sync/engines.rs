@@ -1,4 +1,4 @@
-//! Tables of engines without transactions: they become InnoDB at the target, and have the same rows there.
+//! Non-transactional tables become InnoDB tables with the same rows on the target.
 use std::{
     sync::{
         Arc,
@@ -21,7 +21,7 @@ use crate::{
 const DEADLINE: Duration = Duration::from_secs(120);
 const TABLES: [&str; 4] = ["posts", "names", "log", "cache"];
 
-/// With a key, with two, without any, and in memory.
+/// Creates MyISAM tables with one, two and no unique keys, and a MEMORY table, each with 2^`doublings` rows.
 async fn fill(source: &Database, doublings: usize) -> Result<()> {
     let mut statements = vec![
         "SET max_heap_table_size = 268435456, tmp_table_size = 268435456".to_owned(),
@@ -45,7 +45,7 @@ async fn fill(source: &Database, doublings: usize) -> Result<()> {
     source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
-/// Somebody writes to all of them until told to stop; gives how many statements changed something.
+/// Writes to all tables until `stop` is set. The task returns the number of statements that changed rows.
 fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
     let (opts, stop) = (source.opts(), Arc::clone(stop));
     tokio::spawn(async move {
@@ -56,7 +56,7 @@ fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
             pace.tick().await;
             n += 1;
             let (table, id) = (TABLES[(n % 4) as usize], n.wrapping_mul(7919) % 70_000);
-            // A key that is free or not: the statement fails then, as a client's may.
+            // A statement may fail with a duplicate key, as an application's might.
             let sql = match n % 11 {
                 0..=2 => format!("DELETE FROM forum.{table} WHERE id = {id} LIMIT 1"),
                 3 | 4 => format!("INSERT INTO forum.{table} (id, v, t) VALUES ({id}, {}, 'new')", 2 * id),
@@ -90,7 +90,7 @@ async fn equal(fixture: &WorkerFixture) -> Result<()> {
     Ok(())
 }
 
-async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bool) -> Result<()> {
+async fn copied_while_somebody_writes(source: Flavor, target: Flavor, interrupt: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     // The manual requires this privilege for non-transactional tables only.
     fixture
@@ -99,15 +99,15 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bo
         .await?;
     fill(&fixture.source, 16).await?;
     fixture.load_first();
-    if is_cut {
-        // Slow enough to be cut.
+    if interrupt {
+        // Throttle the load so that it can be interrupted.
         fixture.with_rules("    loader-config-name: l\n", "loaders:\n  l:\n    max-rows-per-second: 40000\n");
     }
     let stop = Arc::new(AtomicBool::new(false));
     let writers = [write(&fixture.source, &stop), write(&fixture.source, &stop)];
     let leader: Leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let leader = if is_cut {
+    let leader = if interrupt {
         let half_done = |s: &SubtaskReport| {
             s.load.as_ref().is_some_and(|l| l.rows_done > 120_000 && l.rows_done < l.rows_total)
         };
@@ -132,7 +132,7 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bo
     equal(&fixture).await?;
     let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("the target's table is InnoDB"), "{log}");
-    // And on.
+    // Changes after the load are replicated too.
     fixture
         .source
         .run(&[
@@ -145,21 +145,21 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_without_transactions_are_copied_from_mariadb() -> Result<()> {
+async fn non_transactional_tables_are_copied_from_mariadb() -> Result<()> {
     copied_while_somebody_writes(Flavor::MariaDb, Flavor::MySql, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_without_transactions_are_copied_from_mysql() -> Result<()> {
+async fn non_transactional_tables_are_copied_from_mysql() -> Result<()> {
     copied_while_somebody_writes(Flavor::MySql, Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_load_of_tables_without_transactions_goes_on() -> Result<()> {
+async fn an_interrupted_load_of_non_transactional_tables_resumes() -> Result<()> {
     copied_while_somebody_writes(Flavor::MariaDb, Flavor::MariaDb, true).await
 }
 
-/// Statements on such tables, and engines that the source did not know either.
+/// Replicates DDL on non-transactional tables, and DDL that names an engine unknown to the source.
 async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -198,17 +198,17 @@ async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_on_tables_without_transactions_from_mariadb() -> Result<()> {
+async fn ddl_on_non_transactional_tables_from_mariadb() -> Result<()> {
     statements_are_followed(Flavor::MariaDb, Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_on_tables_without_transactions_from_mysql() -> Result<()> {
+async fn ddl_on_non_transactional_tables_from_mysql() -> Result<()> {
     statements_are_followed(Flavor::MySql, Flavor::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_check_names_tables_without_transactions() -> Result<()> {
+async fn the_pre_check_names_non_transactional_tables() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture
         .source

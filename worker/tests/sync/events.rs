@@ -1,4 +1,4 @@
-//! Forms of events that a server uses only when it is asked to.
+//! Optional binlog event formats: compression, partial JSON updates and two-phase ALTER.
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::Flavor;
@@ -14,13 +14,13 @@ async fn fixture_with(
 ) -> Result<WorkerFixture> {
     let fixture = WorkerFixture::start(source, target, gtid).await?;
     fixture.source.run(settings).await?;
-    let answer = checked(&fixture).await?;
-    let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
-    assert!(failed.is_empty(), "the pre-check lets it pass: {failed:?}");
+    let response = checked(&fixture).await?;
+    let failed: Vec<_> = response.items.iter().filter(|i| i.state == "failure").collect();
+    assert!(failed.is_empty(), "the pre-check rejects the settings: {failed:?}");
     Ok(fixture)
 }
 
-/// Runs all in one session.
+/// Runs the statements in one session on the source.
 async fn session(fixture: &WorkerFixture, statements: &[String]) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
     for sql in statements {
@@ -34,7 +34,7 @@ fn texts(statements: &[&str]) -> Vec<String> {
     statements.iter().map(|s| (*s).to_owned()).collect()
 }
 
-/// Event types in the source's present file, as the server names them.
+/// Returns the event types in the source's current binlog file, as `SHOW BINLOG EVENTS` names them.
 async fn event_types(fixture: &WorkerFixture) -> Result<Vec<String>> {
     let mut conn = fixture.source.conn().await?;
     let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await?;
@@ -44,9 +44,10 @@ async fn event_types(fixture: &WorkerFixture) -> Result<Vec<String>> {
     events.iter().map(|e| e.get::<String, _>(2).context("no type")).collect()
 }
 
-/// Everything that a compressed transaction may hold, and a change of the setting on the way.
-async fn compressed(source: Flavor, target: Flavor, gtid: bool, on: &[&str], marks: &[&str]) -> Result<()> {
-    let fixture = fixture_with(source, target, gtid, on).await?;
+/// Replicates everything that a compressed transaction can contain, and changes the compression settings in
+/// between.
+async fn compressed(source: Flavor, target: Flavor, gtid: bool, settings: &[&str], expected_events: &[&str]) -> Result<()> {
+    let fixture = fixture_with(source, target, gtid, settings).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let mut history = texts(&[
         "CREATE DATABASE shop",
@@ -93,8 +94,8 @@ async fn compressed(source: Flavor, target: Flavor, gtid: bool, on: &[&str], mar
     session(&fixture, &history).await?;
     fixture.caught_up().await?;
     let types = event_types(&fixture).await?;
-    for mark in marks {
-        assert!(types.iter().any(|t| t == mark), "no {mark} was written: {types:?}");
+    for event in expected_events {
+        assert!(types.iter().any(|t| t == event), "no {event} was written: {types:?}");
     }
     for sql in [
         "SELECT id, v, CRC32(b), c FROM shop.a",
@@ -122,12 +123,12 @@ async fn compressed_transactions_of_mysql_by_position_into_mariadb() -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_events_of_mariadb() -> Result<()> {
-    let on = ["SET GLOBAL log_bin_compress = ON", "SET GLOBAL log_bin_compress_min_len = 10"];
-    let marks = ["Query_compressed", "Write_rows_compressed_v1", "Update_rows_compressed_v1"];
-    compressed(Flavor::MariaDb, Flavor::MariaDb, true, &on, &marks).await
+    let settings = ["SET GLOBAL log_bin_compress = ON", "SET GLOBAL log_bin_compress_min_len = 10"];
+    let expected_events = ["Query_compressed", "Write_rows_compressed_v1", "Update_rows_compressed_v1"];
+    compressed(Flavor::MariaDb, Flavor::MariaDb, true, &settings, &expected_events).await
 }
 
-/// A worker that is killed between compressed transactions goes on behind the last one, not inside it.
+/// A killed worker resumes after the last applied compressed transaction, not inside it.
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_transactions_are_applied_once_through_kills() -> Result<()> {
     let mut fixture = fixture_with(Flavor::MySql, Flavor::MySql, false, &ZSTD).await?;
@@ -151,7 +152,7 @@ async fn compressed_transactions_are_applied_once_through_kills() -> Result<()> 
     Ok(())
 }
 
-/// A binlog holds parts of JSON values only; the values at the target are whole and the same.
+/// Checks that partial JSON updates in the binlog produce the source's complete values on the target.
 async fn partial_json(target: Flavor, compress: bool) -> Result<()> {
     let mut settings = vec!["SET GLOBAL binlog_row_value_options = PARTIAL_JSON"];
     if compress {
@@ -173,18 +174,18 @@ async fn partial_json(target: Flavor, compress: bool) -> Result<()> {
         "UPDATE shop.j SET a = JSON_REPLACE(a, '$.o.x.y', 'deep') WHERE id = 1",
         "UPDATE shop.j SET a = JSON_REMOVE(a, '$.list[0]'), n = n + 1 WHERE id = 1",
         "UPDATE shop.j SET a = JSON_SET(a, '$.new', JSON_OBJECT('in', JSON_ARRAY(1, 2)), '$.list[last]', 9) WHERE id < 3",
-        // Each change sees the ones before, in the same event and in the next.
+        // Each change builds on the previous ones, within an event and across events.
         "UPDATE shop.j SET a = JSON_SET(JSON_SET(a, '$.new.in[5]', 3), '$.new.in[0]', 0), b = JSON_SET(b, '$[9]', 'end') WHERE id < 3",
-        // Only the second JSON column, and only the third.
+        // Update only the second JSON column, then only the third.
         "UPDATE shop.j SET b = JSON_SET(b, '$[0]', NULL)",
         "UPDATE shop.j SET c = JSON_SET(c, '$.only', CAST('2024-02-29 12:00:00.5' AS DATETIME(6)), '$.d', 12.25)",
         "UPDATE shop.j SET a = JSON_SET(a, '$.\"a b\"', 'blank', '$.\"q\\\\\"uote\"', 'quote', '$.\"uml\u{e4}ut\"', TRUE) WHERE id = 2",
         "UPDATE shop.j SET a = JSON_SET(a, '$.big', 18446744073709551615, '$.f', 1.5e300, '$.neg', -1) WHERE id = 2",
-        // Not partial at all, in the same event as a partial one.
+        // One event has both a partial and a complete value.
         "UPDATE shop.j SET a = JSON_SET(a, '$.name', 'n'), c = '{\"whole\": [true]}' WHERE id < 3",
         "UPDATE shop.j SET a = NULL, b = JSON_REMOVE(b, '$[0]') WHERE id = 1",
         "UPDATE shop.j SET a = '{\"from\": \"null\"}' WHERE id = 1",
-        // Keyless, and beyond 64 KiB, where offsets are wider.
+        // The table has no key, and its values exceed 64 KiB, so they use wider offsets.
         "CREATE TABLE shop.keyless (v INT, j JSON)",
         &format!("INSERT INTO shop.keyless VALUES (1, {large}), (1, {large}), (2, {large})"),
         "UPDATE shop.keyless SET j = JSON_SET(j, '$.l[1]', 'changed', '$.l[last]', 4) WHERE v = 1",
@@ -195,7 +196,7 @@ async fn partial_json(target: Flavor, compress: bool) -> Result<()> {
     assert_eq!(leader.until_stage(Stage::Running).await?.errors.len(), 0);
     if !compress {
         let partial = event_types(&fixture).await?.iter().filter(|t| t.contains("artial")).count();
-        assert!(partial >= 10, "the source wrote partial updates: {partial}");
+        assert!(partial >= 10, "the source wrote only {partial} partial updates");
     }
     for table in ["j", "keyless"] {
         let columns = if table == "j" { "id, n, a, b, c" } else { "v, j" };
@@ -220,7 +221,8 @@ async fn partial_json_in_compressed_transactions() -> Result<()> {
     partial_json(Flavor::MySql, true).await
 }
 
-/// Both halves of an ALTER carry the statement; it runs once, when the source commits it, and not when that gives it up.
+/// Both phases of the ALTER carry the statement. It runs once if the source commits it, and never after a
+/// rollback.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_two_phase_alter_runs_once() -> Result<()> {
     let fixture =
@@ -246,11 +248,11 @@ async fn a_two_phase_alter_runs_once() -> Result<()> {
     fixture.caught_up().await?;
     assert_eq!(leader.until_stage(Stage::Running).await?.errors.len(), 0);
     let mut conn = fixture.source.conn().await?;
-    let shown: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS").await?;
+    let events: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS").await?;
     conn.disconnect().await?;
-    let info: Vec<String> = shown.iter().filter_map(|e| e.get(5)).collect();
-    for half in ["START ALTER", "COMMIT ALTER", "ROLLBACK ALTER"] {
-        assert!(info.iter().any(|i| i.contains(half)), "no {half} in {info:#?}");
+    let info: Vec<String> = events.iter().filter_map(|e| e.get(5)).collect();
+    for phase in ["START ALTER", "COMMIT ALTER", "ROLLBACK ALTER"] {
+        assert!(info.iter().any(|i| i.contains(phase)), "no {phase} in {info:#?}");
     }
     same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
     let definition = "SHOW CREATE TABLE shop.t";

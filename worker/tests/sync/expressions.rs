@@ -1,4 +1,4 @@
-//! Expression filters: row changes that are skipped by their values.
+//! Expression filters skip row changes by their values.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -9,7 +9,7 @@ use crate::fixture::{WorkerFixture, checked, rows};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Rows of every kind are skipped by their values, on both sides of a restart, also inside one statement.
+/// Inserts, updates and deletes are filtered row by row, before and after a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_skipped_by_their_values() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
@@ -28,12 +28,12 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
                 "CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
                 "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, name VARCHAR(20), price DECIMAL(8,2), at DATE)",
                 "CREATE TABLE d.other (id INT PRIMARY KEY, n INT)",
-                // 2, 4 and 6 go by `even`, 3 and 5 by `test`.
+                // `even` skips 2, 4 and 6, and `test` skips 3 and 5.
                 "INSERT INTO d.t VALUES (1, 1, 'one', 1, '2020-01-01'), (2, 2, 'two', 2, NULL), (3, 3, 'test', 3, NULL), \
                  (4, 4, NULL, 4, NULL), (5, 5, 'five', 5, '1999-12-31'), (6, 6, 'six', 6, NULL), (7, 7, NULL, 7, NULL)",
                 "INSERT INTO d.t VALUES (8, 1, 'eight', 10, NULL), (9, 1, 'nine', 9.99, NULL)",
                 "INSERT INTO d.other VALUES (2, 2), (4, 4)",
-                // 1 goes by `both`, 8 does not.
+                // `both` skips 1 but not 8.
                 "UPDATE d.t SET n = 101 WHERE id = 1",
                 "UPDATE d.t SET n = 50 WHERE id = 8",
                 "UPDATE d.t SET n = 102 WHERE id = 8",
@@ -72,20 +72,22 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
             ]
         );
         assert_eq!(rows(&fixture.target, "SELECT id, n FROM d.other").await?, ["'2', '5'", "'4', '5'"]);
-        // Only an answer that the source would give: the order of 'é' is not ours to guess, nor whether it is 'e'.
+        // The filter must agree with the source, so it does not guess how the collation sorts 'é' or whether
+        // it equals 'e'.
         fixture.source.run(&["INSERT INTO d.t VALUES (12, 12, 'tést', 1, NULL)"]).await?;
         let seen = leader.until_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51034, "{seen:?}");
-        for words in ["`test`", "`name = 'TEST'`", "`d`.`t`", "collation", "the event ends at ("] {
-            assert!(seen.errors[0].message.replace("d.t:", "`d`.`t`:").contains(words), "{words}: {seen:?}");
+        for fragment in ["`test`", "`name = 'TEST'`", "`d`.`t`", "collation", "the event ends at ("] {
+            assert!(seen.errors[0].message.replace("d.t:", "`d`.`t`:").contains(fragment), "{fragment}: {seen:?}");
         }
     }
     Ok(())
 }
 
-/// Patterns, functions and arithmetic, for each kind of row change, behind a load, which leaves out the rows whose INSERT would have been skipped.
+/// Filters can use patterns, functions and arithmetic. The load omits the rows whose INSERT would have been
+/// skipped.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
+async fn rows_are_skipped_by_patterns_and_computed_values() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
         let mut fixture = WorkerFixture::start(flavor, Flavor::MySql, true).await?;
         fixture.with_rules(
@@ -111,12 +113,12 @@ async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
         fixture
             .source
             .run(&[
-                // 10 goes by `like`, 12 by `sum`.
+                // `like` skips 10, and `sum` skips 12.
                 "INSERT INTO d.t VALUES (10, 1, 'tmp_x', NULL), (11, 1, 'tmpx', NULL), (12, 50, 'abc', NULL), (13, 50, 'abcd', \
                  NULL), (14, 49, 'abc', NULL)",
-                // 1 goes by `both`: its n was 7; 2 does not.
+                // `both` skips 1, whose `n` was 7, but not 2.
                 "UPDATE d.t SET name = 'OLDER', n = 9 WHERE id IN (1, 2)",
-                // 3 and 4 stay by `del`.
+                // `del` skips 3 and 4.
                 "DELETE FROM d.t WHERE id IN (3, 4, 5)",
             ])
             .await?;
@@ -133,18 +135,18 @@ async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
                 "'4', Null, 'four'",
             ]
         );
-        // An overflow is an error at the source, too: nothing is guessed.
+        // An overflow is an error on the source too, so the task stops.
         fixture.source.run(&["INSERT INTO d.t VALUES (20, 9223372036854775807, 'abc', NULL)"]).await?;
         let seen = leader.until_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51034, "{seen:?}");
-        for words in ["`sum`", "`n * 2`", "out of the range of BIGINT", "the event ends at ("] {
-            assert!(seen.errors[0].message.contains(words), "{words}: {seen:?}");
+        for fragment in ["`sum`", "`n * 2`", "out of the range of BIGINT", "the event ends at ("] {
+            assert!(seen.errors[0].message.contains(fragment), "{fragment}: {seen:?}");
         }
     }
     Ok(())
 }
 
-/// Parts of a large transaction are the same before and behind a kill, though rows of it are skipped.
+/// A large transaction is split at the same rows before and after a kill, although some rows are skipped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_transaction_with_skipped_rows_survives_kills() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
@@ -176,16 +178,16 @@ async fn a_large_transaction_with_skipped_rows_survives_kills() -> Result<()> {
     Ok(())
 }
 
-/// A text that can't be evaluated is refused before anything is replicated, with its place; a column that goes later stops
-/// the task at the next row.
+/// The pre-check rejects an unsupported expression and names the offset. If a column is dropped later, the
+/// task stops at the next row.
 #[tokio::test(flavor = "multi_thread")]
-async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
+async fn expressions_that_cannot_be_evaluated_are_rejected() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     fixture
         .source
         .run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, a INT, j JSON)"])
         .await?;
-    for (expression, words) in [
+    for (expression, fragment) in [
         ("a / 2 = 2", "at byte 2: `/` is not supported"),
         ("a < RAND()", "at byte 4: `RAND` is nondeterministic"),
         ("a = 1 AND nobody = 2", "at byte 10: d.t has no column `nobody`"),
@@ -197,14 +199,14 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
                 "expression-filter:\n  f: {{schema: d, table: t, insert-value-expr: \"{expression}\"}}\n"
             ),
         );
-        let answer = checked(&fixture).await?;
-        let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
+        let response = checked(&fixture).await?;
+        let failed: Vec<_> = response.items.iter().filter(|i| i.state == "failure").collect();
         assert_eq!(failed.len(), 1, "{failed:?}");
         assert_eq!(failed[0].error.as_ref().unwrap().code, 20041);
         let message = failed[0].message.replace('`', "");
         assert!(
-            message.contains(&words.replace('`', "")) && message.contains(expression),
-            "{words}: {failed:?}"
+            message.contains(&fragment.replace('`', "")) && message.contains(expression),
+            "{fragment}: {failed:?}"
         );
         assert!(failed[0].instruction.contains("IS [NOT] NULL"), "{failed:?}");
     }
@@ -213,10 +215,10 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
         "expression-filter:\n  f: {schema: d, table: t, insert-value-expr: 'a = 1'}\n  idle: {schema: d, table: gone, \
          delete-value-expr: 'a = 1'}\n",
     );
-    let answer = checked(&fixture).await?;
-    assert!(answer.items.iter().all(|i| i.state != "failure"), "{answer:?}");
-    let warned = answer.items.iter().any(|i| i.state == "warning" && i.message.contains("`idle`"));
-    assert!(warned, "{answer:?}");
+    let response = checked(&fixture).await?;
+    assert!(response.items.iter().all(|i| i.state != "failure"), "{response:?}");
+    let warned = response.items.iter().any(|i| i.state == "warning" && i.message.contains("`idle`"));
+    assert!(warned, "{response:?}");
     fixture.source.run(&["DROP DATABASE d"]).await?;
     fixture.mark_start().await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -232,14 +234,15 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
         .await?;
     let seen = leader.until_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 20041, "{seen:?}");
-    for words in ["no column `a`", "`a = 1`", "filter `f`"] {
-        assert!(seen.errors[0].message.contains(words), "{words}: {seen:?}");
+    for fragment in ["no column `a`", "`a = 1`", "filter `f`"] {
+        assert!(seen.errors[0].message.contains(fragment), "{fragment}: {seen:?}");
     }
     assert_eq!(rows(&fixture.target, "SELECT id FROM d.t").await?, ["'2'"]);
     Ok(())
 }
 
-/// The moment of the change, in the source's own time; and text in the column's own character set.
+/// NOW() is the time of the change in the source's time zone, and text is compared in the column's character
+/// set.
 #[tokio::test(flavor = "multi_thread")]
 async fn now_is_when_the_row_was_changed() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;

@@ -1,4 +1,5 @@
-//! Columns that a route fills from names: shards keep their rows apart in one table.
+//! A route can fill columns from the source, database and table names, which keeps the rows of merged shards
+//! apart.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -36,7 +37,7 @@ async fn shards(source: &Database) -> Result<()> {
     source.run(&["INSERT INTO shop_a.log VALUES ('x'), ('x'), (NULL)"]).await
 }
 
-/// What the target's tables should hold of one source.
+/// Returns the rows that the target tables `t` and `log` should have from the source `id`.
 async fn wanted(source: &Database, id: &str) -> Result<(Vec<String>, Vec<String>)> {
     let mut all = Vec::new();
     for (schema, table) in [("a", 1), ("a", 12), ("b", 1), ("b", 12)] {
@@ -54,8 +55,8 @@ async fn until_same(fixture: &WorkerFixture, second: &Database) -> Result<()> {
     t.sort();
     log.sort();
     let seen = wait_until(DEADLINE, "the rows of all shards", || async {
-        let there = rows(&fixture.target, "SELECT id, v, src, db, CAST(tbl AS CHAR) FROM `all`.t").await?;
-        Ok(there == t && rows(&fixture.target, "SELECT a, src FROM `all`.log").await? == log)
+        let actual = rows(&fixture.target, "SELECT id, v, src, db, CAST(tbl AS CHAR) FROM `all`.t").await?;
+        Ok(actual == t && rows(&fixture.target, "SELECT a, src FROM `all`.log").await? == log)
     });
     let logged = || std::fs::read_to_string(fixture.log()).unwrap_or_default();
     seen.await.with_context(logged)
@@ -103,7 +104,7 @@ async fn two_sources(first: Flavor, second: Flavor, target: Flavor) -> Result<()
             .await?;
     }
     until_same(&fixture, &second).await?;
-    // Also after a crash, from definitions that were stored.
+    // After a crash the worker uses the stored definitions.
     fixture.worker().kill9()?;
     drop(leader);
     fixture.start_worker()?;
@@ -123,18 +124,19 @@ async fn two_sources(first: Flavor, second: Flavor, target: Flavor) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shards_of_two_sources_meet_in_one_mysql_table() -> Result<()> {
+async fn shards_of_two_sources_merge_into_one_mysql_table() -> Result<()> {
     two_sources(Flavor::MySql, Flavor::MariaDb, Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shards_of_two_sources_meet_in_one_mariadb_table() -> Result<()> {
+async fn shards_of_two_sources_merge_into_one_mariadb_table() -> Result<()> {
     two_sources(Flavor::MariaDb, Flavor::MySql, Flavor::MariaDb).await
 }
 
-/// The table is a person's; names that would give other values stop the task.
+/// The operator has to create the target table. A rename that would change the extracted values stops the
+/// task.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
+async fn the_stream_stops_at_a_missing_table_and_at_a_rename_that_changes_values() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture.with_rules("    route-rules: [merge, log]\n", ROUTES);
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -146,7 +148,7 @@ async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
     assert_eq!(seen.errors[0].code, 51039, "{seen:?}");
     assert!(seen.errors[0].message.contains("`all`.`t` does not exist at the target"), "{seen:?}");
     assert!(seen.errors[0].message.contains("tbl, db, src"), "{seen:?}");
-    // The database has come with the source's.
+    // The stream has already created the database.
     fixture.target.run(&TARGET[1..]).await?;
     fixture.resume(&leader).await?;
     fixture
@@ -173,7 +175,7 @@ async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
     Ok(())
 }
 
-/// The load does not make the table either, and says so before it reads anything.
+/// The load does not create the table either, and fails before it reads any rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_load_stops_where_the_table_or_its_column_is_missing() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
@@ -188,7 +190,7 @@ async fn the_load_stops_where_the_table_or_its_column_is_missing() -> Result<()>
     fixture.target.run(&["ALTER TABLE `all`.log CHANGE src source VARCHAR(32)"]).await?;
     fixture.resume(&leader).await?;
     let seen =
-        leader.until("the column is missed", DEADLINE, |s| s.errors.iter().any(|e| e.code == 51038)).await?;
+        leader.until("the missing column is reported", DEADLINE, |s| s.errors.iter().any(|e| e.code == 51038)).await?;
     assert!(seen.errors[0].raw_cause.contains("column src of `all`.`log`"), "{seen:?}");
     assert_eq!(rows(&fixture.target, "SELECT id FROM `all`.t").await?.len(), 0);
     fixture.target.run(&["ALTER TABLE `all`.log CHANGE source src VARCHAR(32)"]).await?;
@@ -198,36 +200,36 @@ async fn the_load_stops_where_the_table_or_its_column_is_missing() -> Result<()>
     Ok(())
 }
 
-/// The pre-check says all of it at once, and shows the values.
+/// The pre-check reports all problems at once and shows the extracted values.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_check_shows_values_and_refuses_columns_that_can_not_be() -> Result<()> {
+async fn the_pre_check_shows_values_and_rejects_unsuitable_columns() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     shards(&fixture.source).await?;
     fixture.source.run(&["CREATE TABLE shop_a.t_x (id INT PRIMARY KEY, v VARCHAR(20))"]).await?;
     fixture.source.run(&["CREATE TABLE shop_b.t_70000 (id INT PRIMARY KEY, Src INT)"]).await?;
     fixture.target.run(&TARGET[..2]).await?;
     fixture.with_rules("    route-rules: [merge, log]\n", ROUTES);
-    let answer = checked(&fixture).await?;
-    let of = |name: &str, state: &str| {
-        let found = answer.items.iter().filter(|i| i.name == name && i.state == state);
+    let response = checked(&fixture).await?;
+    let messages = |name: &str, state: &str| {
+        let found = response.items.iter().filter(|i| i.name == name && i.state == state);
         found.map(|i| i.message.clone()).collect::<Vec<_>>().join("\n")
     };
-    let map = of("table_map", "success");
+    let map = messages("table_map", "success");
     let line = "`shop_b`.`t_12` -> `all`.`t` (route `merge`, tbl = '12', db = 'b', src = 's1')";
     assert!(map.contains(line), "{map}");
-    let warned = of("rules", "warning");
+    let warned = messages("rules", "warning");
     assert!(
         warned.contains("route `merge`: nothing is found in the name of `shop_a`.`t_x` for column tbl"),
         "{warned}"
     );
-    let failed = of("target_columns", "failure");
-    for says in [
+    let failed = messages("target_columns", "failure");
+    for fragment in [
         "the value '' from `shop_a`.`t_x`: it is no whole number",
         "the value '70000' from `shop_b`.`t_70000`: the column holds 0 to 65535",
         "`shop_b`.`t_70000` at the source has a column of this name itself",
         "`all`.`log` does not exist at the target",
     ] {
-        assert!(failed.contains(says), "{says}: {failed}");
+        assert!(failed.contains(fragment), "{fragment}: {failed}");
     }
     Ok(())
 }

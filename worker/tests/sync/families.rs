@@ -1,4 +1,5 @@
-//! Statements that another server would refuse, or take for something else: the target gets what the source has made.
+//! DDL that the other server family would reject or interpret differently has the source's effect on the
+//! target.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -8,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::fixture::{WorkerFixture, rows, same};
 
-/// Columns and keys of all tables, by what both families show alike.
+/// These queries select only the attributes of columns and keys that MySQL and MariaDB report alike.
 const COLUMNS: &str = "SELECT table_name, column_name, ordinal_position, is_nullable FROM information_schema.columns WHERE table_schema = 'shop'";
 const KEYS: &str = "SELECT table_name, index_name, seq_in_index, column_name, non_unique FROM information_schema.statistics \
                     WHERE table_schema = 'shop'";
@@ -35,7 +36,8 @@ async fn equal(fixture: &WorkerFixture, tables: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Half of the tables are loaded, half made by the stream.
+/// Runs `before` ahead of the load and `after` during replication, then compares the definitions and the rows
+/// of `tables`.
 async fn followed(
     source: impl ServerChoice,
     target: impl ServerChoice,
@@ -73,7 +75,7 @@ async fn names_that_only_mysql_reserves() -> Result<()> {
             "ALTER TABLE shop.made RENAME COLUMN lag TO of, DROP KEY cube, MODIFY system BIGINT",
             "UPDATE shop.made SET of = 5 WHERE rank = 1",
             "ALTER TABLE shop.loaded ADD PARTITION (PARTITION rank VALUES LESS THAN ('2040-01-01'))",
-            // InnoDB of MySQL makes one such key at a time.
+            // MySQL's InnoDB creates only one FULLTEXT index at a time.
             "CREATE TABLE shop.texts (id INT PRIMARY KEY, a TEXT, b TEXT) CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci",
             "ALTER TABLE shop.texts ADD FULLTEXT KEY fa (a), ADD FULLTEXT KEY fb (b)",
             "ALTER TABLE shop.made ADD c INT, ALGORITHM=NOCOPY",
@@ -85,7 +87,7 @@ async fn names_that_only_mysql_reserves() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_that_only_mysql_takes() -> Result<()> {
+async fn statements_that_only_mysql_accepts() -> Result<()> {
     followed(
         Flavor::MySql,
         Flavor::MariaDb,
@@ -158,7 +160,7 @@ async fn a_reference_that_the_source_ignores_creates_no_foreign_key() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_mariadb_does_not_change_is_named() -> Result<()> {
+async fn the_error_names_a_foreign_key_that_blocks_ddl_on_mariadb() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     run(
@@ -174,11 +176,11 @@ async fn a_key_that_mariadb_does_not_change_is_named() -> Result<()> {
         ],
     )
     .await?;
-    let seen = leader.until("it is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the DDL is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     let error = &seen.errors[0];
     let text = format!("{error:?}");
     assert!(text.contains("named") && text.contains("DROP FOREIGN KEY"), "{text}");
-    // As it says.
+    // Follow the advice of the error.
     fixture.target.run(&["ALTER TABLE shop.c DROP FOREIGN KEY named"]).await?;
     fixture.resume(&leader).await?;
     fixture.caught_up().await?;

@@ -1,5 +1,5 @@
-//! Real binlog files above 4 GiB, whose events tell only the lower bits of where they are. Servers end a file only after
-//! the transactions that were committed together with the one that filled it.
+//! Real binlog files over 4 GiB, whose events carry only the low 32 bits of their position. A server rotates
+//! a file only after the whole commit group that filled it.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -14,10 +14,10 @@ use crate::{
     operators::{consumed, forget, operator, set, stopped},
 };
 
-/// Above it 32 bits are not enough.
+/// The first position that does not fit in 32 bits.
 const FAR: u64 = 1 << 32;
 
-/// Executes it on a connection of its own; gives when the source has begun with it.
+/// Runs `sql` on a new connection, and returns as soon as the source is executing it.
 async fn begin(fixture: &WorkerFixture, sql: &'static str) -> Result<JoinHandle<Result<()>>> {
     let mut conn = fixture.source.conn().await?;
     let task = tokio::spawn(async move {
@@ -29,22 +29,23 @@ async fn begin(fixture: &WorkerFixture, sql: &'static str) -> Result<JoinHandle<
     Ok(task)
 }
 
-/// Waits until the source executes it for so many seconds.
+/// Waits until the source has been executing `sql` for `seconds`.
 async fn executing(fixture: &WorkerFixture, sql: &str, seconds: u64) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
-    let look = format!(
+    let query = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'Query' AND info = '{sql}' AND time >= {seconds}"
     );
-    let end = tokio::time::Instant::now() + LONG;
-    while conn.query_first::<u64, _>(&look).await?.unwrap_or(0) == 0 {
-        anyhow::ensure!(tokio::time::Instant::now() < end, "the source does not execute {sql}");
+    let deadline = tokio::time::Instant::now() + LONG;
+    while conn.query_first::<u64, _>(&query).await?.unwrap_or(0) == 0 {
+        anyhow::ensure!(tokio::time::Instant::now() < deadline, "the source does not execute {sql}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     conn.disconnect().await?;
     Ok(())
 }
 
-/// Transactions behind 4 GiB: applied, refused by the target, read again after a restart, skipped by their place.
+/// Checks that transactions beyond 4 GiB are applied, reported when they fail, read again after a restart,
+/// and skipped by position.
 async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
     let mut options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
     if flavor == Flavor::MariaDb {
@@ -56,7 +57,7 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
         "block-allow-list:\n  l:\n    ignore-tables:\n      - db-name: shop\n        tbl-name: ignored\n",
     );
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    // It keeps no rows, and logs them.
+    // A BLACKHOLE table logs its rows without storing them.
     let ignored = TABLE.replace("shop.b", "shop.ignored") + " ENGINE=BLACKHOLE";
     fixture
         .source
@@ -69,11 +70,12 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
         .await?;
     fixture.caught_up().await?;
     fixture.target.run(&["INSERT INTO shop.k VALUES (2, 0)"]).await?;
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let mut large = open(&fixture, &[], "shop.ignored", 4300).await?;
-    println!("{flavor:?} gtid={gtid}: the large transaction is open after {:?}", begun.elapsed());
-    // MariaDB writes a group and then looks at the file's size: the group waits for all five. MySQL looks after the group is
-    // committed, which is delayed, and others are written meanwhile.
+    println!("{flavor:?} gtid={gtid}: the large transaction is open after {:?}", started.elapsed());
+    // MariaDB checks the file size after it has written a group, so make the group wait for all five
+    // transactions. MySQL checks after the group is committed, so delay the commit while the other
+    // transactions are written.
     let (wait, no_wait): (&[&str], &[&str]) = match flavor {
         Flavor::MariaDb => (
             &["SET GLOBAL binlog_commit_wait_count = 5", "SET GLOBAL binlog_commit_wait_usec = 100000000"],
@@ -101,29 +103,29 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
         tasks.push(begin(&fixture, sql).await?);
     }
     for task in tasks {
-        tokio::time::timeout(LONG, task).await.context("a commit does not end")???;
+        tokio::time::timeout(LONG, task).await.context("a commit timed out")???;
     }
     fixture.source.run(no_wait).await?;
-    let paused = leader.until("a stop behind it", LONG, |s| s.stage() == Stage::Paused).await?;
+    let paused = leader.until("a stop beyond 4 GiB", LONG, |s| s.stage() == Stage::Paused).await?;
     let at = stopped(&leader, 10006).await?;
-    println!("{flavor:?} gtid={gtid}: stopped at {}:{} after {:?}", at.file, at.pos, begun.elapsed());
+    println!("{flavor:?} gtid={gtid}: stopped at {}:{} after {:?}", at.file, at.pos, started.elapsed());
     assert!(at.pos > FAR, "{paused:?}");
     let before = rows(&fixture.target, "SELECT * FROM shop.n WHERE v = 1").await?;
-    assert_eq!(before.len(), 2, "what comes before it is applied");
+    assert_eq!(before.len(), 2, "the transaction before the failed one must be applied");
     for epoch in 2..4 {
         fixture.worker().kill9()?;
         fixture.start_worker()?;
         let leader = fixture.leader(epoch).await?;
         leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
-        leader.until("it stops again", LONG, |s| s.stage() == Stage::Paused).await?;
-        // By GTID the source leaves out what is applied, and events tell the lower bits of their places only: the name says
-        // which transaction it is.
+        leader.until("the task stops again", LONG, |s| s.stage() == Stage::Paused).await?;
+        // With GTIDs the source omits the applied transactions, so only the low 32 bits of the position are
+        // known. The GTID identifies the transaction.
         let pos = if gtid { at.pos % FAR } else { at.pos };
         let again = stopped(&leader, 10006).await?;
         assert_eq!(again, StopPoint { pos, ..at.clone() }, "read again from the beginning of the file");
         if epoch == 3 {
             set(&leader, operator(1, OperatorKind::OperatorSkip, &again, &[])).await?;
-            let done = leader.until("it is skipped", LONG, |s| s.operators_done.contains(&1));
+            let done = leader.until("the transaction is skipped", LONG, |s| s.operators_done.contains(&1));
             done.await?;
             consumed(&leader, 1).await?;
             forget(&leader).await?;
@@ -136,24 +138,24 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
     }
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     same(&fixture, "SELECT * FROM shop.k WHERE id <> 2", "SELECT * FROM shop.k WHERE id <> 2").await?;
-    println!("{flavor:?} gtid={gtid}: done after {:?}", begun.elapsed());
+    println!("{flavor:?} gtid={gtid}: done after {:?}", started.elapsed());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute and 10 GiB of disk: by hand, one at a time"]
-async fn mysql_position_places_behind_4_gib() -> Result<()> {
+#[ignore = "takes a minute and 10 GiB of disk; run manually, one at a time"]
+async fn mysql_position_replicates_beyond_4_gib() -> Result<()> {
     behind_4_gib(Flavor::MySql, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute and 10 GiB of disk: by hand, one at a time"]
-async fn mysql_gtid_places_behind_4_gib() -> Result<()> {
+#[ignore = "takes a minute and 10 GiB of disk; run manually, one at a time"]
+async fn mysql_gtid_replicates_beyond_4_gib() -> Result<()> {
     behind_4_gib(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute and 10 GiB of disk: by hand, one at a time"]
-async fn mariadb_position_places_behind_4_gib() -> Result<()> {
+#[ignore = "takes a minute and 10 GiB of disk; run manually, one at a time"]
+async fn mariadb_position_replicates_beyond_4_gib() -> Result<()> {
     behind_4_gib(Flavor::MariaDb, false).await
 }

@@ -1,4 +1,5 @@
-//! Several source tables that feed one at the target: a DROP or TRUNCATE of one never takes the others' rows along.
+//! When several source tables are routed to one target table, a DROP or TRUNCATE of one never removes the
+//! others' rows.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -13,19 +14,21 @@ use crate::{
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-async fn stops_at(fixture: &WorkerFixture, statement: &str, held: &str) -> Result<()> {
+/// Asserts that the task stops at `statement`, and that `kept_rows_query` still returns two rows on the
+/// target.
+async fn stops_at(fixture: &WorkerFixture, statement: &str, kept_rows_query: &str) -> Result<()> {
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&[statement]).await?;
-    let seen = leader.until("the statement to be refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the statement to be rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
     let message = &seen.errors[0].message;
     assert!(message.contains("it would also remove or move the rows that"), "{message}");
     assert!(message.contains(&format!("origin SQL: [{statement}]")), "{message}");
     assert!(message.contains("endLocation: [position: ("), "{message}");
-    assert_eq!(rows(&fixture.target, held).await?.len(), 2, "rows of the other table");
+    assert_eq!(rows(&fixture.target, kept_rows_query).await?.len(), 2, "rows of the other table");
     Ok(())
 }
 
-/// The other table has not changed since the task began: only the source itself knows of it.
+/// The other table has not changed since the task started, so only the source's catalog reveals it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sibling_that_was_never_written_to_keeps_its_rows() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -54,7 +57,7 @@ async fn a_sibling_that_was_never_written_to_keeps_its_rows() -> Result<()> {
     stops_at(&fixture, "TRUNCATE TABLE shop.t_1", "SELECT id FROM shop.t").await
 }
 
-/// Of another source that has not begun only the rules are known.
+/// The other source has not started, so only its rules are known.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_source_keeps_its_rows() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
@@ -72,23 +75,24 @@ async fn another_source_keeps_its_rows() -> Result<()> {
     stops_at(&fixture, "DROP DATABASE shop", "SELECT id FROM shop.t").await
 }
 
-/// Only a person knows that no other source has such a table: the statement that is given in its place runs.
+/// Only the operator knows that no other source has the table. A replacement statement is executed without
+/// the check.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_who_knows_of_no_other_feeder_has_the_statement_run() -> Result<()> {
+async fn replacing_a_drop_with_itself_overrides_the_check() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
     fixture.with_rules("  - source-id: s2\n", "");
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let create = ["CREATE DATABASE shop", "USE shop", "CREATE TABLE t (id INT PRIMARY KEY)"];
     fixture.source.run(&[&create[..], &["DROP TABLE t"]].concat()).await?;
     let at = stopped(&leader, 36067).await?;
-    let report = leader.until("its error", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let report = leader.until("the error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &report.errors[0];
     assert!(error.message.contains("other sources of the task may have by their rules (s2)"), "{error:?}");
     assert!(error.workaround.contains("replace the statement with itself"), "{error:?}");
     assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'t'"]);
-    // As people copy it: the database is that of the session.
-    let shown = error.message.split_once("origin SQL: [").and_then(|(_, rest)| rest.split_once("]: "));
-    let drop = shown.map(|(sql, _)| sql).unwrap_or_default();
+    // Copy the statement from the error, as a user would. It relies on the session's default database.
+    let origin_sql = error.message.split_once("origin SQL: [").and_then(|(_, rest)| rest.split_once("]: "));
+    let drop = origin_sql.map(|(sql, _)| sql).unwrap_or_default();
     assert!(drop.starts_with("DROP TABLE") && !drop.contains("shop"), "{error:?}");
     set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[drop])).await?;
     consumed(&leader, 1).await?;
@@ -97,9 +101,9 @@ async fn a_person_who_knows_of_no_other_feeder_has_the_statement_run() -> Result
     Ok(())
 }
 
-/// A source whose rules keep it away from the table does not stand in the way.
+/// A source whose rules exclude the table does not block the statement.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_kept_away_by_its_rules_is_no_feeder() -> Result<()> {
+async fn a_source_that_excludes_the_table_does_not_block_a_drop() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.with_rules(
         "    block-allow-list: ours\n  - source-id: s2\n    block-allow-list: theirs\n",
@@ -124,7 +128,7 @@ async fn a_source_that_is_kept_away_by_its_rules_is_no_feeder() -> Result<()> {
     Ok(())
 }
 
-/// Another source of the task, which a second worker follows, with the tables that both have at first.
+/// Starts the task with a second source on a second worker. Both sources run the statements `tables` first.
 async fn with_second(fixture: &mut WorkerFixture, tables: &[&str]) -> Result<(Database, [Leader; 2])> {
     let second = Database::start(fixture.source.flavor(), DatabaseOptions::default()).await?;
     for source in [&fixture.source, &second] {
@@ -140,18 +144,19 @@ async fn with_second(fixture: &mut WorkerFixture, tables: &[&str]) -> Result<(Da
     leaders[0].assign(sources).await?;
     leaders[1].assign(vec![other]).await?;
     for leader in &leaders {
-        // The unit runs before it has asked where the source's binlog ends.
+        // The unit reports `Running` before it has queried the end of the binlog.
         let begun = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.total_events > 0);
         leader.until("the stream to begin", DEADLINE, begun).await?;
     }
     Ok((second, leaders))
 }
 
+/// Checks that a table of a single source can be dropped, while a table of both sources cannot be truncated.
 async fn only_one_has_it(incremental: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let tables = ["CREATE DATABASE shop", "CREATE TABLE shop.both (id INT PRIMARY KEY)"];
     if incremental {
-        // Its binlog names no table that was there before.
+        // The binlog does not name the tables that existed before the task.
         fixture.target.run(&tables).await?;
         fixture.target.run(&["INSERT INTO shop.both VALUES (1)"]).await?;
         fixture.start.clear();
@@ -177,9 +182,9 @@ async fn only_one_has_it(incremental: bool) -> Result<()> {
     assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'both'", "'renamed'"]);
     assert_eq!(rows(&fixture.target, "SELECT id FROM shop.renamed").await?.len(), 1);
     assert!(rows(&fixture.target, "SHOW DATABASES LIKE 'own'").await?.is_empty());
-    // What both have stays.
+    // A table that both sources have keeps its rows.
     second.run(&["TRUNCATE TABLE shop.both"]).await?;
-    let seen = leaders[1].until("the refusal", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leaders[1].until("the rejection", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &seen.errors[0];
     assert!(error.code == 36067 && error.message.contains("`shop`.`both` of source s1"), "{error:?}");
     assert!(error.workaround.contains("binlog skip t1") && error.workaround.contains("-s s2"), "{error:?}");
@@ -187,16 +192,16 @@ async fn only_one_has_it(incremental: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_one_of_two_sources_has_is_dropped() -> Result<()> {
+async fn a_table_of_only_one_source_is_dropped() -> Result<()> {
     only_one_has_it(false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sources_that_were_never_copied_say_what_they_have() -> Result<()> {
+async fn sources_without_a_load_record_their_tables() -> Result<()> {
     only_one_has_it(true).await
 }
 
-/// The table moves from one source to the other, and the statements of both are executed at one time.
+/// Drops a table on one source and concurrently creates it on the other.
 async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.worker().kill9()?;
@@ -205,20 +210,20 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     fixture.load_first();
     fixture.with_rules("  - source-id: s2\n", "");
     let (second, leaders) = with_second(&mut fixture, &["CREATE DATABASE shop"]).await?;
-    let make = "CREATE TABLE shop.moved (id INT PRIMARY KEY)";
-    fixture.source.run(&[make, "INSERT INTO shop.moved VALUES (1)"]).await?;
+    let create = "CREATE TABLE shop.moved (id INT PRIMARY KEY)";
+    fixture.source.run(&[create, "INSERT INTO shop.moved VALUES (1)"]).await?;
     fixture.caught_up().await?;
     fixture.hold("before_intent")?;
     fixture.source.run(&["DROP TABLE shop.moved"]).await?;
     fixture.held("before_intent").await?;
-    second.run(&[make, "INSERT INTO shop.moved VALUES (2)"]).await?;
-    wait_until(DEADLINE, "the second source to come to the table", async || {
+    second.run(&[create, "INSERT INTO shop.moved VALUES (2)"]).await?;
+    wait_until(DEADLINE, "the second source to reach the table", async || {
         let sql = "SELECT definition FROM dm_meta.t1_definition WHERE source_id = 's2' AND definition LIKE '%moved%'";
         Ok(!rows(&fixture.target, sql).await?.is_empty())
     })
     .await?;
     if wait_for_error {
-        let report = leaders[1].until("the end of its wait", DEADLINE, |s| !s.errors.is_empty()).await?;
+        let report = leaders[1].until("the second source's wait to time out", DEADLINE, |s| !s.errors.is_empty()).await?;
         let advice = &report.errors[0].workaround;
         assert!(advice.contains("continues by itself") && !advice.contains("binlog skip"), "{advice}");
     }
@@ -228,7 +233,7 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
         // so it refuses the DROP, and the rows of both sources stay.
         let refused =
             |s: &SubtaskReport| s.errors.iter().any(|e| e.message.contains("`shop`.`moved` of source s2"));
-        leaders[0].until("the refusal of the DROP", DEADLINE, refused).await?;
+        leaders[0].until("the rejection of the DROP", DEADLINE, refused).await?;
     }
     let expected: &[&str] = if wait_for_error { &["'1'", "'2'"] } else { &["'2'"] };
     wait_until(DEADLINE, "the row of the second source", async || {
@@ -238,7 +243,7 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_another_source_makes_meanwhile_keeps_its_rows() -> Result<()> {
+async fn a_table_that_another_source_creates_concurrently_keeps_its_rows() -> Result<()> {
     table_moves_between_sources(false).await
 }
 

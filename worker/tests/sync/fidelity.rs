@@ -1,4 +1,4 @@
-//! Histories in which the text of the binlog alone does not say what the source has done.
+//! Changes whose effect on the source cannot be derived from the text of the binlog alone.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -10,7 +10,7 @@ use crate::fixture::{WorkerFixture, rows, same};
 
 async fn sessions_count(flavor: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, flavor, true).await?;
-    // The target's schema has another default.
+    // The target database has another default character set.
     fixture.target.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let mut conn = fixture.source.conn().await?;
@@ -19,13 +19,14 @@ async fn sessions_count(flavor: Flavor) -> Result<()> {
         "CREATE TABLE shop.text (id INT PRIMARY KEY, v VARCHAR(40), k VARCHAR(10) NOT NULL, UNIQUE KEY (k))",
         "INSERT INTO shop.text VALUES (1, 'caf\u{e9} \u{20ac}', 'a'), (2, '\u{fc}', 'b')",
         "UPDATE shop.text SET v = 'se\u{f1}or' WHERE id = 2",
-        // Read while the target may still be behind: the rows come before the change, in the older character set.
+        // The target may still lag when these rows are read. They precede the change and use the earlier
+        // character set.
         "CREATE TABLE shop.later (id INT PRIMARY KEY, v VARCHAR(40))",
         "INSERT INTO shop.later VALUES (1, 'na\u{ef}ve')",
         "SET sql_mode = 'PIPES_AS_CONCAT'",
         "CREATE TABLE shop.modes (id INT PRIMARY KEY, a VARCHAR(9), b VARCHAR(9), g VARCHAR(20) GENERATED ALWAYS AS (a || b) STORED)",
         "INSERT INTO shop.modes (id, a, b) VALUES (1, 'x', 'y')",
-        // Without strict mode what does not fit is cut, at the target too.
+        // Outside strict mode, values that do not fit are truncated, also on the target.
         "CREATE TABLE shop.loose (id INT PRIMARY KEY, n INT)",
         "INSERT INTO shop.loose VALUES (0, 5), (1, 70000)",
         "ALTER TABLE shop.loose MODIFY n TINYINT",
@@ -36,12 +37,12 @@ async fn sessions_count(flavor: Flavor) -> Result<()> {
     ] {
         conn.query_drop(sql).await?;
     }
-    // A client of another character set.
+    // Switch the client to another character set.
     conn.query_drop("SET NAMES latin1").await?;
     conn.query_drop(&b"CREATE TABLE shop.labels (id INT PRIMARY KEY, e ENUM('caf\xE9', 'b'))"[..]).await?;
     conn.query_drop("INSERT INTO shop.labels VALUES (1, 1)").await?;
     conn.query_drop("SET NAMES utf8mb4").await?;
-    // A temporary table keeps the server from cutting out what is rolled back.
+    // A temporary table makes the server keep rolled-back changes in the binlog.
     for sql in [
         "CREATE TABLE shop.saved (v INT)",
         "BEGIN",
@@ -99,7 +100,7 @@ async fn cascades(flavor: Flavor) -> Result<()> {
             "UPDATE shop.p SET id = 22 WHERE id = 2",
             "INSERT INTO shop.p VALUES (1, 5)",
             "INSERT INTO shop.c VALUES (10, 1)",
-            // Unchecked at the source: nothing follows.
+            // Without foreign key checks, the source does not cascade.
             "SET foreign_key_checks = 0; DELETE FROM shop.p WHERE id = 4; SET foreign_key_checks = 1",
             "DELETE FROM shop.c WHERE id = 30",
         ])
@@ -115,12 +116,12 @@ async fn cascades(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_cascade_as_at_the_source_on_mariadb() -> Result<()> {
+async fn foreign_keys_cascade_as_on_the_source_on_mariadb() -> Result<()> {
     cascades(Flavor::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_cascade_as_at_the_source_on_mysql() -> Result<()> {
+async fn foreign_keys_cascade_as_on_the_source_on_mysql() -> Result<()> {
     cascades(Flavor::MySql).await
 }
 
@@ -162,7 +163,7 @@ async fn rows_refer_to_parents_that_are_not_migrated() -> Result<()> {
             "CREATE DATABASE shop",
             "CREATE TABLE shop.p (id INT PRIMARY KEY)",
             "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE)",
-            // Rules still do their work between tables that are there.
+            // Referential actions still apply between migrated tables.
             "CREATE TABLE shop.n (id INT PRIMARY KEY, c INT, \
              FOREIGN KEY (c) REFERENCES shop.c (id) ON DELETE CASCADE ON UPDATE CASCADE)",
             "INSERT INTO shop.p VALUES (1), (2)",
@@ -171,7 +172,7 @@ async fn rows_refer_to_parents_that_are_not_migrated() -> Result<()> {
             "UPDATE shop.c SET p = 2 WHERE id = 10",
             "UPDATE shop.n SET c = 30 WHERE id = 100",
             "DELETE FROM shop.c WHERE id = 20",
-            // With a new key the target looks for the row's own parent, too: this one has none.
+            // When the primary key changes, the target also checks the row's own parent. This row has none.
             "UPDATE shop.c SET id = 31 WHERE id = 30",
         ])
         .await?;
@@ -183,7 +184,7 @@ async fn rows_refer_to_parents_that_are_not_migrated() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
+async fn changes_that_cannot_be_applied_exactly_once_are_rejected() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture
         .source
@@ -203,37 +204,37 @@ async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
     );
     fixture.mark_start().await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    // What comes before is applied all the same.
+    // The rows before the rejected statement are still applied.
     fixture
         .source
         .run(&["INSERT INTO shop.o1 VALUES (1)", "INSERT INTO shop.o2 VALUES (2)", "TRUNCATE TABLE shop.o1"])
         .await?;
     let seen =
-        leader.until("the TRUNCATE is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+        leader.until("the TRUNCATE is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("o2"), "{:?}", seen.errors);
     assert_eq!(rows(&fixture.target, "SELECT * FROM archive.every").await?.len(), 2);
 
     let kinds = [
-        // Its row events hold the history too.
+        // The row events of this table include its history rows.
         (
             "CREATE TABLE shop.old (v INT PRIMARY KEY) WITH SYSTEM VERSIONING",
             "INSERT INTO shop.old VALUES (1)",
             "system-versioned",
         ),
     ];
-    for (create, write, why) in kinds {
+    for (create, write, reason) in kinds {
         let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
         let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
         fixture.source.run(&["CREATE DATABASE shop", create, write]).await?;
-        let seen = leader.until(why, Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
-        assert!(format!("{:?}", seen.errors).contains(why), "{:?}", seen.errors);
+        let seen = leader.until(reason, Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+        assert!(format!("{:?}", seen.errors).contains(reason), "{:?}", seen.errors);
         assert!(rows(&fixture.target, "SELECT * FROM shop.old").await?.is_empty());
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
+async fn a_load_converts_rows_to_existing_target_tables() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture
         .source
@@ -248,7 +249,7 @@ async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
         .target
         .run(&[
             "CREATE DATABASE shop",
-            // Its rows could come twice.
+            // Without transactions, rows could be written twice.
             "CREATE TABLE shop.old (v INT) ENGINE=MyISAM",
             "CREATE TABLE shop.text (v VARCHAR(40) CHARACTER SET utf8mb4, id INT PRIMARY KEY)",
         ])
@@ -257,11 +258,11 @@ async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen =
-        leader.until("the engine is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+        leader.until("the engine is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("MyISAM"), "{:?}", seen.errors);
     fixture.target.run(&["ALTER TABLE shop.old ENGINE=InnoDB"]).await?;
     leader.change(|s| s.resume_serial += 1).await?;
-    // A marker row that is written sooner may be loaded before the other table is.
+    // A marker row that is written during the load could arrive before the other table is loaded.
     leader.until("the load is done", Duration::from_secs(60), |s| s.unit == "Sync").await?;
     fixture.caught_up().await?;
     let sql = "SELECT id, HEX(CONVERT(v USING utf8mb4)) FROM shop.text";
@@ -289,7 +290,7 @@ async fn rows_older_than_a_swap_of_columns_are_not_guessed() -> Result<()> {
         .await?;
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let seen = leader.until("it is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the row is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("fit both"), "{:?}", seen.errors);
     assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
     Ok(())

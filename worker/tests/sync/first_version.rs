@@ -1,7 +1,8 @@
-//! What the worker of commit 9d37e4f has left when it was killed: today's goes on from it.
+//! The worker resumes from the state that the worker of commit 9d37e4f left when it was killed.
 //!
-//! Task `t1` has loaded `shop`, follows it with validation, and stands at a DDL that is recorded and not executed. Task `t2` is in
-//! the middle of loading `big`. The source has a relay log. `make_fixtures` says how the files are made.
+//! Task `t1` has loaded `shop`, replicates it with validation, and is blocked at a DDL that is recorded but
+//! not executed. Task `t2` is in the middle of loading `big`. The source has a relay log. `make_fixtures`
+//! creates the files.
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -24,10 +25,10 @@ const MARIADB: Case = ("mariadb", Flavor::MariaDb, true);
 const MYSQL: Case = ("mysql", Flavor::MySql, true);
 const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
 
-/// Of the leader that the worker has obeyed.
+/// The term of the last leader that the saved worker accepted.
 const TERM: u64 = 3;
 
-/// Before the binlog begins. Rows of `big.k` are so long that it has three chunks.
+/// Statements that ran before the binlog starts. The rows of `big.k` are long enough for three chunks.
 const BEFORE: [&str; 10] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.a (id INT PRIMARY KEY, x VARCHAR(10), y VARCHAR(10))",
@@ -42,10 +43,10 @@ const BEFORE: [&str; 10] = [
     "ANALYZE TABLE big.k",
 ];
 
-/// `t1` has loaded it.
+/// Rows that `t1` has loaded.
 const LOADED: [&str; 2] = ["INSERT INTO shop.a VALUES (1, 'x1', 'y1')", "INSERT INTO shop.n VALUES (1), (1)"];
 
-/// `t1` has applied it.
+/// Changes that `t1` has applied.
 const APPLIED: [&str; 6] = [
     "ALTER TABLE shop.a ADD COLUMN n INT AFTER id",
     "INSERT INTO shop.a VALUES (2, 20, 'x2', 'y2')",
@@ -55,14 +56,15 @@ const APPLIED: [&str; 6] = [
     "INSERT INTO shop.b VALUES (1, 1)",
 ];
 
-/// The DDL waited for a lock at the target. Rows that follow it are in the relay log.
+/// A DDL that was waiting for a lock on the target, and later rows that are in the relay log.
 const PENDING: [&str; 3] = [
     "ALTER TABLE shop.b ADD COLUMN w INT FIRST",
     "INSERT INTO shop.n VALUES (3), (3)",
     "INSERT INTO shop.b VALUES (7, 2, 2)",
 ];
 
-/// What the source has done since: its present definitions do not tell how the first rows are read, and each chunk has changed.
+/// Changes after the kill. They touch every chunk, and the resulting definitions no longer fit the earlier
+/// rows.
 const SINCE: [&str; 9] = [
     "INSERT INTO shop.a VALUES (3, 30, 'x3', 'y3')",
     "ALTER TABLE shop.a CHANGE x z VARCHAR(10) AFTER y, DROP COLUMN n",
@@ -75,17 +77,18 @@ const SINCE: [&str; 9] = [
     "DELETE FROM big.k WHERE id % 300 = 6",
 ];
 
-/// A row of a chunk that is done, changed at the target: it shows whether the chunk is copied again.
+/// Selects a row of a finished chunk. The test changes it on the target to detect whether the chunk is copied
+/// again.
 const COPIED: &str = "id = 0";
 
-/// The worker of commit 9d37e4f.
+/// Returns the path of the worker binary of commit 9d37e4f.
 pub fn first_worker() -> Result<PathBuf> {
     let program = cache_dir().join("build-9d37e4f/dm-worker");
     ensure!(program.is_file(), "there is no {}: run deploy/earlier-build.sh", program.display());
     Ok(program)
 }
 
-/// Servers with no worker, and a source that has run these statements and has an empty binlog.
+/// Starts the servers without a worker, runs the statements on the source, and resets its binlog.
 async fn fixture((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerFixture> {
     let options = DatabaseOptions { gtid, server_id: Some(77), ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_with(flavor, options, flavor).await?;
@@ -97,7 +100,7 @@ async fn fixture((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerF
     Ok(fixture)
 }
 
-/// The source with `t1` and `t2`.
+/// Returns the assignment of the source with the tasks `t1` and `t2`.
 fn tasks(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
     let only = |schema: &str| format!("block-allow-list:\n  only: {{do-dbs: [{schema}]}}\n");
     fixture.with_rules("    block-allow-list: only\n", &only("big"));
@@ -123,6 +126,7 @@ async fn until_sync(leader: &Leader, task: &str) -> Result<()> {
     leader.until("the sync unit runs", DEADLINE, syncs).await.map(drop)
 }
 
+/// Runs the worker of commit 9d37e4f up to the state described above, kills it, and saves its files.
 async fn make(case: Case) -> Result<()> {
     let mut fixture = fixture(case, &BEFORE).await?;
     fixture.source.run(&LOADED).await?;
@@ -166,7 +170,7 @@ async fn make(case: Case) -> Result<()> {
 
 /// `deploy/earlier-build.sh && cargo nextest run --test sync --run-ignored only make_fixtures`
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "writes the fixtures anew, with the programs of commit 9d37e4f"]
+#[ignore = "regenerates the fixtures with the binaries of commit 9d37e4f"]
 async fn make_fixtures() -> Result<()> {
     for case in [MARIADB, MYSQL, POSITIONS] {
         make(case).await.context(case.0)?;
@@ -189,7 +193,7 @@ async fn goes_on(case: Case) -> Result<()> {
         rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'").await?;
     assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
     fixture.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED}")]).await?;
-    // More than a validation that began anew could count.
+    // A validation that started from scratch could not reach this count.
     fixture.target.run(&["UPDATE dm_meta.t1_validation SET inserted = 1000"]).await?;
 
     fixture.start_worker()?;
@@ -219,33 +223,34 @@ async fn goes_on(case: Case) -> Result<()> {
         rows(&fixture.target, &format!("SELECT v FROM big.k WHERE {COPIED}")).await?,
         ["'copied once'"]
     );
-    let counts_on = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > 1000);
-    assert_eq!(seen(&leader.until("the validation goes on", DEADLINE, counts_on).await?).errors_new, 0);
+    let keeps_counting = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > 1000);
+    assert_eq!(seen(&leader.until("the validation resumes", DEADLINE, keeps_counting).await?).errors_new, 0);
 
     let (file, _) = fixture.end().await?;
     let relay =
         leader.until_relay("the relay log", |r| r.is_some_and(|r| r.relay_binlog.contains(&file))).await?;
-    // A MariaDB's identity is made of its machine and port: there the relay log may be another server's, and begin anew.
+    // MariaDB is identified by host and port, so the saved relay log may count as another server's and be
+    // restarted.
     if case.1 == Flavor::MySql {
-        let folder = relay.context("no relay log")?.folder;
-        assert!(folder.ends_with(".000001"), "{folder}");
-        let kept = std::fs::read(data.join("relay/s1").join(folder).join("binlog.000001"))?;
+        let directory = relay.context("no relay log")?.folder;
+        assert!(directory.ends_with(".000001"), "{directory}");
+        let kept = std::fs::read(data.join("relay/s1").join(directory).join("binlog.000001"))?;
         assert!(kept == std::fs::read(fixture.source.dir().join("data/binlog.000001"))?);
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_goes_on_by_gtid() -> Result<()> {
+async fn mariadb_resumes_by_gtid() -> Result<()> {
     goes_on(MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_goes_on_by_gtid() -> Result<()> {
+async fn mysql_resumes_by_gtid() -> Result<()> {
     goes_on(MYSQL).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_goes_on_by_position() -> Result<()> {
+async fn mysql_resumes_by_position() -> Result<()> {
     goes_on(POSITIONS).await
 }

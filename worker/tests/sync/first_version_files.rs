@@ -1,4 +1,5 @@
-//! The files of a fixture: a target as SQL, a source's binlog, a worker's folder.
+//! Saves and restores the files of a fixture: the target as SQL, the source's binlog and the worker's data
+//! directory.
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -8,7 +9,7 @@ use anyhow::{Context, Result};
 use dm_tests::Database;
 use mysql_async::{Row, Value, prelude::Queryable};
 
-/// A longer run of one letter is written as REPEAT.
+/// A longer run of the letter `x` is saved as a call of REPEAT.
 const RUN: usize = 100;
 
 pub struct SavedFiles(PathBuf);
@@ -27,7 +28,7 @@ impl SavedFiles {
         Ok(fs::create_dir_all(&self.0)?)
     }
 
-    /// Every table of these databases with its rows, a statement on each line.
+    /// Saves all tables of these databases with their rows, one statement per line.
     pub async fn save_target(&self, target: &Database, schemas: &[&str]) -> Result<()> {
         let mut conn = target.conn().await?;
         let mut lines = Vec::new();
@@ -42,9 +43,9 @@ impl SavedFiles {
                 let rows: Vec<Row> = conn.query(format!("SELECT * FROM {schema}.{table}")).await?;
                 let tuple = |row: Row| row.unwrap().iter().map(literal).collect::<Vec<_>>().join(",");
                 let tuples: Vec<String> = rows.into_iter().map(|row| format!("({})", tuple(row))).collect();
-                // Meta rows are there to be read by people, too.
-                for some in tuples.chunks(if *schema == "dm_meta" { 1 } else { 500 }) {
-                    lines.push(format!("INSERT INTO {table} VALUES {}", some.join(",")));
+                // One row per line keeps the meta tables readable.
+                for batch in tuples.chunks(if *schema == "dm_meta" { 1 } else { 500 }) {
+                    lines.push(format!("INSERT INTO {table} VALUES {}", batch.join(",")));
                 }
             }
         }
@@ -57,13 +58,13 @@ impl SavedFiles {
         target.run(&sql.lines().collect::<Vec<_>>()).await
     }
 
-    /// Stops the server.
+    /// Stops the source and saves its binlog.
     pub async fn save_binlog(&self, source: &mut Database) -> Result<()> {
         source.stop().await?;
         copy(&source.dir().join("data"), &self.0.join("source"), &is_of_binlog)
     }
 
-    /// The server gets the binlog in place of its own, and MySQL the UUID that goes with it.
+    /// Restarts the source with the saved binlog, and on MySQL with the matching server UUID.
     pub async fn restore_binlog(&self, source: &mut Database) -> Result<()> {
         source.stop().await?;
         let data = source.dir().join("data");

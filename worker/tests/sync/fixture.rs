@@ -22,42 +22,45 @@ pub const CAUGHT_UP: Duration = Duration::from_secs(60);
 pub struct WorkerFixture {
     pub source: Database,
     pub target: Database,
-    /// Between worker and target, in a run of the tests with `RAFT_DM_STAND_IN`.
+    /// The TiDB stand-in between the worker and the target, if `RAFT_DM_STAND_IN` is set.
     stand_in: Option<StandIn>,
     pub scratch: Scratch,
     worker: Option<Running>,
     second: Option<Running>,
     pub address: String,
     rules: String,
+    /// The `meta` lines of the task's instance, which set the start position.
     pub start: String,
     mode: &'static str,
-    /// Where the worker finds the source, when not at its own port.
+    /// Overrides the port at which the worker connects to the source.
     pub source_port: Option<u16>,
-    /// Where the worker finds the target, when not at its own port.
+    /// Overrides the port at which the worker connects to the target.
     pub target_port: Option<u16>,
-    /// The account at the source; all have one password.
+    /// The worker's account on the source. All accounts have the same password.
     pub source_user: &'static str,
-    /// The account at the target, with the same password.
+    /// The worker's account on the target.
     pub target_user: &'static str,
-    /// Lines of the source's configuration.
+    /// Extra lines of the source's configuration.
     pub source_lines: &'static str,
-    /// Lines of the task's `target-database`.
+    /// Extra lines of the task's `target-database`.
     pub target_lines: &'static str,
-    /// `RAFT_DM_BROKEN` of the worker's next start.
+    /// The value of `RAFT_DM_BROKEN` at the worker's next start.
     pub broken: &'static str,
-    /// The worker's next start stops at failpoints, see [`WorkerFixture::hold`].
+    /// Whether the worker's next start enables failpoints. See [`WorkerFixture::hold`].
     pub holds: bool,
-    /// More arguments of the worker's next start.
+    /// Extra arguments for the worker's next start.
     pub arguments: &'static [&'static str],
-    /// The program of the worker's next start.
+    /// The binary for the worker's next start.
     pub program: PathBuf,
 }
 
 impl WorkerFixture {
+    /// Starts both servers and the worker. The task is incremental, and is not assigned yet.
     pub async fn start(source: impl ServerChoice, target: impl ServerChoice, gtid: bool) -> Result<Self> {
         Self::start_with(source, DatabaseOptions { gtid, ..DatabaseOptions::default() }, target).await
     }
 
+    /// Starts the fixture with options for the source.
     pub async fn start_with(
         source: impl ServerChoice,
         options: DatabaseOptions,
@@ -66,6 +69,7 @@ impl WorkerFixture {
         Self::start_between((source, options), (target, DatabaseOptions::default())).await
     }
 
+    /// Starts the fixture with options for both servers.
     pub async fn start_between(
         source: (impl ServerChoice, DatabaseOptions),
         target: (impl ServerChoice, DatabaseOptions),
@@ -107,14 +111,14 @@ impl WorkerFixture {
         Ok(fixture)
     }
 
-    /// MariaDB at both ends, and a task that follows by GTID and has two equal rows of a table without a key.
+    /// Starts two MariaDB servers with GTIDs, and calls [`Self::replicate_keyless_table`].
     pub async fn following() -> Result<(Self, Leader)> {
         let fixture = Self::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
         let leader = fixture.followed().await?;
         Ok((fixture, leader))
     }
 
-    /// The same between servers that run.
+    /// Starts the task and replicates `shop.n`, a table without a key that has two equal rows.
     pub async fn followed(&self) -> Result<Leader> {
         let leader = self.sync(1, 1, MetaStage::MetaNone).await?;
         let rows =
@@ -124,19 +128,20 @@ impl WorkerFixture {
         Ok(leader)
     }
 
-    /// Lines of the instance, and sections, for rules: `(instance lines, sections)`.
+    /// Sets the task's rules: `instance` has lines of its `mysql-instances` entry, and `sections` has
+    /// top-level sections.
     pub fn with_rules(&mut self, instance: &str, sections: &str) {
         self.rules = format!("{instance}\u{0}{sections}");
     }
 
-    /// The task begins at the present end of the source's binlog.
+    /// Sets the task's start position to the current end of the source's binlog.
     pub async fn mark_start(&mut self) -> Result<()> {
         let (file, pos) = self.end().await?;
         self.start = format!("    meta:\n      binlog-name: {file}\n      binlog-pos: {pos}\n");
         Ok(())
     }
 
-    /// The task begins at a position of the form `(file, pos)`.
+    /// Sets the task's start position, which has the form `(file, pos)`.
     pub fn start_at(&mut self, position: &str) -> Result<()> {
         let inner = position.strip_prefix('(').and_then(|p| p.strip_suffix(')'));
         let (file, pos) = inner.and_then(|p| p.split_once(", ")).context("no position")?;
@@ -144,7 +149,7 @@ impl WorkerFixture {
         Ok(())
     }
 
-    /// The present end of the source's binlog.
+    /// Returns the file and position of the current end of the source's binlog.
     pub async fn end(&self) -> Result<(String, u64)> {
         let mut conn = self.source.conn().await?;
         let sql = self.source.server().show_binlog_status();
@@ -153,7 +158,7 @@ impl WorkerFixture {
         Ok((row.get(0).context("file")?, row.get(1).context("pos")?))
     }
 
-    /// Everything in the source's binlog by GTID.
+    /// Returns the GTID set that the source has executed.
     pub async fn gtids(&self) -> Result<String> {
         let sql = match self.source.flavor() {
             Flavor::MySql => "SELECT @@gtid_executed",
@@ -165,41 +170,42 @@ impl WorkerFixture {
         Ok(set.replace('\n', ""))
     }
 
-    /// The first start of the task's next life, as `start-task` makes it.
+    /// Stops the task and starts it as a new task, as `start-task` does. `configure` can change the subtask
+    /// first.
     pub async fn start_anew(
         &self,
         leader: &Leader,
         epoch: u64,
-        with: impl FnOnce(&mut Subtask),
+        configure: impl FnOnce(&mut Subtask),
     ) -> Result<()> {
         leader.assign(Vec::new()).await?;
         let mut reports = leader.reports.clone();
         let ended = |s: &SourceReport| s.subtasks.iter().all(|t| t.stage() == Stage::Stopped);
         let gone = reports.wait_for(|r| r.sources.iter().all(ended));
-        tokio::time::timeout(CAUGHT_UP, gone).await.context("the task does not end")??;
+        tokio::time::timeout(CAUGHT_UP, gone).await.context("the task did not stop")??;
         let mut sources = self.bound(epoch, MetaStage::MetaNone);
-        with(&mut sources[0].subtasks[0]);
+        configure(&mut sources[0].subtasks[0]);
         leader.assign(sources).await
     }
 
-    /// The task copies the tables first.
+    /// Sets `task-mode: all`, which loads the tables and then replicates.
     pub fn load_first(&mut self) {
         self.mode = "all";
         self.start.clear();
     }
 
-    /// The task copies the tables and ends.
+    /// Sets `task-mode: full`, which only loads the tables.
     pub fn load_only(&mut self) {
         self.mode = "full";
         self.start.clear();
     }
 
-    /// The task writes the tables into files in this folder, to which it adds its own name.
+    /// Sets `task-mode: dump`, with `dir` as the loader's directory.
     pub fn dump_into(&mut self, dir: &Path) {
         self.load_from("dump", dir);
     }
 
-    /// The task has its tables from the files in this folder, with the same name added.
+    /// Sets the task mode, with `dir` as the loader's directory of dump files.
     pub fn load_from(&mut self, mode: &'static str, dir: &Path) {
         self.mode = mode;
         self.start.clear();
@@ -207,13 +213,13 @@ impl WorkerFixture {
         self.with_rules("    loader-config-name: files\n", &section);
     }
 
-    /// Rules beside those that there are.
+    /// Appends to the rules of [`Self::set_rules`].
     pub fn with_more_rules(&mut self, instance: &str, sections: &str) {
         let (before, rest) = self.rules.split_once('\u{0}').unwrap_or(("", ""));
         self.rules = format!("{before}{instance}\u{0}{rest}{sections}");
     }
 
-    /// The task follows the binlog from here.
+    /// Makes the task incremental from this binlog position, and clears its rules.
     pub fn follow_from(&mut self, file: &str, pos: &str) -> Result<()> {
         self.mode = "incremental";
         self.with_rules("", "");
@@ -225,7 +231,7 @@ impl WorkerFixture {
         Ok(())
     }
 
-    /// Another worker process, `w2`; gives its address.
+    /// Starts a second worker process, `w2`, and returns its address.
     pub fn start_second(&mut self) -> Result<String> {
         let address = format!("127.0.0.1:{}", free_port());
         self.second = Some(self.process("w2", &address, &self.scratch.path().join("second.log"))?);
@@ -260,28 +266,28 @@ impl WorkerFixture {
         Ok(dir.join(name))
     }
 
-    /// Whoever comes to this failpoint next stays there.
+    /// Blocks the next thread that reaches this failpoint.
     pub fn hold(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "")?)
     }
 
-    /// Everybody who comes to this failpoint stays there: nothing after it is done before the worker is killed.
+    /// Blocks every thread that reaches this failpoint, so nothing after it runs before the worker is killed.
     pub fn hold_everybody(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "everybody")?)
     }
 
-    /// Waits until somebody stays there.
+    /// Waits until the worker is blocked at this failpoint.
     pub async fn held(&self, failpoint: &str) -> Result<()> {
         let held = self.hold_file(&format!("{failpoint}.held"))?;
         wait_until(CAUGHT_UP, failpoint, || async { Ok(held.exists()) }).await
     }
 
-    /// Lets whoever is held there go on.
+    /// Unblocks the worker at this failpoint.
     pub fn release(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::remove_file(self.hold_file(&format!("{failpoint}.held"))?)?)
     }
 
-    /// Kills the worker that is held there, and starts it again.
+    /// Waits until the worker is blocked at this failpoint, then kills and restarts it.
     pub async fn kill_at(&mut self, failpoint: &str) -> Result<()> {
         self.held(failpoint).await?;
         self.worker().kill9()?;
@@ -297,12 +303,13 @@ impl WorkerFixture {
         self.worker.as_mut().expect("a worker is running")
     }
 
+    /// Opens a session with the worker as the leader of `term`.
     pub async fn leader(&self, term: u64) -> Result<Leader> {
         Leader::open(&self.address, "w1", CLUSTER, term).await
     }
 
     pub fn source_config(&self) -> String {
-        // For a run of all tests with a relay log.
+        // `RAFT_DM_RELAY` runs all tests with a relay log.
         let relay = if std::env::var("RAFT_DM_RELAY").is_ok() && !self.source_lines.contains("enable-relay") {
             "enable-relay: true\n"
         } else {
@@ -333,6 +340,7 @@ impl WorkerFixture {
         )
     }
 
+    /// Returns the assignment that binds the source to the worker and runs the task.
     pub fn bound(&self, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
         vec![BoundSource {
             source_id: "s1".to_owned(),
@@ -352,7 +360,7 @@ impl WorkerFixture {
         }]
     }
 
-    /// Binds and waits until the sync unit runs.
+    /// Opens a leader session, assigns the task, and waits until its sync unit runs.
     pub async fn sync(&self, term: u64, epoch: u64, meta: MetaStage) -> Result<Leader> {
         let leader = self.leader(term).await?;
         leader.assign(self.bound(epoch, meta)).await?;
@@ -370,7 +378,7 @@ impl WorkerFixture {
         compare_databases(&self.source, &self.target, schemas).await
     }
 
-    /// Pauses the task; gives when it has let go of everything.
+    /// Pauses the task and waits until the worker reports it as paused.
     pub async fn pause(&self, leader: &Leader) -> Result<()> {
         leader.change(|s| s.set_desired(Stage::Paused)).await?;
         leader.until_stage(Stage::Paused).await.map(drop)
@@ -385,8 +393,9 @@ impl WorkerFixture {
             .await
     }
 
-    /// Waits until the target has everything that the source has now, told by a marker row of a table made for it. Rows of other tables
-    /// could still be on their way when it comes; a statement on a whole database waits for all of them.
+    /// Waits until the target has all current changes of the source, by writing a marker row. An ALTER
+    /// DATABASE precedes the marker because it waits for the rows of all other tables, which could otherwise
+    /// arrive later.
     pub async fn caught_up(&self) -> Result<()> {
         self.source
             .run(&[
@@ -399,9 +408,9 @@ impl WorkerFixture {
         let mut conn = self.source.conn().await?;
         let newest: i64 = conn.query_first("SELECT MAX(id) FROM marker.m").await?.context("no marker")?;
         conn.disconnect().await?;
-        wait_until(CAUGHT_UP, "the marker row at the target", || async {
+        wait_until(CAUGHT_UP, "the marker row on the target", || async {
             let mut conn = self.target.conn().await?;
-            // The table itself comes with the stream.
+            // The stream may not have created the table yet.
             let seen: Option<Option<i64>> =
                 conn.query_first("SELECT MAX(id) FROM marker.m").await.unwrap_or(None);
             conn.disconnect().await?;
@@ -412,12 +421,12 @@ impl WorkerFixture {
     }
 }
 
-/// Every row of a table as bytes, sorted: a multiset.
+/// Runs a query and returns its rows as sorted text, including duplicates.
 pub async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let rows: Vec<mysql_async::Row> = conn.query(sql).await?;
     conn.disconnect().await?;
-    // Not by the driver's debug form: it shows the first bytes of a value only.
+    // The driver's `Debug` output would show only the first bytes of each value.
     let mut rows: Vec<String> =
         rows.into_iter().map(|r| r.unwrap().iter().map(text).collect::<Vec<_>>().join(", ")).collect();
     rows.sort();
@@ -431,18 +440,18 @@ fn text(value: &mysql_async::Value) -> String {
     }
 }
 
-/// Fails with the difference when a table differs.
-pub async fn same(fixture: &WorkerFixture, source: &str, target: &str) -> Result<()> {
-    let left = rows(&fixture.source, source).await?;
-    let right = rows(&fixture.target, target).await?;
-    assert_eq!(left.len(), right.len(), "{source}: number of rows");
+/// Asserts that a query on the source and a query on the target return the same rows, in any order.
+pub async fn same(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
+    let left = rows(&fixture.source, source_query).await?;
+    let right = rows(&fixture.target, target_query).await?;
+    assert_eq!(left.len(), right.len(), "{source_query}: number of rows");
     for (l, r) in left.iter().zip(&right) {
-        assert_eq!(l, r, "{source}");
+        assert_eq!(l, r, "{source_query}");
     }
     Ok(())
 }
 
-/// The pre-check of the fixture's task.
+/// Runs the pre-check of the fixture's task.
 pub async fn checked(fixture: &WorkerFixture) -> Result<CheckResponse> {
     let request = CheckRequest {
         source_id: "s1".to_owned(),

@@ -1,4 +1,4 @@
-//! The target follows the source.
+//! Basic binlog replication: column types, DDL, rules, pause and resume.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SyncProgress};
 use dm_tests::{Flavor, Pair, pairs};
@@ -32,7 +32,7 @@ async fn all_types((source, target): Pair, gtid: bool) -> Result<()> {
     Ok(())
 }
 
-/// Repeated rows, and values that are equal under the collation but differ.
+/// Writes duplicate rows, and different values that the collation treats as equal, to a table without a key.
 async fn keyless(fixture: &WorkerFixture) -> Result<()> {
     fixture
         .source
@@ -140,7 +140,8 @@ async fn filters_and_routes() -> Result<()> {
 
 const IN_PLACE: &str = "the binlog is read from the position up to which it is applied";
 
-/// Goes on after a pause; gives how often the stream has gone on at its place so far.
+/// Resumes the task and waits until it has caught up. Returns how often the stream has resumed by file
+/// position so far.
 async fn resumed(fixture: &WorkerFixture, leader: &Leader) -> Result<usize> {
     fixture.resume(leader).await?;
     leader.until_stage(Stage::Running).await?;
@@ -148,8 +149,8 @@ async fn resumed(fixture: &WorkerFixture, leader: &Leader) -> Result<usize> {
     Ok(std::fs::read_to_string(fixture.log())?.matches(IN_PLACE).count())
 }
 
-/// The source is not made to search its binlog where the checkpoint knows the place; what is not there any more is asked for
-/// by GTID. A table without a key shows every row that comes twice.
+/// Checks that a GTID stream resumes at the checkpoint's file position, which saves the source a search, and
+/// uses GTIDs if that file was purged. A table without a key reveals any row that is applied twice.
 async fn goes_on_at_its_place((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     let leader = fixture.followed().await?;

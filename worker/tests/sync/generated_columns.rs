@@ -113,7 +113,7 @@ async fn assert_stops_and_recovers(
         fixture.caught_up().await?;
         assert_same(&fixture, &format!("SELECT id, g FROM d.{table}")).await?;
         if table == "loaded" {
-            // The session that opens a table decides.
+            // The settings of the session that opens a table determine its generated values.
             run(&fixture.source, &[setting, "FLUSH LOCAL TABLES", &insert("streamed")]).await?;
         }
     }
@@ -161,7 +161,7 @@ fn portable_columns(source: Server) -> String {
     columns.iter().map(|column| format!(", {column} STORED")).collect()
 }
 
-/// The check must never stop a task whose values are right.
+/// Asserts that the check of generated values does not stop a task whose values are correct.
 async fn assert_equal_values_pass(mut fixture: WorkerFixture, source: Server) -> Result<()> {
     let create = format!(
         "CREATE TABLE d.t (n INT, k VARCHAR(9) NOT NULL, id INT NOT NULL, s VARCHAR(9), ts DATETIME(6){}, \

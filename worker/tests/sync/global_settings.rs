@@ -9,7 +9,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fixture::{CAUGHT_UP, WorkerFixture, checked};
 
-/// Each server gets the variables that it has.
+/// Global settings that could disturb a migration. Each server gets the variables that it supports.
 const AWKWARD: [(&str, &str); 43] = [
     ("alter_algorithm", "'INSTANT'"),
     ("auto_increment_increment", "7"),
@@ -56,7 +56,7 @@ const AWKWARD: [(&str, &str); 43] = [
     ("tx_read_only", "1"),
 ];
 
-/// Returns a session that was opened before the change, and so has the usual settings.
+/// Applies the awkward settings. Returns a session that was opened earlier and so keeps the usual ones.
 async fn make_awkward(server: &Database) -> Result<Conn> {
     let mut conn = server.conn().await?;
     let known: Vec<(String, String)> = conn.query("SHOW GLOBAL VARIABLES").await?;

@@ -1,4 +1,4 @@
-//! Random histories of transactions at the source, over tables whose unique values move from row to row.
+//! Generates random transactions on the source, on tables whose unique values move from row to row.
 use std::{
     sync::{
         Arc,
@@ -13,14 +13,14 @@ use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::sync::watch;
 
-/// Sessions that write side by side.
+/// The number of concurrent sessions.
 const WRITERS: u64 = 4;
-/// Unique values of a number.
+/// The number of distinct values in a numeric unique column.
 const NUMBERS: u32 = 60;
-/// Rows of a transaction that must not share a batch with many others.
+/// The number of extra rows in a transaction that must not share a batch with many others.
 const BALLAST: u32 = 500;
 
-/// Beginnings of unique texts: many are equal to one another under a collation and differ in bytes.
+/// Prefixes of unique texts. Many differ in their bytes but are equal under some collation.
 const TEXTS: [&str; 14] = ["s", "S", "ss", "SS", "ß", "a", "A", "á", "Ä", "ae", "æ", "o", "ø", "O"];
 
 /// The rate of each writer outside [`History::write`].
@@ -37,7 +37,8 @@ pub struct History {
 }
 
 impl History {
-    /// What each session does follows from the seed; how they meet does not.
+    /// Starts the writers. The seed determines the choices of each session, but not how the sessions
+    /// interleave.
     pub fn start(source: &Database, seed: u64) -> Self {
         let (stop, requested) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (count, committed) = watch::channel(0);
@@ -73,7 +74,7 @@ impl History {
         within(Duration::from_secs(120), "the transactions of the history", reached).await.map(drop)
     }
 
-    /// Ends the writers; gives the number of transactions.
+    /// Stops the writers and returns the number of committed transactions.
     pub async fn end(self) -> Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
@@ -86,11 +87,11 @@ impl History {
 struct Writer {
     conn: Conn,
     random: StdRng,
-    /// Its own serial numbers and row ids: every `WRITERS`th.
+    /// The next serial number or row id. It advances by `WRITERS`, so writers never share one.
     next: u32,
-    /// Unique values of a row that it has deleted: they come back in its next transaction, most likely.
+    /// The unique values of a deleted row, which the writer is likely to reuse in its next transaction.
     freed: Option<(i64, Option<String>)>,
-    /// Whose transaction may touch the shards: values are unique over both.
+    /// Serialises the transactions on the shards, whose values must be unique across both tables.
     shards: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -104,7 +105,7 @@ impl Writer {
         Ok(Self { conn, random, next: u32::try_from(number)? + 1, freed: None, shards })
     }
 
-    /// True when it committed something.
+    /// Runs a random transaction and returns whether it was committed.
     async fn transaction(&mut self) -> Result<bool> {
         let serial = self.fresh();
         let ballast = if self.random.random_bool(0.15) { BALLAST } else { self.random.random_range(1..4) };
@@ -113,7 +114,7 @@ impl Writer {
         let done = self.changes(serial, ballast, shards).await;
         let commit = match done {
             Ok(()) => self.random.random_bool(0.93),
-            // The source rolled it back: deadlock, lock wait.
+            // The source reported a deadlock or a lock wait timeout.
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1213 | 1205) => false,
             Err(error) => return Err(error.into()),
         };
@@ -122,6 +123,8 @@ impl Writer {
         Ok(commit)
     }
 
+    /// Begins a transaction and writes `ballast` rows and a few random changes, to the shards if `shards` is
+    /// set.
     async fn changes(&mut self, serial: u32, ballast: u32, shards: bool) -> Result<(), mysql_async::Error> {
         self.conn.query_drop("BEGIN").await?;
         let rows: Vec<String> = (0..ballast).map(|i| format!("({serial},{i})")).collect();
@@ -145,16 +148,15 @@ impl Writer {
         self.conn.query_drop(format!("INSERT INTO d.lb VALUES ({serial},{ballast})")).await
     }
 
-    /// A statement that the source may refuse for a key's sake.
+    /// Runs a statement and ignores violations of unique and foreign keys.
     async fn try_run(&mut self, sql: String) -> Result<(), mysql_async::Error> {
         match self.conn.query_drop(sql).await {
-            // Duplicate; no parent.
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1062 | 1452 | 1761) => Ok(()),
             other => other,
         }
     }
 
-    /// Some row of a table; None of an empty one.
+    /// Returns a random row of the table, or `None` if it is empty.
     async fn any(&mut self, columns: &str, table: &str) -> Result<Option<Row>, mysql_async::Error> {
         let mut all: Vec<Row> = self.conn.query(format!("SELECT {columns} FROM d.{table}")).await?;
         let count = all.len();
@@ -175,7 +177,7 @@ impl Writer {
         self.random.random_range(0..NUMBERS)
     }
 
-    /// A quoted text of a few classes of equal ones.
+    /// Returns a quoted text from a few classes of texts that compare as equal.
     fn text(&mut self) -> String {
         let start = TEXTS.choose(&mut self.random).unwrap_or(&"a");
         let space = if self.random.random_bool(0.2) { " " } else { "" };
@@ -186,7 +188,7 @@ impl Writer {
         if self.random.random_bool(0.2) { "NULL".to_owned() } else { value }
     }
 
-    /// Values of k behind its id.
+    /// Returns values for the columns of table `k` after `id`.
     fn keyed_values(&mut self, u: u32) -> String {
         let text = self.text();
         let (a, b, c, t) = (self.or_null(text), self.number() % 9, self.text(), self.text());
@@ -221,7 +223,7 @@ impl Writer {
                 self.try_run(format!("UPDATE d.k SET id = {new}, v = v + 1 WHERE id = {id}")).await
             }
             5 => {
-                // Two rows change their unique values.
+                // Swap the unique values of two rows.
                 let other = self.any_id("k").await?;
                 let u: Option<u32> =
                     self.conn.query_first(format!("SELECT u FROM d.k WHERE id = {id}")).await?;
@@ -231,11 +233,11 @@ impl Writer {
                 self.try_run(format!("UPDATE d.k SET u = -{id} WHERE id = {id} AND u = {u}")).await?;
                 self.try_run(format!("UPDATE d.k SET u = {u} WHERE id = {other} AND u = {w}")).await?;
                 self.try_run(format!("UPDATE d.k SET u = {w} WHERE id = {id} AND u = -{id}")).await?;
-                // Somebody else had the value meanwhile.
+                // Another writer may have taken the value in between.
                 self.try_run(format!("UPDATE d.k SET u = {id} + 1000 WHERE u < 0")).await
             }
             _ => {
-                // Its unique values come back at once in another row, here or in the next transaction.
+                // Delete a row and reuse its unique values in this transaction or the next.
                 let row = self.any("id, u, a", "k").await?;
                 let Some((id, u, a)) = row.map(mysql_async::from_row::<(u32, i64, Option<String>)>) else {
                     return Ok(());
@@ -250,14 +252,14 @@ impl Writer {
         }
     }
 
-    /// A new row with unique values that an old one had, in other letters.
+    /// Inserts a row with the unique values of a deleted row, with the text in upper case.
     async fn again(&mut self, u: i64, a: Option<String>) -> Result<(), mysql_async::Error> {
         let (new, v) = (self.fresh(), self.number());
         let a = a.map_or("NULL".to_owned(), |a| format!("'{}'", a.to_uppercase()));
         self.try_run(format!("INSERT INTO d.k VALUES ({new}, {u}, {a}, NULL, 'x', NULL, {v})")).await
     }
 
-    /// Two tables that merge into one at the target: no value is in both.
+    /// Changes one of two tables that are merged on the target. No unique value is ever in both.
     async fn shard(&mut self) -> Result<(), mysql_async::Error> {
         let (one, two) = if self.random.random_bool(0.5) { ("s1", "s2") } else { ("s2", "s1") };
         let (id, a, v) = (self.any_id(one).await?, self.text(), self.number());
@@ -277,7 +279,7 @@ impl Writer {
             }
             3 => self.conn.query_drop(format!("DELETE FROM d.{one} WHERE id = {id}")).await,
             _ => {
-                // From one shard to the other, under the same key.
+                // Move a row to the other shard with the same key.
                 let Some(row) = self.any("id, a, v", one).await? else { return Ok(()) };
                 let (id, a, v): (u32, String, Option<u32>) = mysql_async::from_row(row);
                 self.conn.query_drop(format!("DELETE FROM d.{one} WHERE id = {id}")).await?;
@@ -287,7 +289,7 @@ impl Writer {
         }
     }
 
-    /// Tables that are altered meanwhile.
+    /// Changes rows of a table that is altered concurrently.
     async fn altered(&mut self) -> Result<(), mysql_async::Error> {
         let (table, new, v) = (["e1", "e2"][self.random.random_range(0..2)], self.fresh(), self.number());
         let sql = match self.random.random_range(0..4) {
@@ -298,7 +300,7 @@ impl Writer {
         self.conn.query_drop(sql).await
     }
 
-    /// Parents and children.
+    /// Changes the parent or the child table of a foreign key.
     async fn family(&mut self) -> Result<(), mysql_async::Error> {
         let (parent, new, a, u) = (self.any_id("p").await?, self.fresh(), self.text(), self.number());
         match self.random.random_range(0..6) {

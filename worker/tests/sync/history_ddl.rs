@@ -15,8 +15,8 @@ pub async fn alter(opts: Opts, mut random: StdRng, mut committed: watch::Receive
         let which = random.random_range(0..2);
         let (table, columns) = (["e1", "e2"][which], &mut columns[which]);
         next += 1;
-        let place = if random.random_bool(0.5) { " FIRST" } else { "" };
-        let add = format!("ADD COLUMN c{next} INT NOT NULL DEFAULT {next}{place}");
+        let position = if random.random_bool(0.5) { " FIRST" } else { "" };
+        let add = format!("ADD COLUMN c{next} INT NOT NULL DEFAULT {next}{position}");
         let sql = match random.random_range(0..6) {
             0 => format!("TRUNCATE TABLE d.{table}"),
             1..=3 if columns.len() > 2 => format!("ALTER TABLE d.{table} DROP COLUMN {}", columns[0]),
@@ -32,7 +32,7 @@ pub async fn alter(opts: Opts, mut random: StdRng, mut committed: watch::Receive
                     columns.push(format!("c{next}"));
                 }
             }
-            // Writers have the table.
+            // The writers hold a metadata lock on the table.
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1205 | 1213) => {}
             Err(error) => return Err(error.into()),
         }

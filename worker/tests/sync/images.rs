@@ -1,4 +1,4 @@
-//! Row images that are not whole: `binlog_row_image` MINIMAL and NOBLOB.
+//! Partial row images: `binlog_row_image` MINIMAL and NOBLOB.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,7 +12,8 @@ use crate::{
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The target's defaults are others, and a time comes from the source.
+/// Returns the definition of `shop.k` with these defaults, so that the target can have other defaults than
+/// the source. The automatic timestamp must also come from the source.
 fn table(defaults: [&str; 3]) -> String {
     let [a, n, d] = defaults;
     format!(
@@ -48,7 +49,7 @@ async fn written(flavor: Flavor, image: &str, gtid: bool) -> Result<()> {
             "INSERT INTO shop.k (b, d, n) VALUES ('only b', 2, 0)",
             "UPDATE shop.k SET n = 100 WHERE u = 1",
             "UPDATE shop.k SET a = NULL, b = 'changed' WHERE u = 5",
-            // Unique values change hands, in one transaction and from one to the next.
+            // Unique values move between rows, within a transaction and across transactions.
             "UPDATE shop.k SET u = CASE u WHEN 1 THEN -2 ELSE -1 END WHERE u IN (1, 2)",
             "UPDATE shop.k SET u = -u WHERE u < 0",
             "DELETE FROM shop.k WHERE u = 3",
@@ -99,20 +100,20 @@ async fn mariadb_noblob() -> Result<()> {
     written(Flavor::MariaDb, "NOBLOB", false).await
 }
 
-/// Stops with the error that names the image, before a row is written that the source does not have.
+/// Runs the statements and asserts that the task stops because the row image lacks `column`.
 async fn stops(fixture: WorkerFixture, statements: &[&str], column: &str) -> Result<()> {
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(statements).await?;
-    let seen = leader.until("the image to be refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the row image to be rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &seen.errors[0];
     assert_eq!(error.code, 11126, "{error:?}");
     assert!(error.raw_cause.contains(&format!("lacks column {column}")), "{error:?}");
     Ok(())
 }
 
-/// The source put in what no definition says in a form that means the same at the target.
+/// The source used a default whose text in the definition may mean another value on the target.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_default_that_is_not_plain_stops() -> Result<()> {
+async fn an_omitted_column_with_an_ambiguous_default_stops_the_task() -> Result<()> {
     let fixture = fixture(Flavor::MySql, "MINIMAL", true).await?;
     for (database, year) in [(&fixture.source, 2020), (&fixture.target, 2021)] {
         let create = format!(
@@ -125,19 +126,19 @@ async fn a_default_that_is_not_plain_stops() -> Result<()> {
     stops(fixture, &["INSERT INTO shop.f (id) VALUES (1)"], "e").await
 }
 
-/// The pre-check warns, and fails where tables have another name at the target.
+/// The pre-check warns about partial row images, and fails if tables are routed to another name.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pre_check_says_what_images_cost() -> Result<()> {
+async fn the_pre_check_reports_partial_row_images() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, "NOBLOB", true).await?;
     let route = "routes:\n  r:\n    schema-pattern: shop\n    target-schema: other\n";
     for (instance, sections, state) in [("", "", "warning"), ("    route-rules: [r]\n", route, "failure")] {
         fixture.with_rules(instance, sections);
-        let answer = checked(&fixture).await?;
-        let item = answer.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
+        let response = checked(&fixture).await?;
+        let item = response.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
         assert_eq!(item.state, state, "{item:?}");
         assert!(item.message.contains("NOBLOB"), "{item:?}");
     }
-    // Before there is a task nobody knows which names its tables will have.
+    // Without a task, the routes are not known yet.
     let source = CheckRequest {
         source_id: "s1".to_owned(),
         source_config: fixture.source_config(),
@@ -149,9 +150,9 @@ async fn the_pre_check_says_what_images_cost() -> Result<()> {
     Ok(())
 }
 
-/// Only the whole row says which shard's row is meant.
+/// Only a full row image identifies the shard to which a row belongs.
 #[tokio::test(flavor = "multi_thread")]
-async fn merged_tables_need_whole_images() -> Result<()> {
+async fn merged_tables_need_full_row_images() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, "MINIMAL", true).await?;
     fixture.with_rules(
         "    route-rules: [merge]\n",

@@ -16,6 +16,7 @@ const SERVER_TAGS: [&str; 3] = ["my57", "my8", "maria"];
 pub struct Grammar(BTreeMap<String, Vec<(u32, String)>>);
 
 impl Grammar {
+    /// Parses a grammar and keeps the alternatives that apply to the version `source`.
     pub fn parse(text: &str, source: Server) -> Result<Self> {
         let tag = match source {
             Server::MySql57 => "my57",
@@ -84,6 +85,7 @@ impl<'a> Generator<'a> {
         Ok(text.split("&&").map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
     }
 
+    /// Expands a random alternative of the rule. Returns `None` if no attempt fits the source's tables.
     fn rule(&mut self, name: &str, source: &Snapshot) -> Result<Option<String>> {
         let grammar = self.grammar;
         let Some(alternatives) = grammar.0.get(name) else { bail!("the grammar has no rule {name}") };
@@ -101,6 +103,8 @@ impl<'a> Generator<'a> {
         Ok(None)
     }
 
+    /// Expands every `$reference` in the template. Returns `None` if a required one does not fit the source's
+    /// tables.
     fn expand(&mut self, template: &str, source: &Snapshot) -> Result<Option<String>> {
         let mut text = String::new();
         let mut rest = template;
@@ -124,6 +128,7 @@ impl<'a> Generator<'a> {
         Ok(Some(text + rest))
     }
 
+    /// Expands one reference. References with the same `@label` get the same text.
     fn reference(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
         let Some((name, label)) = reference.split_once('@') else { return self.builtin(reference, source) };
         if let Some(text) = self.scope.remembered.get(label) {
@@ -179,6 +184,7 @@ impl<'a> Generator<'a> {
         })
     }
 
+    /// Returns the name of a random table. With `select`, later references use that table.
     fn table(&mut self, source: &Snapshot, select: bool) -> Option<String> {
         let tables: Vec<_> = source.tables.iter().collect();
         let ((database, name), table) = *tables.choose(&mut self.random)?;
@@ -194,6 +200,7 @@ impl<'a> Generator<'a> {
         })
     }
 
+    /// Makes `$value` refer to the column, and returns its name.
     fn select(&mut self, column: Column) -> String {
         let name = self.identifier(&column.name);
         self.scope.column = Some(column);

@@ -102,6 +102,7 @@ impl Oracle {
         differences.collect()
     }
 
+    /// Returns whether the difference in this property is a documented translation between the two servers.
     fn is_translation(&self, property: Property, source: &str, target: &str, column_type: &str) -> bool {
         let is_json = column_type == "json";
         let flavors = (self.pair.0.flavor(), self.pair.1.flavor());
@@ -124,7 +125,8 @@ impl Oracle {
         }
     }
 
-    /// A collation that the target lacks may become another one of its character set with the same case sensitivity.
+    /// Compares two collations. One that the target lacks may be replaced by another of the same character
+    /// set and case sensitivity.
     fn same_collation(&self, source: &str, target: &str) -> bool {
         let traits = |name: &str| (name.split('_').next().map(str::to_owned), name.ends_with("_ci"));
         let missing = self.pair.0 != self.pair.1 && !self.target_collations.contains(source);

@@ -117,7 +117,7 @@ impl Servers {
         case.finish().await
     }
 
-    /// The worker's report about the present case.
+    /// Returns the worker's latest report for the current case.
     fn report(&self) -> Option<SubtaskReport> {
         let report = self.leader.reports.borrow();
         report.sources.iter().find(|source| source.epoch == self.epoch)?.subtasks.first().cloned()
@@ -184,6 +184,7 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Returns the current state of the source.
     pub fn source(&self) -> &Snapshot {
         &self.states[self.states.len() - 1]
     }
@@ -257,7 +258,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// A variable or value that this version lacks is recorded in the script and skipped.
+    /// Sets a global variable until the case ends. A variable or value that the server rejects is noted in
+    /// the script.
     async fn set_global(&mut self, side: Side, assignment: &str) -> Result<()> {
         let (name, _) = assignment.split_once('=').context("no assignment")?;
         let key = (side, name.trim().to_owned());
@@ -283,7 +285,8 @@ impl<'a> Case<'a> {
         self.observer(side).run(&format!("{create}; GRANT {grant} TO {CASE_USER}")).await
     }
 
-    /// The source decides which statements are valid. A rejected one stays in the script, since it may have had an effect.
+    /// Runs a line of SQL on the source. A rejected statement stays in the script, since it may have had an
+    /// effect.
     async fn execute(&mut self, line: &str) -> Result<()> {
         let mut session = match self.session.take() {
             Some(session) => session,
@@ -437,6 +440,7 @@ fn add_line(lines: &mut String, indent: &str, line: &str) {
     }
 }
 
+/// Returns the outcome of a stopped task, which is `Different` if the target was damaged before the stop.
 fn stopped(error: ProcessError, mut damage: Vec<String>) -> Outcome {
     if damage.is_empty() {
         return Outcome::Stopped(error);

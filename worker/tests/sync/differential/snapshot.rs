@@ -59,7 +59,7 @@ pub struct Definition {
 #[derive(Clone)]
 pub struct Table {
     pub definition: Arc<Definition>,
-    /// Sorted, with duplicates.
+    /// The rows in sorted order, including duplicates.
     pub rows: Vec<String>,
 }
 
@@ -86,7 +86,8 @@ pub struct Observer {
     flavor: Flavor,
     /// Whether the source has a binary JSON type, whose numbers each version prints in its own way.
     binary_json: bool,
-    /// By database and `SHOW CREATE TABLE` text, because the catalog queries are most of the cost of a snapshot.
+    /// A cache by database and `SHOW CREATE TABLE` text, because the catalog queries are most of the cost of
+    /// a snapshot.
     definitions: BTreeMap<(String, String), Arc<Definition>>,
 }
 
@@ -283,7 +284,7 @@ impl Definition {
         }
     }
 
-    /// Returns the columns that have a deterministic default other than NULL.
+    /// Adds the columns, and returns those that have a deterministic default other than NULL.
     fn add_columns(&mut self, records: &[Record], flavor: Flavor) -> Vec<Column> {
         let mut with_default = Vec::new();
         for record in records {
@@ -396,7 +397,7 @@ impl Definition {
     }
 }
 
-/// MySQL 8 prints the partition bound of a binary column in hexadecimal, and other servers as a string.
+/// Converts a hexadecimal partition bound, as MySQL 8 prints it, to the string that other servers print.
 fn as_quoted_string(text: &str) -> String {
     let decode = |digits: &str| -> Option<String> {
         let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok().map(char::from);
@@ -415,6 +416,7 @@ fn collation(name: &str) -> String {
     name.replace("utf8_", "utf8mb3_")
 }
 
+/// Returns the class of grammar values that fit a column of `information_schema.COLUMNS`.
 fn class(column: &Record) -> &str {
     match column.get("data_type") {
         name if INTEGER_TYPES.contains(&name) => {
@@ -454,7 +456,7 @@ fn number(text: &str) -> String {
     }
 }
 
-/// Applies [`number`] to the numbers of a JSON text as MySQL prints it.
+/// Applies [`normalise_number`] to the numbers of a JSON text as MySQL prints it.
 fn json(text: &str) -> String {
     let (mut result, mut token) = (String::new(), String::new());
     let (mut in_string, mut escaped) = (false, false);
