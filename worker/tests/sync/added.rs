@@ -152,7 +152,7 @@ async fn a_checkpoint_of_an_older_build() -> Result<()> {
     fixture.caught_up().await?;
     assert!(
         std::fs::read_to_string(fixture.log())?
-            .contains("can't be checked which tables the task's new rules add")
+            .contains("cannot verify which tables the task's new rules add")
     );
     fixture.pause(&leader).await?;
     goes_on(&fixture, &leader, 3).await

@@ -150,7 +150,7 @@ async fn a_new_shard_is_loaded_only_after_pending_ddl_on_its_target_table() -> R
     let route = "{schema-pattern: late, target-schema: shop}";
     take(&mut fixture, "shop, late", route);
     let error = refused(&fixture, &leader, 2).await?;
-    assert!(error.contains("TRUNCATE") && error.contains("former block-allow-list"), "{error}");
+    assert!(error.contains("TRUNCATE") && error.contains("previous block-allow-list"), "{error}");
     take(&mut fixture, "shop", "");
     goes_on(&fixture, &leader, 3).await?;
     take(&mut fixture, "shop, late", route);
@@ -190,9 +190,9 @@ async fn settings_that_would_lose_or_duplicate_copied_rows_are_rejected() -> Res
     let (mut fixture, leader) = fixture(Flavor::MariaDb, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t DROP PRIMARY KEY"]).await?;
     for (epoch, setting, words) in [
-        (2, "    mydumper: {extra-args: '-B shop'}\n", "`extra-args` leaves `late`.`t` out"),
+        (2, "    mydumper: {extra-args: '-B shop'}\n", "`extra-args` excludes `late`.`t` from the copy"),
         (3, "    syncer: {safe-mode: true}\n", "in safe mode"),
-        (4, "", "may have rows of `late`.`t`"),
+        (4, "", "may contain an earlier copy of `late`.`t`"),
     ] {
         take(&mut fixture, "shop, late", "{schema-pattern: late, target-schema: shop}");
         fixture.with_more_rules(setting, "");

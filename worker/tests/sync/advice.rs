@@ -15,7 +15,12 @@ const B: &str = "SELECT * FROM shop.b";
 
 /// Pauses the task, runs `changes`, and purges the binlog up to `next_file`. Returns the error of the resumed
 /// task.
-async fn purged(fixture: &WorkerFixture, leader: &Leader, changes: &[&str], next_file: &str) -> Result<String> {
+async fn purged(
+    fixture: &WorkerFixture,
+    leader: &Leader,
+    changes: &[&str],
+    next_file: &str,
+) -> Result<String> {
     fixture.pause(leader).await?;
     fixture.source.run(changes).await?;
     purge(fixture, next_file).await?;
@@ -44,9 +49,9 @@ async fn both_ways_to_reload_work_after_a_binlog_purge() -> Result<()> {
     let advice = purged(&fixture, &leader, &changes, "binlog.000002").await?;
     for part in [
         "`stop-task t1`",
-        "empty the copied tables at the target (",
-        "`shop`.`a`, `shop`.`b`)",
-        "rows that are left there are written over",
+        "empty the copied tables on the target",
+        "`shop`.`a`, `shop`.`b`.",
+        "existing rows are overwritten",
         "`start-task --remove-meta t1.yaml`",
     ] {
         assert!(advice.contains(part), "{part}: {advice}");

@@ -352,7 +352,7 @@ async fn tables_joined_by_foreign_keys_wait() -> Result<()> {
     b_goes_on(&fixture, 1..5).await?;
     fixture.source.run(&["INSERT INTO shop.c VALUES (1, 1)", "INSERT INTO shop.b VALUES (100, 100)"]).await?;
     wait_until(CAUGHT_UP, "the child's row to wait", async || {
-        Ok(std::fs::read_to_string(fixture.log())?.contains("rows wait for a DDL of their table"))
+        Ok(std::fs::read_to_string(fixture.log())?.contains("waiting for the running DDL on their table"))
     })
     .await?;
     let mut conn = fixture.target.conn().await?;

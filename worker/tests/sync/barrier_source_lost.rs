@@ -50,8 +50,9 @@ impl Altering {
         same(&self.fixture, A, A).await?;
         same(&self.fixture, B, B).await?;
         let log = std::fs::read_to_string(self.fixture.log())?;
-        let begun =
-            log.lines().filter(|line| line.contains("DDL is executed") && line.contains("ADD COLUMN"));
+        let begun = log
+            .lines()
+            .filter(|line| line.contains("executing DDL on the target") && line.contains("ADD COLUMN"));
         assert_eq!(begun.count(), 1, "{log}");
         Ok(())
     }
@@ -63,7 +64,7 @@ async fn altering(fixture: &WorkerFixture) -> Result<Option<u64>> {
     Ok(fixture.target.conn().await?.query_first(sql).await?)
 }
 
-const LOST: &str = "the DDL at the target goes on";
+const LOST: &str = "reconnecting while the DDL on the target continues";
 
 async fn rows_of_other_tables_go_on_too(source: Flavor, gtid: bool) -> Result<()> {
     let mut altering = Altering::start(source, gtid).await?;
@@ -117,9 +118,9 @@ async fn a_binlog_reset_during_the_ddl_stops_the_task() -> Result<()> {
         .run(&["RESET MASTER", "INSERT INTO shop.b SELECT seq, seq FROM shop.seq_1_to_9000"])
         .await?;
     altering.way.heal();
-    altering.logged("the next attempt waits for the end of the DDL", 1).await?;
+    altering.logged("waiting for the running DDL on the target before retrying", 1).await?;
     altering.holder.query_drop("COMMIT").await?;
-    altering.logged("its binlogs were reset", 1).await?;
+    altering.logged("the binlogs were reset, or the source was restored", 1).await?;
     assert_eq!(rows(&altering.fixture.target, B).await?, [""; 0]);
     Ok(())
 }

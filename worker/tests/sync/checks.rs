@@ -56,7 +56,8 @@ async fn an_account_that_cannot_open_a_binlog_connection_is_reported() -> Result
     fixture.source.create_user("narrow", fixture.source.password(), "ALL").await?;
     fixture.source.run(&["ALTER USER narrow WITH MAX_USER_CONNECTIONS 1"]).await?;
     fixture.source_user = "narrow";
-    let refused = item(&fixture, "replication_privilege", "log in for the binlog").await?;
+    let refused =
+        item(&fixture, "replication_privilege", "log in to the source as a replication client").await?;
     assert_eq!(refused.state, "failure", "{refused:?}");
     Ok(())
 }

@@ -481,7 +481,7 @@ async fn a_table_created_by_hand_takes_uuid_and_inet_as_text() -> Result<()> {
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let report =
         leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
-    assert!(report.errors[0].workaround.contains("create `shop`.`after` on the target"), "{report:?}");
+    assert!(report.errors[0].workaround.contains("Create `shop`.`after` on the target"), "{report:?}");
     run(&fixture.target, &on("after", &by_hand)).await?;
     fixture.resume(&leader).await?;
     leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;

@@ -238,10 +238,11 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
         fixture.caught_up().await?;
         same(&fixture, "SELECT * FROM shop.empty", "SELECT * FROM shop.empty").await?;
         fixture.source.run(&[&alter("t")]).await?;
-        let seen = leader.until("the DDL is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+        let seen =
+            leader.until("the DDL is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
         let error = &seen.errors[0];
-        assert!(error.message.contains("would get other values"), "{error:?}");
-        assert!(error.workaround.contains("load it anew"), "{error:?}");
+        assert!(error.message.contains("would get different values"), "{error:?}");
+        assert!(error.workaround.contains("load it again"), "{error:?}");
         assert_eq!(
             rows(&fixture.target, "SELECT * FROM shop.t").await?,
             ["1", "2"].map(|v| format!("'{v}'"))

@@ -174,7 +174,7 @@ async fn a_checkpoint_without_a_usable_position_stops_the_task() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, Flavor::MariaDb).await?;
     let at = now(&fixture).await?;
     write(&fixture, "other", "", &at, &at).await?;
-    refused(&fixture, 1, 51024, "is of source other").await?;
+    refused(&fixture, 1, 51024, "belongs to source other").await?;
     fixture.target.run(&["DELETE FROM dm_meta.t1_syncer_checkpoint"]).await?;
     write(&fixture, "s1", "t", &at, &nowhere()).await?;
     refused(&fixture, 2, 51024, "no global position").await?;
@@ -188,7 +188,7 @@ async fn a_checkpoint_without_a_usable_position_stops_the_task() -> Result<()> {
         ])
         .await?;
     fixture.load_first();
-    refused(&fixture, 3, 51024, "has not begun to sync").await
+    refused(&fixture, 3, 51024, "has not started to sync").await
 }
 
 /// The worker writes the row from which DM resumes, and later resumes from DM's update without repeating a
@@ -269,7 +269,7 @@ async fn remove_meta_discards_the_previous_checkpoint() -> Result<()> {
     fixture.load_first();
     fixture.start_anew(&leader, 3, |s| s.remove_meta = true).await?;
     let seen = leader.until("the load is rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
-    assert!(format!("{seen:?}").contains("nokey` has rows at the target and no key"), "{seen:?}");
+    assert!(format!("{seen:?}").contains("nokey`: the target table has rows and no key"), "{seen:?}");
     same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await
 }
 

@@ -29,7 +29,8 @@ async fn a_previous_owner_that_still_runs_is_fenced() -> Result<()> {
         .source
         .run(&["INSERT INTO shop.n VALUES (2), (2)", "DELETE FROM shop.n WHERE v = 1 LIMIT 1"])
         .await?;
-    let fenced = first.until("the first worker is fenced", Duration::from_secs(30), |s| s.epoch_found == 2).await?;
+    let fenced =
+        first.until("the first worker is fenced", Duration::from_secs(30), |s| s.epoch_found == 2).await?;
     assert_eq!(fenced.errors[0].code, 51001, "{fenced:?}");
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;

@@ -131,7 +131,7 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, interrupt:
     assert!(changed > 20, "{changed} changes");
     equal(&fixture).await?;
     let log = std::fs::read_to_string(fixture.log())?;
-    assert!(log.contains("the target's table is InnoDB"), "{log}");
+    assert!(log.contains("using InnoDB on the target"), "{log}");
     // Changes after the load are replicated too.
     fixture
         .source

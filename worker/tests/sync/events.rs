@@ -46,7 +46,13 @@ async fn event_types(fixture: &WorkerFixture) -> Result<Vec<String>> {
 
 /// Replicates everything that a compressed transaction can contain, and changes the compression settings in
 /// between.
-async fn compressed(source: Flavor, target: Flavor, gtid: bool, settings: &[&str], expected_events: &[&str]) -> Result<()> {
+async fn compressed(
+    source: Flavor,
+    target: Flavor,
+    gtid: bool,
+    settings: &[&str],
+    expected_events: &[&str],
+) -> Result<()> {
     let fixture = fixture_with(source, target, gtid, settings).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let mut history = texts(&[

@@ -77,8 +77,11 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
         fixture.source.run(&["INSERT INTO d.t VALUES (12, 12, 'tést', 1, NULL)"]).await?;
         let seen = leader.until_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51034, "{seen:?}");
-        for fragment in ["`test`", "`name = 'TEST'`", "`d`.`t`", "collation", "the event ends at ("] {
-            assert!(seen.errors[0].message.replace("d.t:", "`d`.`t`:").contains(fragment), "{fragment}: {seen:?}");
+        for fragment in ["`test`", "`name = 'TEST'`", "`d`.`t`", "collation", "the event that ends at ("] {
+            assert!(
+                seen.errors[0].message.replace("d.t:", "`d`.`t`:").contains(fragment),
+                "{fragment}: {seen:?}"
+            );
         }
     }
     Ok(())
@@ -139,7 +142,7 @@ async fn rows_are_skipped_by_patterns_and_computed_values() -> Result<()> {
         fixture.source.run(&["INSERT INTO d.t VALUES (20, 9223372036854775807, 'abc', NULL)"]).await?;
         let seen = leader.until_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51034, "{seen:?}");
-        for fragment in ["`sum`", "`n * 2`", "out of the range of BIGINT", "the event ends at ("] {
+        for fragment in ["`sum`", "`n * 2`", "out of the range of BIGINT", "the event that ends at ("] {
             assert!(seen.errors[0].message.contains(fragment), "{fragment}: {seen:?}");
         }
     }

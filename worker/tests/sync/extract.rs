@@ -146,7 +146,7 @@ async fn the_stream_stops_at_a_missing_table_and_at_a_rename_that_changes_values
         .await?;
     let seen = leader.until_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51039, "{seen:?}");
-    assert!(seen.errors[0].message.contains("`all`.`t` does not exist at the target"), "{seen:?}");
+    assert!(seen.errors[0].message.contains("`all`.`t` does not exist on the target"), "{seen:?}");
     assert!(seen.errors[0].message.contains("tbl, db, src"), "{seen:?}");
     // The stream has already created the database.
     fixture.target.run(&TARGET[1..]).await?;
@@ -170,7 +170,7 @@ async fn the_stream_stops_at_a_missing_table_and_at_a_rename_that_changes_values
     fixture.source.run(&["RENAME TABLE shop_a.t_2 TO shop_a.t_3"]).await?;
     let seen = leader.until_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51040, "{seen:?}");
-    assert!(seen.errors[0].message.contains("tbl = '2', db = 'a', src = 's1' before"), "{seen:?}");
+    assert!(seen.errors[0].message.contains("from tbl = '2', db = 'a', src = 's1' to"), "{seen:?}");
     assert!(seen.errors[0].message.contains("tbl = '3'"), "{seen:?}");
     Ok(())
 }
@@ -189,9 +189,10 @@ async fn the_load_stops_where_the_table_or_its_column_is_missing() -> Result<()>
     fixture.target.run(&TARGET).await?;
     fixture.target.run(&["ALTER TABLE `all`.log CHANGE src source VARCHAR(32)"]).await?;
     fixture.resume(&leader).await?;
-    let seen =
-        leader.until("the missing column is reported", DEADLINE, |s| s.errors.iter().any(|e| e.code == 51038)).await?;
-    assert!(seen.errors[0].raw_cause.contains("column src of `all`.`log`"), "{seen:?}");
+    let seen = leader
+        .until("the missing column is reported", DEADLINE, |s| s.errors.iter().any(|e| e.code == 51038))
+        .await?;
+    assert!(seen.errors[0].raw_cause.contains("column src of target table `all`.`log`"), "{seen:?}");
     assert_eq!(rows(&fixture.target, "SELECT id FROM `all`.t").await?.len(), 0);
     fixture.target.run(&["ALTER TABLE `all`.log CHANGE source src VARCHAR(32)"]).await?;
     fixture.resume(&leader).await?;
@@ -219,15 +220,16 @@ async fn the_pre_check_shows_values_and_rejects_unsuitable_columns() -> Result<(
     assert!(map.contains(line), "{map}");
     let warned = messages("rules", "warning");
     assert!(
-        warned.contains("route `merge`: nothing is found in the name of `shop_a`.`t_x` for column tbl"),
+        warned
+            .contains("route `merge`: the pattern for column tbl does not match the name of `shop_a`.`t_x`"),
         "{warned}"
     );
     let failed = messages("target_columns", "failure");
     for fragment in [
-        "the value '' from `shop_a`.`t_x`: it is no whole number",
-        "the value '70000' from `shop_b`.`t_70000`: the column holds 0 to 65535",
-        "`shop_b`.`t_70000` at the source has a column of this name itself",
-        "`all`.`log` does not exist at the target",
+        "the value '' for source table `shop_a`.`t_x`: the value is not an integer",
+        "the value '70000' for source table `shop_b`.`t_70000`: the range of the column is 0 to 65535",
+        "source table `shop_b`.`t_70000` already has a column with this name",
+        "`all`.`log` does not exist on the target",
     ] {
         assert!(failed.contains(fragment), "{fragment}: {failed}");
     }

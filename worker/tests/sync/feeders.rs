@@ -21,7 +21,7 @@ async fn stops_at(fixture: &WorkerFixture, statement: &str, kept_rows_query: &st
     fixture.source.run(&[statement]).await?;
     let seen = leader.until("the statement to be rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
     let message = &seen.errors[0].message;
-    assert!(message.contains("it would also remove or move the rows that"), "{message}");
+    assert!(message.contains("would remove or move a target table that also"), "{message}");
     assert!(message.contains(&format!("origin SQL: [{statement}]")), "{message}");
     assert!(message.contains("endLocation: [position: ("), "{message}");
     assert_eq!(rows(&fixture.target, kept_rows_query).await?.len(), 2, "rows of the other table");
@@ -87,7 +87,7 @@ async fn replacing_a_drop_with_itself_overrides_the_check() -> Result<()> {
     let at = stopped(&leader, 36067).await?;
     let report = leader.until("the error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &report.errors[0];
-    assert!(error.message.contains("other sources of the task may have by their rules (s2)"), "{error:?}");
+    assert!(error.message.contains("sources that have not started yet (s2)"), "{error:?}");
     assert!(error.workaround.contains("replace the statement with itself"), "{error:?}");
     assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'t'"]);
     // Copy the statement from the error, as a user would. It relies on the session's default database.
@@ -223,7 +223,9 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     })
     .await?;
     if wait_for_error {
-        let report = leaders[1].until("the second source's wait to time out", DEADLINE, |s| !s.errors.is_empty()).await?;
+        let report = leaders[1]
+            .until("the second source's wait to time out", DEADLINE, |s| !s.errors.is_empty())
+            .await?;
         let advice = &report.errors[0].workaround;
         assert!(advice.contains("continues by itself") && !advice.contains("binlog skip"), "{advice}");
     }

@@ -198,7 +198,7 @@ async fn goes_on(case: Case) -> Result<()> {
 
     fixture.start_worker()?;
     let stale = fixture.leader(TERM - 1).await?.refusal().await?;
-    assert!(stale.contains(&format!("obeyed term {TERM}")), "{stale}");
+    assert!(stale.contains(&format!("already accepted term {TERM}")), "{stale}");
     let leader = fixture.leader(TERM + 1).await?;
     leader.assign(tasks(&mut fixture, 2, MetaStage::MetaCreated)).await?;
     for task in ["t1", "t2"] {

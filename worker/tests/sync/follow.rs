@@ -138,7 +138,7 @@ async fn filters_and_routes() -> Result<()> {
     Ok(())
 }
 
-const IN_PLACE: &str = "the binlog is read from the position up to which it is applied";
+const IN_PLACE: &str = "reading the binlog from the last applied position";
 
 /// Resumes the task and waits until it has caught up. Returns how often the stream has resumed by file
 /// position so far.

@@ -1,4 +1,4 @@
-//! A source without changes: what the task needs of its binlogs moves on all the same.
+//! The checkpoint advances even if the source has no changes, so old binlog files can be purged.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -12,26 +12,27 @@ use crate::{
     xa::{decide, prepare},
 };
 
-/// What a task that stands still may need at most until its place has moved on.
+/// The longest time that an idle task may take to advance its checkpoint.
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 const PLACE: &str = "SELECT CONCAT(binlog_name, ' ', (SELECT position_proof FROM dm_meta.t1_checkpoint WHERE stream = 0)) FROM \
      dm_meta.t1_syncer_checkpoint";
 
-/// The source begins a file, and the target's checkpoint comes to it. Gives its name.
+/// Rotates the source's binlog and waits until the checkpoint is in the new file. Returns the file's name.
 async fn rotate(fixture: &WorkerFixture) -> Result<String> {
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     let (file, _) = fixture.end().await?;
     wait_until(HALF_A_MINUTE, "the checkpoint is in the new file", || async {
         let mut conn = fixture.target.conn().await?;
-        let place: Option<String> = conn.query_first(PLACE).await?;
+        let files: Option<String> = conn.query_first(PLACE).await?;
         conn.disconnect().await?;
-        Ok(place.is_some_and(|place| place.matches(&file).count() == 2))
+        Ok(files.is_some_and(|files| files.matches(&file).count() == 2))
     })
     .await?;
     Ok(file)
 }
 
-/// Removes the source's earlier binlogs. MariaDB keeps them, without a word, until its engines have no more use for them.
+/// Purges the source's binlog files before `file`. Retries, because MariaDB silently keeps files that its
+/// engines still need.
 pub async fn purge_to(fixture: &WorkerFixture, file: &str) -> Result<()> {
     wait_until(HALF_A_MINUTE, "the binlogs are purged", || async {
         let mut conn = fixture.source.conn().await?;
@@ -50,13 +51,13 @@ async fn end_of(fixture: &WorkerFixture) -> Result<(String, u64)> {
     Ok((row.get(0).context("file")?, row.get(1).context("pos")?))
 }
 
-/// While so many heartbeats of the source come, nothing is written at the target.
+/// Asserts that nothing is written to the target during this many heartbeats of the source.
 async fn writes_nothing(fixture: &WorkerFixture, leader: &Leader, heartbeats: u64) -> Result<()> {
     let events = |s: &dm_proto::worker::SubtaskReport| s.sync.as_ref().map_or(0, |p| p.total_events);
     let (before, end) =
         (leader.until("events", HALF_A_MINUTE, |s| events(s) > 0).await?, end_of(fixture).await?);
     leader.until("heartbeats", HALF_A_MINUTE, |s| events(s) >= events(&before) + heartbeats).await?;
-    assert_eq!(end_of(fixture).await?, end, "an idle task writes");
+    assert_eq!(end_of(fixture).await?, end, "an idle task has written to the target");
     Ok(())
 }
 
@@ -76,7 +77,9 @@ async fn purged(flavor: Flavor, gtid: bool, changed: bool) -> Result<()> {
     purge_to(&fixture, &file).await?;
     fixture.pause(&leader).await?;
     fixture.resume(&leader).await?;
-    leader.until("it goes on", HALF_A_MINUTE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
+    leader
+        .until("the sync unit runs", HALF_A_MINUTE, |s| s.stage() == Stage::Running && s.unit == "Sync")
+        .await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
     fixture.caught_up().await?;
     same(&fixture, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await
@@ -106,7 +109,7 @@ async fn purged_binlogs_of_a_mysql_source_by_gtid() -> Result<()> {
     purged(Flavor::MySql, true, false).await
 }
 
-/// The last thing in the binlog waits for its decision: the task still needs it, whatever files come after it.
+/// Checks that the checkpoint does not advance past a prepared XA transaction when the binlog rotates.
 async fn prepared(flavor: Flavor, gtid: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -116,7 +119,7 @@ async fn prepared(flavor: Flavor, gtid: bool) -> Result<()> {
     let waits = |s: &dm_proto::worker::SubtaskReport| {
         s.sync.as_ref().is_some_and(|p| !p.undecided_xa.is_empty() && p.synced)
     };
-    let seen = leader.until("it is held", HALF_A_MINUTE, waits).await?;
+    let seen = leader.until("the prepared transaction is reported", HALF_A_MINUTE, waits).await?;
     let events = seen.sync.map_or(0, |p| p.total_events);
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     let later =
@@ -132,7 +135,7 @@ async fn prepared(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prepared_transaction_is_needed_on() -> Result<()> {
+async fn the_checkpoint_stays_before_a_prepared_transaction() -> Result<()> {
     for (flavor, gtid) in [(Flavor::MariaDb, false), (Flavor::MySql, false), (Flavor::MySql, true)] {
         prepared(flavor, gtid).await?;
     }
