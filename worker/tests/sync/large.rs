@@ -8,20 +8,20 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::fixture::{WorkerFixture, same};
 
-/// Rows of 8 KiB and no repetitions.
+/// An expression that returns a different 8 KiB value for each row.
 const ROW: &str = "CONCAT(@n := @n + 1, REPEAT(SHA2(@n, 512), 63))";
 pub const LONG: Duration = Duration::from_secs(600);
 
-/// Most that the worker's memory may grow, in bytes, however large the transaction is: events that wait (16 MiB, and 8 MiB in
-/// the reader's queue), and parts on their way to the target, each in several copies.
+/// The limit on the worker's memory growth in bytes, for a transaction of any size. It covers buffered events
+/// (16 MiB, plus 8 MiB in the reader's queue) and several copies of the parts in flight to the target.
 const MOST: u64 = 80 << 20;
 
-/// Size of the large transactions; RAFT_DM_LARGE_MB=1024 for what is said of them in docs/measurements.md.
+/// Returns the size of the large transactions. Set `RAFT_DM_LARGE_MB=1024` to reproduce docs/benchmarks.md.
 fn large_mb() -> u64 {
     std::env::var("RAFT_DM_LARGE_MB").ok().and_then(|mb| mb.parse().ok()).unwrap_or(192)
 }
 
-/// Most memory that the worker has had so far, in bytes.
+/// Returns the worker's peak resident memory in bytes.
 fn peak(fixture: &mut WorkerFixture) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", fixture.worker().pid()))?;
     let line = status.lines().find_map(|l| l.strip_prefix("VmHWM:")).context("no VmHWM")?;
@@ -35,7 +35,7 @@ async fn count(fixture: &WorkerFixture) -> Result<u64> {
     count.context("no count")
 }
 
-/// One transaction of so many MiB of rows into `shop.b` or another table like it; what is in it is read once.
+/// Runs the `before` statements on the source, then inserts `mb` MiB of rows into `table` in one transaction.
 async fn insert(fixture: &WorkerFixture, before: &[&str], table: &str, mb: u64) -> Result<()> {
     let mut conn = open(fixture, before, table, mb).await?;
     conn.query_drop("COMMIT").await?;
@@ -43,7 +43,8 @@ async fn insert(fixture: &WorkerFixture, before: &[&str], table: &str, mb: u64) 
     Ok(())
 }
 
-/// The same before its COMMIT.
+/// Runs the `before` statements on the source, inserts `mb` MiB of rows into `table`, and returns the
+/// connection without committing.
 pub async fn open(fixture: &WorkerFixture, before: &[&str], table: &str, mb: u64) -> Result<Conn> {
     let mut conn = fixture.source.conn().await?;
     for sql in before {
@@ -51,7 +52,7 @@ pub async fn open(fixture: &WorkerFixture, before: &[&str], table: &str, mb: u64
     }
     conn.query_drop("SET @n = 0").await?;
     conn.query_drop("BEGIN").await?;
-    // Made of rows of a table in memory: statements of 1000 rows.
+    // Each statement inserts 512 rows, or 4 MiB.
     let numbers = "WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 512)";
     for _ in 0..mb / 4 {
         let select = format!("INSERT INTO {table} (v) {numbers} SELECT {ROW} FROM n");
@@ -73,24 +74,26 @@ async fn killed_in_the_middle(source: Flavor, compressed: bool) -> Result<()> {
     fixture.caught_up().await?;
     let first = peak(&mut fixture)?;
     let before: &[&str] = if compressed { &["SET SESSION binlog_transaction_compression = ON"] } else { &[] };
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     insert(&fixture, before, "shop.b", mb).await?;
-    let written = begun.elapsed();
+    let written = started.elapsed();
     leader
-        .until("it is on disk", LONG, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes > 16 << 20))
+        .until("the transaction is spooled to disk", LONG, |s| {
+            s.sync.as_ref().is_some_and(|p| p.spool_bytes > 16 << 20)
+        })
         .await?;
-    wait_until(LONG, "the first parts at the target", || async { Ok(count(&fixture).await? > 2000) }).await?;
+    wait_until(LONG, "the first parts on the target", || async { Ok(count(&fixture).await? > 2000) }).await?;
     let grown = peak(&mut fixture)? - first;
     fixture.worker().kill9()?;
     drop(leader);
-    let there = count(&fixture).await?;
-    assert!(there < mb * 128, "it was killed too late");
+    let applied = count(&fixture).await?;
+    assert!(applied < mb * 128, "the worker was killed too late");
     fixture.start_worker()?;
     let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     let second = peak(&mut fixture)?;
-    let begun = std::time::Instant::now();
-    wait_until(LONG, "all rows at the target", || async { Ok(count(&fixture).await? == mb * 128) }).await?;
-    let taken = begun.elapsed();
+    let started = std::time::Instant::now();
+    wait_until(LONG, "all rows on the target", || async { Ok(count(&fixture).await? == mb * 128) }).await?;
+    let elapsed = started.elapsed();
     fixture.source.run(&["INSERT INTO shop.s VALUES (1)"]).await?;
     fixture.caught_up().await?;
     same(&fixture, SUMS, SUMS).await?;
@@ -99,8 +102,8 @@ async fn killed_in_the_middle(source: Flavor, compressed: bool) -> Result<()> {
     assert_eq!(report.await?.sync.unwrap().rows_missed, 0);
     let again = peak(&mut fixture)? - second;
     println!(
-        "{source:?} compressed={compressed}: {mb} MiB written in {written:?}; killed at {there} rows with {} MiB more, \
-         then {} MiB more and {taken:?}",
+        "{source:?} compressed={compressed}: {mb} MiB written in {written:?}; killed at {applied} rows with {} MiB more, \
+         then {} MiB more and {elapsed:?}",
         grown >> 20,
         again >> 20
     );
@@ -123,9 +126,10 @@ async fn mariadb_large_transaction_killed_in_the_middle() -> Result<()> {
     killed_in_the_middle(Flavor::MariaDb, false).await
 }
 
-/// Rows that are rolled back to a savepoint stand in the binlog where a temporary table was made before.
+/// Rows that were rolled back to a savepoint remain in the binlog if the transaction has created a temporary
+/// table.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_rolled_back_of_a_large_transaction_is_not_applied() -> Result<()> {
+async fn rolled_back_rows_of_a_large_transaction_are_not_applied() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE shop", TABLE]).await?;
@@ -153,7 +157,10 @@ async fn what_is_rolled_back_of_a_large_transaction_is_not_applied() -> Result<(
     }
     let logged: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS LIMIT 100000").await?;
     let info = |row: &mysql_async::Row| row.get::<String, _>("Info").unwrap_or_default();
-    assert!(logged.iter().any(|row| info(row).contains("ROLLBACK TO")), "the server has cut them out itself");
+    assert!(
+        logged.iter().any(|row| info(row).contains("ROLLBACK TO")),
+        "the server did not log the rolled-back rows"
+    );
     conn.disconnect().await?;
     fixture.caught_up().await?;
     same(&fixture, SUMS, SUMS).await?;
@@ -165,9 +172,9 @@ async fn what_is_rolled_back_of_a_large_transaction_is_not_applied() -> Result<(
     .await
 }
 
-/// The disk has room for a MiB only.
+/// The spool is limited to 1 MiB.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_excluded_tables_take_no_room_and_a_full_disk_stops() -> Result<()> {
+async fn excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture.worker().kill9()?;
     fixture.arguments = &["--spool-limit-mb", "1"];
@@ -187,7 +194,7 @@ async fn rows_of_excluded_tables_take_no_room_and_a_full_disk_stops() -> Result<
     assert!(!stopped.errors[0].workaround.contains("binlog skip"), "{stopped:?}");
     assert!(stopped.errors[0].message.contains("1 MiB are allowed"), "{stopped:?}");
     assert_eq!(count(&fixture).await?, 0);
-    // Room is made.
+    // Restart the worker with the default spool limit.
     fixture.worker().kill9()?;
     drop(leader);
     fixture.arguments = &[];

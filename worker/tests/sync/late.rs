@@ -1,4 +1,4 @@
-//! A commit that was on its way when the worker lost its target, and a person who pauses or stops the task right then.
+//! Pausing or stopping a task whose commit was in flight when the worker lost its target connection.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::{Flavor, Proxy, wait_until};
@@ -12,7 +12,8 @@ use crate::{
 const OTHERS: &str =
     "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Query' AND ID <> CONNECTION_ID()";
 
-/// The target executes a packet of ours, behind this lock, and the worker has lost it.
+/// Blocks a write on the target behind a table lock, then breaks the worker's side of the connection. The
+/// returned connection holds the lock.
 async fn lost_under_way() -> Result<(WorkerFixture, Proxy, Leader, Conn)> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let proxy = Proxy::start(fixture.target.port()).await?;
@@ -30,11 +31,11 @@ async fn lost_under_way() -> Result<(WorkerFixture, Proxy, Leader, Conn)> {
     })
     .await?;
     proxy.abandon_server_side();
-    leader.until("the loss is noticed", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
+    leader.until("the lost connection is reported", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
     Ok((fixture, proxy, leader, lock))
 }
 
-/// What was under way may go on now: nothing of it is seen.
+/// Releases the lock and asserts that the blocked write is never committed.
 async fn stays_empty(fixture: &WorkerFixture, mut lock: Conn) -> Result<()> {
     lock.query_drop("UNLOCK TABLES").await?;
     wait_until(CAUGHT_UP, "nothing to be executed", async || {
@@ -63,7 +64,7 @@ async fn nothing_arrives_after_a_stop() -> Result<()> {
     let mut sources = fixture.bound(1, MetaStage::MetaCreated);
     sources[0].subtasks.clear();
     leader.assign(sources).await?;
-    // What the leader answers a person by.
+    // The leader waits for this condition before it responds to `stop-task`.
     let mut reports = leader.reports.clone();
     let stopped = reports.wait_for(|r| {
         let mut subtasks = r.sources.iter().flat_map(|s| &s.subtasks);
@@ -73,32 +74,33 @@ async fn nothing_arrives_after_a_stop() -> Result<()> {
     stays_empty(&fixture, lock).await
 }
 
-/// The target does not come back: the stop says so, and the task ends all the same.
+/// The target stays unreachable. The subtask reports an error and still stops.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_without_the_target_says_what_may_still_arrive() -> Result<()> {
+async fn a_stop_reports_an_unreachable_target() -> Result<()> {
     let (fixture, proxy, leader, _lock) = lost_under_way().await?;
     proxy.cut();
     stops_with_a_word(&fixture, &leader).await
 }
 
-/// The same where the target lets nobody in any more, which the pause before has found out.
+/// The target rejects every login, so the preceding pause has already failed to fence the write.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_ends_what_a_pause_could_not_settle() -> Result<()> {
+async fn a_stop_completes_after_a_pause_failed_to_fence() -> Result<()> {
     let (fixture, _proxy, leader, _lock) = lost_under_way().await?;
     fixture.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
     leader.change(|s| s.set_desired(Stage::Paused)).await?;
     let refused = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    leader.until("the login is refused", CAUGHT_UP, refused).await?;
+    leader.until("the login is rejected", CAUGHT_UP, refused).await?;
     stops_with_a_word(&fixture, &leader).await
 }
 
+/// Stops the task and asserts that it reports an error before it ends.
 async fn stops_with_a_word(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     let mut sources = fixture.bound(1, MetaStage::MetaCreated);
     sources[0].subtasks.clear();
     leader.assign(sources).await?;
-    let told = |s: &SubtaskReport| s.stage() == Stage::Stopping && !s.errors.is_empty();
-    let told = leader.until("the target is missed", CAUGHT_UP, told).await?;
-    assert!(!told.released, "{told:?}");
+    let stopping = |s: &SubtaskReport| s.stage() == Stage::Stopping && !s.errors.is_empty();
+    let stopping = leader.until("the unreachable target is reported", CAUGHT_UP, stopping).await?;
+    assert!(!stopping.released, "{stopping:?}");
     let mut reports = leader.reports.clone();
     let ended = reports.wait_for(|r| r.sources.iter().all(|s| s.subtasks.is_empty()));
     drop(tokio::time::timeout(CAUGHT_UP, ended).await??);

@@ -1,4 +1,5 @@
-//! What a later version has stored, marked by the rules of docs/formats.md, is refused and left as it is.
+//! Data that a later version has stored, marked as docs/changing-formats.md prescribes, is rejected and left
+//! unchanged.
 use std::{fs, path::PathBuf};
 
 use anyhow::{Context, Result};
@@ -14,7 +15,7 @@ use crate::{
 
 const WORDS: &str = "written by a later version: run that one";
 const LATER: i32 = 51090;
-/// Everything in the meta schema but the owner, whom earlier versions write before they read.
+/// Queries for the meta rows, except for the owner columns, which earlier versions write before they read.
 const STORED: [&str; 2] = [
     "SELECT stream, lane, seq, generation, low, done FROM dm_meta.t1_lane",
     "SELECT * FROM dm_meta.t1_checkpoint",
@@ -33,7 +34,7 @@ async fn stopped(leader: &Leader) -> Result<ProcessError> {
     Ok(leader.until("the task stops", CAUGHT_UP, stopped).await?.errors.remove(0))
 }
 
-/// A new process of the worker gets the task under this term and epoch.
+/// Restarts the worker and assigns the task, using `epoch` as both term and epoch.
 async fn restarted(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> Result<Leader> {
     fixture.worker().kill9()?;
     fixture.start_worker()?;
@@ -46,6 +47,7 @@ async fn stored(fixture: &WorkerFixture) -> Result<Vec<Vec<String>>> {
     futures::future::try_join_all(STORED.map(|sql| rows(&fixture.target, sql))).await
 }
 
+/// Marks the meta rows of `source` as written in format 3.
 async fn stamp(fixture: &WorkerFixture, source: &str) -> Result<()> {
     let stamp = format!(
         "UPDATE dm_meta.t1_lane SET done = CONCAT('mariadb=;format 3 was {WORDS}|', done) \
@@ -54,7 +56,7 @@ async fn stamp(fixture: &WorkerFixture, source: &str) -> Result<()> {
     fixture.target.run(&[&stamp]).await
 }
 
-/// What the program says to the meta rows of a later format.
+/// Asserts that `program` rejects meta rows of a later format without changing them, and returns its error.
 async fn checkpoint_is_refused(program: PathBuf) -> Result<(WorkerFixture, Leader, ProcessError)> {
     let (mut fixture, leader) = WorkerFixture::following().await?;
     fixture.pause(&leader).await?;
@@ -71,7 +73,7 @@ async fn checkpoint_is_refused(program: PathBuf) -> Result<(WorkerFixture, Leade
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_checkpoint_stays_until_a_person_removes_it() -> Result<()> {
+async fn a_later_checkpoint_is_kept_until_remove_meta() -> Result<()> {
     let (mut fixture, leader, error) = checkpoint_is_refused(today()).await?;
     assert_eq!(error.code, LATER);
     assert_eq!(rows(&fixture.target, "SELECT DISTINCT epoch FROM dm_meta.t1_lane").await?, ["'1'"]);
@@ -84,7 +86,8 @@ async fn a_later_checkpoint_stays_until_a_person_removes_it() -> Result<()> {
     until_sync(&leader).await?;
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
 
-    // With no stamp, what no version writes is damage. Taken for a chunk that is not done, its rows would come twice.
+    // Without a format stamp, an unknown state is corruption. Treating the chunk as unfinished would copy its
+    // rows twice.
     fixture.target.run(&["UPDATE dm_meta.t1_load SET state = 'checked' WHERE chunk = 0"]).await?;
     let error = stopped(&restarted(&mut fixture, 4, MetaStage::MetaCreated).await?).await?;
     assert!(error.code == 24002 && error.raw_cause.contains("chunk 0"), "{error:?}");
@@ -93,7 +96,7 @@ async fn a_later_checkpoint_stays_until_a_person_removes_it() -> Result<()> {
 
 /// Before a table is dropped, a source reads which tables the task's other sources have.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_checkpoint_of_another_source_is_not_guessed_at() -> Result<()> {
+async fn a_later_checkpoint_of_another_source_is_rejected() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.with_rules(&format!("  - source-id: s2\n{}", fixture.start), "");
     let leader = fixture.followed().await?;
@@ -107,7 +110,8 @@ async fn a_later_checkpoint_of_another_source_is_not_guessed_at() -> Result<()> 
     Ok(())
 }
 
-/// What the program says to a relay log of a later format. The task reads from the source.
+/// Asserts that `program` leaves a relay log of a later format unchanged and reads from the source instead.
+/// Returns the relay error.
 async fn relay_log_is_refused(program: PathBuf, guarded: bool) -> Result<ProcessError> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let log = fixture.scratch.path().join("data-w1/relay/s1");
@@ -121,7 +125,7 @@ async fn relay_log_is_refused(program: PathBuf, guarded: bool) -> Result<Process
     fixture.worker().kill9()?;
     fixture.start_worker()?;
     let leader = fixture.followed().await?;
-    let relay = leader.until_relay("its error", |r| r.is_some_and(|r| !r.errors.is_empty())).await?;
+    let relay = leader.until_relay("a relay error", |r| r.is_some_and(|r| !r.errors.is_empty())).await?;
     for (name, text) in files {
         assert_eq!(fs::read_to_string(log.join(name))?, text);
     }
@@ -130,27 +134,27 @@ async fn relay_log_is_refused(program: PathBuf, guarded: bool) -> Result<Process
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_relay_log_is_left_alone() -> Result<()> {
+async fn a_later_relay_log_is_left_unchanged() -> Result<()> {
     let error = relay_log_is_refused(today(), false).await?;
     assert!(error.code == LATER && error.message.contains(WORDS), "{error:?}");
     Ok(())
 }
 
-/// What the program says when it is to load a dump of a later format, and when it is to write one in its place.
+/// Asserts that `program` neither loads nor overwrites a dump of a later format, and returns both errors.
 async fn dump_is_refused(program: PathBuf) -> Result<Vec<ProcessError>> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
     let dir = fixture.scratch.path().join("files");
     // The first version adds the task's name.
-    let folder = if program == today() { dir.clone() } else { dir.with_extension("t1") };
+    let dump_dir = if program == today() { dir.clone() } else { dir.with_extension("t1") };
     let guard = format!("format 2 was {WORDS}.raft-dm.guard");
     let files = [
         ("metadata", "raft-dm format: 2\n"),
         ("d.t-schema.sql", "CREATE TABLE `t` (`id` int PRIMARY KEY);\n"),
         (guard.as_str(), ""),
     ];
-    fs::create_dir(&folder)?;
-    files.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text))?;
+    fs::create_dir(&dump_dir)?;
+    files.iter().try_for_each(|(name, text)| fs::write(dump_dir.join(name), text))?;
     fixture.program = program;
     let mut errors = Vec::new();
     for (mode, epoch) in [("load", 1), ("dump", 2)] {
@@ -158,7 +162,7 @@ async fn dump_is_refused(program: PathBuf) -> Result<Vec<ProcessError>> {
         let error = stopped(&restarted(&mut fixture, epoch, MetaStage::MetaNone).await?).await?;
         assert!(said(&error).contains(WORDS), "{mode}: {error:?}");
         for (name, text) in files {
-            assert_eq!(fs::read_to_string(folder.join(name))?, text, "{mode}");
+            assert_eq!(fs::read_to_string(dump_dir.join(name))?, text, "{mode}");
         }
         errors.push(error);
     }
@@ -172,7 +176,7 @@ async fn a_later_dump_is_neither_loaded_nor_replaced() -> Result<()> {
     Ok(())
 }
 
-/// What the program prints when it ends because of a later `authority.json`.
+/// Asserts that `program` exits on an `authority.json` of a later format, and returns its output.
 async fn authority_is_refused(program: PathBuf) -> Result<String> {
     let scratch = Scratch::new("worker")?;
     let (file, output) = (scratch.path().join("authority.json"), scratch.path().join("output.log"));
@@ -192,7 +196,7 @@ async fn authority_is_refused(program: PathBuf) -> Result<String> {
 }
 
 #[tokio::test]
-async fn a_later_authority_file_ends_the_worker() -> Result<()> {
+async fn the_worker_exits_on_a_later_authority_file() -> Result<()> {
     let printed = authority_is_refused(today()).await?;
     assert!(!printed.contains("damaged"), "{printed}");
     Ok(())
@@ -207,7 +211,7 @@ async fn the_first_version_refuses_them_too() -> Result<()> {
     println!("{}", said(&relay_log_is_refused(first_worker()?, true).await?));
     dump_is_refused(first_worker()?).await?.iter().for_each(|error| println!("{}", said(error)));
 
-    // And today's format 2.
+    // The first version also rejects the current format 2.
     let (mut fixture, _leader) = WorkerFixture::following().await?;
     fixture.program = first_worker()?;
     let error = stopped(&restarted(&mut fixture, 2, MetaStage::MetaCreated).await?).await?;

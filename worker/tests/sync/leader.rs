@@ -1,4 +1,4 @@
-//! A leader as a worker sees one: a session, an authority, an assignment.
+//! A fake leader that opens a session to a worker and sends it assignments.
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
@@ -23,7 +23,7 @@ struct State {
     assignment: Assignment,
 }
 
-/// One open session; commits meta stages by itself as a leader does.
+/// An open session to a worker. It commits requested meta stages automatically, as a real leader does.
 pub struct Leader {
     state: Arc<Mutex<State>>,
     down: mpsc::Sender<Down>,
@@ -32,6 +32,7 @@ pub struct Leader {
     ended: watch::Receiver<Option<String>>,
 }
 
+/// Connects to the worker, retrying until its port is open.
 async fn channel(address: &str) -> Result<Channel> {
     wait_until_value(CONNECT, "the worker's port", || async {
         Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await.ok())
@@ -96,7 +97,7 @@ impl Leader {
         Ok(Self { state, down, reports, task, ended })
     }
 
-    /// Sends what is wanted now, under the next revision.
+    /// Replaces the worker's assignment and sends it with the next revision.
     pub async fn assign(&self, sources: Vec<BoundSource>) -> Result<()> {
         let message = {
             let mut state = self.state.lock();
@@ -120,11 +121,11 @@ impl Leader {
     pub async fn until(
         &self,
         what: &str,
-        deadline: Duration,
+        timeout: Duration,
         wanted: impl Fn(&SubtaskReport) -> bool,
     ) -> Result<SubtaskReport> {
         let mut reports = self.reports.clone();
-        let seen = tokio::time::timeout(deadline, async {
+        let seen = tokio::time::timeout(timeout, async {
             loop {
                 let found = reports
                     .borrow_and_update()
@@ -142,12 +143,15 @@ impl Leader {
         match seen {
             Ok(found) => found,
             Err(_) => {
-                anyhow::bail!("waited {deadline:?} in vain for: {what}; last report: {:?}", *reports.borrow())
+                anyhow::bail!(
+                    "timed out after {timeout:?} waiting for: {what}; last report: {:?}",
+                    *reports.borrow()
+                )
             }
         }
     }
 
-    /// Asks the worker about a table definition, under the present authority.
+    /// Sends a table definition request to the worker with the current authority.
     pub async fn definition(
         &self,
         address: &str,
@@ -156,10 +160,10 @@ impl Leader {
         request.authority = Some(self.state.lock().authority.clone());
         let mut client = WorkerSessionClient::new(channel(address).await?);
         let answer = tokio::time::timeout(Duration::from_secs(60), client.definition(request)).await;
-        Ok(answer.context("no answer about the definition")??.into_inner())
+        Ok(answer.context("the definition request timed out")??.into_inner())
     }
 
-    /// `purge-relay` under the present authority.
+    /// Sends `purge-relay` to the worker with the current authority.
     pub async fn purge_relay(&self, address: &str, file: &str) -> Result<PurgeRelayAnswer> {
         let authority = Some(self.state.lock().authority.clone());
         let order =
@@ -168,7 +172,7 @@ impl Leader {
         Ok(tokio::time::timeout(CONNECT, client.purge_relay(order)).await??.into_inner())
     }
 
-    /// Changes what is wanted of the only source's relay log.
+    /// Sets the desired stage of the only source's relay log.
     pub async fn change_relay(&self, stage: Stage) -> Result<()> {
         let message = {
             let mut state = self.state.lock();
@@ -180,17 +184,19 @@ impl Leader {
         Ok(self.down.send_timeout(message, CONNECT).await?)
     }
 
-    /// Waits until the only source's relay log is as wanted.
+    /// Waits until the only source's relay report satisfies `wanted`.
     pub async fn until_relay(
         &self,
         what: &str,
         wanted: impl Fn(Option<&RelayReport>) -> bool,
     ) -> Result<Option<RelayReport>> {
         let mut reports = self.reports.clone();
-        let there = |r: &Report| r.sources.first().is_some_and(|s| wanted(s.relay.as_ref()));
-        match tokio::time::timeout(Duration::from_secs(60), reports.wait_for(there)).await {
+        let satisfied = |r: &Report| r.sources.first().is_some_and(|s| wanted(s.relay.as_ref()));
+        match tokio::time::timeout(Duration::from_secs(60), reports.wait_for(satisfied)).await {
             Ok(seen) => Ok(seen?.sources[0].relay.clone()),
-            Err(_) => anyhow::bail!("waited in vain for: {what}; last report: {:?}", *self.reports.borrow()),
+            Err(_) => {
+                anyhow::bail!("timed out waiting for: {what}; last report: {:?}", *self.reports.borrow())
+            }
         }
     }
 
@@ -203,7 +209,7 @@ impl Leader {
         self.ended.borrow().clone()
     }
 
-    /// Why the worker ended the session.
+    /// Waits until the worker closes the session, and returns the reason.
     pub async fn refusal(mut self) -> Result<String> {
         let ended =
             tokio::time::timeout(Duration::from_secs(20), self.ended.wait_for(Option::is_some)).await??;
@@ -218,6 +224,7 @@ impl Drop for Leader {
 }
 
 impl State {
+    /// Increments the revision and returns a message with the current assignment.
     fn message(&mut self) -> Down {
         self.authority.revision += 1;
         Down {
@@ -227,7 +234,7 @@ impl State {
     }
 }
 
-/// Commits the meta stage that a subtask asks for, and resends.
+/// Commits the meta stages that the subtasks request, and resends the assignment if it has changed.
 async fn commit_meta(state: &Mutex<State>, report: &Report, down: &mpsc::Sender<Down>) {
     let message = {
         let mut state = state.lock();
@@ -256,11 +263,12 @@ async fn commit_meta(state: &Mutex<State>, report: &Report, down: &mpsc::Sender<
         }
         state.message()
     };
-    // The worker may be gone already: the test kills it.
+    // The test may have killed the worker already.
     let _ = down.send(message).await;
 }
 
-/// A leader dials the address of a process that is no more, and meets this one. Why it ended the session.
+/// Sends an assignment meant for a previous process at the same address. Returns the worker's reason for
+/// closing the session.
 pub async fn mistaken(address: &str, worker: &str, cluster: &str) -> Result<String> {
     let assignment = Assignment { worker: worker.to_owned(), incarnation: 1, ..Default::default() };
     let authority = Authority { cluster_id: cluster.to_owned(), term: 9, revision: 9, ..Default::default() };
@@ -271,7 +279,7 @@ pub async fn mistaken(address: &str, worker: &str, cluster: &str) -> Result<Stri
         while ups.message().await?.is_some() {}
         Ok::<_, tonic::Status>(())
     };
-    let ended = tokio::time::timeout(CONNECT, ended).await.context("the session goes on")?;
+    let ended = tokio::time::timeout(CONNECT, ended).await.context("the worker did not close the session")?;
     Ok(ended.err().map_or_else(String::new, |status| status.message().to_owned()))
 }
 
@@ -279,5 +287,5 @@ pub async fn mistaken(address: &str, worker: &str, cluster: &str) -> Result<Stri
 pub async fn check(address: &str, request: CheckRequest) -> Result<CheckResponse> {
     let mut client = WorkerSessionClient::new(channel(address).await?);
     let answer = tokio::time::timeout(Duration::from_secs(60), client.check(request)).await;
-    Ok(answer.context("no answer to the pre-check")??.into_inner())
+    Ok(answer.context("the pre-check timed out")??.into_inner())
 }

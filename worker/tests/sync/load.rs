@@ -1,4 +1,4 @@
-//! Full loads that are cut.
+//! Full loads: interruption, completion, privileges and oversized rows.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,10 +11,11 @@ use crate::{
 };
 
 const DEADLINE: Duration = Duration::from_secs(90);
-/// Each doubles the tables.
+/// How many times the rows of `shop.k` are doubled.
 const DOUBLINGS: u32 = 18;
 
-/// A table with a key and one without, the latter with every row many times; together 400,000 rows.
+/// Creates a table with a primary key and a keyless table with many duplicate rows, about 360,000 rows in
+/// total.
 async fn fill(source: &Database) -> Result<()> {
     let mut statements = vec![
         "CREATE DATABASE shop".to_owned(),
@@ -38,7 +39,7 @@ async fn cut(fixture: &mut WorkerFixture) -> Result<()> {
     let leader: Leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let half_done = |s: &SubtaskReport| {
-        assert_ne!(s.unit, "Sync", "the load was too fast to be cut");
+        assert_ne!(s.unit, "Sync", "the load finished before it could be interrupted");
         s.load.as_ref().is_some_and(|l| l.rows_done > 0 && l.rows_done < l.rows_total)
     };
     leader.until("rows are loaded", DEADLINE, half_done).await?;
@@ -51,7 +52,7 @@ async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     fill(&fixture.source).await?;
     cut(&mut fixture).await?;
-    // The source goes on: what was loaded already is changed and removed.
+    // Update and delete rows that have already been loaded.
     fixture
         .source
         .run(&[
@@ -87,8 +88,8 @@ async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
     cut_load_goes_on(pairs::MYSQL_57_TO_84).await
 }
 
-/// `task-mode: full` ends with the load, also for a worker that takes the source over later: it must not go on into the
-/// binlog, over a target that may be in use by then.
+/// `task-mode: full` ends with the load. A worker that takes the source over later must not apply the binlog,
+/// because the target may be in use by then.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -111,7 +112,7 @@ async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
     let leader = fixture.leader(2).await?;
     leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     leader
-        .until("it is finished at once", DEADLINE, |s| {
+        .until("the task is finished", DEADLINE, |s| {
             assert_ne!(s.unit, "Sync", "a full task follows the binlog");
             s.stage() == Stage::Finished
         })
@@ -155,8 +156,8 @@ async fn tables_are_copied_without_replication_privileges_from_mariadb_to_80() -
     copied_without_replication_privileges(pairs::MARIADB_TO_80).await
 }
 
-/// A row that no packet of the target can hold stops the load with the remedy, instead of copying everything again and
-/// again; one that only fits alone is copied.
+/// A row that exceeds the target's `max_allowed_packet` pauses the load instead of restarting it forever. A
+/// row that only fits into a request of its own is copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
@@ -192,7 +193,7 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
     fixture.load_first();
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let seen = leader.until("the row is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the row is rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.stage(), Stage::Paused);
     let message = &seen.errors[0].message;
     assert!(
@@ -202,11 +203,11 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
     Ok(())
 }
 
-/// The names of columns are those of the moment of the load, though nothing of the stream was read before the worker died and the
-/// source has other ones since.
+/// The task uses the column names from the time of the load, even if the worker dies before it reads the
+/// binlog and the source renames the columns afterwards.
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_are_known_as_they_were_loaded_when_the_worker_dies_before_the_stream_begins() -> Result<()> {
+async fn loaded_definitions_survive_a_crash_before_the_sync_starts() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture
         .source

@@ -1,4 +1,4 @@
-//! Plain keys of loaded tables come after their rows.
+//! The load creates secondary indexes after it has copied the rows.
 use anyhow::Result;
 use dm_proto::worker::{LoadLimit, MetaStage};
 use dm_tests::{DatabaseOptions, Flavor};
@@ -13,13 +13,13 @@ const KEYS: &str = "SELECT TABLE_NAME, INDEX_NAME, SEQ_IN_INDEX, COLUMN_NAME, SU
                     FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = 'shop' ORDER BY 1, 2, 3";
 const GETS: &str = "the table gets its keys";
 
-/// How often the worker has said so.
+/// Counts the occurrences of `what` in the worker's log.
 fn said(fixture: &WorkerFixture, what: &str) -> Result<usize> {
     Ok(std::fs::read_to_string(fixture.log())?.matches(what).count())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
+async fn a_loaded_table_has_the_indexes_of_its_source() -> Result<()> {
     for source in Flavor::ALL {
         let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, true).await?;
         fixture
@@ -30,7 +30,7 @@ async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
                  FULLTEXT f (t), KEY w (w(5), v DESC))",
                 "CREATE TABLE shop.counted (c INT AUTO_INCREMENT, v INT, KEY c (c), KEY v (v))",
                 "CREATE TABLE shop.empty (v INT, KEY v (v))",
-                // A foreign key needs one on both sides.
+                // A foreign key needs an index on both tables.
                 "CREATE TABLE shop.parent (id INT PRIMARY KEY, v INT, KEY v (v))",
                 "CREATE TABLE shop.child (p INT, KEY p (p), FOREIGN KEY (p) REFERENCES parent (id))",
                 "INSERT INTO shop.counted (v) SELECT 1 FROM information_schema.COLLATIONS a, information_schema.COLLATIONS b LIMIT 5000",
@@ -43,7 +43,11 @@ async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
         fixture.load_first();
         let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
         same(&fixture, KEYS, KEYS).await?;
-        assert_eq!(said(&fixture, GETS)?, 2, "a and counted; an empty table has its keys at once");
+        assert_eq!(
+            said(&fixture, GETS)?,
+            2,
+            "only `a` and `counted` have deferred indexes; an empty table is created with its indexes"
+        );
         fixture
             .source
             .run(&["ALTER TABLE shop.a DROP KEY v", "INSERT INTO shop.a VALUES (3, 3, 'e', 'f')"])
@@ -55,9 +59,10 @@ async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
     Ok(())
 }
 
-/// Killed before the target makes them, and when it has and nobody knows.
+/// Kills the worker before the target creates the indexes, and after it has created them but before that is
+/// recorded.
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_come_once_though_the_worker_dies() -> Result<()> {
+async fn indexes_are_created_once_despite_a_crash() -> Result<()> {
     for failpoint in ["before_ddl", "after_statement"] {
         let mut fixture = fixture(Flavor::MariaDb, true, 6000, 10).await?;
         fixture.source.run(&["ALTER TABLE shop.k ADD KEY v (v(20)), ADD KEY uv (u, v(9))"]).await?;
@@ -66,7 +71,7 @@ async fn keys_come_once_though_the_worker_dies() -> Result<()> {
         leader
             .until("rows are loaded", DEADLINE, |s| s.load.as_ref().is_some_and(|l| l.rows_done > 0))
             .await?;
-        // The tables are there: the next statement is about their keys.
+        // The tables exist, so the next DDL statement creates their indexes.
         fixture.hold(failpoint)?;
         leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
         fixture.kill_at(failpoint).await?;
@@ -80,9 +85,9 @@ async fn keys_come_once_though_the_worker_dies() -> Result<()> {
     Ok(())
 }
 
-/// Its `tmpdir` is too small, or gone: the keys come all the same.
+/// The indexes are created even if the target's `tmpdir` is too small or missing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_can_not_sort_copies_the_table() -> Result<()> {
+async fn a_target_that_cannot_sort_copies_the_table() -> Result<()> {
     let small = DatabaseOptions::default().line("innodb_sort_buffer_size = 65536");
     let own = DatabaseOptions::default();
     let mut fixture = WorkerFixture::start_between((Flavor::MariaDb, own), (Flavor::MariaDb, small)).await?;
@@ -94,12 +99,12 @@ async fn a_target_that_can_not_sort_copies_the_table() -> Result<()> {
             "INSERT INTO shop.k SELECT seq, seq, CONCAT(REPEAT('v', 100), seq) FROM shop.seq_1_to_20000",
         ])
         .await?;
-    let folder = fixture.scratch.path().join("sorted");
-    std::fs::create_dir(&folder)?;
+    let sort_dir = fixture.scratch.path().join("sorted");
+    std::fs::create_dir(&sort_dir)?;
     let mut conn = fixture.target.conn().await?;
-    conn.query_drop(format!("SET GLOBAL innodb_tmpdir = '{}'", folder.display())).await?;
+    conn.query_drop(format!("SET GLOBAL innodb_tmpdir = '{}'", sort_dir.display())).await?;
     conn.disconnect().await?;
-    std::fs::remove_dir(&folder)?;
+    std::fs::remove_dir(&sort_dir)?;
     fixture.load_first();
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;

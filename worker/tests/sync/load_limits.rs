@@ -1,4 +1,4 @@
-//! Bounds on how fast a load writes.
+//! Throttling and other limits of the load.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,8 +12,8 @@ use crate::{
 
 const ROWS: u32 = 6000;
 
-fn bounded(fixture: &mut WorkerFixture, bound: &str) {
-    let section = format!("loaders:\n  slow: {{{bound}}}\n");
+fn bounded(fixture: &mut WorkerFixture, limits: &str) {
+    let section = format!("loaders:\n  slow: {{{limits}}}\n");
     fixture.with_rules("    loader-config-name: slow\n", &section);
 }
 
@@ -23,9 +23,9 @@ async fn bound_history(fixture: &mut WorkerFixture) -> Result<()> {
     fixture.source.run(&["SET sql_log_bin = 0", "GRANT PROCESS ON *.* TO dm_source"]).await
 }
 
-/// At a row a second it would take hours.
+/// At one row per second the load would take hours.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bound_is_changed_while_the_load_runs() -> Result<()> {
+async fn a_limit_is_changed_while_the_load_runs() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, ROWS, ROWS).await?;
     bounded(&mut fixture, "max-rows-per-second: 1");
     let leader = assign(&fixture, 1).await?;
@@ -36,14 +36,15 @@ async fn a_bound_is_changed_while_the_load_runs() -> Result<()> {
     leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
     until_sync(&leader).await?;
     let log = std::fs::read_to_string(fixture.log())?;
-    assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
+    assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
     same(&fixture, KEYED, KEYED).await?;
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// Connections that are open live on; a load that only waited would say nothing.
+/// Open connections survive a password change, so a load that only throttled itself would never report the
+/// error.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_login_that_is_refused_does_not_pass_for_a_slow_target() -> Result<()> {
+async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, ROWS, 10).await?;
     bounded(&mut fixture, "max-target-latency: 10s, max-rows-per-second: 1");
     let leader = assign(&fixture, 1).await?;
@@ -56,7 +57,7 @@ async fn a_login_that_is_refused_does_not_pass_for_a_slow_target() -> Result<()>
     Ok(())
 }
 
-/// The source keeps every old version for the load's snapshot.
+/// The source keeps every old row version while the load's snapshot is open.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
@@ -65,7 +66,7 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
         let leader = assign(&fixture, 1).await?;
         let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
         leader.until("rows are loaded", DEADLINE, begun).await?;
-        // More than the bound, and too few to cross it again when the source is slow.
+        // Enough updates to exceed the limit once, but not twice on a slow source.
         let updates: Vec<String> =
             (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
         fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
@@ -75,7 +76,7 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
         .await?;
         leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
         wait_until(DEADLINE, "another snapshot", || async {
-            // A server cleans up behind transactions.
+            // The server purges its history only after further transactions.
             fixture.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
             Ok(std::fs::read_to_string(fixture.log())?.matches("snapshot opened").count() > 1)
         })
@@ -88,9 +89,9 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
     Ok(())
 }
 
-/// A table without a key begins anew with each snapshot: it would do so for ever.
+/// A keyless table restarts with each snapshot, so the load would never finish.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
+async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 10, ROWS).await?;
     bound_history(&mut fixture).await?;
     let leader = assign(&fixture, 1).await?;
@@ -101,7 +102,7 @@ async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
         loop {
             let log = std::fs::read_to_string(fixture.log())?;
             let open = log.rfind("snapshot opened") > log.rfind("more than `max-history-length`");
-            // A server cleans up behind transactions, if there are few.
+            // The server needs a few transactions to purge its history.
             fixture.source.run(if open { &updates } else { &updates[..1] }).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -111,29 +112,30 @@ async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
             && s.errors.iter().any(|e| e.workaround.contains("raise `max-history-length`"))
     };
     let asked = tokio::select! {
-        asked = leader.until("a person is asked", DEADLINE, asks) => asked,
+        asked = leader.until("the load pauses with the advice", DEADLINE, asks) => asked,
         failed = writing => failed,
     };
     asked?;
-    // The first one brings the small table, unless the machine is slow; then nothing comes twice.
+    // The first snapshot copies the small table, unless the machine is slow. Two snapshots without progress
+    // follow.
     let snapshots = std::fs::read_to_string(fixture.log())?.matches("snapshot opened").count();
     assert!((2..=3).contains(&snapshots), "{snapshots} snapshots");
     Ok(())
 }
 
-/// Others wait for the target too.
+/// The load backs off because other clients use the target too.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_target_is_left_alone() -> Result<()> {
+async fn a_slow_target_throttles_the_load() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 2 * ROWS, ROWS).await?;
     bounded(&mut fixture, "max-target-latency: 300ms, max-rows-per-second: 3000");
     let leader = assign(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
     leader.until("rows are loaded", DEADLINE, begun).await?;
     fixture.target.freeze()?;
-    let said = |slow: &'static str| {
+    let logged = |slow: &'static str| {
         let log = fixture.log();
         async move {
-            wait_until(DEADLINE, "the load to heed the target", || async {
+            wait_until(DEADLINE, "the load to react to the target's latency", || async {
                 let text = std::fs::read_to_string(&log)?;
                 Ok(text
                     .lines()
@@ -142,16 +144,16 @@ async fn a_slow_target_is_left_alone() -> Result<()> {
             .await
         }
     };
-    said("[slow=true]").await?;
+    logged("[slow=true]").await?;
     fixture.target.thaw()?;
-    said("[slow=false]").await?;
+    logged("[slow=false]").await?;
     leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
     until_sync(&leader).await?;
     same(&fixture, KEYED, KEYED).await?;
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// The definitions of all tables are kept at the target in one piece, which has to fit into a packet.
+/// All table definitions are stored on the target as one value, which must fit into `max_allowed_packet`.
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_of_many_tables_fit_into_a_small_packet() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;

@@ -1,4 +1,4 @@
-//! Loads of many small tables: each has one reader, and rows go while later tables are created.
+//! Loads of many small tables. Each table has one reader, and rows are copied while later tables are created.
 use anyhow::Result;
 use dm_tests::{Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
@@ -12,7 +12,8 @@ use crate::{
 const SMALL: usize = 150;
 const PARENT: &str = "CREATE TABLE shop.t120_a (id INT PRIMARY KEY)";
 
-/// The first hundred tables have their rows; the others can't be created until the connection ends.
+/// Starts a load and waits until the first tables have their rows. The returned connection blocks the
+/// creation of the later tables.
 async fn half_created() -> Result<(WorkerFixture, Leader, Conn)> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     let small = |n| format!("CREATE TABLE shop.t{n:03} (id INT PRIMARY KEY) SELECT {n} id");
@@ -28,7 +29,7 @@ async fn half_created() -> Result<(WorkerFixture, Leader, Conn)> {
             "UPDATE mysql.innodb_table_stats SET n_rows = 5 WHERE table_name = 'wrong'",
         ])
         .await?;
-    // It reads the statistics at its start.
+    // The server reads the statistics at startup.
     fixture.source.restart().await?;
     assert_eq!(
         rows(
@@ -39,17 +40,18 @@ async fn half_created() -> Result<(WorkerFixture, Leader, Conn)> {
         ["'1'"]
     );
     fixture.target.run(&["CREATE DATABASE shop", PARENT]).await?;
-    // MySQL creates no child of a table that a transaction has read. As its first reader, this one holds the database, too.
-    let mut in_the_way = fixture.target.conn().await?;
-    in_the_way.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
+    // MySQL cannot create a child of a table that an open transaction has read. As the table's first reader,
+    // this transaction also locks the database.
+    let mut blocker = fixture.target.conn().await?;
+    blocker.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
     fixture.load_first();
     let leader = assign(&fixture, 1).await?;
     let copied = async || Ok(rows(&fixture.target, "SELECT * FROM shop.t090").await?.len() == 1);
     wait_until(DEADLINE, "rows of the first tables", copied).await?;
-    Ok((fixture, leader, in_the_way))
+    Ok((fixture, leader, blocker))
 }
 
-/// An ALTER of the table that waits for the load.
+/// Starts an ALTER TABLE on the source and waits until the load blocks it.
 async fn alter(
     fixture: &WorkerFixture,
     table: &str,
@@ -73,35 +75,35 @@ async fn ends_equal(fixture: &WorkerFixture) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_table_is_held_by_one_connection_and_an_alter_of_it_stops_no_reader() -> Result<()> {
-    let (fixture, leader, in_the_way) = half_created().await?;
+async fn a_small_table_is_locked_by_one_connection_and_altering_it_blocks_no_reader() -> Result<()> {
+    let (fixture, leader, blocker) = half_created().await?;
     let holders = |table: &str| {
         format!(
             "SELECT DISTINCT THREAD_ID FROM information_schema.METADATA_LOCK_INFO WHERE TABLE_NAME = '{table}'"
         )
     };
     assert_eq!(rows(&fixture.source, &holders("t141")).await?.len(), 1);
-    assert_eq!(rows(&fixture.source, &holders("wrong")).await?.len(), 4, "it has two chunks");
+    assert_eq!(rows(&fixture.source, &holders("wrong")).await?.len(), 4, "the table has two chunks");
     let altering =
         [alter(&fixture, "t141").await?, alter(&fixture, "t142").await?, alter(&fixture, "wrong").await?];
-    in_the_way.disconnect().await?;
+    blocker.disconnect().await?;
     until_sync(&leader).await?;
     for alter in altering {
         tokio::time::timeout(DEADLINE, alter).await???;
     }
     ends_equal(&fixture).await?;
     let log = std::fs::read_to_string(fixture.log())?;
-    assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
+    assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_that_is_killed_while_it_creates_tables_keeps_the_rows_that_it_has() -> Result<()> {
-    let (mut fixture, leader, in_the_way) = half_created().await?;
+async fn a_load_killed_while_creating_tables_keeps_the_copied_rows() -> Result<()> {
+    let (mut fixture, leader, blocker) = half_created().await?;
     fixture.worker().kill9()?;
     drop(leader);
     fixture.source.run(&["UPDATE shop.t090 SET id = -1", "UPDATE shop.t141 SET id = -1"]).await?;
-    in_the_way.disconnect().await?;
+    blocker.disconnect().await?;
     fixture.start_worker()?;
     let leader = assign(&fixture, 2).await?;
     until_sync(&leader).await?;
@@ -114,19 +116,19 @@ async fn a_load_that_is_killed_while_it_creates_tables_keeps_the_rows_that_it_ha
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_that_holds_up_a_table_or_its_rows_is_in_the_log() -> Result<()> {
-    let (fixture, leader, mut in_the_way) = half_created().await?;
+async fn a_lock_wait_on_the_target_is_logged() -> Result<()> {
+    let (fixture, leader, mut blocker) = half_created().await?;
     let warned = async |waiting: &str| {
         let log = std::fs::read_to_string(fixture.log())?;
         Ok(log.lines().any(|line| line.contains("waits for a lock at the target") && line.contains(waiting)))
     };
     wait_until(DEADLINE, "a warning about the table", async || warned("`shop`.`t120_child`").await).await?;
-    in_the_way.query_drop("COMMIT").await?;
+    blocker.query_drop("COMMIT").await?;
     until_sync(&leader).await?;
     assert!(!warned("a batch of rows").await?);
-    in_the_way.query_drop("BEGIN; SELECT * FROM shop.t090 FOR UPDATE").await?;
+    blocker.query_drop("BEGIN; SELECT * FROM shop.t090 FOR UPDATE").await?;
     fixture.source.run(&["UPDATE shop.t090 SET id = -1"]).await?;
     wait_until(DEADLINE, "a warning about the rows", async || warned("a batch of rows").await).await?;
-    in_the_way.disconnect().await?;
+    blocker.disconnect().await?;
     ends_equal(&fixture).await
 }

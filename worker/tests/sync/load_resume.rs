@@ -1,4 +1,4 @@
-//! Full loads that are cut go on, on whichever worker, and every change comes exactly once.
+//! An interrupted load resumes on any worker, and every change is applied exactly once.
 use std::{
     sync::{
         Arc,
@@ -21,11 +21,11 @@ use crate::{
 
 pub const DEADLINE: Duration = Duration::from_secs(120);
 pub const KEYED: &str = "SELECT id, u, v FROM shop.k";
-/// Connections of a worker.
+/// A query for the IDs of the worker's connections.
 const OTHERS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER IN ('dm_source', 'dm_target')";
 pub const KEYLESS: &str = "SELECT a, v, COUNT(*) FROM shop.n GROUP BY 1, 2";
 
-/// `shop.k` with a second unique key and `shop.n` without any, of so many rows of half a kilobyte each.
+/// Creates `shop.k`, with two unique keys, and the keyless `shop.n`, with the given numbers of 500-byte rows.
 async fn fill(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
     // MySQL 5.7 has no recursive queries.
     let digits = (0..10).map(|digit| format!("SELECT {digit} AS d")).collect::<Vec<_>>().join(" UNION ALL ");
@@ -42,7 +42,7 @@ async fn fill(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
         "CREATE TABLE shop.n (a INT, v VARCHAR(600))".to_owned(),
         format!("INSERT INTO shop.k SELECT i * 2, i, CONCAT(REPEAT('x', 500), i) FROM {}", numbers(keyed)),
         format!("INSERT INTO shop.n SELECT i DIV 3, REPEAT('y', 500) FROM {}", numbers(keyless)),
-        // Chunks are cut by the server's own idea of how long a row is.
+        // Chunk boundaries depend on the server's estimate of the row length.
         "ANALYZE TABLE shop.k, shop.n".to_owned(),
     ] {
         conn.query_drop(&sql).await.with_context(|| sql.clone())?;
@@ -50,7 +50,8 @@ async fn fill(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-/// Changes that never end: rows come, change, move to other keys and give each other their unique values, and go.
+/// A background workload that inserts, updates and deletes rows, changes primary keys and moves unique values
+/// between rows.
 struct Writer {
     stop: Arc<AtomicBool>,
     task: JoinHandle<Result<u32>>,
@@ -67,7 +68,7 @@ impl Writer {
             while !stopped.load(Ordering::Relaxed) {
                 pace.tick().await;
                 n += 1;
-                // Odd keys are free, and rows whose number ends in 00 are left alone.
+                // Odd keys are unused. Rows whose ID ends in 00 are never changed.
                 let (row, other, free) = (n * 14 % 4000 + 2, n * 38 % 6000 + 6, n * 2 + 1);
                 for sql in [
                     "BEGIN".to_owned(),
@@ -103,7 +104,7 @@ impl Writer {
     }
 }
 
-/// A worker that stops at failpoints, before tables that are to be copied.
+/// Creates a fixture for a load, with filled source tables and failpoints enabled.
 pub async fn fixture(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<WorkerFixture> {
     fixture_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
 }
@@ -123,6 +124,7 @@ async fn fixture_between(
     Ok(fixture)
 }
 
+/// Opens a session and assigns the task. Epoch 1 is the task's first start.
 pub async fn assign(fixture: &WorkerFixture, epoch: u64) -> Result<Leader> {
     let leader = fixture.leader(epoch).await?;
     let meta = if epoch == 1 { MetaStage::MetaNone } else { MetaStage::MetaCreated };
@@ -135,9 +137,9 @@ pub async fn until_sync(leader: &Leader) -> Result<()> {
     Ok(())
 }
 
-/// The load dies at every step that it makes durable, under writes.
+/// Kills the worker at every durable step of the load, under concurrent writes.
 async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
-    // Several pieces of `shop.k` are beyond the writer's reach: of its chunk something is left at every step.
+    // Several batches of `shop.k` lie beyond the writer's keys, so part of its chunk remains at every step.
     let mut fixture = fixture_between(pair, gtid, 9000, 2000).await?;
     let writer = Writer::start(&fixture);
     let steps = [
@@ -186,20 +188,22 @@ async fn mysql_57_to_80_position_killed_at_every_step() -> Result<()> {
     killed_at_every_step(pairs::MYSQL_57_TO_80, false).await
 }
 
-/// A load in which the first chunk of `shop.k` can't come to its end while another one has.
+/// A load in which the first chunk of `shop.k` is blocked and another chunk has finished.
 pub struct HalfWay {
     leader: Leader,
     /// Holds a lock on the first chunk's record.
     pub lock: mysql_async::Conn,
-    /// The condition of the chunk that is done.
+    /// The WHERE clause of the finished chunk.
     condition: String,
 }
 
+/// Starts a load, blocks the first chunk of `shop.k`, and waits until another chunk has finished.
 pub async fn half_way(fixture: &WorkerFixture) -> Result<HalfWay> {
     half_way_without(fixture, "").await
 }
 
-/// The same, and nothing of the table of this name comes to its end either.
+/// Starts a load, blocks the first chunk of `shop.k` and all chunks of `table`, and waits until another chunk
+/// has finished.
 async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWay> {
     fixture.hold("after_plan")?;
     let leader = assign(fixture, 1).await?;
@@ -213,7 +217,7 @@ async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWa
     assert_eq!(lock.query_first::<u8, _>(sql).await?, Some(1));
     let of_table = format!("SELECT chunk FROM dm_meta.t1_load WHERE table_name = '{table}' AND chunk >= 0");
     for chunk in lock.query::<u64, _>(of_table).await? {
-        // Row by row: a search would lock the others too.
+        // Lock by primary key, because a scan would lock the other rows too.
         lock.query_drop(format!(
             "SELECT 1 FROM dm_meta.t1_load WHERE source_id = 's1' AND chunk = {chunk} FOR UPDATE"
         ))
@@ -231,19 +235,20 @@ async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWa
     Ok(HalfWay { leader, lock, condition })
 }
 
-/// The same, and the worker is dead.
+/// Starts a load and kills the worker when `shop.k` is partially copied.
 pub async fn cut(fixture: &mut WorkerFixture) -> Result<()> {
     cut_without(fixture, "").await
 }
 
-/// The same, with nothing of the table of this name at the target.
+/// Starts a load and kills the worker when `shop.k` is partially copied and `table` has no rows on the
+/// target.
 pub async fn cut_without(fixture: &mut WorkerFixture, table: &str) -> Result<()> {
     let mut half = half_way_without(fixture, table).await?;
     fixture.worker().kill9()?;
     if !table.is_empty() {
-        // What waits behind the lock would be committed once that is gone.
+        // Transactions that wait for the lock would commit as soon as it is released.
         for id in half.lock.query::<u64, _>(OTHERS).await? {
-            // It may have ended by itself.
+            // The connection may have closed already.
             drop(half.lock.query_drop(format!("KILL {id}")).await);
         }
         let lock = tokio::sync::Mutex::new(&mut half.lock);
@@ -253,69 +258,68 @@ pub async fn cut_without(fixture: &mut WorkerFixture, table: &str) -> Result<()>
         .await?;
     }
     half.lock.disconnect().await?;
-    // The server may still be at the last commit that it was sent.
-    wait_until(DEADLINE, "the target to have ended the dead worker's connections", || async {
+    // The server may still be executing the last commit that it received.
+    wait_until(DEADLINE, "the target to close the killed worker's connections", || async {
         Ok(rows(&fixture.target, OTHERS).await?.is_empty())
     })
     .await
 }
 
-/// A row that nobody changes at the source goes from the target, out of a chunk that is done: it would come again with it.
+/// Deletes a row of a finished chunk from the target and returns a query for it. The source never changes
+/// this row, so it only reappears if the chunk is copied again.
 async fn take_one(fixture: &WorkerFixture, condition: &str) -> Result<String> {
     let mut conn = fixture.target.conn().await?;
-    let taken: Option<i32> =
+    let sentinel: Option<i32> =
         conn.query_first(format!("SELECT MAX(id) FROM shop.k{condition} AND id % 100 = 0")).await?;
-    let taken = taken.context("no row")?;
-    conn.query_drop(format!("DELETE FROM shop.k WHERE id = {taken}")).await?;
+    let sentinel = sentinel.context("no row")?;
+    conn.query_drop(format!("DELETE FROM shop.k WHERE id = {sentinel}")).await?;
     conn.disconnect().await?;
-    Ok(format!("SELECT id, u, v FROM shop.k WHERE id = {taken}"))
+    Ok(format!("SELECT id, u, v FROM shop.k WHERE id = {sentinel}"))
 }
 
-async fn finished_chunks_stay(fixture: &WorkerFixture, taken: &str) -> Result<()> {
+async fn finished_chunks_stay(fixture: &WorkerFixture, sentinel: &str) -> Result<()> {
     fixture.caught_up().await?;
-    assert_eq!(rows(&fixture.target, taken).await?.len(), 0, "a finished chunk was copied again");
-    let row = rows(&fixture.source, taken).await?;
+    assert_eq!(rows(&fixture.target, sentinel).await?.len(), 0, "a finished chunk was copied again");
+    let row = rows(&fixture.source, sentinel).await?;
     assert_eq!(row.len(), 1);
     let source: Vec<String> =
         rows(&fixture.source, KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
-    assert!(
-        source == rows(&fixture.target, KEYED).await?,
-        "the tables differ in more than the row that was taken"
-    );
+    assert!(source == rows(&fixture.target, KEYED).await?, "the tables differ in more than the sentinel row");
     same(fixture, KEYLESS, KEYLESS).await
 }
 
-/// Another worker takes over while the first one believes that it loads.
+/// A second worker takes over while the first worker is still loading.
 #[tokio::test(flavor = "multi_thread")]
-async fn another_worker_goes_on_without_the_finished_chunks() -> Result<()> {
+async fn another_worker_resumes_and_skips_the_finished_chunks() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     let writer = Writer::start(&fixture);
     let half = half_way(&fixture).await?;
-    let taken = take_one(&fixture, &half.condition).await?;
+    let sentinel = take_one(&fixture, &half.condition).await?;
     let address = fixture.start_second()?;
     let leader = Leader::open(&address, "w2", CLUSTER, 2).await?;
     leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
-    leader.until("it has taken over", DEADLINE, |s| s.unit == "Load").await?;
+    leader.until("the second worker has taken over", DEADLINE, |s| s.unit == "Load").await?;
     half.lock.disconnect().await?;
     until_sync(&leader).await?;
     drop(half.leader);
     writer.stop().await?;
-    finished_chunks_stay(&fixture, &taken).await
+    finished_chunks_stay(&fixture, &sentinel).await
 }
 
-/// The source's connections are lost while most of the only chunk of `shop.n` is not read: the packets before it are held,
-/// and the queue of the target is bounded.
+/// The source connections are killed while most of the keyless table's only chunk is unread: a failpoint
+/// blocks the writes, and the queue to the target is bounded.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_snapshot_does_not_end_the_load() -> Result<()> {
     connections_are_lost(false).await
 }
 
-/// The same with the target's connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_target_does_not_end_the_load() -> Result<()> {
     connections_are_lost(true).await
 }
 
+/// Kills the worker's connections to the target or to the source during a load, and asserts that the load
+/// resumes.
 async fn connections_are_lost(of_target: bool) -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
         let mut fixture = fixture(source, true, 100, 70000).await?;
@@ -328,7 +332,7 @@ async fn connections_are_lost(of_target: bool) -> Result<()> {
         assert!(!ids.is_empty(), "the load has no connection");
         for id in ids {
             match conn.query_drop(format!("KILL {id}")).await {
-                // It has ended by itself.
+                // The connection has closed already.
                 Err(mysql_async::Error::Server(e)) if e.code == 1094 => {}
                 other => other?,
             }
@@ -341,13 +345,13 @@ async fn connections_are_lost(of_target: bool) -> Result<()> {
         let keyless = "SELECT a, v, COUNT(*) FROM shop.b GROUP BY 1, 2";
         same(&fixture, keyless, keyless).await?;
         let log = std::fs::read_to_string(fixture.log())?;
-        assert!(log.matches("snapshot opened").count() > 1, "one snapshot was enough");
+        assert!(log.matches("snapshot opened").count() > 1, "the load did not open a second snapshot");
         fixture.worker().kill9()?;
     }
     Ok(())
 }
 
-/// Tables are altered, dropped, emptied and made while no snapshot is open.
+/// Tables are altered, dropped and created while no snapshot is open.
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_change_between_two_snapshots() -> Result<()> {
     for source in [Flavor::MySql, Flavor::MariaDb] {
@@ -366,7 +370,7 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
             .source
             .run(&[
                 "UPDATE shop.k SET v = 'before' WHERE id < 1000",
-                // As gh-ost does it.
+                // These statements imitate gh-ost.
                 "CREATE TABLE shop._k_gho LIKE shop.k",
                 "ALTER TABLE shop._k_gho ADD COLUMN more INT NOT NULL DEFAULT 7 AFTER id",
                 "INSERT INTO shop._k_gho SELECT id, 7, u, v FROM shop.k",
@@ -390,7 +394,7 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
         }
         let names = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
         same(&fixture, names, names).await?;
-        // Nothing is left of the change that was passed over.
+        // The skipped online schema change leaves no state behind.
         fixture.source.run(&["DROP TABLE shop.k"]).await?;
         fixture.caught_up().await?;
         same(&fixture, names, names).await?;
@@ -399,9 +403,10 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
     Ok(())
 }
 
-/// What a person puts before a statement whose effect the load has copied does not bring that one back.
+/// Injecting a statement before a DDL whose effect the load has already copied must not execute that DDL
+/// again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_before_a_copied_one_is_executed_alone() -> Result<()> {
+async fn injecting_before_a_copied_ddl_executes_only_the_injected_statement() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     cut_without(&mut fixture, "n").await?;
     let (file, pos) = fixture.end().await?;
@@ -420,10 +425,10 @@ async fn a_statement_before_a_copied_one_is_executed_alone() -> Result<()> {
     same(&fixture, KEYED, KEYED).await
 }
 
-/// Changes whose images leave columns out can't be written again: the table is copied anew, and stands at the second
+/// Changes with partial row images cannot be replayed, so the table is copied from scratch at the second
 /// snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_whole_rows_a_cut_table_is_copied_anew() -> Result<()> {
+async fn an_interrupted_table_is_recopied_without_full_row_images() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     fixture.source.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
     let writer = Writer::start(&fixture);
@@ -437,7 +442,7 @@ async fn without_whole_rows_a_cut_table_is_copied_anew() -> Result<()> {
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// Two tables without a key in one: nothing tells their rows apart, and nothing is removed.
+/// Two keyless tables are merged. Their rows are indistinguishable, so the load must not delete any.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_table_is_never_emptied() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 10, 3000).await?;
@@ -451,7 +456,7 @@ async fn a_merged_table_is_never_emptied() -> Result<()> {
     fixture.kill_at("after_chunk").await?;
     drop(leader);
     let leader = assign(&fixture, 2).await?;
-    let seen = leader.until("the load is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the load is rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 51007, "{seen:?}");
     assert!(seen.errors[0].message.contains("`shop`.`both`"), "{seen:?}");
     leader.until_stage(Stage::Paused).await?;

@@ -1,4 +1,4 @@
-//! Loads that were cut and can't simply go on: rows of others are neither removed nor written over, and nothing is left out.
+//! Resuming an interrupted load never deletes or overwrites rows of other writers, and never omits data.
 use anyhow::Result;
 use dm_tests::{Flavor, wait_until};
 
@@ -7,20 +7,21 @@ use crate::{
     load_resume::{DEADLINE, KEYED, KEYLESS, assign, cut, cut_without, fixture, half_way, until_sync},
 };
 
-/// The next attempt stops with this code; gives what it says.
+/// Starts the worker, asserts that the task fails with `code`, and kills the worker. Returns the message and
+/// the workaround.
 async fn refused(fixture: &mut WorkerFixture, epoch: u64, code: u32) -> Result<String> {
     fixture.start_worker()?;
     let leader = assign(fixture, epoch).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &seen.errors[0];
     assert_eq!(i64::from(error.code), i64::from(code), "{seen:?}");
     fixture.worker().kill9()?;
     Ok(format!("{} {}", error.message, error.workaround))
 }
 
-/// Rules that leave tables out, or add some, and a source that may write to the same tables by now.
+/// Covers rules that change the set of tables, and a new source that may write to the same tables.
 #[tokio::test(flavor = "multi_thread")]
-async fn other_rules_and_new_sources_stop_a_cut_load() -> Result<()> {
+async fn changed_rules_and_new_sources_stop_an_interrupted_load() -> Result<()> {
     const ANY: (&str, &str) = ("  - source-id: s2\n", "");
     const APART: (&str, &str) = (
         "  - source-id: s2\n    block-allow-list: theirs\n",
@@ -33,14 +34,14 @@ async fn other_rules_and_new_sources_stop_a_cut_load() -> Result<()> {
     assert!(before > 0, "nothing was copied");
 
     fixture.with_rules("    block-allow-list: b\n", "block-allow-list:\n  b:\n    do-dbs: [shop, more]\n");
-    let why = refused(&mut fixture, 2, 51007).await?;
-    assert!(why.contains("block-allow-list") && why.contains("--remove-meta"), "{why}");
+    let text = refused(&mut fixture, 2, 51007).await?;
+    assert!(text.contains("block-allow-list") && text.contains("--remove-meta"), "{text}");
     fixture.with_rules(ANY.0, ANY.1);
-    let why = refused(&mut fixture, 3, 51007).await?;
-    assert!(why.contains("`shop`.`k`") && why.contains("may write to it"), "{why}");
+    let text = refused(&mut fixture, 3, 51007).await?;
+    assert!(text.contains("`shop`.`k`") && text.contains("may write to it"), "{text}");
     assert_eq!(rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), before);
 
-    // A source that is kept away from the tables does not matter.
+    // A source whose rules exclude the tables is accepted.
     fixture.with_rules(APART.0, APART.1);
     fixture.hold("after_begin")?;
     fixture.start_worker()?;
@@ -49,10 +50,10 @@ async fn other_rules_and_new_sources_stop_a_cut_load() -> Result<()> {
     fixture.worker().kill9()?;
     fixture.release("after_begin")?;
     drop(leader);
-    // The stream would still write over rows of the table.
+    // The sync would still overwrite rows of the table.
     fixture.with_rules(ANY.0, ANY.1);
-    let why = refused(&mut fixture, 5, 51023).await?;
-    assert!(why.contains("`shop`.`k`") && why.contains("other sources"), "{why}");
+    let text = refused(&mut fixture, 5, 51023).await?;
+    assert!(text.contains("`shop`.`k`") && text.contains("other sources"), "{text}");
     fixture.with_rules(APART.0, APART.1);
     fixture.start_worker()?;
     let leader = assign(&fixture, 6).await?;
@@ -62,19 +63,19 @@ async fn other_rules_and_new_sources_stop_a_cut_load() -> Result<()> {
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// What is left says that everything is copied.
+/// All remaining chunk records of the table are marked as done.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_whose_records_are_gone_does_not_pass_for_whole() -> Result<()> {
+async fn a_table_with_missing_chunk_records_is_not_considered_complete() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
     cut(&mut fixture).await?;
     fixture.target.run(&["DELETE FROM dm_meta.t1_load WHERE table_name = 'k' AND state <> 'done'"]).await?;
-    let why = refused(&mut fixture, 2, 24002).await?;
-    assert!(why.contains("`shop`.`k`") && why.contains("--remove-meta"), "{why}");
+    let text = refused(&mut fixture, 2, 24002).await?;
+    assert!(text.contains("`shop`.`k`") && text.contains("--remove-meta"), "{text}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_were_there_before_the_load_are_never_replaced() -> Result<()> {
+async fn preexisting_rows_are_never_replaced() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
     let foreign = "SELECT id, u, v FROM shop.k WHERE id = -1";
     fixture
@@ -86,17 +87,17 @@ async fn rows_that_were_there_before_the_load_are_never_replaced() -> Result<()>
         ])
         .await?;
     cut(&mut fixture).await?;
-    // With REPLACE it would take the place of the foreign row.
+    // With REPLACE, this change would delete the pre-existing row.
     fixture.source.run(&["UPDATE shop.k SET u = -1 WHERE id = 2"]).await?;
-    let why = refused(&mut fixture, 2, 51007).await?;
-    assert!(why.contains("`shop`.`k`") && why.contains("--remove-meta"), "{why}");
-    assert_eq!(rows(&fixture.target, foreign).await?.len(), 1, "the row that was there before");
+    let text = refused(&mut fixture, 2, 51007).await?;
+    assert!(text.contains("`shop`.`k`") && text.contains("--remove-meta"), "{text}");
+    assert_eq!(rows(&fixture.target, foreign).await?.len(), 1, "the pre-existing row");
     Ok(())
 }
 
-/// Where a person has given them up, a cut load goes on over them.
+/// With `on-duplicate-logical: replace`, the resumed load overwrites pre-existing rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_may_be_replaced_do_not_stop_a_cut_load() -> Result<()> {
+async fn replaceable_rows_do_not_stop_an_interrupted_load() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
     fixture
         .target
@@ -116,20 +117,21 @@ async fn rows_that_may_be_replaced_do_not_stop_a_cut_load() -> Result<()> {
     same(&fixture, KEYED, KEYED).await
 }
 
-/// The stream passes over the ALTER, since the copy comes after it; only a table that the load has made is made anew.
+/// The sync skips the ALTER because it precedes the copy, and the load only recreates tables that it has
+/// created itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alter_between_two_snapshots_is_not_lost() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
     fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT, v VARCHAR(600))"]).await?;
     cut_without(&mut fixture, "n").await?;
     fixture.source.run(&["ALTER TABLE shop.n ADD KEY by_a (a)"]).await?;
-    let why = refused(&mut fixture, 2, 51007).await?;
-    assert!(why.contains("`shop`.`n`") && why.contains("KEY `by_a` (`a`)"), "{why}");
+    let text = refused(&mut fixture, 2, 51007).await?;
+    assert!(text.contains("`shop`.`n`") && text.contains("KEY `by_a` (`a`)"), "{text}");
     Ok(())
 }
 
-/// A child was copied whole, and its parent not yet: what a cascade removed since is in no binlog, and the target can't do it
-/// again without the parent's row.
+/// The child table is copied completely before its parent. Cascaded deletes are not in the binlog, and the
+/// target cannot repeat them without the parent row.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cascade_between_two_snapshots_is_not_lost() -> Result<()> {
     let child = "SELECT id, k FROM shop.c";

@@ -1,4 +1,4 @@
-//! What a full load asks of its source, and what it can do without.
+//! The privileges, locks and binlogs that a full load needs on the source.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -17,7 +17,7 @@ use crate::{
 
 const WRITERS: u32 = 4;
 
-/// An account of the source that may read and follow, and lock nothing.
+/// Switches to a source account that can read and replicate, but cannot take locks.
 async fn without_reload(fixture: &mut WorkerFixture) -> Result<()> {
     let user = format!("CREATE USER few IDENTIFIED BY '{}'", fixture.source.password());
     fixture.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
@@ -25,6 +25,7 @@ async fn without_reload(fixture: &mut WorkerFixture) -> Result<()> {
     Ok(())
 }
 
+/// Changes rows of `shop.k` until `stop` is set, and returns the number of rounds.
 async fn write(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> Result<u32> {
     let mut conn = Conn::new(opts).await?;
     let mut n = 0;
@@ -43,7 +44,7 @@ async fn write(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> Result<u32> {
     Ok(n)
 }
 
-/// Whatever is committed while the snapshot is opened is written again by the stream.
+/// The sync replays the transactions that commit while the snapshot is being opened.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
     let mut fixture = fixture(Flavor::MySql, true, 20_000, 1).await?;
@@ -66,7 +67,8 @@ async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
     same(&fixture, KEYED, KEYED).await
 }
 
-/// Without GTIDs, and without RELOAD: the tables that are copied are locked for a moment, while everybody writes to them and to others.
+/// Without GTIDs and RELOAD, the load briefly locks the migrated tables. Clients keep writing to these and to
+/// other tables.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
     let mut fixture = fixture(Flavor::MySql, false, 20_000, 1000).await?;
@@ -83,10 +85,10 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         "    block-allow-list: own\n",
         "block-allow-list: {own: {do-dbs: [shop, marker]}}\n",
     );
-    // What the check advises is what helps.
+    // The statement that the pre-check advises must fix the failure.
     let lock = async || -> Result<_> {
         let items = checked(&fixture).await?.items;
-        items.into_iter().find(|i| i.name == "dump_lock").context("the check says nothing of the lock")
+        items.into_iter().find(|i| i.name == "dump_lock").context("the pre-check has no dump_lock item")
     };
     let refused = lock().await?;
     assert_eq!(refused.state, "failure", "{refused:?}");
@@ -108,7 +110,7 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         let mut n = 0;
         while !ends.load(Ordering::Relaxed) {
             n += 1;
-            // Of a table without a key every row counts.
+            // A keyless table reveals every row that is applied twice.
             for sql in [
                 "BEGIN",
                 "INSERT INTO shop.n VALUES (0, 'new')",
@@ -129,13 +131,16 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         assert!(written?? > 0);
     }
     let log = std::fs::read_to_string(fixture.log())?;
-    assert!(log.contains("LOCK TABLES ... READ while the snapshot was opened"), "another way was taken");
+    assert!(
+        log.contains("LOCK TABLES ... READ while the snapshot was opened"),
+        "the load used another locking method"
+    );
     fixture.caught_up().await?;
     same(&fixture, KEYED, KEYED).await?;
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// Nothing is committed meanwhile: the snapshot has an exact place, and a table without a key can be copied.
+/// Without concurrent commits the snapshot has an exact position, so a keyless table can be copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_mysql_needs_no_lock() -> Result<()> {
     let mut fixture = fixture(Flavor::MySql, true, 1000, 1000).await?;
@@ -148,21 +153,21 @@ async fn a_quiet_mysql_needs_no_lock() -> Result<()> {
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// The stream will begin where the load did.
+/// Asserts that the binlog in which the sync will start cannot be purged during the load.
 async fn binlogs_are_kept(source: Flavor) -> Result<()> {
     let fixture = fixture(source, true, 40_000, 10).await?;
     fixture.hold("before_chunk")?;
     let leader = assign(&fixture, 1).await?;
     fixture.held("before_chunk").await?;
     fixture.source.run(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-    let there = || async { anyhow::Ok(rows(&fixture.source, "SHOW BINARY LOGS").await?.len()) };
-    assert_eq!(there().await?, 2, "the source has purged what the stream needs");
+    let binlog_count = || async { anyhow::Ok(rows(&fixture.source, "SHOW BINARY LOGS").await?.len()) };
+    assert_eq!(binlog_count().await?, 2, "the source has purged what the stream needs");
     fixture.release("before_chunk")?;
     until_sync(&leader).await?;
     fixture.caught_up().await?;
-    wait_until(DEADLINE, "the binlog to be let go of", || async {
+    wait_until(DEADLINE, "the binlog to be released", || async {
         fixture.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-        Ok(there().await? == 1)
+        Ok(binlog_count().await? == 1)
     })
     .await
 }
@@ -177,8 +182,8 @@ async fn mysql_keeps_its_binlogs_while_a_load_runs() -> Result<()> {
     binlogs_are_kept(Flavor::MySql).await
 }
 
-/// MariaDB would read a table that was altered instantly under an older snapshot without an error, and give other rows. An ALTER that
-/// waits keeps nobody from reading on.
+/// After an instant ALTER, MariaDB would silently return wrong rows to an older snapshot. The blocked ALTER
+/// must not block the readers.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instant_alter_waits_for_the_load() -> Result<()> {
     let fixture = fixture(Flavor::MariaDb, true, 20_000, 5000).await?;
@@ -202,15 +207,15 @@ async fn an_instant_alter_waits_for_the_load() -> Result<()> {
     tokio::time::timeout(DEADLINE, waiting).await???;
     fixture.caught_up().await?;
     let log = std::fs::read_to_string(fixture.log())?;
-    assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
+    assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
     let altered = "SELECT id, more, u, v FROM shop.k";
     same(&fixture, altered, altered).await?;
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// `LOAD DATA` only says that something is wrong.
+/// `LOAD DATA` alone does not identify the row.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_row_is_named() -> Result<()> {
+async fn a_rejected_row_is_named() -> Result<()> {
     let fixture = fixture(Flavor::MariaDb, true, 10, 1).await?;
     fixture
         .target
@@ -222,13 +227,13 @@ async fn a_refused_row_is_named() -> Result<()> {
         .await?;
     let leader = assign(&fixture, 1).await?;
     let stopped = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    let seen = leader.until("the row is refused", DEADLINE, stopped).await?;
+    let seen = leader.until("the row is rejected", DEADLINE, stopped).await?;
     assert!(seen.errors[0].raw_cause.contains("Duplicate entry '4'"), "{:?}", seen.errors);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_the_target_are_replaced_where_the_task_wants_it() -> Result<()> {
+async fn target_rows_are_replaced_if_configured() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 10, 1).await?;
     fixture
         .target
@@ -245,9 +250,10 @@ async fn rows_of_the_target_are_replaced_where_the_task_wants_it() -> Result<()>
     same(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// Definitions are read after the snapshot is opened: what was changed between does not fit its rows, and comes again in the stream.
+/// Definitions are read after the snapshot is opened. A DDL in between would not match the snapshot's rows,
+/// and the sync would apply it again.
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_between_the_snapshot_and_the_definitions_asks_for_another_snapshot() -> Result<()> {
+async fn ddl_between_the_snapshot_and_the_definitions_forces_another_snapshot() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture
         .source

@@ -1,4 +1,4 @@
-//! The worker as a process against real databases; the test acts as the leader.
+//! Tests of a worker process against real databases. Each test acts as the leader.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod added;

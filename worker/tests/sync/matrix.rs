@@ -1,5 +1,5 @@
-//! Every column type with edge values: both servers as source and target, loaded and followed, compared by checksums that
-//! the servers compute and byte by byte.
+//! Loads and replicates edge values of every column type between pairs of servers. The results are compared
+//! by server-side checksums and byte by byte.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -12,12 +12,14 @@ use crate::{
     matrix_tables::{TypeTable, tables},
 };
 
-/// With a key (`k_`) rows are found by it, without (`n_`) by all their values.
+/// Table prefixes and `id` columns. Rows of `k_` tables are matched by primary key, rows of `n_` tables by
+/// all columns.
 const KINDS: [(&str, &str); 2] = [("k_", "id INT PRIMARY KEY"), ("n_", "id INT")];
 
-/// Zero dates, and clients of several time zones.
+/// Session settings that allow zero dates and use a time zone other than UTC.
 const SESSION: &str = "SET NAMES utf8mb4, sql_mode='NO_ENGINE_SUBSTITUTION', time_zone='+05:30'";
 
+/// Runs the statements in a non-strict session whose time zone changes part way through.
 pub async fn run(db: &Database, statements: &[String]) -> Result<()> {
     let mut conn = db.conn().await?;
     conn.query_drop(SESSION).await?;
@@ -31,6 +33,7 @@ pub async fn run(db: &Database, statements: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Returns CREATE TABLE statements for a keyed and a keyless variant of each table, with `name` as a suffix.
 pub fn create(all: &[TypeTable], name: &str) -> Vec<String> {
     let table = |(prefix, key): &(&str, &str), (table, columns, _): &TypeTable| {
         format!("CREATE TABLE fid.{prefix}{table}{name} ({key}, {columns}) DEFAULT CHARSET=utf8mb4")
@@ -38,7 +41,7 @@ pub fn create(all: &[TypeTable], name: &str) -> Vec<String> {
     KINDS.iter().flat_map(|kind| all.iter().map(|t| table(kind, t))).collect()
 }
 
-/// Rows `from`, `from + 1` and so on; each table also has a row of NULLs.
+/// Returns INSERT statements with IDs starting at `from`, including a row of NULLs for each table.
 pub fn inserts(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
     let mut out = Vec::new();
     for (prefix, _) in KINDS {
@@ -52,8 +55,8 @@ pub fn inserts(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
     out
 }
 
-/// Each row becomes the next one; the row of NULLs and one other are removed. In one transaction, so that the rows of a
-/// table with a key share statements.
+/// Returns statements that give each row the values of the next one, and delete the first row and the row of
+/// NULLs. They form one transaction, so that rows of keyed tables are batched.
 pub fn changes(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
     let mut out = vec!["BEGIN".to_owned()];
     for (prefix, _) in KINDS {
@@ -72,7 +75,7 @@ pub fn changes(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
     out
 }
 
-/// A form of a column that both servers print alike.
+/// Returns an expression for the column that MySQL and MariaDB format identically.
 fn printed(column: &str, data_type: &str) -> String {
     let c = format!("`{column}`");
     match data_type {
@@ -80,7 +83,7 @@ fn printed(column: &str, data_type: &str) -> String {
         "double" => format!("CONCAT({c})"),
         "bit" => format!("CAST({c} AS UNSIGNED)"),
         "enum" | "set" => format!("CONCAT(CAST({c} AS UNSIGNED),':',HEX(CONVERT({c} USING utf8mb4)))"),
-        // One server keeps the text, the other the value; the other comparison looks into it.
+        // MariaDB stores the text and MySQL the value. The row comparison checks the content.
         "json" => format!("CONCAT(JSON_TYPE({c}) IN ('OBJECT','ARRAY'),JSON_LENGTH({c}),JSON_DEPTH({c}))"),
         "year" | "date" | "time" | "datetime" | "timestamp" | "uuid" | "inet4" | "inet6" | "decimal" => {
             format!("CAST({c} AS CHAR)")
@@ -90,7 +93,7 @@ fn printed(column: &str, data_type: &str) -> String {
     }
 }
 
-/// Rows and checksum of each table, computed in the server by the source's types.
+/// Returns the row count and checksums of each column in `db`, using the column types found in `types`.
 async fn checksums(db: &Database, types: &Database) -> Result<Vec<String>> {
     let mut conn = types.conn().await?;
     let columns: Vec<(String, String, String)> = conn
@@ -119,6 +122,8 @@ async fn checksums(db: &Database, types: &Database) -> Result<Vec<String>> {
     Ok(out)
 }
 
+/// Waits for the target to catch up and asserts that database `fid` is equal on both servers. `when` labels a
+/// failure.
 pub async fn equal(fixture: &WorkerFixture, when: &str) -> Result<()> {
     fixture.caught_up().await?;
     let source = checksums(&fixture.source, &fixture.source).await?;
@@ -169,7 +174,7 @@ async fn matrix((source, target): Pair) -> Result<()> {
         later.push("UPDATE fid.gipk SET v = 'c' WHERE id = 1 LIMIT 1".to_owned());
     }
     if source.flavor() == target.flavor() {
-        // By the source's own statements.
+        // These tables are created by replicated DDL instead of by the load.
         later.extend(create(&all, "_made"));
         later.extend(inserts(&all, "_made", 0));
         later.extend(changes(&all, "_made", 0));

@@ -1,7 +1,7 @@
 //! Every column type with edge values.
 use dm_tests::{Flavor, Pair, Server};
 
-/// Name, columns without the key, and rows as SET lists; what a list leaves out is NULL.
+/// A table's name, its columns except `id`, and its rows as SET lists. Omitted columns are NULL.
 pub type TypeTable = (&'static str, &'static str, &'static [&'static str]);
 
 const COMMON: &[TypeTable] = &[
@@ -80,7 +80,7 @@ const COMMON: &[TypeTable] = &[
             "e='it''s', l='b\\\\', s='a,d e', w='01,64'",
             "e='\u{e9}', l='\u{e9}', s='', w=18446744073709551615",
             "e='x', l='', s='c', w=9223372036854775808",
-            // What a server without strict mode stores for what is no member.
+            // Without strict mode, the server stores the ENUM error value for an invalid member.
             "e='no member', l='no member', s='b'",
         ],
     ),
@@ -103,7 +103,7 @@ const COMMON: &[TypeTable] = &[
         &["a=1, b=3", "a=-1", "b=9"],
     ),
     (
-        // Without strict mode a server cuts what it computes.
+        // Without strict mode, the server truncates generated values.
         "cut",
         "a INT, t VARCHAR(9) CHARACTER SET utf8mb4, s CHAR(2) GENERATED ALWAYS AS (CONCAT(t, a)) STORED, \
          n TINYINT GENERATED ALWAYS AS (a * 100) STORED, e ENUM('x') CHARACTER SET utf8mb4",
@@ -153,7 +153,7 @@ const MYSQL_97: &[TypeTable] = &[(
     &["v=STRING_TO_VECTOR('[1,-2.5,3.4e38]'), w=STRING_TO_VECTOR('[0]')", "v=STRING_TO_VECTOR('[0,0,0]')"],
 )];
 
-/// The tables that the source can create and the target can hold.
+/// Returns the tables that both the source and the target support.
 pub fn tables((source, target): Pair) -> Vec<TypeTable> {
     let both = |has: fn(Server) -> bool| has(source) && has(target);
     let groups = [

@@ -1,4 +1,4 @@
-//! `binlog_row_metadata=FULL`: what the events say of their tables counts.
+//! With `binlog_row_metadata=FULL`, the table metadata in the events takes precedence.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -13,8 +13,8 @@ const ROWS: &str = "INSERT INTO shop.t VALUES \
     (1, 250, -3, 'größe', 'b', 'x,z', 1.25, '2024-02-29 10:00:00.125', x'00ff', 'text'), \
     (2, 0, 3, NULL, 'a', '', NULL, NULL, NULL, NULL)";
 
-/// A table that is gone at the source, and at the target has its columns in other places, wider, and its members in
-/// another order.
+/// Creates a fixture whose table has been dropped on the source. On the target, the columns are wider and
+/// reordered, and the ENUM and SET members are reordered.
 async fn fixture(flavor: Flavor, metadata: &str) -> Result<WorkerFixture> {
     let options = DatabaseOptions::default().line(format!("binlog-row-metadata={metadata}"));
     let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
@@ -42,7 +42,7 @@ async fn fixture(flavor: Flavor, metadata: &str) -> Result<WorkerFixture> {
             ROWS,
             "UPDATE shop.t SET e = 'c' WHERE id = 2",
             "SET sql_log_bin = 0",
-            // Gone without a trace in the binlog.
+            // The DROP is not written to the binlog.
             "DROP TABLE shop.t",
         ])
         .await?;
@@ -69,16 +69,16 @@ async fn built_from_the_events(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_gone_at_mysql_is_known_by_its_events() -> Result<()> {
+async fn a_table_dropped_on_mysql_is_defined_by_its_events() -> Result<()> {
     built_from_the_events(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_gone_at_mariadb_is_known_by_its_events() -> Result<()> {
+async fn a_table_dropped_on_mariadb_is_defined_by_its_events() -> Result<()> {
     built_from_the_events(Flavor::MariaDb).await
 }
 
-/// Events that don't name their columns: nobody knows which is which.
+/// Without column names in the events, the values cannot be mapped to columns.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_names_the_task_stops() -> Result<()> {
     let fixture = fixture(Flavor::MySql, "MINIMAL").await?;
@@ -90,9 +90,9 @@ async fn without_names_the_task_stops() -> Result<()> {
     Ok(())
 }
 
-/// Members have changed their places since, at the source and at the target alike: the numbers in the rows are the old ones.
+/// The ENUM members were reordered on both servers after the rows were logged with the old indexes.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_those_of_the_events() -> Result<()> {
+async fn enum_members_are_taken_from_the_events() -> Result<()> {
     let options = DatabaseOptions::default().line("binlog-row-metadata=FULL");
     let mut fixture = WorkerFixture::start_with(Flavor::MySql, options, Flavor::MariaDb).await?;
     fixture

@@ -1,4 +1,4 @@
-//! Changes that hit no row.
+//! Changes that match no row on the target.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -12,7 +12,8 @@ use crate::{
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A row that somebody removed at the target: counted, or with `strict` the end, with its transaction.
+/// Updates a row that was deleted from the target. The miss is counted or, with `strict`, pauses the task
+/// with an error that names the transaction.
 async fn miss(strict: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     if strict {
@@ -33,7 +34,7 @@ async fn miss(strict: bool) -> Result<()> {
     if !strict {
         fixture.caught_up().await?;
         leader
-            .until("it is counted", DEADLINE, |s| s.sync.as_ref().is_some_and(|s| s.rows_missed == 1))
+            .until("the miss is counted", DEADLINE, |s| s.sync.as_ref().is_some_and(|s| s.rows_missed == 1))
             .await?;
         return Ok(());
     }
@@ -41,12 +42,12 @@ async fn miss(strict: bool) -> Result<()> {
     let seen = leader.until("the miss stops the task", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = format!("{:?}", seen.errors[0]);
     assert_eq!(seen.errors[0].code, 51006, "{error}");
-    // Nothing has come after it.
+    // The failed transaction is the source's last transaction.
     let named = error.split("transaction ").nth(1).unwrap_or_default();
     let gtid: String = named.chars().take_while(|c| c.is_ascii_digit() || *c == '-').collect();
     let number = gtid.rsplit('-').next().filter(|n| !n.is_empty()).context("no GTID")?;
     assert!(last.concat().contains(&format!("'{number}'")), "{last:?}: {error}");
-    // The row is put back, and the task goes on with this very change.
+    // Once the row is restored, the task resumes with the failed change.
     fixture.target.run(&["INSERT INTO shop.k VALUES (1, 1)"]).await?;
     leader.change(|s| s.resume_serial += 1).await?;
     fixture.caught_up().await?;
@@ -63,9 +64,9 @@ async fn a_change_that_hits_no_row_is_counted() -> Result<()> {
     miss(false).await
 }
 
-/// Where warnings count, because a column is another one at the target, a miss is told by one.
+/// If a column differs on the target, the worker checks warnings, and a warning reports the miss.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_miss_beside_a_wider_column_names_its_transaction() -> Result<()> {
+async fn a_miss_in_a_table_with_a_wider_column_names_its_transaction() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT)"]).await?;
     fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a BIGINT)"]).await?;
@@ -75,7 +76,7 @@ async fn a_miss_beside_a_wider_column_names_its_transaction() -> Result<()> {
     fixture.caught_up().await?;
     fixture.target.run(&["DELETE FROM shop.n WHERE a = 1"]).await?;
     fixture.source.run(&["UPDATE shop.n SET a = 3 WHERE a = 1", "INSERT INTO shop.n VALUES (4)"]).await?;
-    // Its place is what `binlog skip` takes where none is given.
+    // `binlog skip` uses this position by default.
     let at = stopped(&leader, 51013).await?;
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;

@@ -1,4 +1,5 @@
-//! Servers that take nothing for a while: the task waits, says what for, and goes on by itself.
+//! While a server is temporarily unavailable, the task waits and reports the cause. It then resumes
+//! automatically.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -12,7 +13,8 @@ use crate::{
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// What a task needs at its ends; no account of the kind that a read-only server lets write.
+/// The privileges that a task needs on the source and the target. None of them allows writes to a read-only
+/// server.
 const PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, PROCESS, RELOAD, REPLICATION SLAVE, \
      REPLICATION CLIENT";
 const ROWS: &str = "SELECT * FROM shop.t";
@@ -23,7 +25,7 @@ async fn disconnect(database: &Database, user: &str) -> Result<()> {
     let ids: Vec<u64> = conn.query(sql).await?;
     for id in ids {
         match conn.query_drop(format!("KILL {id}")).await {
-            // It has ended by itself.
+            // The connection has closed already.
             Err(mysql_async::Error::Server(e)) if e.code == 1094 => {}
             other => other?,
         }
@@ -31,26 +33,27 @@ async fn disconnect(database: &Database, user: &str) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-/// Longer than the quick tries last; then nobody resumes the task.
+/// Keeps `server` unavailable beyond the fast retries, and asserts that the task then resumes automatically.
+/// `fault` holds the SQL that starts the fault, the SQL that ends it, and the expected error number.
 async fn waits(
     fixture: &WorkerFixture,
     leader: &Leader,
-    at: &Database,
+    server: &Database,
     account: &str,
-    trouble: (&str, &str, u16),
+    fault: (&str, &str, u16),
 ) -> Result<()> {
-    let (begin, end, code) = trouble;
-    at.run(&begin.split("; ").collect::<Vec<_>>()).await?;
-    disconnect(at, account).await?;
+    let (begin, end, code) = fault;
+    server.run(&begin.split("; ").collect::<Vec<_>>()).await?;
+    disconnect(server, account).await?;
     fixture.source.run(&["INSERT INTO shop.t (id) SELECT MAX(id) + 1 FROM shop.t"]).await?;
     let number = format!("{code}");
     let seen = leader
-        .until(&format!("it waits at error {code}"), DEADLINE, |s| {
+        .until(&format!("the task pauses with error {code}"), DEADLINE, |s| {
             s.stage() == Stage::Paused && s.errors.iter().any(|e| e.raw_cause.contains(&number))
         })
         .await?;
     assert!(seen.errors[0].workaround.contains("goes on by itself"), "{seen:?}");
-    at.run(&end.split("; ").collect::<Vec<_>>()).await?;
+    server.run(&end.split("; ").collect::<Vec<_>>()).await?;
     fixture.caught_up().await?;
     same(fixture, ROWS, ROWS).await
 }
@@ -80,13 +83,13 @@ async fn a_mysql_server_that_is_read_only_offline_or_has_no_connection_left() ->
     let offline = ("SET GLOBAL offline_mode = ON", "SET GLOBAL offline_mode = OFF", 3032);
     waits(&fixture, &leader, &fixture.target, "narrow", offline).await?;
     waits(&fixture, &leader, &fixture.source, "narrow", offline).await?;
-    // A definition that was refused, and of which nobody could see whether it had been executed.
+    // The target rejects a DDL statement whose execution cannot be detected from the table definition.
     fixture.target.run(&["SET GLOBAL super_read_only = ON"]).await?;
     fixture
         .source
         .run(&["ALTER TABLE shop.t DROP KEY a, ADD KEY a (a)", "INSERT INTO shop.t VALUES (100, 1, 1)"])
         .await?;
-    leader.until("it waits", DEADLINE, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
+    leader.until("the task pauses", DEADLINE, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
     fixture.target.run(&["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"]).await?;
     fixture.caught_up().await?;
     same(&fixture, ROWS, ROWS).await

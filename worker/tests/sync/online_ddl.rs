@@ -1,4 +1,4 @@
-//! Schema changes as gh-ost and pt-online-schema-change make them: statement by statement what the tools execute.
+//! Online schema changes, imitated with the statements that gh-ost and pt-online-schema-change execute.
 use std::{
     sync::{
         Arc,
@@ -18,11 +18,11 @@ use crate::fixture::{WorkerFixture, rows};
 /// Tables of the schema `shop`.
 const TABLES: &str = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
 
-/// Columns and keys, as far as both servers tell them alike.
+/// The column and key attributes that MySQL and MariaDB report identically.
 const SHAPE: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_TYPE, IS_NULLABLE, COLUMN_KEY FROM \
      information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME = 't'";
 
-/// Both ends have the same, and nothing of the tools is at the target.
+/// Waits for the target to catch up, and asserts that it equals the source but has none of the tools' tables.
 pub async fn all_same(fixture: &WorkerFixture) -> Result<()> {
     fixture.caught_up().await?;
     let diff = fixture.compare(&["shop"]).await?;
@@ -35,14 +35,15 @@ pub async fn all_same(fixture: &WorkerFixture) -> Result<()> {
     Ok(())
 }
 
-/// The table that is changed.
+/// Statements that create and fill the table to be altered.
 pub const MAKE: [&str; 3] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(20), w INT)",
     "INSERT INTO shop.t (v, w) VALUES ('one', 1), ('two', 2), ('three', 3), ('four', 4)",
 ];
 
-/// gh-ost up to the swap. The applied changes of the binlog are plain statements on the ghost.
+/// Runs gh-ost's statements up to the cut-over. gh-ost applies binlog changes as ordinary statements on the
+/// ghost table.
 pub async fn ghost_copies(source: &Database, alter: &[&str], columns: &str) -> Result<()> {
     source
         .run(&[
@@ -67,7 +68,7 @@ pub async fn ghost_copies(source: &Database, alter: &[&str], columns: &str) -> R
             "insert /* gh-ost */ into `shop`.`_t_ghc` (id, hint, value) values (NULLIF(1, 0), 'heartbeat', 'now') on duplicate \
              key update last_update=NOW(), value=VALUES(value)",
             &copy("ignore", "id <= 2"),
-            // A change of the application, which gh-ost reads in the binlog and does on the ghost too.
+            // gh-ost reads this application change from the binlog and repeats it on the ghost table.
             "update shop.t set v = 'changed' where id = 1",
             &copy("", "id = 1").replace("insert", "replace"),
             &copy("ignore", "id > 2"),
@@ -97,7 +98,7 @@ async fn ghost(flavor: Flavor, gtid: bool) -> Result<()> {
     ];
     ghost_copies(&fixture.source, &alter, "id, v, w").await?;
     fixture.caught_up().await?;
-    // Nothing of it has reached the target's table yet.
+    // The target table is not altered before the cut-over.
     assert_eq!(rows(&fixture.target, SHAPE).await?.len(), 3);
     ghost_swaps(&fixture.source).await?;
     fixture
@@ -108,7 +109,7 @@ async fn ghost(flavor: Flavor, gtid: bool) -> Result<()> {
         ])
         .await?;
     all_same(&fixture).await?;
-    // The next change, after the remains of the first; and one that is given up and tried again.
+    // Clean up after the first change, abandon a second change, and complete a third.
     fixture.source.run(&["drop /* gh-ost */ table if exists `shop`.`_t_del`"]).await?;
     ghost_copies(
         &fixture.source,
@@ -145,7 +146,7 @@ async fn ghost_by_position() -> Result<()> {
     ghost(Flavor::MySql, false).await
 }
 
-/// An application that writes all the time, and does not mind new columns.
+/// Starts a workload that writes to `shop.t` until `stop` is set and tolerates new columns.
 pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
     let (stop, opts) = (Arc::clone(stop), source.opts());
     tokio::spawn(async move {
@@ -160,7 +161,7 @@ pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u
                 format!("DELETE FROM shop.t WHERE w > 20 AND id % 3 = {}", n % 3),
             ] {
                 match conn.query_drop(sql).await {
-                    // The triggers lock in another order than the copy.
+                    // The triggers and the copy take locks in different orders.
                     Err(mysql_async::Error::Server(e)) if matches!(e.code, 1213 | 1205) => {}
                     done => done?,
                 }
@@ -172,7 +173,7 @@ pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u
     })
 }
 
-/// pt-online-schema-change with its triggers, while an application writes.
+/// Imitates pt-online-schema-change, including its triggers, under concurrent writes.
 async fn percona(flavor: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, flavor, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -225,7 +226,8 @@ async fn percona_on_mariadb() -> Result<()> {
     percona(Flavor::MariaDb).await
 }
 
-/// The worker dies at every step of the way: while the change is remembered, and around each of its statements.
+/// Kills the worker at every step of an online schema change: while the change is recorded, and around each
+/// of its statements.
 async fn killed(flavor: Flavor, gtid: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, flavor, gtid).await?;
     fixture.worker().kill9()?;

@@ -1,4 +1,5 @@
-//! What only looks like an online schema change, or is one that can't be followed: the task stops, and says what to do.
+//! The task pauses with advice if statements only resemble an online schema change, or if the change cannot
+//! be replicated.
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, OperatorKind, ProcessError, Stage, StopPoint};
 use dm_tests::Flavor;
@@ -22,7 +23,7 @@ async fn stopped(leader: &Leader) -> Result<(ProcessError, StopPoint)> {
         assert!(error.workaround.contains(wanted), "{error:?}");
     }
     assert!(error.message.contains("endLocation: [position: ("), "{error:?}");
-    Ok((error, report.stopped_at.context("no place")?))
+    Ok((error, report.stopped_at.context("no position")?))
 }
 
 async fn operate(leader: &Leader, kind: OperatorKind, at: StopPoint, sqls: &[&str]) -> Result<()> {
@@ -37,9 +38,9 @@ async fn begun(flavor: Flavor) -> Result<(WorkerFixture, Leader)> {
     Ok((fixture, leader))
 }
 
-/// A person swaps by hand: first one name, then the other.
+/// The user swaps the tables manually with two RENAME statements.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_renames_of_a_person_are_no_swap() -> Result<()> {
+async fn two_separate_renames_are_not_a_swap() -> Result<()> {
     let (fixture, leader) = begun(Flavor::MySql).await?;
     ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
     fixture.source.run(&["RENAME TABLE shop.t TO shop._t_del"]).await?;
@@ -56,16 +57,16 @@ async fn two_renames_of_a_person_are_no_swap() -> Result<()> {
             s.errors.iter().any(|e| e.message.contains("RENAME TABLE shop._t_gho TO shop.t"))
         })
         .await?;
-    // What the table lacks is there to be copied.
+    // The workaround quotes the pending ALTER, ready to be copied.
     assert!(report.errors[0].workaround.contains("ADD COLUMN added INT"), "{report:?}");
-    let at = report.stopped_at.context("no place")?;
+    let at = report.stopped_at.context("no position")?;
     operate(&leader, OperatorKind::OperatorReplace, at, &["ALTER TABLE shop.t ADD COLUMN added INT"]).await?;
     all_same(&fixture).await
 }
 
-/// Nobody altered it: an empty table takes the place of a full one.
+/// An empty, unaltered table replaces a table with rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_emptied_by_names_is_no_schema_change() -> Result<()> {
+async fn swapping_in_an_empty_table_is_not_a_schema_change() -> Result<()> {
     let (fixture, leader) = begun(Flavor::MariaDb).await?;
     fixture
         .source
@@ -82,9 +83,9 @@ async fn a_table_emptied_by_names_is_no_schema_change() -> Result<()> {
     all_same(&fixture).await
 }
 
-/// The table is altered by hand while the tool works: the swap takes that back.
+/// The table is altered manually while the tool runs, and the swap reverts that change.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_the_swap_takes_back_stops_the_task() -> Result<()> {
+async fn a_change_that_the_swap_reverts_stops_the_task() -> Result<()> {
     let (fixture, leader) = begun(Flavor::MySql).await?;
     ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
     fixture.source.run(&["ALTER TABLE shop.t ADD COLUMN by_hand INT"]).await?;
@@ -97,7 +98,7 @@ async fn a_change_that_the_swap_takes_back_stops_the_task() -> Result<()> {
     all_same(&fixture).await
 }
 
-/// The tool had begun before the task: how it altered the table is not known.
+/// Starts the task after the tool has altered the ghost table, so that the task does not know the ALTER.
 async fn unseen(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
     fixture.load_first();
@@ -116,7 +117,7 @@ async fn unseen(flavor: Flavor) -> Result<()> {
     operate(&leader, OperatorKind::OperatorReplace, at, &["ALTER TABLE shop.t ADD COLUMN added INT"]).await?;
     all_same(&fixture).await?;
     leader.change(|s| s.operators.clear()).await?;
-    // Where the table is the same already, there is nothing to know.
+    // If the table already has the new definition, the ALTER is not needed.
     fixture.pause(&leader).await?;
     fixture.source.run(&["CREATE TABLE IF NOT EXISTS shop._t_gho LIKE shop.t"]).await?;
     fixture
@@ -138,7 +139,8 @@ async fn a_tool_that_began_before_the_task_on_mariadb() -> Result<()> {
     unseen(Flavor::MariaDb).await
 }
 
-/// Switched off, these are tables like any other; and where a shadow's table is routed, so are its changes.
+/// With `online-ddl: false`, shadow tables are replicated like any table. Otherwise their changes follow the
+/// route of the original table.
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_and_routes_are_obeyed() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -167,9 +169,9 @@ async fn rules_and_routes_are_obeyed() -> Result<()> {
     same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM archive.all_t").await
 }
 
-/// A table of an application that only has such a name: its rows are not left out unseen.
+/// The rows of an application table that is named like a shadow table must not be skipped silently.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_like_a_shadows_stops_the_task() -> Result<()> {
+async fn a_table_named_like_a_shadow_table_stops_the_task() -> Result<()> {
     let (fixture, leader) = begun(Flavor::MariaDb).await?;
     fixture
         .source
@@ -185,9 +187,10 @@ async fn a_name_like_a_shadows_stops_the_task() -> Result<()> {
     all_same(&fixture).await
 }
 
-/// Shards of one target table: the first swap alters it, the second finds it altered, as with a plain ALTER of each.
+/// The first shard's swap alters the merged table and the second finds it already altered, as with ordinary
+/// ALTER statements.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_second_shard_finds_its_change_made() -> Result<()> {
+async fn the_second_shard_finds_its_change_already_applied() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     fixture
         .source

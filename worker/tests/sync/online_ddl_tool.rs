@@ -1,4 +1,4 @@
-//! The real pt-online-schema-change, in chunks, while an application writes.
+//! Runs the real pt-online-schema-change under concurrent writes.
 use std::{
     process::Stdio,
     sync::{
@@ -25,7 +25,7 @@ const LONG: Duration = Duration::from_secs(180);
 const MANY: &str = "INSERT INTO shop.t (v, w) WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 900) \
      SELECT CONCAT('row ', a.i), a.i % 20 FROM n AS a CROSS JOIN (SELECT i FROM n WHERE i <= 10) AS b";
 
-/// Runs the tool to its end.
+/// Alters `shop.t` with pt-online-schema-change and waits for the tool to succeed.
 async fn change(source: &Database, alter: &str) -> Result<()> {
     let dsn = format!("h=127.0.0.1,P={},u=root,p={},D=shop,t=t", source.port(), source.password());
     let mut command = Command::new(TOOL);
@@ -35,17 +35,16 @@ async fn change(source: &Database, alter: &str) -> Result<()> {
         .args(["--alter", alter, &dsn])
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let run = tokio::time::timeout(LONG, command.output()).await.context("the tool does not end")?;
+    let run = tokio::time::timeout(LONG, command.output()).await.context("the tool timed out")?;
     let output = run.with_context(|| format!("{TOOL} is not installed: run ./deploy/install-deps.sh"))?;
-    let (said, complained) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{TOOL} --alter {alter:?} has failed:\n{said}\n{complained}");
-    // It ends well, too, where it found nothing to do.
-    ensure!(said.contains("Successfully altered `shop`.`t`"), "{said}\n{complained}");
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{TOOL} --alter {alter:?} has failed:\n{stdout}\n{stderr}");
+    // The tool also exits with 0 if it had nothing to do.
+    ensure!(stdout.contains("Successfully altered `shop`.`t`"), "{stdout}\n{stderr}");
     Ok(())
 }
 
-/// Two changes, one after the other, at a table that is written all the time.
+/// Runs two consecutive schema changes under concurrent writes, and asserts that each is applied once.
 async fn changed_while_written(flavor: Flavor, gtid: bool) -> Result<()> {
     let logs = |options: DatabaseOptions| options.line("general-log=1").line("log-output=TABLE");
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
@@ -66,15 +65,15 @@ async fn changed_while_written(flavor: Flavor, gtid: bool) -> Result<()> {
     stop.store(true, Ordering::Relaxed);
     let written = tokio::time::timeout(LONG, writer).await???;
     changed?;
-    assert!(written > 0, "nobody wrote meanwhile");
+    assert!(written > 0, "there were no concurrent writes");
     all_same(&fixture).await?;
     let altered = rows(
         &fixture.target,
         "SELECT argument FROM mysql.general_log WHERE command_type = 'Query' AND argument LIKE 'ALTER TABLE%'",
     )
     .await?;
-    assert_eq!(altered.len(), 2, "each change comes once: {altered:#?}");
-    let report = leader.until("it runs", LONG, |s| s.sync.is_some()).await?;
+    assert_eq!(altered.len(), 2, "each change must be applied once: {altered:#?}");
+    let report = leader.until("the sync unit runs", LONG, |s| s.sync.is_some()).await?;
     assert_eq!(report.sync.unwrap_or_default().rows_missed, 0);
     Ok(())
 }

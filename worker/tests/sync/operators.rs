@@ -1,4 +1,4 @@
-//! `dmctl binlog` and `binlog-schema` as a worker carries them out.
+//! How a worker executes `dmctl binlog` and `dmctl binlog-schema`.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -17,7 +17,7 @@ use crate::{
 const LONG: Duration = Duration::from_secs(60);
 const T: &str = "SELECT * FROM shop.t";
 
-/// A table on both sides, followed.
+/// Starts a task and replicates the tables `shop.t` and `shop.u`.
 async fn fixture(source: Flavor, target: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
     let fixture = WorkerFixture::start(source, target, gtid).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -35,14 +35,15 @@ async fn fixture(source: Flavor, target: Flavor, gtid: bool) -> Result<(WorkerFi
     Ok((fixture, leader))
 }
 
-/// Waits until the task stands still at an event; its error has to name the commands.
+/// Waits until the task pauses at an event with error `code`, and returns the event's position. Asserts that
+/// the workaround offers `binlog skip` and `binlog replace`.
 pub async fn stopped(leader: &Leader, code: i32) -> Result<StopPoint> {
     let report = leader
         .until("a stop at an event", LONG, |s| s.stage() == Stage::Paused && s.stopped_at.is_some())
         .await?;
     let error = report.errors.first().context("no error")?;
     assert_eq!(error.code, code, "{error:?}");
-    let at = report.stopped_at.context("no place")?;
+    let at = report.stopped_at.context("no position")?;
     for verb in ["skip", "replace"] {
         let command = format!("dmctl binlog {verb} {TASK} --binlog-pos {}:{}", at.file, at.pos);
         assert!(error.workaround.contains(&command), "{error:?}");
@@ -61,6 +62,7 @@ pub fn operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str]) -> E
     }
 }
 
+/// Makes `operator` the task's only binlog operator and resumes the task.
 pub async fn set(leader: &Leader, operator: ErrorOperator) -> Result<()> {
     leader
         .change(|s| {
@@ -74,16 +76,17 @@ pub async fn consumed(leader: &Leader, id: u64) -> Result<SubtaskReport> {
     leader.until("the operator is consumed", LONG, |s| s.operators_done.contains(&id)).await
 }
 
-/// As the leader sees to it when it hears of the consumption.
+/// Removes the binlog operators, as the leader does once they are consumed, and waits until the worker stops
+/// reporting them.
 pub async fn forget(leader: &Leader) -> Result<()> {
     leader.change(|s| s.operators.clear()).await?;
-    leader.until("nothing is reported of operators", LONG, |s| s.operators_done.is_empty()).await?;
+    leader.until("no operator is reported", LONG, |s| s.operators_done.is_empty()).await?;
     Ok(())
 }
 
-/// A change in statement format is skipped, and the very next row arrives. Then the worker dies before anybody has
-/// heard of the consumption.
-async fn skip_statement(source: Flavor, gtid: bool, by_name: bool) -> Result<()> {
+/// Skips a statement-format change and asserts that the next row arrives. Then restarts the worker as if the
+/// leader had not learned that the operator was consumed.
+async fn skip_statement(source: Flavor, gtid: bool, by_gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(source, Flavor::MariaDb, gtid).await?;
     fixture
         .source
@@ -92,7 +95,7 @@ async fn skip_statement(source: Flavor, gtid: bool, by_name: bool) -> Result<()>
     fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
     let mut at = stopped(&leader, 36014).await?;
     assert_eq!(at.gtid.is_empty(), !gtid && source == Flavor::MySql, "{at:?}");
-    if !by_name {
+    if !by_gtid {
         at.gtid.clear();
     }
     let skip = operator(7, OperatorKind::OperatorSkip, &at, &[]);
@@ -115,8 +118,8 @@ async fn skip_statement(source: Flavor, gtid: bool, by_name: bool) -> Result<()>
     same(&fixture, want, T).await
 }
 
-/// The worker dies when the skipped transaction is in the executed set and nowhere else; the leader hears that the operator is
-/// consumed, and takes it away, before the source has sent the transaction again.
+/// Kills the worker when only the executed set records the skip. The leader removes the consumed operator
+/// before the source resends the transaction, which must still be skipped.
 #[cfg(feature = "test-switches")]
 async fn passed_over_without_its_operator(source: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(source, Flavor::MariaDb, gtid).await?;
@@ -144,29 +147,29 @@ async fn passed_over_without_its_operator(source: Flavor, gtid: bool) -> Result<
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_what_was_skipped_is_passed_over_when_its_operator_is_gone() -> Result<()> {
+async fn mariadb_gtid_a_skip_outlives_its_operator() -> Result<()> {
     passed_over_without_its_operator(Flavor::MariaDb, true).await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_what_was_skipped_is_passed_over_when_its_operator_is_gone() -> Result<()> {
+async fn mariadb_position_a_skip_outlives_its_operator() -> Result<()> {
     passed_over_without_its_operator(Flavor::MariaDb, false).await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_what_was_skipped_is_passed_over_when_its_operator_is_gone() -> Result<()> {
+async fn mysql_position_a_skip_outlives_its_operator() -> Result<()> {
     passed_over_without_its_operator(Flavor::MySql, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_a_statement_is_skipped_by_its_name() -> Result<()> {
+async fn mariadb_gtid_a_statement_is_skipped_by_its_gtid() -> Result<()> {
     skip_statement(Flavor::MariaDb, true, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_a_statement_is_skipped_by_its_place() -> Result<()> {
+async fn mysql_gtid_a_statement_is_skipped_by_its_position() -> Result<()> {
     skip_statement(Flavor::MySql, true, false).await
 }
 
@@ -175,9 +178,10 @@ async fn mysql_position_a_statement_is_skipped() -> Result<()> {
     skip_statement(Flavor::MySql, false, true).await
 }
 
-/// The target has another column of that name: the DDL fails there, is skipped, and rows with the column arrive.
+/// The DDL fails because the target has a different column of that name. After the skip, rows with the column
+/// arrive.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ddl_that_fails_at_the_target_is_skipped_and_the_first_row_after_it_arrives() -> Result<()> {
+async fn a_ddl_that_fails_on_the_target_is_skipped_and_the_first_row_after_it_arrives() -> Result<()> {
     let (fixture, leader) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN n BIGINT"]).await?;
     fixture
@@ -194,7 +198,7 @@ async fn a_ddl_that_fails_at_the_target_is_skipped_and_the_first_row_after_it_ar
 
 /// The replacement's second statement waits for a lock when the worker dies: the first one is not run again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
+async fn a_replacement_resumes_after_a_crash() -> Result<()> {
     let (mut fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     fixture
@@ -237,7 +241,7 @@ async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replacement_that_can_t_be_understood_stops_again_and_another_one_helps() -> Result<()> {
+async fn an_invalid_replacement_pauses_again_until_it_is_corrected() -> Result<()> {
     let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     fixture
@@ -249,7 +253,7 @@ async fn a_replacement_that_can_t_be_understood_stops_again_and_another_one_help
         set(&leader, operator(id, OperatorKind::OperatorReplace, &at, &[wrong])).await?;
         let serial = id;
         leader
-            .until("it stops again", LONG, |s| {
+            .until("the task stops again", LONG, |s| {
                 s.resume_serial == serial
                     && s.stage() == Stage::Paused
                     && s.errors.iter().any(|e| e.code == 36067)
@@ -263,9 +267,9 @@ async fn a_replacement_that_can_t_be_understood_stops_again_and_another_one_help
     same(&fixture, T, T).await
 }
 
-/// A table kind that is not replicated: skipped, and what follows arrives.
+/// MERGE tables are not replicated. The statement is skipped, and later changes arrive.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ddl_that_is_not_understood_is_skipped() -> Result<()> {
+async fn an_unsupported_ddl_is_skipped() -> Result<()> {
     let (fixture, leader) = fixture(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture
         .source
@@ -282,9 +286,9 @@ async fn a_ddl_that_is_not_understood_is_skipped() -> Result<()> {
     same(&fixture, T, T).await
 }
 
-/// A transaction that the target refuses, among others: exactly that one is found and left out as a whole.
+/// The target rejects one transaction among many. Only that transaction is skipped, with all of its rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_can_t_be_applied_is_skipped_whole() -> Result<()> {
+async fn a_rejected_transaction_is_skipped_completely() -> Result<()> {
     let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture.target.run(&["INSERT INTO shop.t VALUES (50, 'of the target')"]).await?;
     let mut conn = fixture.source.conn().await?;
@@ -310,7 +314,7 @@ async fn a_transaction_that_can_t_be_applied_is_skipped_whole() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Result<()> {
     let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let ask = |op: DefinitionOp, create: &str| DefinitionRequest {
+    let request = |op: DefinitionOp, create: &str| DefinitionRequest {
         source_id: "s1".to_owned(),
         task: TASK.to_owned(),
         task_revision: 1,
@@ -320,27 +324,27 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         create: create.to_owned(),
         ..DefinitionRequest::default()
     };
-    let show = ask(DefinitionOp::DefinitionShow, "");
+    let show = request(DefinitionOp::DefinitionShow, "");
     let refused = leader.definition(&fixture.address, show.clone()).await?;
-    assert_eq!(refused.error.context("it runs")?.code, 40050);
+    assert_eq!(refused.error.context("a running task accepted the request")?.code, 40050);
     leader.change(|s| s.set_desired(Stage::Paused)).await?;
     leader.until_stage(Stage::Paused).await?;
     let shown = leader.definition(&fixture.address, show.clone()).await?;
     assert!(shown.error.is_none() && shown.text.contains("VARCHAR(20)"), "{shown:?}");
     let bad = leader
-        .definition(&fixture.address, ask(DefinitionOp::DefinitionSet, "CREATE TABLE t (id INT"))
+        .definition(&fixture.address, request(DefinitionOp::DefinitionSet, "CREATE TABLE t (id INT"))
         .await?;
-    assert_eq!(bad.error.context("it can't be parsed")?.code, 36067);
+    assert_eq!(bad.error.context("an invalid definition was accepted")?.code, 36067);
     assert_eq!(leader.definition(&fixture.address, show.clone()).await?.text, shown.text);
     let given = "CREATE TABLE `t` (`id` int NOT NULL, `v` varchar(21) DEFAULT NULL, PRIMARY KEY (`id`))";
-    let set = leader.definition(&fixture.address, ask(DefinitionOp::DefinitionSet, given)).await?;
+    let set = leader.definition(&fixture.address, request(DefinitionOp::DefinitionSet, given)).await?;
     assert!(set.error.is_none() && set.text.contains("varchar(21)"), "{set:?}");
     assert_eq!(leader.definition(&fixture.address, show.clone()).await?.text, given);
-    let mut source = ask(DefinitionOp::DefinitionSet, "");
+    let mut source = request(DefinitionOp::DefinitionSet, "");
     source.from_source = true;
     let from_source = leader.definition(&fixture.address, source).await?;
     assert!(from_source.text.contains("varchar(20)"), "{from_source:?}");
-    let removed = leader.definition(&fixture.address, ask(DefinitionOp::DefinitionRemove, "")).await?;
+    let removed = leader.definition(&fixture.address, request(DefinitionOp::DefinitionRemove, "")).await?;
     assert!(removed.error.is_none(), "{removed:?}");
     assert!(leader.definition(&fixture.address, show).await?.error.is_some());
     leader
@@ -353,26 +357,29 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
     fixture.caught_up().await?;
     same(&fixture, T, T).await?;
 
-    // What is shown after an ALTER is whole, and can be given back; nothing of what is given is left out in silence.
+    // After an ALTER, the output is a complete CREATE TABLE that is valid as input. No part of an input is
+    // ignored silently.
     let change = "ALTER TABLE shop.t ADD e ENUM('a','b') DEFAULT 'b' AFTER id, ADD g INT AS (id * 2) STORED, ADD KEY (v(3))";
     fixture.source.run(&[change]).await?;
     fixture.caught_up().await?;
     fixture.pause(&leader).await?;
-    let show = ask(DefinitionOp::DefinitionShow, "");
+    let show = request(DefinitionOp::DefinitionShow, "");
     let shown = leader.definition(&fixture.address, show).await?.text;
     assert!(shown.starts_with("CREATE TABLE ") && !shown.contains("ALTER"), "{shown}");
     assert!(shown.contains("`e` ENUM('a','b')") && shown.contains("(id * 2) STORED"), "{shown}");
-    for (given, why) in [
+    for (given, reason) in [
         (format!("{shown}; ALTER TABLE t ADD x INT"), "more than one statement"),
         (shown.replacen("`t`", "`u`", 1), "definition of"),
         ("ALTER TABLE shop.t ADD x INT".to_owned(), "not a CREATE TABLE"),
     ] {
-        let refused = leader.definition(&fixture.address, ask(DefinitionOp::DefinitionSet, &given)).await?;
+        let refused =
+            leader.definition(&fixture.address, request(DefinitionOp::DefinitionSet, &given)).await?;
         let error = refused.error.with_context(|| given.clone())?;
-        assert!(error.code == 36067 && format!("{error:?}").contains(why), "{error:?}");
+        assert!(error.code == 36067 && format!("{error:?}").contains(reason), "{error:?}");
     }
-    let set =
-        leader.definition(&fixture.address, ask(DefinitionOp::DefinitionSet, &format!("{shown};\n"))).await?;
+    let set = leader
+        .definition(&fixture.address, request(DefinitionOp::DefinitionSet, &format!("{shown};\n")))
+        .await?;
     assert!(set.error.is_none() && set.text == shown, "{set:?}");
     fixture.resume(&leader).await?;
     fixture

@@ -1,4 +1,4 @@
-//! Copies of a part of the tables and rows, and columns that only the target has.
+//! Copies of a subset of the tables and rows, and columns that only the target has.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -22,7 +22,7 @@ const TABLES: [&str; 7] = [
     "INSERT INTO log.c VALUES (1), (30)",
 ];
 
-/// The tables that the target has, with their rows.
+/// Returns the name and the row IDs of each target table.
 async fn copied(fixture: &WorkerFixture) -> Result<Vec<String>> {
     let sql = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ('shop', 'log')";
     let mut found = Vec::new();
@@ -38,7 +38,7 @@ async fn copied(fixture: &WorkerFixture) -> Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
+async fn a_load_copies_only_the_selected_tables_and_rows() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture.source.run(&TABLES).await?;
     fixture.load_only();
@@ -63,14 +63,13 @@ async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
     }
     fixture.with_rules("    mydumper: {where: 'nobody = 1'}\n", "");
     fixture.start_anew(&leader, 6, |s| s.remove_meta = true).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(seen.errors[0].workaround.contains("`where`"), "{seen:?}");
     Ok(())
 }
 
-/// A dump is where its file says, and a load finds it there.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_is_dumped_and_loaded_where_the_file_says() -> Result<()> {
+async fn a_subset_is_dumped_to_and_loaded_from_the_configured_directory() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.source.run(&TABLES).await?;
     let dir = fixture.scratch.path().join("here");
@@ -90,8 +89,9 @@ async fn a_part_is_dumped_and_loaded_where_the_file_says() -> Result<()> {
     Ok(())
 }
 
-/// What is made of a column that only the target has is local time there, as it is for everybody else who writes.
-async fn own_times(flavor: Flavor, zone: &str, ahead: i64) -> Result<()> {
+/// Asserts that automatic timestamps in target-only columns are in local time, `utc_offset` seconds from UTC,
+/// as they are for other clients.
+async fn own_times(flavor: Flavor, zone: &str, utc_offset: i64) -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, flavor, true).await?;
     fixture
         .source
@@ -126,7 +126,7 @@ async fn own_times(flavor: Flavor, zone: &str, ahead: i64) -> Result<()> {
     let mut conn = fixture.target.conn().await?;
     conn.query_drop("SET time_zone = '+00:00'").await?;
     let near =
-        |column: &str| format!("ABS(TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), {column}) - {ahead}) < 600");
+        |column: &str| format!("ABS(TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), {column}) - {utc_offset}) < 600");
     let sql = format!(
         "SELECT SUM({}), SUM(COALESCE({}, 0)), SUM(ABS(TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), ts)) < 600) FROM shop.t",
         near("made"),
@@ -139,7 +139,7 @@ async fn own_times(flavor: Flavor, zone: &str, ahead: i64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn columns_of_the_targets_own_get_its_local_time() -> Result<()> {
+async fn target_only_columns_get_the_targets_local_time() -> Result<()> {
     own_times(Flavor::MariaDb, "", 5 * 3600).await?;
     own_times(Flavor::MySql, "-03:00", -3 * 3600).await
 }

@@ -1,4 +1,4 @@
-//! DDL of which the target has something already.
+//! DDL that is already applied on the target, completely or in part.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, OperatorKind, Stage};
 use dm_tests::Flavor;
@@ -8,7 +8,7 @@ use crate::{
     operators::{consumed, operator, set, stopped},
 };
 
-/// At the target first, then at the source.
+/// Statements that run on the target first and then on the source.
 const BOTH: &[&str] = &[
     "SET sql_mode = ''",
     "CREATE TABLE shop.forum_posts (PostID bigint(20) unsigned NOT NULL auto_increment, author mediumint(8) unsigned NOT NULL default '0', \
@@ -33,7 +33,7 @@ const BOTH: &[&str] = &[
     "DROP DATABASE before_it",
 ];
 
-/// Of a table that was made so, too.
+/// Alters a table that was also created on the target first.
 const LATER: &str = "ALTER TABLE shop.forum_posts ADD edited int(10) unsigned NOT NULL default '0' AFTER written, DROP KEY by_title, ADD KEY by_title (title(100)), \
      CHANGE ip address varbinary(16) default NULL";
 
@@ -77,7 +77,7 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
         let all = format!("SELECT * FROM shop.{table}");
         same(&fixture, &all, &all).await?;
         if flavor != target {
-            // Each family shows definitions in its own way.
+            // MySQL and MariaDB format definitions differently.
             continue;
         }
         let columns = format!(
@@ -94,7 +94,7 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
     let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("the target has a part of what the statement makes already"), "{log}");
 
-    // Something else of the same name.
+    // The target has different objects with the same names.
     fixture
         .target
         .run(&["ALTER TABLE shop.t ADD z VARCHAR(9)", "CREATE DATABASE other CHARACTER SET latin1"])
@@ -109,7 +109,7 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
     for definition in ["[ADD z INT]", "[z varchar(9) DEFAULT NULL]"] {
         assert!(message.contains(definition), "{error:?}");
     }
-    // Taken back at the target, the statement runs.
+    // The statement succeeds once the conflicting column is dropped from the target.
     fixture.target.run(&["ALTER TABLE shop.t DROP z"]).await?;
     fixture.resume(&leader).await?;
     leader
@@ -138,7 +138,7 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_target_has_already_is_done_and_the_rest_is_executed() -> Result<()> {
+async fn only_the_parts_that_the_target_lacks_are_executed() -> Result<()> {
     passes(Flavor::MySql, Flavor::MySql).await?;
     passes(Flavor::MariaDb, Flavor::MariaDb).await?;
     passes(Flavor::MySql, Flavor::MariaDb).await

@@ -1,8 +1,8 @@
-//! Random histories through 1 to 8 lanes, with crashes, take-overs and lost target commits at random points: the target
-//! always equals the source in the end, and no transaction is ever visible there in part.
+//! Applies random histories through 1 to 8 lanes, with crashes, takeovers and lost target commits at random
+//! points. The target must finally equal the source, and must never show a partial transaction.
 //!
-//! `RAFT_DM_RANDOM_FAULTS` sets the number of faults in each history, and `RAFT_DM_RANDOM_SEED` changes the writes and the
-//! faults. No seed repeats how they interleave.
+//! `RAFT_DM_RANDOM_FAULTS` sets the number of faults in each history, and `RAFT_DM_RANDOM_SEED` changes the
+//! writes and the faults. A seed does not reproduce their interleaving.
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -19,7 +19,7 @@ use crate::{
 };
 
 const FAULTS: u64 = 8;
-/// Transactions of a history that proves that a broken promise is noticed.
+/// The number of transactions in the history of a negative control.
 const BACKLOG: u64 = 2000;
 #[cfg(feature = "test-switches")]
 const HISTORIES: u64 = 15;
@@ -29,7 +29,7 @@ struct Case {
     target: Flavor,
     gtid: bool,
     collations: (&'static str, &'static str),
-    /// `binlog_row_image`; shards merge where it is FULL.
+    /// The value of `binlog_row_image`. Shards are merged only if it is FULL.
     image: &'static str,
 }
 
@@ -54,19 +54,19 @@ async fn fixture(case: &Case) -> Result<WorkerFixture> {
     Ok(fixture)
 }
 
-/// Fails with the first difference.
+/// Compares the source and target tables, and returns the first difference as an error.
 async fn compare(fixture: &WorkerFixture, merges: bool) -> Result<()> {
-    let whole = |table: &str| format!("SELECT * FROM d.{table}");
-    let mut pairs: Vec<_> = SAME.iter().map(|table| (whole(table), whole(table))).collect();
-    let both = format!("{} UNION ALL {}", whole("s1"), whole("s2"));
-    pairs.push((both.clone(), if merges { whole("m") } else { both }));
+    let select_all = |table: &str| format!("SELECT * FROM d.{table}");
+    let mut pairs: Vec<_> = SAME.iter().map(|table| (select_all(table), select_all(table))).collect();
+    let both = format!("{} UNION ALL {}", select_all("s1"), select_all("s2"));
+    pairs.push((both.clone(), if merges { select_all("m") } else { both }));
     for (source, target) in pairs {
         let (left, right) = (rows(&fixture.source, &source).await?, rows(&fixture.target, &target).await?);
         if left != right {
-            let gone = left.iter().find(|row| !right.contains(row));
-            let more = right.iter().find(|row| !left.contains(row));
+            let missing = left.iter().find(|row| !right.contains(row));
+            let extra = right.iter().find(|row| !left.contains(row));
             bail!(
-                "{target}: {} rows instead of {}; first that lacks: {gone:?}, first too many: {more:?}",
+                "{target}: {} rows instead of {}; first missing: {missing:?}, first extra: {extra:?}",
                 right.len(),
                 left.len()
             );
@@ -86,23 +86,23 @@ async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
     let lanes = random.random_range(1..=8);
     set_lanes(&mut fixture, case.merges(), lanes);
     let first = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    // Tables themselves are no part of what the target loses.
+    // Restart the target cleanly, so that a later crash cannot lose the tables themselves.
     drop(first);
     fixture.target.stop().await?;
     fixture.target.restart().await?;
     let mut owners = Owners { term: 1, leader: None };
     owners.bind(&fixture).await?;
-    let witness = Witness::start(fixture.target.opts());
+    let checker = Witness::start(fixture.target.opts());
     let mut history = History::start(&fixture.source, seed);
-    let mut troubles = Vec::new();
+    let mut injected = Vec::new();
     for _ in 0..faults {
         history.write(random.random_range(20..200)).await?;
-        troubles.push(trouble(&mut fixture, case.merges(), &mut owners, &mut random).await?);
+        injected.push(trouble(&mut fixture, case.merges(), &mut owners, &mut random).await?);
     }
     let count = history.end().await?;
     fixture.caught_up().await?;
-    let states = witness.end().await?;
-    println!("seed {seed}: {lanes} lanes, {count} transactions, {states} states seen, {troubles:?}");
+    let states = checker.end().await?;
+    println!("seed {seed}: {lanes} lanes, {count} transactions, {states} states seen, {injected:?}");
     compare(&fixture, case.merges())
         .await
         .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())?;
@@ -144,21 +144,22 @@ async fn mysql_gtid_to_mariadb() -> Result<()> {
     .await
 }
 
-/// The same with other histories, until one of them shows it.
+/// Applies backlogs with the test switch `broken` until one of them reveals the defect.
 #[cfg(feature = "test-switches")]
 async fn noticed(broken: &'static str) -> Result<()> {
     for seed in 1..=HISTORIES {
         if let Some(what) = result_of(broken, seed).await? {
             println!("history {seed}: {what}");
-            // A duplicate, or a target that differs.
+            // The defect causes a duplicate key or a difference.
             assert!(what.contains("Error 1062") || what.contains("rows instead of"), "{what}");
             return Ok(());
         }
     }
-    bail!("nobody noticed {broken} in {HISTORIES} histories")
+    bail!("{broken} was not detected in {HISTORIES} histories")
 }
 
-/// What a worker whose tokens are broken, or not, makes of a backlog: the error that stopped it or the difference.
+/// Applies a random backlog with the test switch `broken`, which may be empty. Returns the task's error or
+/// the difference between the servers, if any.
 async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
     let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
     let case =
@@ -186,24 +187,24 @@ async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
         done = fixture.caught_up() => done?,
     }
     let running = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Running;
-    leader.until("it runs", Duration::from_secs(10), running).await?;
+    leader.until("the task runs", Duration::from_secs(10), running).await?;
     Ok(compare(&fixture, case.merges()).await.err().map(|e| e.to_string()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_backlog_with_whole_tokens_is_applied() -> Result<()> {
+async fn the_backlog_is_applied_with_correct_conflict_tokens() -> Result<()> {
     assert_eq!(result_of("", 1).await?, None);
     Ok(())
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_blind_to_secondary_keys_are_noticed() -> Result<()> {
+async fn conflict_tokens_that_ignore_secondary_keys_are_detected() -> Result<()> {
     noticed("tokens_primary_only").await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_of_bytes_are_noticed() -> Result<()> {
+async fn conflict_tokens_that_ignore_collations_are_detected() -> Result<()> {
     noticed("tokens_bytes").await
 }

@@ -1,5 +1,5 @@
-//! Rows are read as they were written: by the definitions, character sets and savepoints of their time, whatever came later; and what
-//! is not migrated is passed over.
+//! Rows are decoded with the definitions, character sets and savepoints that applied when they were written.
+//! Changes to excluded tables are skipped.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -25,7 +25,7 @@ async fn fixture(flavor: impl ServerChoice) -> Result<WorkerFixture> {
     Ok(fixture)
 }
 
-/// Created, written to and altered while the task does not look.
+/// Statements that create, fill and alter tables while the task is paused.
 const LATE: [&str; 24] = [
     "CREATE TABLE shop.a (a INT PRIMARY KEY, b VARCHAR(10), c TEXT)",
     "INSERT INTO shop.a VALUES (1, 'é', 'é')",
@@ -53,7 +53,7 @@ const LATE: [&str; 24] = [
     "INSERT INTO shop.i VALUES (3, 4)",
 ];
 
-/// Changes as text, of tables that are not migrated, and whatever else their events hold.
+/// Changes to excluded tables, most of them in statement format.
 const OTHERS: [&str; 16] = [
     "CREATE DATABASE other",
     "CREATE TABLE other.q (id INT, name VARCHAR(20) CHARACTER SET latin1, city VARCHAR(20), pos POINT)",
@@ -73,6 +73,8 @@ const OTHERS: [&str; 16] = [
     "COMMIT",
 ];
 
+/// Asserts that a backlog is decoded with its historical definitions, and that statement-format changes are
+/// skipped unless they can affect a migrated table.
 async fn late_and_others(fixture: &WorkerFixture, tables: &[&str]) -> Result<()> {
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE shop", "CREATE DATABASE old CHARACTER SET latin1"]).await?;
@@ -85,7 +87,7 @@ async fn late_and_others(fixture: &WorkerFixture, tables: &[&str]) -> Result<()>
     fixture.resume(&leader).await?;
     fixture.caught_up().await?;
     compare(fixture, tables).await?;
-    // A trigger changes what is migrated, and nothing in the binlog says so.
+    // A trigger changes a migrated table without any row event in the binlog.
     fixture
         .source
         .run(&[
@@ -107,17 +109,18 @@ async fn late_and_others(fixture: &WorkerFixture, tables: &[&str]) -> Result<()>
 const TABLES: [&str; 6] = ["shop.a", "old.a", "old.l", "old.b", "fresh.t", "shop.i"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_of_their_time_at_mysql() -> Result<()> {
+async fn rows_use_historical_definitions_on_mysql() -> Result<()> {
     late_and_others(&fixture(Flavor::MySql).await?, &TABLES).await
 }
 
-/// The default of MariaDB: the events say nothing of character sets.
+/// By default, MariaDB does not log character sets in its events.
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_of_their_time_at_mariadb() -> Result<()> {
+async fn rows_use_historical_definitions_on_mariadb() -> Result<()> {
     late_and_others(&fixture(Flavor::MariaDb).await?, &TABLES).await
 }
 
-/// The events name the character sets of some columns, and each server counts others.
+/// Asserts that logged character sets are matched to the right columns. Servers differ in which column types
+/// have an entry.
 async fn logged_character_sets(server: Server, kind: &str, value: &str) -> Result<()> {
     let columns = "a VARCHAR(20) CHARACTER SET latin1, u VARCHAR(20) CHARACTER SET utf8mb4, b VARCHAR(20) CHARACTER SET latin1";
     let fixture = fixture(server).await?;
@@ -156,7 +159,8 @@ async fn logged_character_sets_belong_to_their_columns_on_mysql_97() -> Result<(
     logged_character_sets(Server::MySql97, "VECTOR(2)", "STRING_TO_VECTOR('[1,2]')").await
 }
 
-/// Nothing says that the column had another character set when the row was written but the person who follows the advice.
+/// Only the operator, by following the advice, can supply the character set that the column had when the row
+/// was written.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_advice_about_a_character_set_keeps_the_text() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb).await?;
@@ -194,7 +198,7 @@ async fn the_advice_about_a_character_set_keeps_the_text() -> Result<()> {
     compare(&fixture, &["shop.x"]).await
 }
 
-/// What was rolled back stands in the binlog where a temporary table was made before.
+/// Rolled-back rows remain in the binlog if the transaction has created a temporary table.
 #[tokio::test(flavor = "multi_thread")]
 async fn savepoints_with_any_name() -> Result<()> {
     let fixture = fixture(Flavor::MariaDb).await?;
@@ -227,7 +231,8 @@ async fn savepoints_with_any_name() -> Result<()> {
     compare(&fixture, &["shop.t"]).await
 }
 
-/// Names and comments from a client that speaks GBK, two characters of which hold a backslash and a back quote.
+/// Replicates names and comments from a GBK client. Two of the characters contain the bytes of a backslash
+/// and a backtick.
 async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
     let fixture = fixture(flavor).await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -240,7 +245,7 @@ async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
         )
         .await?;
     client.query_drop(&b"INSERT INTO shop.`\xC1\xAA\x95\x5C` VALUES (1, 2)"[..]).await?;
-    // Servers log a DROP TABLE in words of their own.
+    // The server rewrites DROP TABLE before logging it.
     client.query_drop(&b"CREATE TABLE shop.`gone \xC1\xAA\x95\x5C` (a INT)"[..]).await?;
     client.query_drop(&b"DROP TABLE shop.`gone \xC1\xAA\x95\x5C`"[..]).await?;
     client.disconnect().await?;

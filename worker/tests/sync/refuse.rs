@@ -1,4 +1,4 @@
-//! What a worker refuses, and what it says.
+//! Leaders, epochs and sources that a worker rejects, and the errors that it reports.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_and_foreign_leaders_are_refused() -> Result<()> {
+async fn stale_and_foreign_leaders_are_rejected() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let leader = fixture.sync(5, 1, MetaStage::MetaNone).await?;
     let old = fixture.leader(4).await?;
@@ -29,9 +29,9 @@ async fn stale_and_foreign_leaders_are_refused() -> Result<()> {
     Ok(())
 }
 
-/// Another cluster still dials an address that was given to a new worker of ours, and comes first.
+/// Another cluster still connects to an address that has been reused for a new worker, and connects first.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_worker_does_not_take_the_cluster_of_a_leader_that_means_another_process() -> Result<()> {
+async fn a_new_worker_does_not_join_a_leader_that_addresses_another_process() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let refusal = mistaken(&fixture.address, "w1", "another").await?;
     assert!(refusal.contains("for incarnation 1"), "{refusal}");
@@ -43,9 +43,9 @@ async fn a_new_worker_does_not_take_the_cluster_of_a_leader_that_means_another_p
     Ok(())
 }
 
-/// The files of many tasks travel in one message, which is larger than gRPC's default bound.
+/// The configurations of many tasks are sent in one message, which can exceed gRPC's default size limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_assignment_of_many_large_files_is_taken_up() -> Result<()> {
+async fn a_large_assignment_is_accepted() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let leader = fixture.leader(1).await?;
     let mut sources = fixture.bound(1, MetaStage::MetaNone);
@@ -59,7 +59,7 @@ async fn an_assignment_of_many_large_files_is_taken_up() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_epoch_is_reported_with_the_one_found() -> Result<()> {
+async fn a_stale_epoch_is_reported_with_the_targets_epoch() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let leader = fixture.sync(1, 7, MetaStage::MetaNone).await?;
     leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
@@ -68,7 +68,7 @@ async fn an_older_epoch_is_reported_with_the_one_found() -> Result<()> {
     assert_eq!(seen.errors[0].code, 51001, "{seen:?}");
     leader.assign(fixture.bound(8, MetaStage::MetaCreated)).await?;
     leader
-        .until("it runs again", Duration::from_secs(30), |s| s.unit == "Sync" && s.errors.is_empty())
+        .until("the task runs again", Duration::from_secs(30), |s| s.unit == "Sync" && s.errors.is_empty())
         .await?;
     Ok(())
 }
@@ -88,7 +88,7 @@ async fn a_source_without_binlog_fails_the_check_and_the_task() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_without_privileges_is_told_which() -> Result<()> {
+async fn missing_privileges_are_named() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.source.create_user("poor", "secret-word", "SELECT").await?;
     let config = fixture
@@ -98,7 +98,7 @@ async fn a_user_without_privileges_is_told_which() -> Result<()> {
     let request =
         CheckRequest { source_id: "s1".to_owned(), source_config: config.clone(), ..CheckRequest::default() };
     let answer = check(&fixture.address, request).await?;
-    assert!(answer.items.iter().all(|i| i.state != "failure"), "a copy needs no more: {answer:?}");
+    assert!(answer.items.iter().all(|i| i.state != "failure"), "SELECT is enough for a copy: {answer:?}");
     let lacking =
         answer.items.iter().find(|i| i.state == "warning" && i.message.contains("REPLICATION SLAVE"));
     assert!(lacking.is_some_and(|i| i.name == "replication_privilege"), "{answer:?}");

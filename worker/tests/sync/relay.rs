@@ -1,4 +1,4 @@
-//! A relay log stands between the source and its tasks.
+//! Tasks that read the binlog through a relay log.
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -18,9 +18,9 @@ use crate::{
 };
 
 const RELAY: &str = "enable-relay: true\n";
-/// A stream that begins in the relay log.
+/// The log line of a stream that starts in the relay log.
 const COMES: &str = "the stream comes from the relay log";
-/// One that began at the source.
+/// The log line of a stream that switches from the source to the relay log.
 const GOES_ON: &str = "the stream goes on from the relay log";
 
 async fn with_relay(source: Flavor, gtid: bool) -> Result<WorkerFixture> {
@@ -33,7 +33,7 @@ fn times(log: &Path, text: &str) -> usize {
     std::fs::read_to_string(log).unwrap_or_default().matches(text).count()
 }
 
-/// Waits until so many streams came from the relay log: from their beginning, where it was there first, or later on.
+/// Waits until `wanted` streams have started in the relay log or switched to it.
 async fn until_relayed(log: &Path, wanted: usize) -> Result<()> {
     wait_until(CAUGHT_UP, "a relayed stream", || async {
         Ok(times(log, COMES) + times(log, GOES_ON) >= wanted)
@@ -42,7 +42,7 @@ async fn until_relayed(log: &Path, wanted: usize) -> Result<()> {
     .with_context(|| std::fs::read_to_string(log).unwrap_or_default())
 }
 
-/// Lines of a subtask name it, also those that are written by a task of the runtime that it has started.
+/// Asserts that the stream's log lines name their subtask, even when a spawned Tokio task writes them.
 fn lines_name_their_subtask(log: &Path) -> Result<()> {
     for line in std::fs::read_to_string(log)?.lines().filter(|l| l.contains(COMES) || l.contains(GOES_ON)) {
         ensure!(line.contains(" [task=t1] [source=s1]"), "{line}");
@@ -50,7 +50,8 @@ fn lines_name_their_subtask(log: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the relay log has everything that the source has now. A server writes on after a flush by itself.
+/// Waits until the relay log reaches the end of the source's binlog. The end is polled, because a server
+/// writes further events after a flush.
 async fn whole(fixture: &WorkerFixture, leader: &Leader) -> Result<RelayReport> {
     let reports = leader.reports.clone();
     wait_until_value(CAUGHT_UP, "the relay log at the source's end", || async {
@@ -68,7 +69,7 @@ fn folder(fixture: &WorkerFixture, relay: &RelayReport) -> PathBuf {
     fixture.scratch.path().join("data-w1/relay/s1").join(&relay.folder)
 }
 
-/// Every file that the source has closed is the same here, byte for byte.
+/// Rotates the binlog and asserts that every closed relay file is identical to the source's file.
 async fn same_files(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     let relay = whole(fixture, leader).await?;
@@ -77,8 +78,8 @@ async fn same_files(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
         let entry = entry?;
         let name = entry.file_name().into_string().unwrap();
         if name.starts_with("binlog.") && !relay.relay_binlog.contains(&name) {
-            let there = std::fs::read(fixture.source.dir().join("data").join(&name))?;
-            assert!(std::fs::read(entry.path())? == there, "{name}");
+            let original = std::fs::read(fixture.source.dir().join("data").join(&name))?;
+            assert!(std::fs::read(entry.path())? == original, "{name}");
             compared += 1;
         }
     }
@@ -86,23 +87,23 @@ async fn same_files(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the source sends one stream; it notices the end of a connection with its next heartbeat.
+/// Waits until the source has one dump thread. The source detects a closed connection at its next heartbeat.
 async fn one_stream(fixture: &WorkerFixture) -> Result<()> {
     let sql = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
     let one = || async { Ok(rows(&fixture.source, sql).await?.len() == 1) };
     wait_until(CAUGHT_UP, "one stream of the source", one).await
 }
 
-/// Waits until the task says that it reads the relay log, or the source.
+/// Waits until the task reports that it reads the relay log or, if `relay` is false, the source.
 async fn reads_relay(leader: &Leader, relay: bool) -> Result<()> {
-    let says = |report: &SubtaskReport| report.sync.as_ref().is_some_and(|sync| sync.from_relay == relay);
-    leader.until("where the stream comes from", CAUGHT_UP, says).await.map(drop)
+    let reported = |report: &SubtaskReport| report.sync.as_ref().is_some_and(|sync| sync.from_relay == relay);
+    leader.until("where the stream comes from", CAUGHT_UP, reported).await.map(drop)
 }
 
 async fn feeds_its_tasks(source: Flavor, gtid: bool) -> Result<()> {
     let fixture = with_relay(source, gtid).await?;
     let leader = fixture.followed().await?;
-    // The task did not wait for it.
+    // The task starts without waiting for the relay log.
     until_relayed(&fixture.log(), 1).await?;
     one_stream(&fixture).await?;
     reads_relay(&leader, true).await?;
@@ -171,7 +172,7 @@ async fn mysql_position_relay_killed_while_writing() -> Result<()> {
     killed_while_writing(Flavor::MySql, false).await
 }
 
-/// Before, within and after a write.
+/// Kills the worker before, during and after a write to the relay log.
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_each_step_of_a_write() -> Result<()> {
     let mut fixture = with_relay(Flavor::MariaDb, true).await?;
@@ -195,7 +196,7 @@ async fn killed_at_each_step_of_a_write() -> Result<()> {
     same_files(&fixture, &leader).await
 }
 
-/// What a paused task needs stays here when the source has purged it.
+/// Asserts that the relay log keeps the files that a paused task needs after the source has purged them.
 async fn outlives_the_sources_binlog(source: Flavor, gtid: bool) -> Result<()> {
     let fixture = with_relay(source, gtid).await?;
     let leader = fixture.followed().await?;
@@ -214,7 +215,7 @@ async fn outlives_the_sources_binlog(source: Flavor, gtid: bool) -> Result<()> {
 
     let absent = leader.purge_relay(&fixture.address, "binlog.000099").await?;
     assert_eq!(absent.error.map(|e| e.code), Some(51062));
-    // The task says within a second that it has got further.
+    // The task reports its progress within a second.
     wait_until(CAUGHT_UP, "the purge", || async {
         Ok(leader.purge_relay(&fixture.address, "binlog.000003").await?.files > 0)
     })
@@ -234,7 +235,7 @@ async fn mysql_position_relay_outlives_the_sources_binlog() -> Result<()> {
     outlives_the_sources_binlog(Flavor::MySql, false).await
 }
 
-/// A task that is behind goes on with what the relay log has.
+/// A lagging task continues with the events in the relay log.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_down_is_read_to_its_end() -> Result<()> {
     let mut fixture = with_relay(Flavor::MariaDb, true).await?;
@@ -265,7 +266,7 @@ async fn a_source_that_is_down_is_read_to_its_end() -> Result<()> {
 
 /// A failover does not wait for the relay log of the new owner.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_owner_begins_its_own_with_what_its_tasks_need() -> Result<()> {
+async fn a_new_owner_starts_its_relay_log_at_its_tasks_checkpoint() -> Result<()> {
     let mut fixture = with_relay(Flavor::MySql, true).await?;
     let leader = fixture.followed().await?;
     whole(&fixture, &leader).await?;
@@ -284,7 +285,7 @@ async fn a_new_owner_begins_its_own_with_what_its_tasks_need() -> Result<()> {
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
-/// Tasks go on from the source, and the relay log when there is room.
+/// Tasks continue from the source, and the relay log resumes when space is available.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -316,9 +317,9 @@ async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
     same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
-/// Another history begins another folder, and the task finds out by itself that it can't go on with it.
+/// A different binlog history gets a new relay directory. The task detects the reset independently.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_was_reset_begins_another_folder() -> Result<()> {
+async fn a_reset_source_starts_a_new_relay_directory() -> Result<()> {
     let fixture = with_relay(Flavor::MariaDb, true).await?;
     let leader = fixture.followed().await?;
     until_relayed(&fixture.log(), 1).await?;
@@ -327,20 +328,20 @@ async fn a_source_that_was_reset_begins_another_folder() -> Result<()> {
     fixture.source.run(&insert).await?;
     crate::source::stops(&leader, 51008).await?;
     let next = |r: Option<&RelayReport>| r.is_some_and(|r| r.folder.ends_with(".000002") && r.caught_up);
-    leader.until_relay("the next folder", next).await?;
+    leader.until_relay("the next relay directory", next).await?;
     same_files(&fixture, &leader).await
 }
 
-/// The next server behind a source may be of the other family.
+/// A MariaDB source may be replaced by a MySQL server.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_of_another_flavor_begins_another_folder() -> Result<()> {
+async fn a_source_of_another_flavor_starts_a_new_relay_directory() -> Result<()> {
     let mut fixture = with_relay(Flavor::MariaDb, true).await?;
     let leader = fixture.followed().await?;
     until_relayed(&fixture.log(), 1).await?;
     fixture.source = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaCreated)).await?;
     let next = |r: Option<&RelayReport>| r.is_some_and(|r| r.folder.ends_with(".000002") && r.caught_up);
-    leader.until_relay("the next folder", next).await?;
+    leader.until_relay("the next relay directory", next).await?;
     same_files(&fixture, &leader).await
 }
 
@@ -381,9 +382,10 @@ async fn metrics_have_dms_names() -> Result<()> {
     Ok(())
 }
 
-/// Without a task that needs an earlier place the source's file says where it begins, and the pre-check whether that can be.
+/// Unless a task needs an earlier position, the source configuration sets the start. The pre-check verifies
+/// that it exists.
 #[tokio::test(flavor = "multi_thread")]
-async fn it_begins_where_the_sources_file_says() -> Result<()> {
+async fn the_relay_log_starts_at_the_configured_file() -> Result<()> {
     let mut fixture = with_relay(Flavor::MariaDb, false).await?;
     fixture.source.run(&["FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
     let check = async |lines: &'static str, fixture: &mut WorkerFixture| {

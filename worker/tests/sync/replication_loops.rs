@@ -21,7 +21,7 @@ const SCHEMA: [&str; 4] = [
     "INSERT INTO shop.k VALUES (1, 0)",
 ];
 
-/// A task with a source of its own name.
+/// A task whose source ID equals its name.
 #[derive(Clone)]
 struct Task {
     name: &'static str,
@@ -30,7 +30,8 @@ struct Task {
 }
 
 impl Task {
-    /// Follows the binlog from its current end. `route` is a database or table and its name on the target.
+    /// Creates a task that starts at the current end of the binlog. `route` is a database or table and its
+    /// name on the target.
     async fn new(name: &'static str, from: &Database, to: &Database, route: (&str, &str)) -> Result<Self> {
         let status: Row =
             from.conn().await?.query_first(from.server().show_binlog_status()).await?.context("no binlog")?;
@@ -60,7 +61,8 @@ impl Task {
         Ok(Self {
             name,
             source: format!("source-id: {name}\nfrom: {}\n", account("127.0.0.1", from, SOURCE_USER)),
-            // Another host name than the source's, so that comparing addresses would not find a loop.
+            // Use a host name that differs from the source's, so that comparing addresses would not find a
+            // loop.
             config: format!(
                 "name: {name}\ntask-mode: incremental\ntarget-database: {}\nmysql-instances:\n  - source-id: {name}\n    \
                  meta: {{binlog-name: {file}, binlog-pos: {position}}}\n    block-allow-list: l\n    route-rules: [r]\n\
@@ -92,7 +94,7 @@ impl Task {
         }
     }
 
-    /// The result of the pre-check for loops, while the other tasks run.
+    /// Returns the result of the replication loop pre-check, given that `others` are running.
     async fn checked(&self, fixture: &WorkerFixture, others: &[&Self]) -> Result<CheckItem> {
         let running = others.iter().map(|task| RunningSubtask {
             source_id: task.name.to_owned(),
@@ -113,7 +115,7 @@ impl Task {
 
 const SHOP: (&str, &str) = ("shop", "shop");
 
-/// Two servers with the same tables. The target of the fixture is called B.
+/// Starts servers A (the fixture's source) and B (its target) with the same tables.
 async fn two_servers((a, b): Pair) -> Result<(WorkerFixture, Leader)> {
     let fixture = WorkerFixture::start(a, b, true).await?;
     tokio::try_join!(fixture.source.run(&SCHEMA), fixture.target.run(&SCHEMA))?;
@@ -134,7 +136,7 @@ async fn stopped_by_loop(leader: &Leader, task: &Task) -> Result<SubtaskReport> 
 }
 
 async fn arrives(server: &Database, sql: &str, expected: &[&str]) -> Result<()> {
-    // The table itself can be on its way.
+    // The table may not exist yet.
     wait_until(CAUGHT_UP, sql, || async { Ok(rows(server, sql).await.is_ok_and(|found| found == expected)) })
         .await
 }
@@ -145,7 +147,7 @@ fn refusal(item: &CheckItem) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_maps_a_table_to_itself_is_refused_and_writes_nothing() -> Result<()> {
+async fn a_task_that_maps_a_table_to_itself_is_rejected_and_writes_nothing() -> Result<()> {
     let (fixture, leader) = two_servers(MARIADB_TO_MARIADB).await?;
     let a = &fixture.source;
     let task = Task::new("same", a, a, SHOP).await?;
@@ -164,7 +166,7 @@ async fn a_task_that_maps_a_table_to_itself_is_refused_and_writes_nothing() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opposite_tasks_are_refused_and_stop_before_a_write_returns() -> Result<()> {
+async fn opposite_tasks_are_rejected_and_stop_before_a_write_returns() -> Result<()> {
     let (fixture, leader) = two_servers(MYSQL_57_TO_80).await?;
     let (a, b) = (&fixture.source, &fixture.target);
     // A marker has to survive minimal row images.
@@ -276,7 +278,7 @@ async fn copies_that_form_no_cycle_keep_running() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_a_replica_of_the_target_is_refused() -> Result<()> {
+async fn a_source_that_is_a_replica_of_the_target_is_rejected() -> Result<()> {
     let fixture = WorkerFixture::start(Server::MySql80, Server::MySql80, true).await?;
     let (replica, primary) = (&fixture.source, &fixture.target);
     let follow = format!(

@@ -1,4 +1,4 @@
-//! `task-mode: load` and `load&sync`: the files of a dump come into the target.
+//! `task-mode: load` and `load&sync` import dump files into the target.
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -11,7 +11,7 @@ use crate::{
     load_resume::{DEADLINE, KEYED, KEYLESS, assign, fixture, until_sync},
 };
 
-/// What `task-mode: dump` has written while somebody writes is loaded, and the stream goes on from there.
+/// Dumps the source under concurrent writes, loads the dump, and replicates from its position.
 async fn a_dump_is_loaded_and_followed(source: Flavor, target: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     fixture.source.run(&TYPES).await?;
@@ -49,27 +49,27 @@ async fn a_dump_of_mysql_is_loaded_and_followed() -> Result<()> {
     a_dump_is_loaded_and_followed(Flavor::MySql, Flavor::MySql).await
 }
 
-/// Files name neither columns nor character sets: what they would be written into has to be the same.
+/// The data files name neither columns nor character sets, so the target table must have the same definition.
 #[tokio::test(flavor = "multi_thread")]
-async fn files_are_not_written_into_other_columns() -> Result<()> {
+async fn files_are_not_loaded_into_different_columns() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 10, 10).await?;
     let dir = fixture.scratch.path().join("files");
-    let folder = dir.clone();
-    std::fs::create_dir(&folder)?;
+    let dump_dir = dir.clone();
+    std::fs::create_dir(&dump_dir)?;
     let create =
         "CREATE TABLE `t` (`id` int PRIMARY KEY, `a` varchar(9), `b` varchar(9)) DEFAULT CHARSET=utf8mb4;\n";
-    std::fs::write(folder.join("d.t-schema.sql"), create)?;
+    std::fs::write(dump_dir.join("d.t-schema.sql"), create)?;
     std::fs::write(
-        folder.join("d.t.sql"),
+        dump_dir.join("d.t.sql"),
         "/*!40101 SET NAMES binary*/;\nINSERT INTO `t` VALUES (1,'a','b');\n",
     )?;
     fixture.load_from("load", &dir);
     let stopped = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
     let leader = assign(&fixture, 1).await?;
     // The tools write `metadata` last.
-    let seen = leader.until("an unfinished dump is refused", DEADLINE, stopped).await?;
+    let seen = leader.until("an unfinished dump is rejected", DEADLINE, stopped).await?;
     assert!(seen.errors[0].message.contains("files"), "{seen:?}");
-    std::fs::write(folder.join("metadata"), "Started dump at: now\n")?;
+    std::fs::write(dump_dir.join("metadata"), "Started dump at: now\n")?;
     fixture.target.run(&["CREATE DATABASE d"]).await?;
     for other in [
         "`b` varchar(9), `a` varchar(9)",
@@ -81,7 +81,7 @@ async fn files_are_not_written_into_other_columns() -> Result<()> {
         fixture.resume(&leader).await?;
         let named =
             |s: &dm_proto::worker::SubtaskReport| stopped(s) && s.errors[0].message.contains("`d`.`t`");
-        leader.until("the table is refused", DEADLINE, named).await?;
+        leader.until("the table is rejected", DEADLINE, named).await?;
         assert_eq!(rows(&fixture.target, "SELECT id FROM d.t").await?.len(), 0, "{other}");
     }
     fixture.target.run(&["DROP TABLE d.t"]).await?;
@@ -91,11 +91,12 @@ async fn files_are_not_written_into_other_columns() -> Result<()> {
     Ok(())
 }
 
-/// mydumper's files, in the folder that earlier versions looked into, and into other names; the worker dies in the middle of a file, of rows that nothing tells apart.
+/// Loads mydumper's files through a route, from the directory that earlier versions used. The worker is
+/// killed in the middle of a file of indistinguishable rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn files_of_mydumper_come_exactly_once() -> Result<()> {
+async fn mydumper_files_are_loaded_exactly_once() -> Result<()> {
     let mut fixture = fixture(Flavor::MariaDb, true, 4000, 4000).await?;
-    // Beside its file mydumper writes another one, as if there were a table of this name.
+    // For a view, mydumper also writes a placeholder table of the same name.
     fixture.source.run(&["CREATE VIEW shop.v AS SELECT id FROM shop.k"]).await?;
     let dir = fixture.scratch.path().join("files");
     let dumped = Command::new("mydumper")
@@ -122,7 +123,7 @@ async fn files_of_mydumper_come_exactly_once() -> Result<()> {
     }
     let views = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME = 'v'";
     assert!(rows(&fixture.target, views).await?.is_empty());
-    // It has ended: whoever comes later does not begin anew.
+    // The load has finished, so a later owner does not repeat it.
     fixture.worker().kill9()?;
     drop(leader);
     fixture.target.run(&["DELETE FROM store.k"]).await?;

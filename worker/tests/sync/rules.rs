@@ -1,4 +1,4 @@
-//! Filters: what is skipped at the target, and what the source's definitions are after it.
+//! Filters and routes: which changes are skipped, and how source definitions are tracked across skipped DDL.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -9,7 +9,8 @@ use crate::fixture::{WorkerFixture, checked, rows, same};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Deletes, a dropped column and a truncation stay at the source; rows of the table that the source has now go on.
+/// Deletes, a DROP COLUMN and a TRUNCATE are skipped. Later rows are decoded with the source's new
+/// definition.
 #[tokio::test(flavor = "multi_thread")]
 async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
@@ -32,7 +33,7 @@ async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> 
                 "INSERT INTO d.other VALUES (1), (2)",
                 "DELETE FROM d.t1 WHERE id < 3",
                 "DELETE FROM d.other WHERE id = 1",
-                // Skipped: the source has one column less from here on.
+                // This statement is skipped, so the source has one column fewer than the target.
                 "ALTER TABLE d.t1 DROP COLUMN a",
                 "INSERT INTO d.t1 VALUES (4, 'four', 4)",
                 "UPDATE d.t1 SET b = 'new' WHERE id = 3",
@@ -40,7 +41,7 @@ async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> 
             ])
             .await?;
         fixture.caught_up().await?;
-        // The definitions are those that the stream gave, also for the next process.
+        // The definitions tracked from the binlog survive a restart.
         fixture.worker().kill9()?;
         drop(leader);
         fixture.start_worker()?;
@@ -86,9 +87,10 @@ async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> 
     Ok(())
 }
 
-/// Filters and `case-sensitive` of the source's own file count in its tasks; on equal patterns the task's rule does.
+/// The filters and `case-sensitive` of a source configuration apply to its tasks. For equal patterns, the
+/// task's rule wins.
 #[tokio::test(flavor = "multi_thread")]
-async fn filters_of_the_source_count_after_those_of_the_task() -> Result<()> {
+async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture.source_lines = "case-sensitive: true\nfilters:\n- {schema-pattern: d, events: [delete], action: Ignore}\n\
                           - {schema-pattern: d, table-pattern: 't*', events: [all dml], action: Ignore}\n\
@@ -118,7 +120,7 @@ async fn filters_of_the_source_count_after_those_of_the_task() -> Result<()> {
     leader
         .until("four rows are filtered", DEADLINE, |s| s.sync.as_ref().is_some_and(|s| s.rows_filtered == 4))
         .await?;
-    // Said by name, also where no table is there for it.
+    // The pre-check names each filter, even if it matches no table.
     let map = checked(&fixture).await?;
     let text: Vec<&str> = map.items.iter().map(|i| i.message.as_str()).collect();
     assert!(text.iter().any(|t| t.contains("filters `f`, `s1.filters[0]`")), "{text:?}");
@@ -126,7 +128,7 @@ async fn filters_of_the_source_count_after_those_of_the_task() -> Result<()> {
         text.iter().any(|t| t.contains("filter `s1.filters[2]` matches no replicated table")),
         "{text:?}"
     );
-    // A source with a filter that can't work is refused, with or without a task.
+    // A source with an invalid filter is rejected, with or without a task.
     fixture.source_lines = "filters:\n- {schema-pattern: d, events: [delet], action: Ignore}\n";
     let request = dm_proto::worker::CheckRequest {
         source_id: "s1".to_owned(),
@@ -140,7 +142,7 @@ async fn filters_of_the_source_count_after_those_of_the_task() -> Result<()> {
     Ok(())
 }
 
-/// An ALTER of which one part is skipped has no form at the target.
+/// An ALTER cannot be executed on the target if a filter skips only some of its clauses.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statement_that_is_skipped_in_part_stops_the_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
@@ -164,9 +166,9 @@ async fn a_statement_that_is_skipped_in_part_stops_the_task() -> Result<()> {
     same(&fixture, "SELECT id, a FROM (SELECT 1 id, 1 a) x WHERE false", "SELECT id, a FROM d.t").await
 }
 
-/// An event that nobody knows is refused with the names that there are; DM drops such a rule silently.
+/// The error lists the valid event names. DM ignores such a rule silently.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_event_is_refused_at_start() -> Result<()> {
+async fn an_unknown_event_is_rejected_at_start() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     fixture.with_rules(
         "    filter-rules: [f]\n",
@@ -181,9 +183,9 @@ async fn an_unknown_event_is_refused_at_start() -> Result<()> {
     Ok(())
 }
 
-/// The check tells which table goes where and by which rule, and which rules are about nothing.
+/// The pre-check shows each table's target and rules, and warns about rules that match nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_check_maps_tables_and_warns_of_idle_rules() -> Result<()> {
+async fn the_pre_check_maps_tables_and_warns_of_unused_rules() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     fixture
         .source
@@ -241,10 +243,10 @@ async fn the_check_maps_tables_and_warns_of_idle_rules() -> Result<()> {
     Ok(())
 }
 
-/// Two tables that the rules can't tell apart are refused, as are two routes for one table; an ignored check is a
-/// warning.
+/// Two tables that the rules cannot distinguish are rejected, as are two routes for one table. An ignored
+/// check becomes a warning.
 #[tokio::test(flavor = "multi_thread")]
-async fn conflicts_are_refused_and_ignored_checks_are_said() -> Result<()> {
+async fn conflicts_are_rejected_and_ignored_checks_are_reported() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     fixture
         .source
@@ -259,7 +261,7 @@ async fn conflicts_are_refused_and_ignored_checks_are_said() -> Result<()> {
         let failures = answer.items.iter().filter(|i| i.state == "failure");
         failures.map(|i| (i.name.clone(), i.error.as_ref().map_or(0, |e| e.code))).collect()
     };
-    // What is routed elsewhere needs whole images.
+    // Routed tables require full row images.
     let route = "routes:\n  one: {schema-pattern: d, target-schema: x}\n";
     fixture.with_rules("    route-rules: [one]\n", route);
     let twins = failed(&checked(&fixture).await?);
@@ -268,10 +270,10 @@ async fn conflicts_are_refused_and_ignored_checks_are_said() -> Result<()> {
     let ignored = format!("case-sensitive: true\nignore-checking-items: [binlog_row_image]\n{route}");
     fixture.with_rules("    route-rules: [one]\n", &ignored);
     let answer = checked(&fixture).await?;
-    // Without regard to letter case at the target they would be one table.
-    let said = answer.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
-    assert_eq!(said.state, "warning");
-    assert!(said.message.starts_with("left out by `ignore-checking-items`"), "{said:?}");
+    // On a case-insensitive target, the two tables would be the same table.
+    let item = answer.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
+    assert_eq!(item.state, "warning");
+    assert!(item.message.starts_with("left out by `ignore-checking-items`"), "{item:?}");
     fixture.source.run(&["DROP TABLE d.T"]).await?;
     fixture.with_rules(
         "    route-rules: [one, two]\n",

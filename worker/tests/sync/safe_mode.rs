@@ -1,4 +1,4 @@
-//! Changes that the target has already.
+//! Safe mode replays changes that the target already has.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -18,7 +18,7 @@ const TABLES: &[&str] = &[
     "CREATE TABLE shop.nokey (v INT)",
 ];
 
-/// Keys move, meet again, and leave; every state on the way differs from the last one.
+/// Changes that move, reuse and delete key values. Every intermediate state differs from the final state.
 const CHANGES: &[&str] = &[
     "INSERT INTO shop.t VALUES (1, 10, 'a'), (2, 20, 'b'), (3, 30, 'c'), (4, 40, 'd')",
     "UPDATE shop.t SET v = 'e' WHERE id = 1",
@@ -31,7 +31,8 @@ const CHANGES: &[&str] = &[
     "DELETE FROM shop.t WHERE id = 1",
 ];
 
-/// Both sides have the tables and the changes; the task begins before the changes.
+/// Applies `CHANGES` to both servers, and configures a task that starts before them with the given syncer
+/// settings.
 async fn overlap(flavor: Flavor, target: Flavor, syncer: &str) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(flavor, target, true).await?;
     fixture.source.run(TABLES).await?;
@@ -46,7 +47,7 @@ async fn overlap(flavor: Flavor, target: Flavor, syncer: &str) -> Result<WorkerF
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_that_the_target_has_already_end_in_the_same_rows() -> Result<()> {
     for (source, target) in [(Flavor::MySql, Flavor::MariaDb), (Flavor::MariaDb, Flavor::MySql)] {
-        // A miss must not stop it either.
+        // A missing row must not pause the task either, even with `strict`.
         let fixture = overlap(source, target, "safe-mode: true\n    strict: true").await?;
         let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
         fixture.caught_up().await?;
@@ -56,9 +57,9 @@ async fn changes_that_the_target_has_already_end_in_the_same_rows() -> Result<()
     Ok(())
 }
 
-/// Keys of bytes, of the beginning of a long value, and of text whose bytes are not UTF-8.
+/// Covers binary keys, prefix keys and text keys that are not UTF-8.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_found_by_keys_of_bytes() -> Result<()> {
+async fn rows_are_found_by_binary_keys() -> Result<()> {
     let tables = &[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.fixed (k BINARY(4) PRIMARY KEY, v INT)",
@@ -96,7 +97,7 @@ async fn rows_are_found_by_keys_of_bytes() -> Result<()> {
         fixture.source.run(&changes).await?;
         if safe {
             fixture.target.run(&changes).await?;
-            // The beginning of a value does not name a row: safe mode leaves such a table as it is.
+            // A prefix does not identify a row, so safe mode does not apply to this table.
             fixture.target.run(&["TRUNCATE TABLE shop.begins"]).await?;
         }
         let syncer = format!("syncers:\n  s:\n    safe-mode: {safe}\n    strict: true\n");
@@ -111,9 +112,9 @@ async fn rows_are_found_by_keys_of_bytes() -> Result<()> {
     Ok(())
 }
 
-/// The same changes without safe mode are refused: what the test above shows is safe mode's doing.
+/// Negative control: the same changes fail without safe mode.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_safe_mode_they_stop_the_task() -> Result<()> {
+async fn replayed_changes_stop_the_task_without_safe_mode() -> Result<()> {
     let fixture = overlap(Flavor::MariaDb, Flavor::MariaDb, "safe-mode: false").await?;
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
@@ -122,9 +123,10 @@ async fn without_safe_mode_they_stop_the_task() -> Result<()> {
     Ok(())
 }
 
-/// Without a key nothing says which row is meant: the change stays as it is, once, and the log says so.
+/// Without a key, a row cannot be identified. The change is applied unmodified, once, and a warning is
+/// logged.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_without_a_key_stays_as_it_is() -> Result<()> {
+async fn safe_mode_does_not_apply_to_a_keyless_table() -> Result<()> {
     let fixture = overlap(Flavor::MySql, Flavor::MariaDb, "safe-mode: true").await?;
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)", "DELETE FROM shop.nokey LIMIT 1"]).await?;
@@ -136,8 +138,8 @@ async fn a_table_without_a_key_stays_as_it_is() -> Result<()> {
     Ok(())
 }
 
-/// A row of a parent is replaced without its children, and a change of its key is refused where the source does not log
-/// what the rules did.
+/// Replacing a parent row does not affect its children. A change of its key is rejected if the source does
+/// not log cascades.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_parent_is_replaced_without_its_children() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -165,14 +167,14 @@ async fn a_parent_is_replaced_without_its_children() -> Result<()> {
         same(&fixture, table, table).await?;
     }
     fixture.source.run(&["UPDATE shop.p SET id = 9 WHERE id = 1"]).await?;
-    let seen = leader.until("the change of a key stops it", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the key change stops the task", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 51023, "{seen:?}");
     Ok(())
 }
 
-/// With checked foreign keys a parent takes its own place again: its children neither go with it nor hold it back.
+/// With `foreign_key_checks` on, replaying a parent row neither deletes its children nor is blocked by them.
 #[tokio::test(flavor = "multi_thread")]
-async fn checked_foreign_keys_do_not_mind_safe_mode() -> Result<()> {
+async fn safe_mode_works_with_foreign_key_checks() -> Result<()> {
     for flavor in Flavor::ALL {
         let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
         let tables = &[
@@ -215,7 +217,7 @@ async fn checked_foreign_keys_do_not_mind_safe_mode() -> Result<()> {
     Ok(())
 }
 
-/// A change that the target has already, whose image leaves a column out.
+/// Starts a safe mode task that replays a change whose row image omits a column.
 async fn partial_image(broken: &'static str) -> Result<(WorkerFixture, Leader)> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     if !broken.is_empty() {
@@ -242,19 +244,19 @@ async fn partial_image(broken: &'static str) -> Result<(WorkerFixture, Leader)> 
 
 const B: &str = "SELECT * FROM shop.b";
 
-/// A REPLACE would lose what is in the column.
+/// A REPLACE would lose the value of the omitted column.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_that_leaves_a_column_out_stops_it() -> Result<()> {
+async fn a_partial_row_image_stops_the_task() -> Result<()> {
     let (fixture, leader) = partial_image("").await?;
-    let seen = leader.until("it stops", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the task stops", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 11126, "{seen:?}");
     same(&fixture, B, B).await
 }
 
-/// Negative control of the one above.
+/// Negative control for `a_partial_row_image_stops_the_task`.
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_that_passes_for_a_whole_one_is_noticed() -> Result<()> {
+async fn replaying_a_partial_row_image_as_full_is_detected() -> Result<()> {
     let (fixture, _leader) = partial_image("partial_replayed").await?;
     fixture.caught_up().await?;
     let rows = async |database| crate::fixture::rows(database, B).await;

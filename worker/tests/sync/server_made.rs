@@ -1,5 +1,5 @@
-//! What a source's server makes of statements, and its text alone does not say. All of it is history when the task begins: the
-//! definitions that the source has now are later ones.
+//! Effects of statements that are not visible in their text. The task starts after the statements have run,
+//! so the source's current definitions are newer than the rows.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::fixture::{WorkerFixture, checked, rows, same};
 
-/// In one session: settings last.
+/// Runs the statements in one session, so that session settings persist.
 async fn session(database: &Database, statements: &[&str]) -> Result<()> {
     let mut conn = database.conn().await?;
     for sql in statements {
@@ -22,7 +22,7 @@ const BOTH: &[&str] = &[
     "SET sql_mode = ''",
     "CREATE DATABASE made CHARACTER SET utf8mb4",
     "USE made",
-    // A string that outgrows its type.
+    // The server promotes a string column that outgrows its type.
     "CREATE TABLE grown (id INT PRIMARY KEY, c VARCHAR(20000), d TEXT, e TINYTEXT) CHARSET latin1",
     "INSERT INTO grown VALUES (1, 'caf\u{e9}', '\u{fc}', 'x')",
     "ALTER TABLE grown CONVERT TO CHARACTER SET utf8mb4",
@@ -32,7 +32,7 @@ const BOTH: &[&str] = &[
     "UPDATE wide SET c = '\u{1f600}'",
     "ALTER TABLE wide MODIFY c VARCHAR(100)",
     "INSERT INTO wide VALUES (2, 'z', 'z')",
-    // A schema of bytes.
+    // In a binary database, text types become binary types.
     "CREATE DATABASE bytes CHARACTER SET binary",
     "CREATE TABLE bytes.t (id INT PRIMARY KEY, a VARCHAR(10), b TEXT, c CHAR(3), d ENUM('a','b'), UNIQUE KEY (c))",
     "INSERT INTO bytes.t VALUES (1, x'FF00FE', x'C328', 'a', 2), (2, 'b', NULL, x'620000', 1), (3, '', '', 'c', 'b')",
@@ -45,7 +45,7 @@ const BOTH: &[&str] = &[
     "INSERT INTO bytes.t VALUES (4, 'x', 'y', 'z', 1, '\u{1f600}', x'FF')",
     "CREATE TABLE numbers (a BIGINT AUTO_INCREMENT NULL UNIQUE, b INT)",
     "INSERT INTO numbers (b) VALUES (1), (2)",
-    // A foreign key that is made again with more columns.
+    // A foreign key is recreated with more columns.
     "CREATE TABLE parent (a INT PRIMARY KEY, b INT NOT NULL, UNIQUE KEY (a, b))",
     "CREATE TABLE child (id INT PRIMARY KEY, a INT, b INT, CONSTRAINT f FOREIGN KEY (a) REFERENCES parent (a))",
     "INSERT INTO parent VALUES (1, 2)",
@@ -70,7 +70,7 @@ const MYSQL: &[&str] = &[
     "INSERT INTO serial (b) VALUES (1), (2)",
 ];
 
-/// Names, types and order of all columns.
+/// Returns the names, types and positions of all columns.
 async fn columns(database: &Database) -> Result<Vec<String>> {
     let sql = "SELECT TABLE_NAME, ORDINAL_POSITION, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, CHARACTER_SET_NAME \
                FROM information_schema.COLUMNS WHERE TABLE_SCHEMA IN ('made', 'bytes')";
@@ -112,9 +112,10 @@ async fn implicit_results_of_ddl_from_mysql_80_to_mariadb() -> Result<()> {
     history(pairs::MYSQL_80_TO_MARIADB).await
 }
 
-/// A load writes out keys that the source's server has made for foreign keys: at the target they do not give way.
+/// The load explicitly creates the indexes that the source generated for foreign keys, so the target does not
+/// replace them automatically.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
+async fn a_loaded_foreign_key_is_recreated_with_more_columns() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     session(&fixture.source, BOTH.get(..3).unwrap()).await?;
     session(
@@ -151,7 +152,7 @@ async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
 
 /// Types, names and settings that only sessions of MariaDB have.
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_of_mariadb_have_words_of_their_own() -> Result<()> {
+async fn mariadb_session_syntax_is_replicated() -> Result<()> {
     for target in Flavor::ALL {
         let fixture = WorkerFixture::start(Flavor::MariaDb, target, true).await?;
         session(
@@ -189,9 +190,9 @@ async fn sessions_of_mariadb_have_words_of_their_own() -> Result<()> {
     Ok(())
 }
 
-/// The source's session did not look at CHECK constraints: the load copies such rows, and the stream writes them.
+/// The source session disabled CHECK constraints. Both the load and the sync write the violating rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_break_a_check_come_to_a_mariadb_target() -> Result<()> {
+async fn rows_that_violate_a_check_reach_a_mariadb_target() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let breaking = [
         "SET check_constraint_checks = 0",
@@ -225,9 +226,9 @@ async fn rows_that_break_a_check_come_to_a_mariadb_target() -> Result<()> {
     same(&fixture, "SHOW CREATE TABLE made.c", "SHOW CREATE TABLE made.c").await
 }
 
-/// A target that looks at them stops the task, and the advice works.
+/// A target that always enforces CHECK constraints pauses the task, and the workaround fixes the error.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_break_a_check_stop_at_a_mysql_target() -> Result<()> {
+async fn rows_that_violate_a_check_are_rejected_by_a_mysql_target() -> Result<()> {
     let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     session(
@@ -240,7 +241,7 @@ async fn rows_that_break_a_check_stop_at_a_mysql_target() -> Result<()> {
         ],
     )
     .await?;
-    let seen = leader.until("the row is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the row is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     let advice = &seen.errors[0].workaround;
     let (_, select) = advice.split_once('`').context("no query")?;
     let (select, rest) = select.split_once("` at the target").with_context(|| advice.clone())?;
@@ -255,7 +256,7 @@ async fn rows_that_break_a_check_stop_at_a_mysql_target() -> Result<()> {
 
 /// Sequences, and columns that take their values from them.
 #[tokio::test(flavor = "multi_thread")]
-async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
+async fn sequences_continue_on_a_mariadb_target() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.with_rules(
         "    route-rules: [move]\n",
@@ -300,7 +301,7 @@ async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
             (format!("SELECT * FROM made.{table}"), format!("SELECT * FROM moved.{table}"));
         same(&fixture, &source, &target).await?;
     }
-    // After the move the target makes its own values, which nobody has yet.
+    // After the cutover, the target's sequences return unused values.
     fixture
         .target
         .run(&["INSERT INTO moved.t (v) VALUES (8)", "INSERT INTO moved.u VALUES (DEFAULT)"])
@@ -310,9 +311,9 @@ async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
     Ok(())
 }
 
-/// A target without sequences is refused before anything is copied, once, and the advice works.
+/// The pre-check rejects a target that does not support sequences, and its advice fixes the failure.
 #[tokio::test(flavor = "multi_thread")]
-async fn sequences_are_refused_before_a_load_to_mysql() -> Result<()> {
+async fn sequences_are_rejected_before_a_load_to_mysql() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     session(
         &fixture.source,
@@ -346,9 +347,9 @@ async fn sequences_are_refused_before_a_load_to_mysql() -> Result<()> {
     same(&fixture, "SELECT * FROM made.t", "SELECT * FROM made.t").await
 }
 
-/// Defaults in every form, in rows that leave the columns out.
+/// Covers every form of default value, with row images that omit the columns.
 #[tokio::test(flavor = "multi_thread")]
-async fn defaults_of_bytes_come_with_minimal_rows() -> Result<()> {
+async fn binary_defaults_arrive_with_minimal_row_images() -> Result<()> {
     for source in Flavor::ALL {
         let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
         let fixture = WorkerFixture::start_with(source, options, Flavor::MariaDb).await?;

@@ -1,4 +1,5 @@
-//! Sessions of both ends, and the task's own: modes and time zones change no value, and what a target refuses is named.
+//! SQL modes and time zones of the source, the target and the task change no value. A variable that the
+//! target rejects is named.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
@@ -9,11 +10,11 @@ use crate::fixture::{CAUGHT_UP, WorkerFixture, checked, same};
 const ODD: &str = "SET GLOBAL sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,PAD_CHAR_TO_FULL_LENGTH'";
 const ROWS: &str = "SELECT id, HEX(RTRIM(c)), HEX(v), UNIX_TIMESTAMP(ts), dt, da, n FROM d.t";
 
-/// The same values in sessions of many kinds, numbered from a first one.
+/// Writes rows under various SQL modes and time zones, with IDs starting at `first`.
 async fn write(fixture: &WorkerFixture, first: u32) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
     let written = [
-        // Cut and set to zero without strict mode.
+        // Without strict mode, the server truncates values and accepts zero dates.
         ("", "+00:00", "'ab', 'x ', '2020-06-01 12:00:00.5', '0000-00-00', '0000-00-00', 300"),
         ("", "-11:00", "'ab\t', 'tr\\\\', '2020-06-01 12:00:00.5', '2020-00-00', '2020-01-00', -300"),
         ("STRICT_ALL_TABLES", "+13:00", "'', '', '2020-06-01 12:00:00.5', NULL, NULL, NULL"),
@@ -39,7 +40,7 @@ async fn write(fixture: &WorkerFixture, first: u32) -> Result<()> {
         conn.query_drop(format!("INSERT INTO d.t VALUES ({id}, {values})")).await?;
         conn.query_drop(format!("INSERT INTO d.pad VALUES ({id}, 'a{id}')")).await?;
     }
-    // Changed under another mode and zone than it was written.
+    // Change rows under a different mode and time zone than they were inserted with.
     conn.query_drop("SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH', time_zone = '-03:30'").await?;
     conn.query_drop(format!("UPDATE d.t SET n = 7, ts = '2021-03-28 02:30:00' WHERE id = {first}")).await?;
     conn.query_drop(format!("UPDATE d.pad SET c = CONCAT('z', id) WHERE id = {}", first + 1)).await?;
@@ -62,7 +63,7 @@ async fn sessions(source: Flavor, target: Flavor) -> Result<()> {
             "CREATE TABLE d.pad (id INT PRIMARY KEY, c CHAR(8)) CHARSET=utf8mb4",
         ])
         .await?;
-    // There, a blank too many would stay.
+    // A VARCHAR column on the target would preserve any wrong padding.
     fixture
         .target
         .run(&[
@@ -110,9 +111,9 @@ async fn sessions_change_no_value_from_mariadb_to_mysql() -> Result<()> {
     sessions(Flavor::MariaDb, Flavor::MySql).await
 }
 
-/// Before anything changes, one line for each variable that the target does not take.
+/// The pre-check reports one item for each variable that the target rejects.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_variable_that_the_target_refuses_is_named() -> Result<()> {
+async fn a_variable_that_the_target_rejects_is_named() -> Result<()> {
     for target in [Flavor::MySql, Flavor::MariaDb] {
         let mut fixture = WorkerFixture::start(Flavor::MariaDb, target, true).await?;
         fixture.target_lines = "  session: {no_such_variable: 1, sql_mode: \"ANSI_QUOTES,NO_SUCH_MODE\", max_connections: 5, \
@@ -139,9 +140,9 @@ async fn a_variable_that_the_target_refuses_is_named() -> Result<()> {
     Ok(())
 }
 
-/// In every spelling that the target takes.
+/// Any spelling of the value that the target accepts enables the checks.
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_are_checked_where_the_task_wants_it() -> Result<()> {
+async fn foreign_keys_are_checked_if_configured() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let child = "CREATE TABLE d.child (id INT PRIMARY KEY, p INT)";
     fixture.source.run(&["CREATE DATABASE d", child]).await?;

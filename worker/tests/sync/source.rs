@@ -1,4 +1,4 @@
-//! The source is no longer what it was: reset, restored, without GTIDs, with purged binlogs.
+//! Sources that are reset, restored from a backup, purged, or switched to another GTID mode.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -11,11 +11,11 @@ use crate::{
     leader::Leader,
 };
 
-/// Rows before the source is changed, and after.
+/// The number of rows inserted before the source changes.
 const BEFORE: i32 = 20;
 const AFTER: i32 = 60;
 
-/// Text of the error with this code that stops the task.
+/// Waits until the task pauses with `code`, and returns the error's message, cause and workaround.
 pub async fn stops(leader: &Leader, code: i32) -> Result<String> {
     let report = leader
         .until(&format!("the task stops with {code}"), CAUGHT_UP, |s| {
@@ -35,7 +35,7 @@ pub async fn insert(fixture: &WorkerFixture, from: i32, to: i32) -> Result<()> {
     Ok(())
 }
 
-/// A task that has applied some rows.
+/// Starts a task with the test switch `broken`, which may be empty, and waits until it has applied some rows.
 async fn followed(source: Flavor, gtid: bool, broken: &'static str) -> Result<(WorkerFixture, Leader)> {
     let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;
     if !broken.is_empty() {
@@ -53,7 +53,8 @@ async fn followed(source: Flavor, gtid: bool, broken: &'static str) -> Result<(W
     Ok((fixture, leader))
 }
 
-/// The source is reset and has again more transactions than we applied. `None`: the task went on.
+/// Resets the source's binlog, writes more transactions than the task had applied, and resumes the task.
+/// Returns the error text, or `None` if the task continued and lost rows.
 async fn after_reset(source: Flavor, gtid: bool, broken: &'static str) -> Result<Option<String>> {
     let (fixture, leader) = followed(source, gtid, broken).await?;
     fixture.pause(&leader).await?;
@@ -64,7 +65,7 @@ async fn after_reset(source: Flavor, gtid: bool, broken: &'static str) -> Result
         return stops(&leader, 51008).await.map(Some);
     }
     insert(&fixture, 500, 501).await?;
-    dm_tests::wait_until(CAUGHT_UP, "the newest row at the target", || async {
+    dm_tests::wait_until(CAUGHT_UP, "the newest row on the target", || async {
         Ok(!rows(&fixture.target, "SELECT id FROM shop.t WHERE id = 500").await?.is_empty())
     })
     .await?;
@@ -74,7 +75,7 @@ async fn after_reset(source: Flavor, gtid: bool, broken: &'static str) -> Result
 }
 
 async fn reset_stops(source: Flavor, gtid: bool) -> Result<()> {
-    let message = after_reset(source, gtid, "").await?.context("it went on")?;
+    let message = after_reset(source, gtid, "").await?.context("the task continued")?;
     assert!(message.contains("binlog.000001") && message.contains("reset"), "{message}");
     Ok(())
 }
@@ -99,8 +100,8 @@ async fn mysql_reset_with_more_transactions_by_position() -> Result<()> {
     reset_stops(Flavor::MySql, false).await
 }
 
-/// Under a running task, whose stream the servers do not end: they go on reading the deleted file. The new file becomes
-/// longer than what was read of the old one, or stays shorter.
+/// Resets the binlog while the task runs. The server keeps the stream open on the deleted file. Covers a new
+/// file that is longer than the task's position, and one that is shorter.
 async fn reset_while_running(source: Flavor, gtid: bool) -> Result<()> {
     for (after, code) in [(AFTER, 51008), (1, if gtid { 51009 } else { 51008 })] {
         let (fixture, leader) = followed(source, gtid, "").await?;
@@ -123,17 +124,17 @@ async fn mysql_reset_under_a_running_task() -> Result<()> {
     reset_while_running(Flavor::MySql, false).await
 }
 
-/// Without the proof the tests above would see what they look for: a task that goes on and has lost rows.
+/// Negative control: without the source fingerprint, the task continues and loses rows.
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_proof_a_reset_goes_unseen_and_loses_rows() -> Result<()> {
+async fn without_the_fingerprint_a_reset_is_undetected_and_loses_rows() -> Result<()> {
     for source in Flavor::ALL {
         assert_eq!(after_reset(source, true, "reset_unseen").await?, None);
     }
     Ok(())
 }
 
-/// The data folder goes back to an earlier moment, as from a backup.
+/// Restores an earlier copy of the source's data directory, and asserts that the task stops.
 async fn restored_stops(source: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = followed(source, gtid, "").await?;
     let copy = fixture.source.copy_datadir()?;
@@ -144,7 +145,7 @@ async fn restored_stops(source: Flavor, gtid: bool) -> Result<()> {
     fixture.source.restore_datadir(&copy)?;
     fixture.source.restart().await?;
     fixture.resume(&leader).await?;
-    // By GTID what is missing is named.
+    // With GTIDs, the error names the missing transactions.
     let message = stops(&leader, if gtid { 51009 } else { 51008 }).await?;
     let name = match (gtid, source) {
         (true, Flavor::MariaDb) => format!("0-{}-", fixture.source.server_id()),
@@ -152,7 +153,7 @@ async fn restored_stops(source: Flavor, gtid: bool) -> Result<()> {
         (false, _) => "(binlog.000001, ".to_owned(),
     };
     assert!(message.contains(&name), "{message}");
-    // Again as many transactions and more, under the same names.
+    // New transactions reuse all the lost GTIDs and positions.
     fixture.pause(&leader).await?;
     insert(&fixture, 200, 200 + AFTER).await?;
     fixture.resume(&leader).await?;
@@ -176,8 +177,8 @@ async fn mariadb_restored_from_a_copy_by_position() -> Result<()> {
     restored_stops(Flavor::MariaDb, false).await
 }
 
-/// Begins a new file and purges those before it; a server keeps them while a dump thread that has not noticed its end
-/// still has them open.
+/// Rotates the binlog and purges the files before `new`. Retries, because the dump thread of a closed
+/// connection may still have them open.
 pub async fn purge(fixture: &WorkerFixture, new: &str) -> Result<()> {
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     dm_tests::wait_until(CAUGHT_UP, "the purge", || async {
@@ -187,11 +188,11 @@ pub async fn purge(fixture: &WorkerFixture, new: &str) -> Result<()> {
     .await
 }
 
-/// What we need is purged while the task is paused.
+/// Purges required binlogs while the task is paused, and asserts that it stops on resuming.
 async fn purged_stops(source: Flavor, gtid: bool) -> Result<()> {
     let (fixture, leader) = followed(source, gtid, "").await?;
     fixture.pause(&leader).await?;
-    // The file that we have read to the end may go; GTIDs go on without it, a position can't.
+    // Purging a completely read file is harmless with GTIDs, but not with positions.
     purge(&fixture, "binlog.000002").await?;
     if gtid {
         insert(&fixture, 100, 110).await?;
@@ -205,28 +206,28 @@ async fn purged_stops(source: Flavor, gtid: bool) -> Result<()> {
     }
     fixture.resume(&leader).await?;
     let message = stops(&leader, 51009).await?;
-    let place = match (gtid, source) {
+    let position = match (gtid, source) {
         (false, _) => "(binlog.000001, ".to_owned(),
         (true, Flavor::MariaDb) => format!("0-{}-", fixture.source.server_id()),
         (true, Flavor::MySql) => ":1-".to_owned(),
     };
-    assert!(message.contains(&place), "{message}");
+    assert!(message.contains(&position), "{message}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_purged_under_us() -> Result<()> {
+async fn mariadb_purged_binlogs_stop_the_task() -> Result<()> {
     purged_stops(Flavor::MariaDb, true).await?;
     purged_stops(Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_purged_under_us() -> Result<()> {
+async fn mysql_purged_binlogs_stop_the_task() -> Result<()> {
     purged_stops(Flavor::MySql, true).await?;
     purged_stops(Flavor::MySql, false).await
 }
 
-/// GTIDs switched off stop a task that uses them; switched on again it goes on.
+/// Asserts that disabling GTIDs stops a task that uses them, and that it resumes once they are enabled again.
 async fn gtids_off(source: Flavor, off: &str, on: &str, code: i32) -> Result<()> {
     let (fixture, leader) = followed(source, true, "").await?;
     fixture.pause(&leader).await?;
@@ -250,7 +251,7 @@ async fn gtids_switched_off_stop_the_task() -> Result<()> {
         .await
 }
 
-/// GTIDs switched on: the task goes on by position, through the change and after it.
+/// The task continues by position while and after GTIDs are enabled.
 #[tokio::test(flavor = "multi_thread")]
 async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
     for source in Flavor::ALL {
@@ -270,7 +271,7 @@ async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
         insert(&fixture, 200, 210).await?;
         fixture.resume(&leader).await?;
         if source == Flavor::MySql {
-            // MySQL does not send the older ones to anybody now.
+            // With `gtid_mode=ON`, MySQL does not send the older anonymous transactions.
             let message = stops(&leader, 36069).await?;
             assert!(message.contains("ON_PERMISSIVE"), "{message}");
             fixture.source.run(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
@@ -288,9 +289,10 @@ async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
     Ok(())
 }
 
-/// `gtid_strict_mode=OFF`, as MariaDB comes: GTIDs count where the source's file says so, until a number is out of order.
+/// With MariaDB's default `gtid_strict_mode=OFF`, `enable-gtid` uses GTIDs until a sequence number is out of
+/// order.
 #[tokio::test(flavor = "multi_thread")]
-async fn gtids_without_strict_mode_count_until_they_are_out_of_order() -> Result<()> {
+async fn gtids_without_strict_mode_are_used_until_they_are_out_of_order() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
     fixture.source_lines = "enable-gtid: true\n";
     let items = crate::fixture::checked(&fixture).await?.items;
@@ -311,10 +313,10 @@ async fn gtids_without_strict_mode_count_until_they_are_out_of_order() -> Result
         assert!(message.contains(part), "{part}: {message}");
     }
     assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?.len(), 2);
-    // As the message says.
-    let (_, place) = message.split_once("meta: {binlog-name: ").context("no place")?;
-    let (place, _) = place.split_once('}').context("no place")?;
-    fixture.start_at(&format!("({})", place.replace("binlog-pos: ", "")))?;
+    // Follow the workaround.
+    let (_, position) = message.split_once("meta: {binlog-name: ").context("no position")?;
+    let (position, _) = position.split_once('}').context("no position")?;
+    fixture.start_at(&format!("({})", position.replace("binlog-pos: ", "")))?;
     fixture.source_lines = "";
     fixture.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
     fixture.caught_up().await?;

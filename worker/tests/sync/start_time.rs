@@ -13,7 +13,8 @@ use crate::{
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The source's clock, once it shows a new second: everything before is of an earlier one.
+/// Waits until the source's clock reaches the next second, then returns the result of `sql`. All previous
+/// transactions have an earlier timestamp.
 pub async fn next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
     let mut conn = fixture.source.conn().await?;
     let begun: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
@@ -32,7 +33,7 @@ pub async fn next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()> {
+async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Result<()> {
     for (flavor, gtid, sql) in [
         (Flavor::MySql, true, "SELECT CAST(NOW() AS CHAR)"),
         (Flavor::MySql, false, "SELECT CONCAT(REPLACE(CAST(UTC_TIMESTAMP() AS CHAR), ' ', 'T'), 'Z')"),
@@ -59,18 +60,20 @@ async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()
         }
         let leader = fixture.leader(1).await?;
         leader.assign(Vec::new()).await?;
-        // The target has a row of the range already; the task's own start is not looked at.
+        // The target already has a row of the range. The position in the task configuration is ignored.
         for (epoch, from) in [(1, 3), (2, 2), (3, 4)] {
             fixture.target.run(&["DELETE FROM shop.t WHERE id > 0", "INSERT INTO shop.t VALUES (4)"]).await?;
             let moment = moments[from - 1].clone();
             fixture.start_anew(&leader, epoch, |s| s.start_time = moment).await?;
-            leader.until("it runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
+            leader
+                .until("the task runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync")
+                .await?;
             fixture.caught_up().await?;
-            let there = rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
+            let actual = rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
             let expected: Vec<String> = (from..=4).map(|id| format!("'{id}'")).collect();
-            assert_eq!(there, expected, "{flavor:?} from {from}");
+            assert_eq!(actual, expected, "{flavor:?} from {from}");
         }
-        // Kept through a restart: the start is not looked for again.
+        // A resumed task uses its checkpoint instead of searching for the start time again.
         fixture.target.run(&["DELETE FROM shop.t"]).await?;
         fixture.pause(&leader).await?;
         fixture.resume(&leader).await?;
@@ -78,14 +81,15 @@ async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()
         assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
         for (epoch, text, code) in [(4, "2037-01-01 00:00:00", 20057), (5, "yesterday", 51025)] {
             fixture.start_anew(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
-            let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+            let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
             assert_eq!(seen.errors[0].code, code, "{seen:?}");
         }
     }
     Ok(())
 }
 
-/// What was written before is purged: the target would lack it, and nobody would see.
+/// Asserts that a start time before the oldest binlog is rejected. The target would otherwise silently lack
+/// the purged changes.
 async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
@@ -99,37 +103,37 @@ async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
     let mut sources = fixture.bound(1, MetaStage::MetaNone);
     sources[0].subtasks[0].start_time.clone_from(&before);
     leader.assign(sources).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let (message, remedy) = (&seen.errors[0].message, &seen.errors[0].workaround);
     assert!(seen.errors[0].code == 51009 && message.contains(&file), "{seen:?}");
 
-    // The time that is offered can be given.
+    // The suggested time is accepted.
     let oldest = message.rsplit_once("begins at ").context("no time")?.1.to_owned();
     assert!(remedy.contains(&format!("`--start-time {oldest}`")), "{seen:?}");
     fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
     next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
     fixture.start_anew(&leader, 2, |s| s.start_time = oldest).await?;
-    leader.until("it runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
+    leader.until("the task runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
     fixture.caught_up().await?;
     assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?, ["'2'"]);
-    // So it is with a validation.
+    // Validation rejects the purged start time too.
     let validation =
         Validation { stage: Stage::Running.into(), start_time: before, revision: 7, ..Validation::default() };
     leader.change(|s| s.validation = Some(validation)).await?;
-    let told = |s: &SubtaskReport| s.validation.as_ref().is_some_and(|v| v.error.is_some());
-    let seen = leader.until("the validation says so", DEADLINE, told).await?;
+    let failed = |s: &SubtaskReport| s.validation.as_ref().is_some_and(|v| v.error.is_some());
+    let seen = leader.until("the validation reports an error", DEADLINE, failed).await?;
     let error = seen.validation.and_then(|v| v.error).context("no error")?;
     assert!(error.code == 51009 && error.message.contains(&file), "{error:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_moment_before_all_binlogs_of_a_mariadb_source() -> Result<()> {
+async fn a_start_time_before_all_binlogs_of_a_mariadb_source() -> Result<()> {
     before_all_binlogs(Flavor::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_moment_before_all_binlogs_of_a_mysql_source() -> Result<()> {
+async fn a_start_time_before_all_binlogs_of_a_mysql_source() -> Result<()> {
     before_all_binlogs(Flavor::MySql).await
 }

@@ -1,21 +1,21 @@
-//! What an earlier version has stored at a target goes on.
+//! A task resumes from the meta schema that the first version stored on the target.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{DatabaseOptions, Flavor};
 
 use crate::fixture::{WorkerFixture, rows, same};
 
-/// GTIDs of the source carry it, and the fixture names them.
+/// The server ID in the GTIDs of the stored dump.
 const SERVER_ID: u32 = 77;
 
-/// What the source had before the task began.
+/// Statements that ran on the source before the task started.
 const BEFORE: [&str; 3] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.m_1 (id INT PRIMARY KEY, v VARCHAR(9), old INT)",
     "CREATE TABLE shop.m_2 (id INT PRIMARY KEY, v VARCHAR(9), old INT)",
 ];
 
-/// What the earlier version has applied.
+/// Statements that the first version applied.
 const APPLIED: [&str; 23] = [
     "CREATE TABLE shop.a (id INT PRIMARY KEY, x VARCHAR(10), y VARCHAR(10))",
     "INSERT INTO shop.a VALUES (1, 'x1', 'y1')",
@@ -42,10 +42,10 @@ const APPLIED: [&str; 23] = [
     "INSERT INTO shop.b VALUES (100, 100)",
 ];
 
-/// It was killed when this had run at the target and was not recorded as done.
+/// The first version was killed after executing this statement on the target, before recording it as done.
 const PENDING: &str = "ALTER TABLE shop.b ADD COLUMN w INT FIRST";
 
-/// What the source has done since: its present definitions do not tell how the first rows are to be read.
+/// Later statements on the source. Their first rows cannot be decoded with the source's current definitions.
 const SINCE: [&str; 15] = [
     "INSERT INTO shop.b VALUES (5, 101, 101)",
     "INSERT INTO shop.a VALUES (3, 30, 'x3', 'y3')",
@@ -64,16 +64,16 @@ const SINCE: [&str; 15] = [
     "INSERT INTO shop.m_2 VALUES (4, 'four', 4)",
 ];
 
-/// A dump of the target as the first version (commit 9d37e4f) has left it, with the tests' name for the cluster.
+/// A dump of the target as the first version (commit 9d37e4f) left it, with the tests' cluster ID.
 const LEFT: &str = include_str!("fixtures/dm_meta_0_1.sql");
 
-/// Where versions since then keep definitions.
+/// A query for the table in which later versions store definitions.
 const KEPT: &str = "SELECT schema_name, table_name FROM dm_meta.t1_definition";
 
-/// Tables altered, one renamed, one dropped, merged ones that follow each other, an online schema change under way, and a DDL of which
-/// nobody knows whether it has run.
+/// Covers altered, renamed, dropped and merged tables, an online schema change in progress, and a DDL with an
+/// unknown outcome.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_of_the_first_version_goes_on() -> Result<()> {
+async fn a_task_of_the_first_version_resumes() -> Result<()> {
     let source = DatabaseOptions { server_id: Some(SERVER_ID), ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, source, Flavor::MariaDb).await?;
     fixture.with_rules(
@@ -87,18 +87,18 @@ async fn a_target_of_the_first_version_goes_on() -> Result<()> {
     fixture.source.run(&SINCE).await?;
     let dump: Vec<&str> = LEFT.split(";\n").filter(|sql| !sql.trim().is_empty()).collect();
     fixture.target.run(&dump).await?;
-    // It was another server that wrote the same history.
+    // The source fingerprint belongs to another server that ran the same statements.
     fixture.target.run(&["UPDATE dm_meta.t1_checkpoint SET position_proof = ''"]).await?;
 
     let leader = fixture.sync(5, 5, MetaStage::MetaCreated).await?;
     everything_is_there(&fixture).await?;
     let text =
         rows(&fixture.target, "SELECT table_schemas FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
-    // What the first version says when it finds this.
+    // The first version would show this text in its error.
     assert!(text[0].contains("t1_definition has them") && text[0].contains("please upgrade"), "{text:?}");
     assert!(rows(&fixture.target, KEPT).await?.contains(&"'', 'all'".to_owned()));
 
-    // And from its own form.
+    // The task also resumes from the converted format.
     drop(leader);
     fixture.worker().kill9()?;
     fixture

@@ -1,4 +1,5 @@
-//! What a stream goes through: silence, damage, rolled back transactions, names of every form.
+//! Edge cases of the binlog stream: silent connections, corruption, rollbacks, and unusual GTIDs and file
+//! names.
 use std::{
     fs::OpenOptions,
     io::{Read, Seek, SeekFrom, Write},
@@ -24,7 +25,8 @@ async fn equal(fixture: &WorkerFixture) -> Result<()> {
     same(fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await
 }
 
-/// The connection to the source stays open and nothing comes: noticed by deadline, read on from the target's rows.
+/// The source connection stays open but delivers nothing. It times out, and the task resumes from the
+/// checkpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_half_open_connection_is_replaced() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
@@ -39,17 +41,18 @@ async fn a_half_open_connection_is_replaced() -> Result<()> {
         .source
         .run(&["INSERT INTO shop.nokey VALUES (2), (2)", "INSERT INTO shop.t VALUES (1, 1)"])
         .await?;
-    let lost = leader.until("the silence is noticed", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
+    let lost = leader.until("the connection times out", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
     assert_eq!(lost.errors[0].code, 36069, "{lost:?}");
     proxy.heal();
     equal(&fixture).await?;
-    leader.until("it runs again", CAUGHT_UP, |s| s.stage() == Stage::Running && s.errors.is_empty()).await?;
+    leader
+        .until("the task runs again", CAUGHT_UP, |s| s.stage() == Stage::Running && s.errors.is_empty())
+        .await?;
     Ok(())
 }
 
-/// A damaged event stops the task and is named by its place.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_event_is_named_by_its_place() -> Result<()> {
+async fn a_corrupt_event_stops_the_task_and_is_reported_with_its_position() -> Result<()> {
     for flavor in Flavor::ALL {
         let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
         let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -75,7 +78,7 @@ async fn a_damaged_event_is_named_by_its_place() -> Result<()> {
         let message = crate::source::stops(&leader, 51014).await?;
         assert!(message.contains(&format!("(binlog.000001, {begin})")), "{message}");
         assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
-        // Repaired: it goes on.
+        // The task resumes once the file is repaired.
         file.seek(SeekFrom::Start(begin + 30))?;
         file.write_all(&byte)?;
         fixture.resume(&leader).await?;
@@ -84,7 +87,7 @@ async fn a_damaged_event_is_named_by_its_place() -> Result<()> {
     Ok(())
 }
 
-/// Names with tags, read back from the checkpoint after a kill.
+/// Tagged GTIDs are read back from the checkpoint after a crash.
 #[tokio::test(flavor = "multi_thread")]
 async fn tagged_gtids() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MySql84, Flavor::MySql, true).await?;
@@ -124,7 +127,7 @@ async fn tagged_gtids() -> Result<()> {
     equal(&fixture).await
 }
 
-/// Two domains and several server ids in one binlog; killed in the middle.
+/// One binlog has several domains and server IDs, and the worker is killed while applying it.
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_domains_and_server_ids() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -157,7 +160,7 @@ async fn mariadb_domains_and_server_ids() -> Result<()> {
         }
     }
     equal(&fixture).await?;
-    // Every domain has its place in the checkpoint.
+    // The checkpoint has a position for every domain.
     dm_tests::wait_until(CAUGHT_UP, "all domains in the checkpoint", || async {
         let low = format!("{:?}", rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?);
         Ok(low.contains(",7-99-") && low.contains(",8-98-"))
@@ -167,7 +170,7 @@ async fn mariadb_domains_and_server_ids() -> Result<()> {
     Ok(())
 }
 
-/// File numbers grow by a digit: they order as numbers, not as text.
+/// Asserts that binlog file numbers are ordered numerically when they grow to seven digits.
 async fn a_digit_more(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, false).await?;
     let reset = format!("{} TO 999999", fixture.source.server().reset_binlog());
@@ -196,7 +199,7 @@ async fn a_digit_more(flavor: Flavor) -> Result<()> {
     let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     equal(&fixture).await?;
     let seen = leader
-        .until("the place", CAUGHT_UP, |s| {
+        .until("a position in the new file", CAUGHT_UP, |s| {
             s.sync.as_ref().is_some_and(|p| p.applied_binlog.starts_with("(binlog.1000000, "))
         })
         .await?;
@@ -210,11 +213,11 @@ async fn file_numbers_beyond_999999() -> Result<()> {
     a_digit_more(Flavor::MySql).await
 }
 
-/// Transactions that the binlog holds although, or because, they were rolled back.
+/// The binlog can contain transactions that were rolled back.
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_that_end_in_rollback() -> Result<()> {
     for flavor in Flavor::ALL {
-        // With GTIDs MySQL does not mix the two kinds of tables.
+        // With GTIDs, MySQL rejects transactions that mix transactional and non-transactional tables.
         let options = DatabaseOptions { gtid: flavor == Flavor::MariaDb, ..DatabaseOptions::default() };
         let options = match flavor {
             Flavor::MySql => options.line("enforce-gtid-consistency=OFF"),
@@ -231,7 +234,7 @@ async fn transactions_that_end_in_rollback() -> Result<()> {
             .source
             .run(&[
                 "CREATE TABLE shop.plain (v INT) ENGINE=MyISAM",
-                // What is not transactional stays, what is goes.
+                // Only the change to the non-transactional table survives the rollback.
                 "BEGIN",
                 "INSERT INTO shop.t VALUES (1, 1)",
                 "INSERT INTO shop.plain VALUES (1)",
@@ -263,8 +266,8 @@ async fn transactions_that_end_in_rollback() -> Result<()> {
         conn.disconnect().await?;
         let rolled =
             events.iter().any(|e| e.get::<String, _>(5).is_some_and(|i| i.trim().starts_with("ROLLBACK")));
-        assert!(rolled || flavor == Flavor::MySql, "no ROLLBACK came into the binlog");
-        leader.until("it runs", Duration::from_secs(20), |s| s.errors.is_empty()).await?;
+        assert!(rolled || flavor == Flavor::MySql, "the binlog has no ROLLBACK");
+        leader.until("the task runs", Duration::from_secs(20), |s| s.errors.is_empty()).await?;
     }
     Ok(())
 }

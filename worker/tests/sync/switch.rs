@@ -1,4 +1,5 @@
-//! The source's address leads to a replica of it: another server, another binlog, another order.
+//! The source is switched to another server, whose binlog has different positions and a different transaction
+//! order.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
@@ -6,6 +7,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::fixture::{CAUGHT_UP, WorkerFixture, same};
 
+/// Starts a replica of `primary` that may commit transactions out of order.
 async fn replica_of(primary: &Database) -> Result<Database> {
     primary.create_user("repl", "repl-word", "REPLICATION SLAVE").await?;
     let (options, flavor) = (DatabaseOptions::default(), primary.flavor());
@@ -54,7 +56,7 @@ async fn until_has(database: &Database, id: i32) -> Result<()> {
     wait_until(CAUGHT_UP, "a row", || has(database, id)).await
 }
 
-/// Order of GTIDs in a server's binlog.
+/// Returns the GTIDs of a server's binlog in their logged order.
 async fn order(database: &Database) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let logs: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await?;
@@ -91,7 +93,7 @@ async fn switched(flavor: Flavor) -> Result<()> {
     fixture.caught_up().await?;
     until_has(&replica, 1).await?;
 
-    // A row that is locked at the replica holds up what comes first at the source.
+    // A row lock on the replica delays the transaction that commits first on the source.
     let mut holder = replica.conn().await?;
     holder.query_drop("BEGIN").await?;
     holder.query_drop("SELECT * FROM shop.t WHERE id = 1 FOR UPDATE").await?;
@@ -112,7 +114,7 @@ async fn switched(flavor: Flavor) -> Result<()> {
     until_has(&fixture.target, 14).await?;
     until_has(&replica, 14).await?;
     fixture.pause(&leader).await?;
-    // What the task has not seen at the former source.
+    // The task does not read these transactions from the previous source.
     for id in 15..20 {
         other.query_drop(format!("INSERT INTO shop.t VALUES ({id}, 1)")).await?;
         if flavor == Flavor::MariaDb {
@@ -126,29 +128,29 @@ async fn switched(flavor: Flavor) -> Result<()> {
     first.query_drop("INSERT INTO shop.nokey VALUES (2), (2)").await?;
     first.query_drop("INSERT INTO shop.t VALUES (21, 1)").await?;
     until_has(&replica, 21).await?;
-    let (there, here) = (order(&fixture.source).await?, order(&replica).await?);
-    assert_ne!(there, here, "the replica has logged the same order");
+    let (source_order, replica_order) = (order(&fixture.source).await?, order(&replica).await?);
+    assert_ne!(source_order, replica_order, "the replica has logged the same order");
     let stop = if flavor == Flavor::MySql { "STOP REPLICA" } else { "STOP SLAVE" };
     replica.run(&[stop]).await?;
     for conn in [first, other, holder] {
         conn.disconnect().await?;
     }
 
-    let former = std::mem::replace(&mut fixture.source, replica);
+    let previous = std::mem::replace(&mut fixture.source, replica);
     drop(leader);
     let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
     same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
-    // The new server is the known one now.
+    // The task has accepted the new server as its source.
     fixture.pause(&leader).await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (30, 2)"]).await?;
     fixture.resume(&leader).await?;
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-    // The former one lacks what came from the new one.
+    // The previous source lacks the transactions of the new source.
     fixture.pause(&leader).await?;
-    fixture.source = former;
+    fixture.source = previous;
     drop(leader);
     let leader = fixture.leader(3).await?;
     leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
@@ -166,8 +168,8 @@ async fn mysql_switched_to_a_replica_with_another_order() -> Result<()> {
     switched(Flavor::MySql).await
 }
 
-/// A server that was made of a dump without the names of older transactions: the task stops, and the statement that it names
-/// lets it go on.
+/// The new source was restored from a dump without the oldest GTIDs. The task stops, and resumes after the
+/// advised statement.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_without_older_gtids_is_accepted_by_a_statement() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
@@ -202,9 +204,9 @@ async fn a_copy_without_older_gtids_is_accepted_by_a_statement() -> Result<()> {
     until_has(&fixture.target, 2).await
 }
 
-/// A server that was made anew under the id of the former one: the names are the same, the transactions are not.
+/// A rebuilt server with the same server ID uses the same GTIDs for different transactions.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_with_the_same_gtids_is_refused() -> Result<()> {
+async fn an_unrelated_server_with_the_same_gtids_is_rejected() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let fill = |from: i32, to: i32| {
@@ -217,16 +219,17 @@ async fn a_stranger_with_the_same_gtids_is_refused() -> Result<()> {
     fixture.pause(&leader).await?;
     let options =
         DatabaseOptions { server_id: Some(fixture.source.server_id()), ..DatabaseOptions::default() };
-    let stranger = Database::start(Flavor::MariaDb, options).await?;
-    // MariaDB's replicas pass on the time of a commit in seconds, so that is all there is to tell the two apart.
+    let unrelated = Database::start(Flavor::MariaDb, options).await?;
+    // MariaDB replicas preserve only the commit time in seconds, so nothing else distinguishes the two
+    // servers.
     let now = async |database: &Database| -> Result<Option<u64>> {
         Ok(database.conn().await?.query_first("SELECT UNIX_TIMESTAMP()").await?)
     };
     let then = now(&fixture.source).await?;
-    wait_until(CAUGHT_UP, "another second", async || Ok(now(&stranger).await? > then)).await?;
-    stranger.run(&create).await?;
-    stranger.run(&fill(0, 60).iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    fixture.source = stranger;
+    wait_until(CAUGHT_UP, "another second", async || Ok(now(&unrelated).await? > then)).await?;
+    unrelated.run(&create).await?;
+    unrelated.run(&fill(0, 60).iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.source = unrelated;
     drop(leader);
     let leader = fixture.leader(2).await?;
     leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;

@@ -41,7 +41,8 @@ pub async fn complaints(fixture: &WorkerFixture, name: &str) -> Result<Vec<Check
     Ok(items.into_iter().filter(|item| item.name == name && item.state != "success").collect())
 }
 
-/// Asserts that an item has a complaint in this state that contains all the words.
+/// Asserts that pre-check item `name` has a result in `state` whose message contains all the `words`, and
+/// returns it.
 pub async fn assert_item(
     fixture: &WorkerFixture,
     name: &str,
@@ -113,7 +114,8 @@ pub async fn doctor(fixture: &WorkerFixture) -> Result<Vec<Finding>> {
     Ok(client.examine(request).await?.into_inner().findings)
 }
 
-/// Stops the worker and leaves the task as an earlier release would have created it. `change` runs on the target.
+/// Restarts the worker with the task marked as created by an earlier release. `change` runs on the target in
+/// between.
 pub async fn upgrade(fixture: &mut WorkerFixture, change: &[&str]) -> Result<Leader> {
     fixture.worker().kill9()?;
     fixture.target.run(&[&format!("ALTER TABLE dm_meta.{TASK}_lane COMMENT ''")]).await?;
@@ -122,7 +124,7 @@ pub async fn upgrade(fixture: &mut WorkerFixture, change: &[&str]) -> Result<Lea
     fixture.sync(2, 2, MetaStage::MetaCreated).await
 }
 
-/// Returns a task that loads first, with the same tables on both servers.
+/// Returns a fixture whose task loads first, with the same tables on both servers.
 async fn fixture_with((source, target): Pair, tables: &[&str]) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     fixture.load_first();

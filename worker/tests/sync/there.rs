@@ -1,4 +1,4 @@
-//! Rows that are at the target already: the error says whether they are the same, and what accepts them.
+//! Rows that already exist on the target. The error reports whether they are identical, and how to proceed.
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, OperatorKind, ProcessError, Stage};
 use dm_tests::Flavor;
@@ -12,10 +12,9 @@ use crate::{
 const DUPLICATE: i32 = 10006;
 const ROWS: &str = "SELECT * FROM shop.t";
 
-/// The same statements at the target first.
-async fn insert(fixture: &WorkerFixture, there: &[&str], here: &[&str]) -> Result<()> {
-    fixture.target.run(there).await?;
-    fixture.source.run(here).await
+async fn insert(fixture: &WorkerFixture, on_target: &[&str], on_source: &[&str]) -> Result<()> {
+    fixture.target.run(on_target).await?;
+    fixture.source.run(on_source).await
 }
 
 async fn error(leader: &Leader) -> Result<ProcessError> {
@@ -34,10 +33,10 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
     let row = "INSERT INTO shop.t VALUES (1, 1, 'é', '2026-01-01 00:00:00.5'), (2, 2, NULL, NULL)";
     insert(&fixture, &[row], &[row, "INSERT INTO shop.t VALUES (3, 3, 'next', NULL)"]).await?;
     let at = stopped(&leader, DUPLICATE).await?;
-    let told = error(&leader).await?;
-    assert!(told.message.contains("(2 rows), identical to the source's"), "{told:?}");
+    let reported = error(&leader).await?;
+    assert!(reported.message.contains("(2 rows), identical to the source's"), "{reported:?}");
     let command = format!("`dmctl binlog skip t1 --binlog-pos {}:{} -s s1` accepts that", at.file, at.pos);
-    assert!(told.workaround.contains(&command), "{told:?}");
+    assert!(reported.workaround.contains(&command), "{reported:?}");
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
     forget(&leader).await?;
@@ -46,9 +45,9 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
 
     let other = "INSERT INTO shop.t VALUES (4, 40, 'secret', NULL)";
     insert(&fixture, &[other], &["INSERT INTO shop.t VALUES (4, 4, 'four', NULL)"]).await?;
-    let told = error(&leader).await?;
-    assert!(told.message.contains("`shop`.`t` differs in `u`, `v`"), "{told:?}");
-    assert!(!format!("{told:?}").contains("secret"), "{told:?}");
+    let reported = error(&leader).await?;
+    assert!(reported.message.contains("`shop`.`t` differs in `u`, `v`"), "{reported:?}");
+    assert!(!format!("{reported:?}").contains("secret"), "{reported:?}");
     insert(&fixture, &["DELETE FROM shop.t WHERE id = 4"], &[]).await?;
     fixture.resume(&leader).await?;
     fixture.caught_up().await?;
@@ -59,22 +58,22 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
         &["INSERT INTO shop.t VALUES (5, 5, 'x', NULL)"],
     )
     .await?;
-    let told = error(&leader).await?;
+    let reported = error(&leader).await?;
     assert!(
-        told.message.contains("another row of the target has the same value in a unique key"),
-        "{told:?}"
+        reported.message.contains("another row of the target has the same value in a unique key"),
+        "{reported:?}"
     );
     insert(&fixture, &["DELETE FROM shop.t WHERE id = 50"], &[]).await?;
     fixture.resume(&leader).await?;
     fixture.caught_up().await?;
 
-    // To skip the transaction would lose a row.
+    // Skipping the transaction would lose a row.
     let both = "INSERT INTO shop.t VALUES (6, 6, 'x', NULL), (7, 7, 'y', NULL)";
     insert(&fixture, &["INSERT INTO shop.t VALUES (7, 7, 'y', NULL)"], &[both]).await?;
-    let told = error(&leader).await?;
+    let reported = error(&leader).await?;
     assert!(
-        told.message.contains("lacks the rest") && told.workaround.contains("`safe-mode: true`"),
-        "{told:?}"
+        reported.message.contains("lacks the rest") && reported.workaround.contains("`safe-mode: true`"),
+        "{reported:?}"
     );
     fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s: {safe-mode: true}\n");
     leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
@@ -83,11 +82,11 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_a_mariadb_source_that_are_there() -> Result<()> {
+async fn duplicate_rows_from_a_mariadb_source_are_explained() -> Result<()> {
     rows_that_are_there(Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_a_mysql_source_that_are_there() -> Result<()> {
+async fn duplicate_rows_from_a_mysql_source_are_explained() -> Result<()> {
     rows_that_are_there(Flavor::MySql, true).await
 }

@@ -1,11 +1,11 @@
-//! Connections over TLS, to servers that take no others.
+//! Connections to servers that require TLS.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{Authority, Certificate, DatabaseOptions, Flavor};
 
 use crate::fixture::{CAUGHT_UP, WorkerFixture, checked, rows};
 
-/// The worker has to show a certificate of the authority.
+/// Requires the worker to present a certificate issued by the CA.
 const STRICT: &str = "ALTER USER dm_source, dm_target REQUIRE X509";
 
 fn security(authority: &Authority, own: Option<&Certificate>, more: &str) -> String {
@@ -37,12 +37,12 @@ async fn load_and_sync(source: Flavor, target: Flavor) -> Result<()> {
         .source
         .run(&["UPDATE shop.t SET v = REPEAT(v, 2)", "DELETE FROM shop.t WHERE id % 7 = 0"])
         .await?;
-    // Above one packet of the protocol and many records of TLS.
+    // The row spans more than one MySQL packet and many TLS records.
     fixture.source.run(&["INSERT INTO shop.t VALUES (0, REPEAT('0123456789', 2000000))"]).await?;
     fixture.caught_up().await?;
     let sql = "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.t";
-    let there = rows(&fixture.target, sql).await?;
-    assert!(there.len() > 700 && there == rows(&fixture.source, sql).await?);
+    let copied = rows(&fixture.target, sql).await?;
+    assert!(copied.len() > 700 && copied == rows(&fixture.source, sql).await?);
     let log = std::fs::read_to_string(fixture.log())?;
     assert!(!log.contains("PRIVATE KEY") && !log.contains("45,45,45"), "{log}");
     Ok(())
@@ -58,9 +58,9 @@ async fn mariadb_is_loaded_and_followed_over_tls() -> Result<()> {
     load_and_sync(Flavor::MariaDb, Flavor::MySql).await
 }
 
-/// Each is found by the pre-check, and said so that a person knows what to change.
+/// The pre-check detects each misconfiguration and explains what to change.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_keeps_tls_from_working_is_named() -> Result<()> {
+async fn tls_misconfigurations_are_explained() -> Result<()> {
     let (authority, other) = (Authority::new("the authority")?, Authority::new("another one")?);
     let plain = DatabaseOptions::default().line("skip-ssl");
     let mut fixture = WorkerFixture::start_between(
@@ -71,7 +71,7 @@ async fn what_keeps_tls_from_working_is_named() -> Result<()> {
     let ours = authority.issue("a worker")?;
     fixture.source.run(&[STRICT]).await?;
     let good = security(&authority, Some(&ours), "");
-    for (source, target, says) in [
+    for (source, target, expected) in [
         (security(&other, Some(&ours), ""), "", "not issued by a certificate of `ssl-ca`"),
         (
             security(&authority, Some(&ours), "cert-allowed-cn: [db1]"),
@@ -86,17 +86,17 @@ async fn what_keeps_tls_from_working_is_named() -> Result<()> {
         let answer = checked(&fixture).await?;
         let errors: Vec<String> =
             answer.items.iter().filter_map(|i| i.error.as_ref()).map(|e| format!("{e:?}")).collect();
-        let place = if target.is_empty() { fixture.source.port() } else { fixture.target.port() };
+        let port = if target.is_empty() { fixture.source.port() } else { fixture.target.port() };
         assert!(
-            errors.iter().any(|e| e.contains(says) && e.contains(&place.to_string())),
-            "{says}: {errors:#?}"
+            errors.iter().any(|e| e.contains(expected) && e.contains(&port.to_string())),
+            "{expected}: {errors:#?}"
         );
     }
-    // The binlog connection and the writing ones say it as well, without a check before them.
+    // Without a pre-check, the task's own connections report the error too.
     fixture.source_lines = security(&authority, Some(&ours), "").leak();
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let stopped = leader.until("it stops", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
+    let stopped = leader.until("the task stops", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", stopped.errors).contains("the server offers no TLS"), "{stopped:?}");
     Ok(())
 }

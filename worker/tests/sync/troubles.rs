@@ -1,4 +1,4 @@
-//! What happens to a worker and its target at random points of a history.
+//! Faults that are injected into a worker and its target at random points of a history.
 use dm_tests::TARGET_USER;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
     leader::Leader,
 };
 
-/// Lanes of the task's next binding.
+/// Configures the number of lanes, and whether shards are merged, for the task's next binding.
 pub fn set_lanes(fixture: &mut WorkerFixture, merges: bool, lanes: u32) {
     let route = if merges { "    route-rules: [merge]\n" } else { "" };
     let routes = if merges {
@@ -26,14 +26,14 @@ pub fn set_lanes(fixture: &mut WorkerFixture, merges: bool, lanes: u32) {
     );
 }
 
-/// One owner after the other.
+/// The current term and session of a source that passes from one owner to the next.
 pub struct Owners {
     pub term: u64,
     pub leader: Option<Leader>,
 }
 
 impl Owners {
-    /// A new binding of the first worker process.
+    /// Binds the source to the first worker process under a new term and epoch.
     pub async fn bind(&mut self, fixture: &WorkerFixture) -> Result<()> {
         self.term += 1;
         self.leader = None;
@@ -43,7 +43,7 @@ impl Owners {
         Ok(())
     }
 
-    /// Another process takes over while this one still writes.
+    /// Starts a second worker that takes over while the first worker is still writing.
     async fn bind_second(&mut self, fixture: &mut WorkerFixture) -> Result<()> {
         self.term += 1;
         let address = fixture.start_second()?;
@@ -65,7 +65,7 @@ async fn kill_sessions(fixture: &WorkerFixture) -> Result<()> {
     let ids: Vec<u64> = conn.query(sql).await?;
     for id in ids {
         match conn.query_drop(format!("KILL {id}")).await {
-            // It has ended by itself.
+            // The connection has closed already.
             Err(mysql_async::Error::Server(e)) if e.code == 1094 => {}
             other => other?,
         }
@@ -73,7 +73,7 @@ async fn kill_sessions(fixture: &WorkerFixture) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-/// One trouble; what it was.
+/// Injects one random fault and returns its description.
 pub async fn trouble(
     fixture: &mut WorkerFixture,
     merges: bool,
@@ -91,10 +91,10 @@ pub async fn trouble(
         2 => {
             set_lanes(fixture, merges, random.random_range(1..=8));
             owners.bind(fixture).await?;
-            "it took over from itself"
+            "the worker took over from itself"
         }
         3 => {
-            // Where it gets no time meanwhile, it learns of the second one by being refused.
+            // A frozen worker only learns of the takeover when the fence rejects its write.
             let frozen = random.random_bool(0.5);
             if frozen {
                 fixture.worker().freeze()?;
@@ -104,7 +104,7 @@ pub async fn trouble(
                 fixture.worker().thaw()?;
             }
             fixture.kill_second()?;
-            // The first one was fenced off, or is about to be.
+            // The first worker is fenced, or is about to be.
             fixture.worker().kill9()?;
             fixture.start_worker()?;
             owners.bind(fixture).await?;
@@ -112,7 +112,7 @@ pub async fn trouble(
         }
         4 => {
             kill_sessions(fixture).await?;
-            "its sessions were killed"
+            "the target sessions were killed"
         }
         _ => {
             fixture.target.kill9()?;

@@ -1,4 +1,4 @@
-//! Columns that differ at the target, and tables that differ and merge.
+//! Columns that differ between the source and the target, or between merged shards.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -16,6 +16,7 @@ async fn column_check(fixture: &WorkerFixture) -> Result<CheckItem> {
     column_check_of(fixture, false).await
 }
 
+/// Returns the `target_columns` pre-check item, optionally for a task that discards its checkpoint.
 async fn column_check_of(fixture: &WorkerFixture, begins_anew: bool) -> Result<CheckItem> {
     let request = CheckRequest {
         begins_anew,
@@ -29,9 +30,11 @@ async fn column_check_of(fixture: &WorkerFixture, begins_anew: bool) -> Result<C
     item.cloned().context(format!("{:?}", answer.items))
 }
 
-/// What the servers would cut, some of it without an error: a value that fits flows, the first one that does not stops the task.
+/// Asserts that narrower target columns accept values that fit, and that any other value stops the task. The
+/// server would truncate some of them silently.
 async fn narrower(flavor: Flavor) -> Result<()> {
-    // MariaDB does not say by itself in which character sets rows are, and then only ASCII is sure to fit another one.
+    // By default MariaDB does not log character sets, and then only ASCII is known to fit a different
+    // character set.
     let options = match flavor {
         Flavor::MySql => DatabaseOptions::default(),
         Flavor::MariaDb => DatabaseOptions::default().line("binlog-row-metadata=MINIMAL"),
@@ -89,11 +92,11 @@ async fn narrower(flavor: Flavor) -> Result<()> {
         let stops = |s: &dm_proto::worker::SubtaskReport| {
             s.errors.first().is_some_and(|e| format!("{e:?}").contains(&named))
         };
-        let seen = leader.until(&format!("{column} is refused"), DEADLINE, stops).await?;
+        let seen = leader.until(&format!("{column} is rejected"), DEADLINE, stops).await?;
         let error = format!("{:?}", seen.errors[0]);
         assert_eq!(seen.errors[0].code, 51013, "{error}");
         assert!(error.contains("`shop`.`d`") && error.contains("startLocation"), "{error}");
-        // As the message says.
+        // Follow the workaround.
         fixture.target.run(&[&format!("ALTER TABLE shop.d MODIFY {column} {wider}")]).await?;
         widened.push(column);
         leader.change(|s| s.resume_serial += 1).await?;
@@ -126,7 +129,7 @@ async fn a_loaded_value_that_does_not_fit_is_named() -> Result<()> {
     fixture.load_first();
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = format!("{:?}", seen.errors[0]);
     assert_eq!(seen.errors[0].code, 51013, "{error}");
     assert!(error.contains("the row with id = 8") && error.contains("column v ("), "{error}");
@@ -146,9 +149,9 @@ async fn a_narrower_column_takes_what_fits_on_mysql() -> Result<()> {
     narrower(Flavor::MySql).await
 }
 
-/// While the task is stopped its source is altered: the stream will bring that to the target.
+/// The source is altered while the task is stopped. The sync will apply that ALTER to the target.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_task_is_not_measured_by_what_its_source_has_changed_since() -> Result<()> {
+async fn pending_ddl_does_not_fail_the_pre_check_of_a_stopped_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(5))";
     fixture.source.run(&["CREATE DATABASE shop", create]).await?;
@@ -174,7 +177,7 @@ async fn a_stopped_task_is_not_measured_by_what_its_source_has_changed_since() -
     same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
-/// Loaded and followed, with a key and without.
+/// Asserts that the load and the sync map ENUM and SET members by name, in keyed and keyless tables.
 async fn members(source: Flavor, target: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     let lists = "e ENUM('a','b','\u{e9}') CHARACTER SET utf8mb4, s SET('p','q','r') CHARACTER SET utf8mb4";
@@ -226,7 +229,7 @@ async fn members_keep_their_names_where_the_lists_differ_mysql_to_mariadb() -> R
     members(Flavor::MySql, Flavor::MariaDb).await
 }
 
-/// The present list is not the one of older rows, and nothing says which one they were written with.
+/// The member list has changed since the rows were written, and the binlog does not record the old list.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_older_than_a_change_of_members_are_not_guessed() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -240,13 +243,13 @@ async fn rows_older_than_a_change_of_members_are_not_guessed() -> Result<()> {
         .await?;
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("members"), "{:?}", seen.errors);
     assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
     Ok(())
 }
 
-/// Rows from before a column became wider, at a target that has not seen the change: they fit.
+/// Rows written before a column was widened fit the target's unchanged column.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_older_than_a_wider_column_fit() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -267,7 +270,7 @@ async fn rows_older_than_a_wider_column_fit() -> Result<()> {
     same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
-/// One shard has the target's key, the other one of another type: their equal keys must keep their order all the same.
+/// Asserts that changes to equal key values stay in order when two merged shards have different key types.
 async fn shards(flavor: Flavor) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
     fixture
@@ -322,7 +325,7 @@ async fn shards_of_other_types_keep_their_order_from_mysql() -> Result<()> {
     shards(Flavor::MySql).await
 }
 
-/// What a MariaDB target has no type for is said before the task starts.
+/// The pre-check reports types that the target does not support.
 #[tokio::test(flavor = "multi_thread")]
 async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MySql97, Flavor::MariaDb, true).await?;
@@ -343,8 +346,8 @@ async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> 
         .await?;
     assert_eq!(column_check(&fixture).await?.state, "success");
     let items = checked(&fixture).await?.items;
-    let said = |i: &CheckItem| i.state == "warning" && i.message.contains("invisible column hidden");
-    assert!(items.iter().any(said), "{items:?}");
+    let warned = |i: &CheckItem| i.state == "warning" && i.message.contains("invisible column hidden");
+    assert!(items.iter().any(warned), "{items:?}");
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture
         .source

@@ -1,4 +1,4 @@
-//! Continuous validation finds rows that somebody has changed at the target.
+//! Continuous validation finds rows that were changed on the target.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,7 +13,7 @@ use crate::{fixture::WorkerFixture, leader::Leader};
 
 pub const SOON: Duration = Duration::from_secs(60);
 
-/// A validator that looks often and says soon what it has found.
+/// Configures a validator with a short interval and a short error delay.
 pub fn validated(fixture: &mut WorkerFixture, mode: &str) {
     let section = format!(
         "validators:\n  v:\n    mode: {mode}\n    validate-interval: 200ms\n    row-error-delay: 1s\n"
@@ -25,27 +25,27 @@ pub fn seen(report: &SubtaskReport) -> ValidationReport {
     report.validation.clone().unwrap_or_default()
 }
 
-/// Waits for so many errors that nobody has looked at.
+/// Waits until the validator reports exactly `count` new row errors.
 pub async fn errors(leader: &Leader, count: u64) -> Result<ValidationReport> {
     let what = format!("{count} rows that differ");
     let report = leader.until(&what, SOON, |s| seen(s).errors_new == count).await?;
     Ok(seen(&report))
 }
 
-/// Waits until every change is compared, up to what the source has now.
+/// Waits until the validator has compared every change up to the current end of the source's binlog.
 pub async fn compared(fixture: &WorkerFixture, leader: &Leader) -> Result<ValidationReport> {
     fixture.caught_up().await?;
     let (file, pos) = fixture.end().await?;
     let number = |file: &str| file.rsplit('.').next().and_then(|n| n.parse::<u64>().ok());
     let reached = |text: &str| {
-        let place = text.trim_matches(['(', ')']).split_once(", ");
-        place.is_some_and(|(f, p)| (number(f), p.parse().ok()) >= (number(&file), Some(pos)))
+        let position = text.trim_matches(['(', ')']).split_once(", ");
+        position.is_some_and(|(f, p)| (number(f), p.parse().ok()) >= (number(&file), Some(pos)))
     };
     let report = leader.until("everything is compared", 2 * SOON, |s| reached(&seen(s).binlog)).await?;
     Ok(seen(&report))
 }
 
-/// The source's time, a second from now: what it changes until then is older.
+/// Waits for the source's next second and returns it as a start time that excludes all previous changes.
 async fn moment(fixture: &WorkerFixture) -> Result<String> {
     let mut conn = fixture.source.conn().await?;
     let sql = "SELECT CONCAT(DATE_FORMAT(UTC_TIMESTAMP() + INTERVAL 1 SECOND, '%Y-%m-%d %H:%i:%s'), 'Z'), SLEEP(1.1)";
@@ -73,7 +73,10 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
     let rows = "INSERT INTO shop.t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3), (4, 'd', 4), (5, 'e', NULL)";
     fixture.source.run(&[rows, "DELETE FROM shop.t WHERE id = 3"]).await?;
     fixture.caught_up().await?;
-    assert!(leader.reports.borrow().sources[0].subtasks[0].validation.is_none(), "nobody has asked for it");
+    assert!(
+        leader.reports.borrow().sources[0].subtasks[0].validation.is_none(),
+        "validation was not requested"
+    );
     fixture
         .target
         .run(&[
@@ -109,17 +112,17 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
         ]
     );
     assert!(full.rows.iter().all(|r| r.source == "`shop`.`t`" && r.found_at_ms > 0));
-    assert_eq!(compared(&fixture, &leader).await?.errors_new, 3, "each once");
+    assert_eq!(compared(&fixture, &leader).await?.errors_new, 3, "each row is reported once");
 
-    // A person's word reaches the target, and what was resolved is new again when it differs again.
+    // Ignore, resolve and clear one error each. The verdicts are stored on the target.
     let ids: Vec<u64> = full.rows.iter().map(|r| r.id).collect();
     let verdict = |id, kind: RowVerdictKind, first, last| RowVerdict { id, kind: kind.into(), first, last };
-    let said = [
+    let verdicts = [
         verdict(11, RowVerdictKind::VerdictIgnore, ids[0], ids[0]),
         verdict(12, RowVerdictKind::VerdictResolve, ids[1], ids[1]),
         verdict(13, RowVerdictKind::VerdictClear, ids[2], ids[2]),
     ];
-    leader.change(|s| s.validation.as_mut().unwrap().verdicts = said.to_vec()).await?;
+    leader.change(|s| s.validation.as_mut().unwrap().verdicts = verdicts.to_vec()).await?;
     let known = leader.until("verdicts", SOON, |s| seen(s).verdicts_done == [11, 12, 13]).await?;
     let known = seen(&known);
     assert_eq!((known.errors_new, known.errors_ignored, known.errors_resolved), (0, 1, 1));
@@ -132,28 +135,28 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
     leader.change(|s| s.validation.as_mut().unwrap().set_stage(Stage::Stopped)).await?;
     let stopped = leader.until("stopped", SOON, |s| seen(s).stage() == Stage::Stopped).await?;
     assert_eq!(seen(&stopped).errors_ignored, 1);
-    assert_eq!(stopped.stage(), Stage::Running, "the task goes on");
+    assert_eq!(stopped.stage(), Stage::Running, "the task keeps running");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_at_the_target_are_found_from_mariadb_to_mariadb() -> Result<()> {
+async fn rows_altered_on_the_target_are_found_from_mariadb_to_mariadb() -> Result<()> {
     altered_rows_are_found(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_at_the_target_are_found_from_mysql_57_to_84() -> Result<()> {
+async fn rows_altered_on_the_target_are_found_from_mysql_57_to_84() -> Result<()> {
     altered_rows_are_found(pairs::MYSQL_57_TO_84).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_at_the_target_are_found_from_mysql_80_to_57() -> Result<()> {
+async fn rows_altered_on_the_target_are_found_from_mysql_80_to_57() -> Result<()> {
     altered_rows_are_found(pairs::MYSQL_80_TO_57).await
 }
 
-/// What was not looked at before the worker died is looked at by the next one.
+/// The next worker validates the rows that were pending when the worker was killed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_worker_leaves_nothing_unseen() -> Result<()> {
+async fn pending_rows_are_validated_after_a_crash() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.with_rules(
         "    validator-config-name: v\n",
@@ -171,7 +174,7 @@ async fn a_killed_worker_leaves_nothing_unseen() -> Result<()> {
         ])
         .await?;
     fixture.caught_up().await?;
-    leader.until("rows wait", SOON, |s| seen(s).pending.unwrap_or_default().inserted >= 3).await?;
+    leader.until("rows are pending", SOON, |s| seen(s).pending.unwrap_or_default().inserted >= 3).await?;
     fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE id = 2"]).await?;
     fixture.worker().kill9()?;
     fixture.with_rules("", "");
@@ -183,7 +186,7 @@ async fn a_killed_worker_leaves_nothing_unseen() -> Result<()> {
         (found.rows[0].source_data.as_str(), found.rows[0].target_data.as_str()),
         ("[2, 2]", "[2, 9]")
     );
-    // They outlive the next one too.
+    // The errors survive another restart.
     fixture.worker().kill9()?;
     fixture.start_worker()?;
     let leader = fixture.sync(3, 3, MetaStage::MetaCreated).await?;
@@ -192,9 +195,9 @@ async fn a_killed_worker_leaves_nothing_unseen() -> Result<()> {
     Ok(())
 }
 
-/// A validation whose database account or tables are broken is its own trouble.
+/// A table that cannot be validated affects neither the other tables nor the task.
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_that_cant_be_compared_are_named() -> Result<()> {
+async fn tables_that_cannot_be_compared_are_named() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     validated(&mut fixture, "full");
     fixture.with_more_rules(

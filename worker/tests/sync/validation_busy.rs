@@ -1,4 +1,4 @@
-//! Without a fault nothing is found, whatever the source does.
+//! Validation reports no errors for a correct target, whatever the workload on the source.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -22,7 +22,7 @@ fn clean(report: &ValidationReport) {
     assert!(troubled.is_empty(), "{troubled:?}");
 }
 
-/// Hot rows, keys that change, rows that come and go, rules of foreign keys, and tables that are altered meanwhile.
+/// Validates under a workload with hot rows, key changes, short-lived rows, cascades and a concurrent ALTER.
 async fn busy((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     validated(&mut fixture, "full");
@@ -50,7 +50,7 @@ async fn busy((source, target): Pair) -> Result<()> {
                 n += 1;
                 let key = 1000 * (writer + 1) + n % 50;
                 let statements = match writer {
-                    // Two values in turn: a look at each end may meet either.
+                    // `flip` alternates between two values, so a read on either server may see either value.
                     0 => vec!["UPDATE shop.t SET n = n + 1, flip = 1 - flip WHERE id < 2".to_owned()],
                     1 => vec![
                         format!("REPLACE INTO shop.t (id, n, v, flip) VALUES ({key}, {n}, 'x', 0)"),
@@ -77,7 +77,7 @@ async fn busy((source, target): Pair) -> Result<()> {
     let now = processed(&seen(&leader.until("a report", SOON, |_| true).await?));
     leader.until("many more are compared", SOON, |s| processed(&seen(s)) > now + 3000).await?;
 
-    // A hot row with a column that only the target has changed: it never stands still, and that column does.
+    // The hot row changes constantly, but the column that is modified on the target stays wrong.
     fixture.target.run(&["UPDATE shop.t SET v = 'cold' WHERE id = 1"]).await?;
     let found = errors(&leader, 1).await?;
     assert!(
@@ -106,7 +106,7 @@ async fn a_busy_source_causes_no_false_alarm_from_mysql_84_to_80() -> Result<()>
     busy(pairs::MYSQL_84_TO_80).await
 }
 
-/// Values of all types are equal where they are.
+/// Asserts that the validator treats correctly replicated values of every type as equal.
 async fn types((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     validated(&mut fixture, "full");
@@ -155,9 +155,9 @@ async fn all_types_are_equal_from_mariadb_to_mariadb() -> Result<()> {
     types(pairs::MARIADB_TO_MARIADB).await
 }
 
-/// Rows of a compressed or an XA transaction are compared like others, once they can be seen.
+/// Rows of compressed and XA transactions are compared once they are committed.
 #[tokio::test(flavor = "multi_thread")]
-async fn compressed_and_xa_transactions_are_seen() -> Result<()> {
+async fn compressed_and_xa_transactions_are_validated() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
     validated(&mut fixture, "full");
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -185,16 +185,16 @@ async fn compressed_and_xa_transactions_are_seen() -> Result<()> {
     errors(&leader, 3).await.map(drop)
 }
 
-/// The target hangs: the task's lag is its own, and the validation waits without an error.
+/// The validation closes its connections during the pause, and resumes without an error.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_task_takes_its_validation_along() -> Result<()> {
+async fn pausing_a_task_pauses_its_validation() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
     validated(&mut fixture, "full");
     let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)"]).await?;
     compared(&fixture, &leader).await?;
     fixture.pause(&leader).await?;
-    wait_until(SOON, "no connection of ours at either end", || async {
+    wait_until(SOON, "the worker to close all its connections", || async {
         let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE command <> 'Daemon' AND id <> CONNECTION_ID() \
                    AND user NOT IN ('system user', 'event_scheduler')";
         let mut open = 0;

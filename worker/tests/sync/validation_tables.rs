@@ -1,4 +1,4 @@
-//! Validation of tables that routes merge, and of row images that are not whole.
+//! Validation of merged tables and of partial row images.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, RowErrorKind};
 use dm_tests::{DatabaseOptions, Flavor};
@@ -13,7 +13,7 @@ const ROUTES: &str = "routes:\n  told:\n    schema-pattern: shop\n    table-patt
      mixed:\n    schema-pattern: shop\n    table-pattern: m_*\n    target-schema: all\n    target-table: m\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_of_merged_tables_are_told_apart() -> Result<()> {
+async fn rows_of_merged_tables_are_distinguished() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     validated(&mut fixture, "full");
     fixture.with_more_rules("    route-rules: [told, mixed]\n", ROUTES);
@@ -64,7 +64,7 @@ async fn rows_of_merged_tables_are_told_apart() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_enough() -> Result<()> {
+async fn minimal_row_images_are_validated_by_key() -> Result<()> {
     for flavor in [Flavor::MariaDb, Flavor::MySql] {
         let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
         let options = options.line("binlog-row-image=MINIMAL");
@@ -99,10 +99,11 @@ async fn a_key_is_enough() -> Result<()> {
     Ok(())
 }
 
-/// What a server without strict mode stores for what is no member reads as `''`, which may be a member too.
+/// The ENUM error value, which non-strict mode stores for an invalid member, reads as `''`. That can also be
+/// a real member.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_enum_value_of_index_0_is_told_from_an_empty_member() -> Result<()> {
-    // A whole image would write the value again.
+async fn the_enum_error_value_is_distinguished_from_an_empty_member() -> Result<()> {
+    // A full row image would overwrite the wrong value.
     let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
     let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, options, Flavor::MySql).await?;
     validated(&mut fixture, "full");

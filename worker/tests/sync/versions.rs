@@ -1,11 +1,11 @@
-//! Servers of different versions at both ends.
+//! Sources and targets of different versions.
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
 use dm_tests::{Flavor, Server};
 
 use crate::fixture::{WorkerFixture, checked, rows, same};
 
-/// What only MariaDB has.
+/// Application-time periods, which only MariaDB supports.
 const PERIODS: [&str; 2] = [
     "CREATE TABLE shop.stay (room INT, since DATE, until DATE, PERIOD FOR p (since, until), PRIMARY KEY (room, p WITHOUT OVERLAPS))",
     "INSERT INTO shop.stay VALUES (1, '2026-01-01', '2026-02-01'), (1, '2026-02-01', '2026-03-01'), (2, '2026-01-01', '2026-03-01')",
@@ -16,7 +16,7 @@ const PORTIONS: [&str; 3] = [
     "UPDATE shop.stay FOR PORTION OF p FROM '2026-02-01' TO '2026-02-02' SET room = 1 WHERE room = 2",
 ];
 
-/// The target does not know the collations that the source takes by itself.
+/// Migrates to a target that does not support the source's default collations.
 async fn unknown_collations(source: Server, target: Server) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     let periods = source.flavor() == Flavor::MariaDb && target.flavor() == Flavor::MariaDb;
@@ -31,10 +31,10 @@ async fn unknown_collations(source: Server, target: Server) -> Result<()> {
     }
     fixture.load_first();
     let items = checked(&fixture).await?.items;
-    let told =
-        items.iter().find(|i| i.name == "collations").context("the check says nothing of collations")?;
-    assert_eq!(told.state, "warning", "{told:?}");
-    assert!(told.message.contains("utf8mb4_") && told.message.contains(" becomes utf8mb4_"), "{told:?}");
+    let item =
+        items.iter().find(|i| i.name == "collations").context("the pre-check has no collations item")?;
+    assert_eq!(item.state, "warning", "{item:?}");
+    assert!(item.message.contains("utf8mb4_") && item.message.contains(" becomes utf8mb4_"), "{item:?}");
     assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
     let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     fixture

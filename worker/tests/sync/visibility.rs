@@ -22,7 +22,7 @@ const SHOP: [&str; 3] = [
     "CREATE TABLE shop.b (id INT PRIMARY KEY, v INT)",
 ];
 const REPLICATION: &str = "RELOAD, REPLICATION SLAVE, REPLICATION CLIENT";
-/// What the released versions documented for the target.
+/// The target privileges that earlier releases documented.
 const RELEASED_TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX";
 
 fn select(fixture: &mut WorkerFixture, list: &str) {
@@ -227,7 +227,7 @@ async fn an_upgraded_task_reports_such_a_statement_and_keeps_running() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_does_not_log_its_updates_is_refused() -> Result<()> {
+async fn a_replica_that_does_not_log_its_updates_is_rejected() -> Result<()> {
     for server in [MariaDb, MySql57, MySql84] {
         let options = DatabaseOptions::default().line("log-slave-updates=OFF");
         let (mut fixture, primary) = tokio::try_join!(

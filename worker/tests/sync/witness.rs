@@ -1,4 +1,4 @@
-//! Looks at the target all the time: whatever is visible there is whole transactions.
+//! Polls the target and verifies that only complete transactions are visible.
 use std::{
     sync::{
         Arc,
@@ -10,15 +10,14 @@ use std::{
 use anyhow::{Context, Result, bail};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 
-/// Between two looks.
 const PACE: Duration = Duration::from_millis(30);
 
-/// Rows of `la` without their transaction's row of `lb`, or in another number than it says, and the other way round.
+/// Finds a transaction whose rows in `la` do not match its row in `lb`, which holds their count.
 const HALVES: &str = "SELECT la.serial FROM (SELECT serial, COUNT(*) rows_seen FROM d.la GROUP BY serial) la \
      LEFT JOIN d.lb ON lb.serial = la.serial WHERE lb.serial IS NULL OR lb.n <> rows_seen \
      UNION ALL SELECT lb.serial FROM d.lb LEFT JOIN d.la ON la.serial = lb.serial AND la.i = 0 WHERE la.serial IS NULL LIMIT 1";
 
-/// A reader of the target beside the task.
+/// A background reader that fails if it sees a partial transaction on the target.
 pub struct Witness {
     stop: Arc<AtomicBool>,
     task: tokio::task::JoinHandle<Result<u64>>,
@@ -32,11 +31,11 @@ impl Witness {
             let (mut conn, mut different, mut last) = (None, 0, None);
             while !stopping.load(Ordering::Relaxed) {
                 match look(&mut conn, &target).await {
-                    Ok((Some(serial), _)) => bail!("transaction {serial} of the source is visible in part"),
+                    Ok((Some(serial), _)) => bail!("source transaction {serial} is partially visible"),
                     Ok((None, count)) => {
                         different += u64::from(last.replace(count) != Some(count));
                     }
-                    // The server is gone for a moment, or has killed the session: the test's doing.
+                    // The test has restarted the server or killed the session.
                     Err(_) => conn = None,
                 }
                 tokio::time::sleep(PACE).await;
@@ -46,14 +45,14 @@ impl Witness {
         Self { stop, task }
     }
 
-    /// Gives how many different states were seen.
+    /// Stops the checker and returns the number of different states that it saw.
     pub async fn end(self) -> Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         tokio::time::timeout(Duration::from_secs(60), self.task).await.context("the reader hangs")??
     }
 }
 
-/// A transaction that is there in part, if any, and how many there are.
+/// Returns a partially visible transaction, if any, and the number of visible transactions.
 async fn look(conn: &mut Option<Conn>, target: &Opts) -> Result<(Option<u32>, u64), mysql_async::Error> {
     let conn = match conn {
         Some(conn) => conn,

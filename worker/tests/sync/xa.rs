@@ -1,4 +1,4 @@
-//! XA transactions of the source: what is prepared waits for its decision, through restarts.
+//! A prepared XA transaction is held, across restarts, until the source commits it or rolls it back.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -13,7 +13,7 @@ use crate::{
 
 pub const SHORT: Duration = Duration::from_secs(30);
 
-/// Prepares a transaction and leaves it so, as a client that goes away does.
+/// Prepares an XA transaction on the source and disconnects without committing it.
 pub async fn prepare(fixture: &WorkerFixture, xid: &str, statements: &[&str]) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
     run(&mut conn, &[&format!("XA START {xid}")]).await?;
@@ -30,7 +30,8 @@ async fn run(conn: &mut Conn, statements: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Decides it on another connection; the server may still be busy with the end of the former one.
+/// Runs XA COMMIT or XA ROLLBACK on a new connection. Retries, because the server may still be closing the
+/// preparing connection.
 pub async fn decide(fixture: &WorkerFixture, sql: &str) -> Result<()> {
     dm_tests::wait_until(SHORT, sql, || async {
         let mut conn = fixture.source.conn().await?;
@@ -41,6 +42,8 @@ pub async fn decide(fixture: &WorkerFixture, sql: &str) -> Result<()> {
     .await
 }
 
+/// Waits until the reported list of undecided XA transactions contains `wanted`, or is empty if `wanted` is
+/// empty.
 pub async fn prepared(leader: &Leader, wanted: &str) -> Result<()> {
     let what = format!("the status shows {wanted:?}");
     let report = leader.until(&what, SHORT, |s| {
@@ -55,7 +58,8 @@ pub async fn prepared(leader: &Leader, wanted: &str) -> Result<()> {
 const KEYED: &str = "SELECT * FROM shop.k";
 const KEYLESS: &str = "SELECT * FROM shop.n";
 
-/// Prepared, others in between, the worker dies at several places, then decided; keyless rows tell what came twice.
+/// Prepares transactions, restarts the worker several times, then commits or rolls them back. A keyless table
+/// reveals rows that are applied twice.
 async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
     let mut leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
@@ -99,7 +103,7 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     fixture.caught_up().await?;
     same(&fixture, KEYLESS, KEYLESS).await?;
     decide(&fixture, "XA COMMIT 'one','b',7").await?;
-    // The same row, after it.
+    // Change the same row after the commit.
     fixture.source.run(&["UPDATE shop.k SET v = v + 1 WHERE id = 1"]).await?;
     fixture.caught_up().await?;
     prepared(&leader, "").await?;
@@ -107,11 +111,11 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     same(&fixture, KEYED, KEYED).await?;
     assert!(
         rows(&fixture.target, KEYED).await?.contains(&"Int(1), Int(11)".to_owned()) || {
-            // As text from the server.
+            // The text protocol returns numbers as strings.
             rows(&fixture.target, KEYED).await?.contains(&"'1', '11'".to_owned())
         }
     );
-    // Everything has joined: nothing is read or applied again.
+    // All transactions are in the executed set, so nothing is read or applied again.
     fixture.pause(&leader).await?;
     fixture.resume(&leader).await?;
     prepare(&fixture, "'three'", &["INSERT INTO shop.n VALUES (6)", "DELETE FROM shop.k WHERE id = 2"])
@@ -123,13 +127,13 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
         &["XA START 'four'", "INSERT INTO shop.n VALUES (7)", "XA END 'four'", "XA COMMIT 'four' ONE PHASE"],
     )
     .await?;
-    // Never prepared: nothing of it is in the binlog.
+    // A transaction that is rolled back before XA PREPARE is not in the binlog.
     run(
         &mut conn,
         &["XA START 'five'", "INSERT INTO shop.n VALUES (8)", "XA END 'five'", "XA ROLLBACK 'five'"],
     )
     .await?;
-    // It has no rows.
+    // This transaction changes no rows.
     run(
         &mut conn,
         &["XA START 'six'", "SELECT * FROM shop.k", "XA END 'six'", "XA PREPARE 'six'", "XA COMMIT 'six'"],
@@ -145,7 +149,7 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     let leader = fixture.sync(9, 9, MetaStage::MetaCreated).await?;
     fixture.caught_up().await?;
     same(&fixture, KEYLESS, KEYLESS).await?;
-    let report = leader.until("it runs", SHORT, |s| s.sync.is_some()).await?;
+    let report = leader.until("the task runs", SHORT, |s| s.sync.is_some()).await?;
     assert!(report.errors.is_empty(), "{report:?}");
     assert_eq!(report.sync.unwrap().rows_missed, 0);
     Ok(())
@@ -171,7 +175,7 @@ async fn mariadb_position_xa_decided_after_restarts() -> Result<()> {
     decided_after_restarts(Flavor::MariaDb, false).await
 }
 
-/// A large one waits on disk; the worker dies in the middle of its parts.
+/// A large prepared transaction is spooled to disk, and the worker is killed while applying its parts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -183,8 +187,9 @@ async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result
     let insert = "INSERT INTO shop.b SELECT REPEAT(SHA2(seq, 512), 63) FROM shop.seq_1_to_12000";
     prepare(&fixture, "'large'", &[insert]).await?;
     fixture.caught_up().await?;
-    let held =
-        leader.until("it is on disk", SHORT, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes > 64 << 20));
+    let held = leader.until("the transaction is spooled to disk", SHORT, |s| {
+        s.sync.as_ref().is_some_and(|p| p.spool_bytes > 64 << 20)
+    });
     held.await?;
     decide(&fixture, "XA COMMIT 'large'").await?;
     let count = || async {
@@ -194,23 +199,25 @@ async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result
         anyhow::Ok(count.unwrap_or(0))
     };
     dm_tests::wait_until(SHORT, "the first part", || async { Ok(count().await? > 0) }).await?;
-    let there = count().await?;
+    let applied = count().await?;
     fixture.worker().kill9()?;
     drop(leader);
-    assert!(there < 12_000, "it was killed too late");
+    assert!(applied < 12_000, "the worker was killed too late");
     fixture.start_worker()?;
     let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     fixture.caught_up().await?;
     let sums = "SELECT COUNT(*), SUM(CRC32(v)) FROM shop.b";
     same(&fixture, sums, sums).await?;
     prepared(&leader, "").await?;
-    leader.until("the disk is free", SHORT, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes == 0)).await?;
+    leader
+        .until("the spool is empty", SHORT, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes == 0))
+        .await?;
     Ok(())
 }
 
-/// Its rows are nowhere: that is never passed over in silence, until a person says so.
+/// The task has never read the transaction's rows, so only the operator may skip its commit.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_of_what_was_prepared_before_the_start_stops() -> Result<()> {
+async fn committing_a_transaction_prepared_before_the_start_stops_the_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;
     fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;

@@ -1,4 +1,4 @@
-//! `dmctl binlog` at XA transactions, and many of them at once.
+//! Binlog operators on XA transactions, and many concurrently prepared transactions.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
 use dm_tests::Flavor;
@@ -12,10 +12,10 @@ use crate::{
 
 const T: &str = "SELECT * FROM shop.t";
 const N: &str = "SELECT * FROM shop.n";
-/// What only the target has, and what stands in the way of it.
+/// Excludes row 50, which conflicts between the source and the target.
 const BUT_50: &str = "SELECT * FROM shop.t WHERE id <> 50";
 
-/// Two tables on both sides, followed; the worker can be held at failpoints.
+/// Starts a task with failpoints enabled, and replicates a keyed and a keyless table.
 async fn fixture(flavor: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
     let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
     fixture.worker().kill9()?;
@@ -35,7 +35,8 @@ async fn fixture(flavor: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> 
     Ok((fixture, leader))
 }
 
-/// A prepared transaction among others whose XA COMMIT the target refuses; gives where the task stands then.
+/// Prepares two transactions and commits the one that the target rejects. Returns the position at which the
+/// task pauses.
 async fn refused(fixture: &WorkerFixture, leader: &Leader) -> Result<StopPoint> {
     prepare(fixture, "'stays'", &["INSERT INTO shop.n VALUES (10)"]).await?;
     let rows = ["INSERT INTO shop.n VALUES (20), (20)", "INSERT INTO shop.t VALUES (50, 5)"];
@@ -50,12 +51,13 @@ async fn refused(fixture: &WorkerFixture, leader: &Leader) -> Result<StopPoint> 
     stopped(leader, 10006).await
 }
 
-/// What is left is right, also after another start, and what was not touched by the operator is still decided.
-async fn goes_on(fixture: &mut WorkerFixture, leader: Leader, n: &str) -> Result<()> {
+/// Asserts that the target is correct, also after a restart, and that the other prepared transaction can
+/// still commit. `keyless_query` selects the expected keyless rows on the source.
+async fn goes_on(fixture: &mut WorkerFixture, leader: Leader, keyless_query: &str) -> Result<()> {
     forget(&leader).await?;
     fixture.caught_up().await?;
     same(fixture, BUT_50, BUT_50).await?;
-    same(fixture, n, N).await?;
+    same(fixture, keyless_query, N).await?;
     prepared(&leader, "X'7374617973',X'',1").await?;
     fixture.worker().kill9()?;
     drop(leader);
@@ -68,13 +70,13 @@ async fn goes_on(fixture: &mut WorkerFixture, leader: Leader, n: &str) -> Result
     fixture.caught_up().await?;
     prepared(&leader, "").await?;
     same(fixture, BUT_50, BUT_50).await?;
-    same(fixture, n, N).await?;
-    let report = leader.until("it runs", SHORT, |s| s.sync.is_some()).await?;
+    same(fixture, keyless_query, N).await?;
+    let report = leader.until("the task runs", SHORT, |s| s.sync.is_some()).await?;
     assert_eq!(report.sync.unwrap_or_default().rows_missed, 0);
     Ok(())
 }
 
-/// An XA COMMIT that fails is skipped: the whole transaction, and nothing else.
+/// Skips a failing XA COMMIT, and asserts that exactly that transaction is omitted.
 async fn commit_skipped(flavor: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, gtid).await?;
     let at = refused(&fixture, &leader).await?;
@@ -103,8 +105,8 @@ async fn mariadb_position_xa_commit_is_skipped() -> Result<()> {
     commit_skipped(Flavor::MariaDb, false).await
 }
 
-/// Other statements in place of an XA COMMIT; the worker dies when what was prepared has joined the set and they have not
-/// run, and when they have run and nobody knows.
+/// Replaces an XA COMMIT and kills the worker at `failpoint`: either when the XA PREPARE is in the executed
+/// set and the replacement has not run, or when the replacement has run but is not recorded.
 async fn commit_replaced(flavor: Flavor, failpoint: &str) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, true).await?;
     let at = refused(&fixture, &leader).await?;
@@ -132,13 +134,14 @@ async fn mariadb_xa_commit_is_replaced() -> Result<()> {
     commit_replaced(Flavor::MariaDb, "after_statement").await
 }
 
-/// Statements before an XA COMMIT, then its rows; the worker dies in between.
+/// Injects a statement before an XA COMMIT, and kills the worker between that statement and the transaction's
+/// rows.
 async fn injected_before_commit(flavor: Flavor) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, true).await?;
     prepare(&fixture, "'stays'", &["INSERT INTO shop.n VALUES (10)"]).await?;
     prepare(&fixture, "'x'", &["INSERT INTO shop.n VALUES (20), (20)"]).await?;
     fixture.caught_up().await?;
-    // In the way of a NULL, and so of every row that does not name the column.
+    // This column rejects every row that has no value for it.
     fixture.target.run(&["ALTER TABLE shop.n ADD COLUMN wanted INT NOT NULL"]).await?;
     decide(&fixture, "XA COMMIT 'x'").await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (30), (30)"]).await?;
@@ -157,30 +160,30 @@ async fn injected_before_commit(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_statements_come_before_an_xa_commit() -> Result<()> {
+async fn mysql_statements_are_injected_before_an_xa_commit() -> Result<()> {
     injected_before_commit(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_statements_come_before_an_xa_commit() -> Result<()> {
+async fn mariadb_statements_are_injected_before_an_xa_commit() -> Result<()> {
     injected_before_commit(Flavor::MariaDb).await
 }
 
-/// An operator for the XA PREPARE itself: a skip leaves its XA COMMIT without rows, which is never passed over in silence;
-/// statements can't come before it.
+/// Sets binlog operators on an XA PREPARE. Injecting is rejected. Skipping leaves the XA COMMIT without rows,
+/// which pauses the task.
 async fn at_the_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, gtid).await?;
     let (file, pos) = fixture.end().await?;
     let at = StopPoint { file, pos, ..StopPoint::default() };
     let inject = operator(1, OperatorKind::OperatorInject, &at, &["ALTER TABLE shop.n ADD COLUMN a INT"]);
-    // A task that runs could read the event before it hears of the operator.
+    // A running task could read the event before it receives the operator.
     fixture.pause(&leader).await?;
     leader.change(|s| s.operators = vec![inject]).await?;
     fixture.resume(&leader).await?;
     prepare(&fixture, "'x'", &["INSERT INTO shop.n VALUES (20), (20)"]).await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (30), (30)"]).await?;
     let report =
-        leader.until("it stops", SHORT, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
+        leader.until("the task stops", SHORT, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
     assert!(report.errors[0].message.contains("can't be injected"), "{report:?}");
     assert!(report.errors[0].workaround.contains("before its XA COMMIT"), "{report:?}");
     let met = report.stopped_at.clone().unwrap_or_default();
@@ -217,7 +220,7 @@ async fn mariadb_operators_at_an_xa_prepare() -> Result<()> {
     at_the_prepare(Flavor::MariaDb, false).await
 }
 
-/// More than two hundred wait at once, a large one among them, through a restart; then every second one is committed.
+/// Keeps more than 200 transactions prepared across a restart, then commits every second transaction.
 async fn many(flavor: Flavor) -> Result<()> {
     const MANY: u32 = 230;
     let (mut fixture, leader) = fixture(flavor, true).await?;
