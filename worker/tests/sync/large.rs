@@ -174,7 +174,7 @@ async fn rolled_back_rows_of_a_large_transaction_are_not_applied() -> Result<()>
 
 /// The spool is limited to 1 MiB.
 #[tokio::test(flavor = "multi_thread")]
-async fn excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_task() -> Result<()> {
+async fn rows_of_excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture.worker().kill9()?;
     fixture.arguments = &["--spool-limit-mb", "1"];

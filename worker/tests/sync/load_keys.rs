@@ -11,7 +11,7 @@ use crate::{
 
 const KEYS: &str = "SELECT TABLE_NAME, INDEX_NAME, SEQ_IN_INDEX, COLUMN_NAME, SUB_PART, NON_UNIQUE, INDEX_TYPE \
                     FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = 'shop' ORDER BY 1, 2, 3";
-const GETS: &str = "the table gets its keys";
+const GETS: &str = "adding the deferred secondary indexes";
 
 /// Counts the occurrences of `what` in the worker's log.
 fn said(fixture: &WorkerFixture, what: &str) -> Result<usize> {
@@ -109,7 +109,7 @@ async fn a_target_that_cannot_sort_copies_the_table() -> Result<()> {
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     until_sync(&leader).await?;
-    assert_eq!(said(&fixture, "makes them with a copy of the table")?, 1);
+    assert_eq!(said(&fixture, "retrying with ALGORITHM=COPY")?, 1);
     same(&fixture, KEYS, KEYS).await?;
     same(&fixture, KEYED, KEYED).await
 }

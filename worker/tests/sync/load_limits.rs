@@ -137,9 +137,9 @@ async fn a_slow_target_throttles_the_load() -> Result<()> {
         async move {
             wait_until(DEADLINE, "the load to react to the target's latency", || async {
                 let text = std::fs::read_to_string(&log)?;
-                Ok(text
-                    .lines()
-                    .any(|l| l.contains("the target's latency has crossed its bound") && l.contains(slow)))
+                Ok(text.lines().any(|l| {
+                    l.contains("the target's latency crossed `max-target-latency`") && l.contains(slow)
+                }))
             })
             .await
         }

@@ -109,8 +109,9 @@ async fn a_load_killed_while_creating_tables_keeps_the_copied_rows() -> Result<(
     until_sync(&leader).await?;
     ends_equal(&fixture).await?;
     let log = std::fs::read_to_string(fixture.log())?;
-    let again =
-        |table: &str| log.lines().any(|line| line.contains("the load goes on") && line.contains(table));
+    let again = |table: &str| {
+        log.lines().any(|line| line.contains("resuming the load of a table") && line.contains(table))
+    };
     assert_eq!((again("t090"), again("t141")), (false, true));
     Ok(())
 }
@@ -120,7 +121,9 @@ async fn a_lock_wait_on_the_target_is_logged() -> Result<()> {
     let (fixture, leader, mut blocker) = half_created().await?;
     let warned = async |waiting: &str| {
         let log = std::fs::read_to_string(fixture.log())?;
-        Ok(log.lines().any(|line| line.contains("waits for a lock at the target") && line.contains(waiting)))
+        Ok(log
+            .lines()
+            .any(|line| line.contains("waiting for a lock on the target") && line.contains(waiting)))
     };
     wait_until(DEADLINE, "a warning about the table", async || warned("`shop`.`t120_child`").await).await?;
     blocker.query_drop("COMMIT").await?;

@@ -85,7 +85,7 @@ async fn without_names_the_task_stops() -> Result<()> {
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("the task stops", DEADLINE, |s| !s.errors.is_empty()).await?;
-    assert!(seen.errors[0].message.contains("does not fit its rows"), "{:?}", seen.errors);
+    assert!(seen.errors[0].message.contains("does not match its row events"), "{:?}", seen.errors);
     assert!(rows(&fixture.target, "SELECT id FROM shop.t").await?.is_empty());
     Ok(())
 }

@@ -52,7 +52,7 @@ async fn waits(
             s.stage() == Stage::Paused && s.errors.iter().any(|e| e.raw_cause.contains(&number))
         })
         .await?;
-    assert!(seen.errors[0].workaround.contains("goes on by itself"), "{seen:?}");
+    assert!(seen.errors[0].workaround.contains("resumes automatically"), "{seen:?}");
     server.run(&end.split("; ").collect::<Vec<_>>()).await?;
     fixture.caught_up().await?;
     same(fixture, ROWS, ROWS).await

@@ -77,7 +77,7 @@ async fn swapping_in_an_empty_table_is_not_a_schema_change() -> Result<()> {
         ])
         .await?;
     let (error, at) = stopped(&leader).await?;
-    assert!(error.message.contains("was not altered since it was made"), "{error:?}");
+    assert!(error.message.contains("was never altered"), "{error:?}");
     assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?.len(), 4);
     operate(&leader, OperatorKind::OperatorReplace, at, &["TRUNCATE TABLE shop.t"]).await?;
     all_same(&fixture).await
@@ -91,7 +91,7 @@ async fn a_change_that_the_swap_reverts_stops_the_task() -> Result<()> {
     fixture.source.run(&["ALTER TABLE shop.t ADD COLUMN by_hand INT"]).await?;
     ghost_swaps(&fixture.source).await?;
     let (error, at) = stopped(&leader).await?;
-    assert!(error.message.contains("one of them was changed otherwise"), "{error:?}");
+    assert!(error.message.contains("one was altered separately"), "{error:?}");
     let given = ["ALTER TABLE shop.t ADD COLUMN added INT, DROP COLUMN by_hand"];
     operate(&leader, OperatorKind::OperatorReplace, at, &given).await?;
     fixture.source.run(&["INSERT INTO shop.t (added) VALUES (5)"]).await?;
@@ -113,7 +113,10 @@ async fn unseen(flavor: Flavor) -> Result<()> {
     fixture.source.run(&GHOST_SENTRY).await?;
     fixture.source.run(&[GHOST_SWAP, "INSERT INTO shop.t (added) VALUES (3)"]).await?;
     let (error, at) = stopped(&leader).await?;
-    assert!(error.message.contains("the task has not seen how `shop`.`_t_gho` was made"), "{error:?}");
+    assert!(
+        error.message.contains("has not seen the statements that created and altered `shop`.`_t_gho`"),
+        "{error:?}"
+    );
     operate(&leader, OperatorKind::OperatorReplace, at, &["ALTER TABLE shop.t ADD COLUMN added INT"]).await?;
     all_same(&fixture).await?;
     leader.change(|s| s.operators.clear()).await?;
@@ -181,7 +184,9 @@ async fn a_table_named_like_a_shadow_table_stops_the_task() -> Result<()> {
         ])
         .await?;
     let (error, at) = stopped(&leader).await?;
-    assert!(error.message.contains("`shop`.`_orders_new` is made in place of `shop`.`orders`"), "{error:?}");
+    let expected =
+        "`shop`.`_orders_new` is named like the shadow table of an online schema change of `shop`.`orders`";
+    assert!(error.message.contains(expected), "{error:?}");
     assert!(error.workaround.contains("online-ddl: false"), "{error:?}");
     operate(&leader, OperatorKind::OperatorSkip, at, &[]).await?;
     all_same(&fixture).await

@@ -307,7 +307,7 @@ async fn a_rejected_transaction_is_skipped_completely() -> Result<()> {
     same(&fixture, "SELECT * FROM shop.t WHERE id <> 50", "SELECT * FROM shop.t WHERE id <> 50").await?;
     same(&fixture, "SELECT * FROM shop.u WHERE id <> 50", "SELECT * FROM shop.u").await?;
     let log = std::fs::read_to_string(fixture.log())?;
-    assert!(log.contains("a transaction is skipped by an operator") && log.contains(&at.gtid), "no audit");
+    assert!(log.contains("binlog operator: skipping a transaction") && log.contains(&at.gtid), "no audit");
     Ok(())
 }
 
@@ -369,7 +369,7 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
     assert!(shown.contains("`e` ENUM('a','b')") && shown.contains("(id * 2) STORED"), "{shown}");
     for (given, reason) in [
         (format!("{shown}; ALTER TABLE t ADD x INT"), "more than one statement"),
-        (shown.replacen("`t`", "`u`", 1), "definition of"),
+        (shown.replacen("`t`", "`u`", 1), "the statement defines table"),
         ("ALTER TABLE shop.t ADD x INT".to_owned(), "not a CREATE TABLE"),
     ] {
         let refused =

@@ -92,7 +92,7 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
         same(&fixture, &keys, &keys).await?;
     }
     let log = std::fs::read_to_string(fixture.log())?;
-    assert!(log.contains("the target has a part of what the statement makes already"), "{log}");
+    assert!(log.contains("the target already has part of the statement's result"), "{log}");
 
     // The target has different objects with the same names.
     fixture

@@ -192,19 +192,19 @@ async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backlog_is_applied_with_correct_conflict_tokens() -> Result<()> {
+async fn the_same_backlog_is_applied_with_correct_conflict_tokens() -> Result<()> {
     assert_eq!(result_of("", 1).await?, None);
     Ok(())
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn conflict_tokens_that_ignore_secondary_keys_are_detected() -> Result<()> {
+async fn tokens_that_ignore_secondary_keys_are_detected() -> Result<()> {
     noticed("tokens_primary_only").await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
-async fn conflict_tokens_that_ignore_collations_are_detected() -> Result<()> {
+async fn tokens_that_ignore_collations_are_detected() -> Result<()> {
     noticed("tokens_bytes").await
 }

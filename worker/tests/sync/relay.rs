@@ -19,9 +19,9 @@ use crate::{
 
 const RELAY: &str = "enable-relay: true\n";
 /// The log line of a stream that starts in the relay log.
-const COMES: &str = "the stream comes from the relay log";
+const COMES: &str = "reading the binlog from the relay log";
 /// The log line of a stream that switches from the source to the relay log.
-const GOES_ON: &str = "the stream goes on from the relay log";
+const GOES_ON: &str = "switching from the source to the relay log";
 
 async fn with_relay(source: Flavor, gtid: bool) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;

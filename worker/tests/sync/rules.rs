@@ -138,7 +138,7 @@ async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
     let answer = crate::leader::check(&fixture.address, request).await?;
     let failed = answer.items.iter().find(|i| i.state == "failure").unwrap();
     assert_eq!(failed.error.as_ref().unwrap().code, 20037, "{failed:?}");
-    assert!(failed.message.contains("event `delet` is not known"), "{failed:?}");
+    assert!(failed.message.contains("unknown event `delet`"), "{failed:?}");
     Ok(())
 }
 
@@ -162,7 +162,7 @@ async fn a_statement_that_is_skipped_in_part_stops_the_task() -> Result<()> {
         .await?;
     let seen = leader.until_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51033, "{seen:?}");
-    assert!(seen.errors[0].message.contains("one part of the statement"), "{seen:?}");
+    assert!(seen.errors[0].message.contains("only some clauses of the statement"), "{seen:?}");
     same(&fixture, "SELECT id, a FROM (SELECT 1 id, 1 a) x WHERE false", "SELECT id, a FROM d.t").await
 }
 
@@ -230,11 +230,11 @@ async fn the_pre_check_maps_tables_and_warns_of_unused_rules() -> Result<()> {
         .collect();
     let wanted = [
         "block-allow-list: do-dbs `nope` matches no table",
-        "block-allow-list: ignore-dbs `other` never counts, for do-dbs decides before it",
+        "block-allow-list: ignore-dbs `other` has no effect, because do-dbs takes precedence",
         "block-allow-list: ignore-tables `d.ghost` matches no table",
         "route `idle`",
         "filter `nowhere` matches no",
-        "no event of this version is `drop view`",
+        "event type `drop view` never matches",
     ];
     assert_eq!(rules.len(), wanted.len(), "{rules:?}");
     for (words, message) in wanted.iter().zip(&rules) {
@@ -273,7 +273,7 @@ async fn conflicts_are_rejected_and_ignored_checks_are_reported() -> Result<()> 
     // On a case-insensitive target, the two tables would be the same table.
     let item = answer.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
     assert_eq!(item.state, "warning");
-    assert!(item.message.starts_with("left out by `ignore-checking-items`"), "{item:?}");
+    assert!(item.message.starts_with("ignored through `ignore-checking-items`"), "{item:?}");
     fixture.source.run(&["DROP TABLE d.T"]).await?;
     fixture.with_rules(
         "    route-rules: [one, two]\n",

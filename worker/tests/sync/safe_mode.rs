@@ -133,7 +133,7 @@ async fn safe_mode_does_not_apply_to_a_keyless_table() -> Result<()> {
     fixture.caught_up().await?;
     same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
     assert!(
-        std::fs::read_to_string(fixture.log())?.contains("safe mode does not help a table without a key")
+        std::fs::read_to_string(fixture.log())?.contains("safe mode has no effect on a table without a key")
     );
     Ok(())
 }

@@ -244,10 +244,10 @@ async fn rows_that_violate_a_check_are_rejected_by_a_mysql_target() -> Result<()
     let seen = leader.until("the row is rejected", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     let advice = &seen.errors[0].workaround;
     let (_, select) = advice.split_once('`').context("no query")?;
-    let (select, rest) = select.split_once("` at the target").with_context(|| advice.clone())?;
+    let (select, rest) = select.split_once("`, and alter").with_context(|| advice.clone())?;
     assert_eq!(rows(&fixture.target, select).await?, ["'made', 'c'"]);
-    let (_, alter) = rest.split_once("an `").with_context(|| advice.clone())?;
-    let (alter, _) = alter.split_once("` there").with_context(|| advice.clone())?;
+    let (_, alter) = rest.split_once("with `").with_context(|| advice.clone())?;
+    let (alter, _) = alter.split_once("`. Then").with_context(|| advice.clone())?;
     session(&fixture.target, &[&format!("ALTER TABLE made.c {alter}")]).await?;
     fixture.resume(&leader).await?;
     fixture.caught_up().await?;

@@ -234,6 +234,6 @@ async fn an_unrelated_server_with_the_same_gtids_is_rejected() -> Result<()> {
     let leader = fixture.leader(2).await?;
     leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     let message = crate::source::stops(&leader, 51008).await?;
-    assert!(message.contains("another transaction"), "{message}");
+    assert!(message.contains("differs from the transaction with that GTID"), "{message}");
     Ok(())
 }

@@ -35,7 +35,8 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
     let at = stopped(&leader, DUPLICATE).await?;
     let reported = error(&leader).await?;
     assert!(reported.message.contains("(2 rows), identical to the source's"), "{reported:?}");
-    let command = format!("`dmctl binlog skip t1 --binlog-pos {}:{} -s s1` accepts that", at.file, at.pos);
+    let command =
+        format!("`dmctl binlog skip t1 --binlog-pos {}:{} -s s1`: nothing will be missing", at.file, at.pos);
     assert!(reported.workaround.contains(&command), "{reported:?}");
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;

@@ -72,11 +72,11 @@ async fn tls_misconfigurations_are_explained() -> Result<()> {
     fixture.source.run(&[STRICT]).await?;
     let good = security(&authority, Some(&ours), "");
     for (source, target, expected) in [
-        (security(&other, Some(&ours), ""), "", "not issued by a certificate of `ssl-ca`"),
+        (security(&other, Some(&ours), ""), "", "not issued by a CA in `ssl-ca`"),
         (
             security(&authority, Some(&ours), "cert-allowed-cn: [db1]"),
             "",
-            "common name `the source`, and `cert-allowed-cn` allows `db1`",
+            "common name `the source`, but `cert-allowed-cn` allows only `db1`",
         ),
         (security(&authority, None, ""), "", "`ssl-cert` and `ssl-key`"),
         (String::new(), "", "`security`"),

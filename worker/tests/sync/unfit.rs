@@ -368,10 +368,7 @@ async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> 
         .await?;
     let item = column_check(&fixture).await?;
     assert_eq!(item.state, "failure", "{item:?}");
-    assert!(item.message.contains("`past` can't be replicated: it is system-versioned"), "{item:?}");
-    assert!(
-        item.message.contains("`both` can't be replicated: the rows of its engine MRG_MyISAM"),
-        "{item:?}"
-    );
+    assert!(item.message.contains("`past` cannot be replicated: the table is system-versioned"), "{item:?}");
+    assert!(item.message.contains("`both` cannot be replicated: the table's engine MRG_MyISAM"), "{item:?}");
     Ok(())
 }

@@ -184,8 +184,11 @@ async fn at_the_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
     fixture.source.run(&["INSERT INTO shop.n VALUES (30), (30)"]).await?;
     let report =
         leader.until("the task stops", SHORT, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
-    assert!(report.errors[0].message.contains("can't be injected"), "{report:?}");
-    assert!(report.errors[0].workaround.contains("before its XA COMMIT"), "{report:?}");
+    assert!(report.errors[0].message.contains("cannot inject statements"), "{report:?}");
+    assert!(
+        report.errors[0].workaround.contains("at the position of the transaction's XA COMMIT"),
+        "{report:?}"
+    );
     let met = report.stopped_at.clone().unwrap_or_default();
     assert_eq!((&met.file, met.pos), (&at.file, at.pos), "{report:?}");
     set(&leader, operator(2, OperatorKind::OperatorSkip, &at, &[])).await?;
