@@ -1,4 +1,4 @@
-//! The test library tested: real servers start, survive, are compared and cut off.
+//! Tests the test library itself: its servers, comparison, workload, proxy and network.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::net::Ipv4Addr;
@@ -12,6 +12,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 
+/// Checks that a server can be killed, restarted, frozen and restored from a copy of its data directory.
 async fn survives_kill9(flavor: Flavor) -> Result<()> {
     let started = Instant::now();
     let mut db = Database::start(flavor, DatabaseOptions::default()).await?;
@@ -59,42 +60,42 @@ async fn mysql_survives_kill9() -> Result<()> {
     survives_kill9(Flavor::MySql).await
 }
 
-/// Whoever else has been given the port says nothing, or is another server: both are noticed.
+/// A restart must fail, not hang, if another process has taken the server's port.
 #[tokio::test]
-async fn a_stolen_port_is_noticed() -> Result<()> {
+async fn a_port_conflict_is_detected() -> Result<()> {
     let mut db = Database::start(Flavor::MariaDb, DatabaseOptions::default()).await?;
     db.kill9()?;
     let thief = std::net::TcpListener::bind(("127.0.0.1", db.port()))?;
     let error = tokio::time::timeout(Duration::from_secs(60), db.restart()).await?.unwrap_err();
-    assert!(format!("{error:#}").contains("ended at start"), "{error:#}");
+    assert!(format!("{error:#}").contains("exited during startup"), "{error:#}");
     drop(thief);
     db.restart().await?;
     let mut ports = std::collections::HashSet::new();
-    assert!((0..200).all(|_| ports.insert(dm_tests::free_port())), "a port is given twice");
+    assert!((0..200).all(|_| ports.insert(dm_tests::free_port())), "a port was allocated twice");
     Ok(())
 }
 
-/// Two servers with the same rows in another order.
+/// Starts two servers with the same rows, inserted in opposite order.
 async fn pair(a: Flavor, b: Flavor) -> Result<(Database, Database)> {
     let (source, target) = tokio::try_join!(
         Database::start(a, DatabaseOptions::default()),
         Database::start(b, DatabaseOptions { binlog: false, gtid: false, ..DatabaseOptions::default() })
     )?;
-    let make = "CREATE TABLE c.t (a INT, b VARCHAR(20) CHARSET utf8mb4, f FLOAT, d DOUBLE, j JSON, y YEAR, t TIME(3), \
+    let create = "CREATE TABLE c.t (a INT, b VARCHAR(20) CHARSET utf8mb4, f FLOAT, d DOUBLE, j JSON, y YEAR, t TIME(3), \
                 x BIT(9), e ENUM('p','q'), n DECIMAL(20,5), g GEOMETRY)";
     let rows = [
         "(1,'a',0.1,1e-300,'{\"k\": 1, \"a\": [1,2]}',2020,'-10:00:00.5',b'101','p',1.5,ST_GeomFromText('POINT(1 2)'))",
         "(1,'a',0.1,1e-300,'{\"a\":[1,2],\"k\":1}',2020,'-10:00:00.5',b'101','p',1.5,ST_GeomFromText('POINT(1 2)'))",
         "(2,'A',NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL)",
     ];
-    let (there, back) = (rows.join(","), rows.iter().rev().copied().collect::<Vec<_>>().join(","));
-    source.run(&["CREATE DATABASE c", make, &format!("INSERT INTO c.t VALUES {there}")]).await?;
-    target.run(&["CREATE DATABASE c", make, &format!("INSERT INTO c.t VALUES {back}")]).await?;
+    let (forward, reversed) = (rows.join(","), rows.iter().rev().copied().collect::<Vec<_>>().join(","));
+    source.run(&["CREATE DATABASE c", create, &format!("INSERT INTO c.t VALUES {forward}")]).await?;
+    target.run(&["CREATE DATABASE c", create, &format!("INSERT INTO c.t VALUES {reversed}")]).await?;
     Ok((source, target))
 }
 
 #[tokio::test]
-async fn comparison_finds_what_was_planted() -> Result<()> {
+async fn comparison_finds_injected_differences() -> Result<()> {
     let (source, target) = pair(Flavor::MariaDb, Flavor::MySql).await?;
     let diff = compare_databases(&source, &target, &["c"]).await?;
     assert!(diff.is_equal(), "{diff}");
@@ -120,7 +121,7 @@ async fn comparison_finds_what_was_planted() -> Result<()> {
 }
 
 #[tokio::test]
-async fn workload_writes_what_it_says() -> Result<()> {
+async fn workload_counts_match_the_written_rows() -> Result<()> {
     for flavor in Flavor::ALL {
         let mut db = Database::start(flavor, DatabaseOptions::default()).await?;
         let load = Workload::start(db.opts(), WorkloadOptions::default()).await?;
@@ -138,7 +139,7 @@ async fn workload_writes_what_it_says() -> Result<()> {
         let mut conn = db.conn().await?;
         let rows: u64 = conn.query_first("SELECT COUNT(*) FROM work.ledger").await?.unwrap();
         assert_eq!(rows, counts.ledger.iter().sum::<u64>());
-        // A commit whose answer was lost is in the ledger and not among the answered ones.
+        // A commit whose response was lost is in the ledger, but is not counted as acknowledged.
         assert!(rows >= counts.transactions);
         db.run(&[
             "UPDATE work.accounts SET balance=balance+1 LIMIT 1",
@@ -151,7 +152,7 @@ async fn workload_writes_what_it_says() -> Result<()> {
 }
 
 #[tokio::test]
-async fn proxy_fails_like_a_network() -> Result<()> {
+async fn proxy_simulates_network_faults() -> Result<()> {
     let db = Database::start(Flavor::MariaDb, DatabaseOptions::default()).await?;
     let proxy = Proxy::start(db.port()).await?;
     let opts: Opts = OptsBuilder::from_opts(db.opts()).tcp_port(proxy.port()).into();
@@ -160,14 +161,14 @@ async fn proxy_fails_like_a_network() -> Result<()> {
 
     proxy.black_hole();
     let mut held = Box::pin(conn.query_first::<u32, _>("SELECT 7"));
-    assert!(tokio::time::timeout(quick, &mut held).await.is_err(), "a black hole answers");
+    assert!(tokio::time::timeout(quick, &mut held).await.is_err(), "a response passed the black hole");
     proxy.heal();
-    assert_eq!(held.await?, Some(7), "what was held arrives");
+    assert_eq!(held.await?, Some(7), "the held data must arrive");
 
     proxy.delay(Duration::from_millis(100));
-    let asked = Instant::now();
+    let started = Instant::now();
     conn.ping().await?;
-    assert!(asked.elapsed() >= Duration::from_millis(200));
+    assert!(started.elapsed() >= Duration::from_millis(200));
     proxy.heal();
 
     let id = conn.id();
@@ -180,9 +181,9 @@ async fn proxy_fails_like_a_network() -> Result<()> {
     };
     assert!(alive().await?, "the server's half stays");
     proxy.heal();
-    let gone = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(20);
     while alive().await? {
-        assert!(Instant::now() < gone, "the server's half ends when the proxy heals");
+        assert!(Instant::now() < deadline, "the server's half ends when the proxy heals");
     }
 
     proxy.cut();
@@ -193,16 +194,17 @@ async fn proxy_fails_like_a_network() -> Result<()> {
     Ok(())
 }
 
-/// Connects from a member's namespace to ourselves, and gives how long a line took to come; an error after the deadline.
-async fn line_from(network: &Network, member: &str, deadline: Duration) -> Result<Duration> {
+/// Sends a line over TCP from the namespace of `member` to the test, and returns how long that took. Fails
+/// after `timeout`.
+async fn line_from(network: &Network, member: &str, timeout: Duration) -> Result<Duration> {
     let listener = tokio::net::TcpListener::bind((network.host(), 0)).await?;
     let to = listener.local_addr()?;
-    let words = network.enter(member)?;
-    // It stays until it is answered, which nobody does: the line is enough.
+    let args = network.enter(member)?;
+    // The script waits for a reply that never comes, which keeps it alive until it is dropped.
     let script = format!("exec 3<>/dev/tcp/{}/{}; echo hello >&3; read -r _ <&3", to.ip(), to.port());
     let began = Instant::now();
-    let _process = Program::new(&words[0]).args(&words[1..]).args(["bash", "-c", script.as_str()]).start()?;
-    within(deadline, "a line", async {
+    let _process = Program::new(&args[0]).args(&args[1..]).args(["bash", "-c", script.as_str()]).start()?;
+    within(timeout, "a line", async {
         let (stream, from) = listener.accept().await?;
         assert_eq!(from.ip(), network.address(member)?);
         let mut line = String::new();
@@ -214,24 +216,24 @@ async fn line_from(network: &Network, member: &str, deadline: Duration) -> Resul
 }
 
 #[tokio::test]
-async fn network_of_namespaces() -> Result<()> {
+async fn network_links_can_be_cut_and_delayed() -> Result<()> {
     let network = Network::start(2, 1).await?;
     let second = Network::start(2, 1).await?;
     assert_ne!(network.host(), second.host());
     let (soon, long) = (Duration::from_millis(700), Duration::from_secs(20));
     println!("a line in {:?}", line_from(&network, "m1", long).await?);
     network.set("m1", HOST, Link::CUT)?;
-    assert!(line_from(&network, "m1", soon).await.is_err(), "m1 is heard");
+    assert!(line_from(&network, "m1", soon).await.is_err(), "m1 can still send");
     line_from(&network, "m2", long).await?;
     network.heal();
     network.set(HOST, "m1", Link::CUT)?;
-    assert!(line_from(&network, "m1", soon).await.is_err(), "m1 hears");
+    assert!(line_from(&network, "m1", soon).await.is_err(), "m1 can still receive");
     network.heal();
     line_from(&network, "m1", long).await?;
     let delay = Duration::from_millis(150);
     network.set_both(HOST, "m1", Link { delay, ..Link::default() })?;
     let took = line_from(&network, "m1", long).await?;
-    // There, back, and there again with the line.
+    // The TCP handshake takes two one-way trips, and the line a third.
     assert!(took >= 3 * delay, "{took:?}");
     network.set_both(HOST, "m1", Link { loss: 0.3, ..Link::default() })?;
     line_from(&network, "m1", long).await?;

@@ -15,6 +15,8 @@ fn manual_page(name: &str) -> String {
     std::fs::read_to_string(Path::new(&tests).join("../docs").join(name)).unwrap()
 }
 
+/// Starts `server`, and checks its version, collation and time zone, and that the test accounts have limited
+/// privileges.
 async fn has_realistic_settings(server: Server, version: &str, collation: &str) -> Result<()> {
     let database = Database::start(server, DatabaseOptions::default()).await?;
     for user in [SOURCE_USER, TARGET_USER] {

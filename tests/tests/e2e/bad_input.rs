@@ -1,27 +1,30 @@
-//! What is wrong is refused with one clear error in DM's form, and nothing is left half created.
+//! Invalid input is rejected with one clear error in DM's format, and leaves nothing partly created.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile};
 use mysql_async::prelude::Queryable as _;
 
-/// A command must be refused: in the answer (`"result": false`) or by dmctl itself (exit code 1), with these words.
-async fn refused(cluster: &Cluster, args: &[&str], words: &[&str]) -> Result<()> {
+/// Checks that the master (`"result": false`) or dmctl itself (exit code 1) rejects the command with all of
+/// `fragments`.
+async fn refused(cluster: &Cluster, args: &[&str], fragments: &[&str]) -> Result<()> {
     let output = cluster.dmctl(args).await?;
     let text = format!("{}{}", output.stdout, output.stderr);
-    // As DM's, dmctl prints the result of a failed check as it came: that is no JSON then.
-    let said_no = output.stdout.contains("\"result\": false") && !output.stdout.contains("\"result\": true");
-    ensure!(output.code != 0 || said_no, "accepted: {args:?}: {text}");
-    for word in words {
-        ensure!(text.contains(word), "{args:?} does not say {word:?}: {text}");
+    // Like DM's client, dmctl prints the result of a failed pre-check verbatim, so the output may not be
+    // JSON.
+    let has_failed =
+        output.stdout.contains("\"result\": false") && !output.stdout.contains("\"result\": true");
+    ensure!(output.code != 0 || has_failed, "accepted: {args:?}: {text}");
+    for fragment in fragments {
+        ensure!(text.contains(fragment), "the output of {args:?} lacks {fragment:?}: {text}");
     }
     Ok(())
 }
 
-/// DM's form of an error.
+/// The parts of DM's error format.
 const FORM: &[&str] = &["[code=", ":class=", ":scope=", ":level=", "Message: "];
 
 #[tokio::test]
-async fn bad_input_is_refused_whole() -> Result<()> {
+async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
     let (good, no_binlog, statement) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions { binlog: false, ..DatabaseOptions::default() }),
@@ -37,16 +40,19 @@ async fn bad_input_is_refused_whole() -> Result<()> {
     let wrong_type =
         file("type.yaml", &source.yaml().replace(&format!("port: {}", good.port()), "port: [1]"))?;
     refused(&cluster, &["operate-source", "create", &wrong_type], &["port"]).await?;
-    let mut nobody = source.clone();
-    nobody.user.1 = "wrong".to_owned();
-    let nobody = file("nobody.yaml", &nobody.yaml())?;
-    refused(&cluster, &["operate-source", "create", &nobody], FORM).await?;
+    let mut wrong_password = source.clone();
+    wrong_password.user.1 = "wrong".to_owned();
+    let wrong_password = file("nobody.yaml", &wrong_password.yaml())?;
+    refused(&cluster, &["operate-source", "create", &wrong_password], FORM).await?;
     let mut unreachable = source.clone();
     unreachable.port = dm_tests::free_port();
     let unreachable = file("unreachable.yaml", &unreachable.yaml())?;
     refused(&cluster, &["operate-source", "create", &unreachable], FORM).await?;
-    let shown = cluster.dmctl(&["operate-source", "show"]).await?.success()?;
-    ensure!(shown["sources"].as_array().is_none_or(Vec::is_empty), "a refused source is there: {shown}");
+    let listed = cluster.dmctl(&["operate-source", "show"]).await?.success()?;
+    ensure!(
+        listed["sources"].as_array().is_none_or(Vec::is_empty),
+        "a rejected source was created: {listed}"
+    );
 
     cluster.create_source(&source).await?;
     let again = file("again.yaml", &source.yaml())?;
@@ -63,21 +69,21 @@ async fn bad_input_is_refused_whole() -> Result<()> {
     refused(&cluster, &["start-task", &no_target], FORM).await?;
     refused(&cluster, &["stop-task", "task"], &["task"]).await?;
     let bad = file("no-binlog.yaml", &SourceFile::new("no-binlog", &no_binlog).yaml())?;
-    let says = [FORM, &["log_bin is OFF, and should be ON", "Workaround: "]].concat();
-    refused(&cluster, &["operate-source", "create", &bad], &says).await?;
-    // Its tables can be copied, and so it is taken.
+    let expected = [FORM, &["log_bin is OFF, and should be ON", "Workaround: "]].concat();
+    refused(&cluster, &["operate-source", "create", &bad], &expected).await?;
+    // A source with statement-based logging is accepted, because its tables can still be loaded.
     let copied = file("statement.yaml", &SourceFile::new("statement", &statement).yaml())?;
     let created = cluster.dmctl(&["operate-source", "create", &copied]).await?.success()?;
-    let says = "binlog_format is STATEMENT, and should be ROW";
-    ensure!(created["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains(says)), "{created}");
-    let mut copies = TaskFile::new("copies", "statement", &good, &["one"]);
-    let follows = file("follows.yaml", &copies.yaml())?;
-    refused(&cluster, &["start-task", &follows], &[says]).await?;
-    copies.mode = "full".to_owned();
-    let copies = file("copies.yaml", &copies.yaml())?;
-    let checked = cluster.dmctl(&["check-task", &copies]).await?;
-    ensure!(checked.stdout.contains("\"result\": true") && !checked.stdout.contains(says), "{checked:?}");
-    // A target account that may only read: nothing could ever be written.
+    let expected = "binlog_format is STATEMENT, and should be ROW";
+    ensure!(created["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains(expected)), "{created}");
+    let mut full_task = TaskFile::new("copies", "statement", &good, &["one"]);
+    let replicating_task = file("follows.yaml", &full_task.yaml())?;
+    refused(&cluster, &["start-task", &replicating_task], &[expected]).await?;
+    full_task.mode = "full".to_owned();
+    let full_task = file("copies.yaml", &full_task.yaml())?;
+    let checked = cluster.dmctl(&["check-task", &full_task]).await?;
+    ensure!(checked.stdout.contains("\"result\": true") && !checked.stdout.contains(expected), "{checked:?}");
+    // A read-only account on the target is rejected.
     good.create_user("reader", "reader-word", "SELECT").await?;
     let mut reader = task.clone();
     reader.name = "reader".to_owned();
@@ -86,14 +92,14 @@ async fn bad_input_is_refused_whole() -> Result<()> {
     let lacks = ["account reader lacks CREATE, INSERT, UPDATE, DELETE", "GRANT ", "target_privilege"];
     refused(&cluster, &["start-task", &reader], &lacks).await?;
 
-    let shown = cluster.dmctl(&["operate-source", "show"]).await?.success()?;
+    let listed = cluster.dmctl(&["operate-source", "show"]).await?.success()?;
     let ids: Vec<&str> =
-        shown["sources"].as_array().into_iter().flatten().filter_map(|s| s["source"].as_str()).collect();
-    ensure!(ids == ["good", "statement"], "a refused source is there: {shown}");
+        listed["sources"].as_array().into_iter().flatten().filter_map(|s| s["source"].as_str()).collect();
+    ensure!(ids == ["good", "statement"], "a rejected source was created: {listed}");
     let status = cluster.dmctl(&["query-status"]).await?.json()?;
-    ensure!(status["tasks"].as_array().is_none_or(Vec::is_empty), "a refused task is there: {status}");
+    ensure!(status["tasks"].as_array().is_none_or(Vec::is_empty), "a rejected task was created: {status}");
     let mut conn = good.conn().await?;
     let meta: Vec<String> = conn.query("SHOW DATABASES LIKE 'dm_meta'").await?;
-    ensure!(meta.is_empty(), "a refused task has created {meta:?}");
+    ensure!(meta.is_empty(), "a rejected task has created {meta:?}");
     Ok(())
 }

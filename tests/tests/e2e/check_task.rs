@@ -1,4 +1,4 @@
-//! `dmctl check-task` through the real programs: which table goes where, and what is wrong with the rules.
+//! Tests the table map and the rule warnings of `dmctl check-task`.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile};
@@ -6,23 +6,24 @@ use serde_json::Value as Json;
 
 const SOURCE: &str = "source-01";
 
-/// Each of these words is in the answer, and none of those. Only a failed check is no JSON.
-fn says(answer: &str, words: &[&str], not: &[&str]) -> Result<()> {
-    let json: Option<Json> = serde_json::from_str(answer).ok();
-    ensure!(json.is_some() || answer.contains("\"result\": false"), "no JSON: {answer}");
-    let told = json.iter().flat_map(|json| [&json["msg"], &json["checkResult"]]).filter_map(Json::as_str);
-    let text = [answer].into_iter().chain(told).collect::<Vec<_>>().join("\n");
-    for word in words {
-        ensure!(text.contains(word), "{word:?} is not in {text}");
+/// Checks that `output` contains all of `expected` and none of `unexpected`, and that it is JSON unless the
+/// pre-check failed.
+fn says(output: &str, expected: &[&str], unexpected: &[&str]) -> Result<()> {
+    let json: Option<Json> = serde_json::from_str(output).ok();
+    ensure!(json.is_some() || output.contains("\"result\": false"), "no JSON: {output}");
+    let messages = json.iter().flat_map(|json| [&json["msg"], &json["checkResult"]]).filter_map(Json::as_str);
+    let text = [output].into_iter().chain(messages).collect::<Vec<_>>().join("\n");
+    for fragment in expected {
+        ensure!(text.contains(fragment), "{fragment:?} is not in {text}");
     }
-    for word in not {
-        ensure!(!text.contains(word), "{word:?} is in {text}");
+    for fragment in unexpected {
+        ensure!(!text.contains(fragment), "{fragment:?} is in {text}");
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn the_check_prints_the_table_map_and_as_many_results_as_asked_for() -> Result<()> {
+async fn check_task_prints_the_table_map_and_limits_the_number_of_results() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
@@ -52,7 +53,7 @@ async fn the_check_prints_the_table_map_and_as_many_results_as_asked_for() -> Re
         "`shop`.`plain` -> `shop`.`plain` (no route, filters `f`)",
         "`aside`.`t` skipped (block-allow-list: not in do-dbs)",
     ];
-    let (missing, idle) = ("do-dbs `missing` matches no table", "route `idle` names no replicated table");
+    let (missing, idle) = ("do-dbs `missing` matches no table", "route `idle` matches no replicated table");
 
     let output = cluster.dmctl(&["check-task", &file]).await?;
     ensure!(output.code == 0, "{output:?}");
@@ -68,7 +69,8 @@ async fn the_check_prints_the_table_map_and_as_many_results_as_asked_for() -> Re
     let output = cluster.dmctl(&["check-task", &file, "-w", "0", "-e", "-1"]).await?;
     says(&output.stdout, &["\"warning\": 2", "2 more warnings"], &[idle, missing])?;
 
-    // A failure, hidden, is still one; an ignored one is a warning, for check-task and start-task.
+    // A hidden failure still fails the pre-check. An ignored failure becomes a warning, in both `check-task`
+    // and `start-task`.
     source.run(&["SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
     let output = cluster.dmctl(&["check-task", &file]).await?;
     says(&output.stdout, &["\"result\": false", "binlog_row_image", "\"failed\": 1"], &[])?;
@@ -79,18 +81,23 @@ async fn the_check_prints_the_table_map_and_as_many_results_as_asked_for() -> Re
     let ignoring = yaml.clone() + "ignore-checking-items: [\"binlog_row_image\"]\n";
     let ignoring = cluster.write("ignoring.yaml", &ignoring)?.display().to_string();
     let output = cluster.dmctl(&["check-task", &ignoring]).await?;
-    says(&output.stdout, &["\"result\": true", "left out by `ignore-checking-items`"], &["\"failed\": 1"])?;
+    says(
+        &output.stdout,
+        &["\"result\": true", "ignored through `ignore-checking-items`"],
+        &["\"failed\": 1"],
+    )?;
     let output = cluster.dmctl(&["start-task", &ignoring]).await?;
     says(&output.stdout, &["\"result\": true"], &["\"result\": false"])?;
     let wrong = yaml + "ignore-checking-items: [\"binlog_image\"]\n";
     let wrong = cluster.write("wrong.yaml", &wrong)?.display().to_string();
     let output = cluster.dmctl(&["check-task", &wrong]).await?;
-    says(&output.stdout, &["\"result\": false", "code=20001", "`binlog_image` is not known"], &[])
+    says(&output.stdout, &["\"result\": false", "code=20001", "`binlog_image` is unknown"], &[])
 }
 
-/// Shards have names of their own, and one list names them all: an entry is worth a warning only where no source has it.
+/// Shards have different names and share one list, so an entry is expected to match on only some of the
+/// sources.
 #[tokio::test]
-async fn a_shared_rule_is_warned_of_only_where_it_matches_at_no_source() -> Result<()> {
+async fn a_shared_rule_causes_a_warning_only_if_it_matches_on_no_source() -> Result<()> {
     let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
     let (first, second, target) = tokio::try_join!(start(), start(), start())?;
     first.run(&["CREATE DATABASE shop_1", "CREATE TABLE shop_1.t (id INT PRIMARY KEY)"]).await?;
@@ -106,14 +113,14 @@ async fn a_shared_rule_is_warned_of_only_where_it_matches_at_no_source() -> Resu
            idle: {schema-pattern: gone, target-schema: z}\n";
     let file = cluster.write("task.yaml", &yaml)?.display().to_string();
     let output = cluster.dmctl(&["check-task", &file]).await?;
-    let both = "of the source; so it is at every source that has this rule";
+    let both = "of the source; the same applies to every source that uses this rule";
     let (missing, idle) = (
         format!("do-dbs `missing` matches no table {both}"),
-        format!("route `idle` names no replicated table {both}"),
+        format!("route `idle` matches no replicated table {both}"),
     );
     says(
         &output.stdout,
         &["\"result\": true", &missing, &idle, "\"warning\": 2"],
-        &["`shop_1` matches no", "`shop_2` matches no", "route `one` names", "route `two` names"],
+        &["`shop_1` matches no", "`shop_2` matches no", "route `one` matches no", "route `two` matches no"],
     )
 }

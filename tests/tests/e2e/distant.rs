@@ -1,4 +1,4 @@
-//! Masters in places that are far apart, or on slow disks.
+//! Tests masters with a high network latency or slow disks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use dm_tests::{Cluster, ClusterOptions, Link, Network, Scratch, wait_until, wait_until_value};
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Three masters with a configuration file, and a worker. Ready means that the leader hears all masters, and that the worker was
-/// registered: it leads and commits.
+/// Three masters that share a configuration file, and a worker. The cluster is ready once the leader reaches
+/// all masters and the worker is registered, which shows that the leader can commit.
 struct Masters {
     cluster: Cluster,
     file: PathBuf,
@@ -35,6 +35,7 @@ impl Masters {
     }
 }
 
+/// Kills the leader, and checks that its successor can register a new worker.
 async fn the_leader_is_replaced(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader().await?;
     cluster.kill9(&leader)?;
@@ -43,26 +44,26 @@ async fn the_leader_is_replaced(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn masters_200_ms_apart_need_no_setting() -> Result<()> {
+async fn masters_200_ms_apart_work_with_the_defaults() -> Result<()> {
     the_leader_is_replaced(&mut Masters::start(200, "").await?.cluster).await
 }
 
 #[tokio::test]
-async fn masters_whose_syncs_take_60_ms_need_no_setting() -> Result<()> {
+async fn masters_with_a_60_ms_fsync_work_with_the_defaults() -> Result<()> {
     let sync_delay = Some(Duration::from_millis(60));
     let options = ClusterOptions { masters: 3, workers: 1, sync_delay, ..ClusterOptions::default() };
     the_leader_is_replaced(&mut Cluster::start_with(options).await?).await
 }
 
 #[tokio::test]
-async fn masters_that_are_too_far_apart_name_a_setting_that_works() -> Result<()> {
+async fn masters_with_too_high_a_latency_suggest_a_working_heartbeat_interval() -> Result<()> {
     let mut masters = Masters::start(0, "").await?;
     let cluster = &mut masters.cluster;
     cluster.network()?.set_round_trip(Duration::from_millis(510));
     cluster.restart("m1")?;
-    let heartbeat = wait_until_value(LONG, "advice", async || {
+    let heartbeat = wait_until_value(TIMEOUT, "advice", async || {
         let log = cluster.member("m1")?.log_text()?;
-        let advice = log.split_once("too far away: set heartbeat-interval to ");
+        let advice = log.split_once("is too high: set heartbeat-interval to ");
         Ok(advice.and_then(|(_, rest)| Some(rest.split_once(' ')?.0.to_owned())))
     })
     .await
@@ -75,7 +76,8 @@ async fn masters_that_are_too_far_apart_name_a_setting_that_works() -> Result<()
     cluster.wait_ready().await.with_context(|| cluster.last_words())
 }
 
-/// Its heartbeats arrive and renew the others' leases, but their answers come too late for it to get anything done.
+/// Delays the leader's links, and checks that the other masters elect a new leader. The old leader's
+/// heartbeats still renew the followers' leases, but the responses arrive too late for it to commit anything.
 async fn a_leader_that_is_too_far_away_is_replaced(settings: &str, one_way_ms: u64) -> Result<()> {
     let mut masters = Masters::start(0, settings).await?;
     let cluster = &mut masters.cluster;
@@ -85,7 +87,7 @@ async fn a_leader_that_is_too_far_away_is_replaced(settings: &str, one_way_ms: u
     for other in &near {
         cluster.network()?.set_both(&far, other, link)?;
     }
-    wait_until(LONG, "one of the near masters to lead", async || {
+    wait_until(TIMEOUT, "one of the near masters to lead", async || {
         let members = cluster.dmctl_at(&near[0], &["list-member", "--leader"]).await?.success()?;
         Ok(near.iter().any(|name| members["members"][0]["leader"]["name"] == **name))
     })

@@ -1,4 +1,4 @@
-//! A cluster in which every connection is encrypted, and people may do what their role allows.
+//! Tests a cluster that uses TLS on every connection and restricts users by role.
 
 use std::{collections::BTreeSet, path::Path, process::Command, time::Duration};
 
@@ -15,7 +15,7 @@ use tonic::{Code, Request, Status, codegen::http::uri::PathAndQuery, transport::
 
 const SOURCE: &str = "source-01";
 const TASK: &str = "sealed";
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const ROLES: &str = r#"
 cert-allowed-cn = ["dm"]
 [roles]
@@ -24,7 +24,7 @@ operator = ["olga"]
 admin = ["ada"]
 "#;
 
-/// Certificates of nodes and people, and the masters' file.
+/// Creates a directory with the certificates of the nodes and users, and the masters' configuration file.
 fn folder(ca: &Authority) -> Result<Scratch> {
     let scratch = Scratch::new("certificates")?;
     let dir = scratch.path();
@@ -49,7 +49,7 @@ fn options(masters: usize, workers: usize, dir: &Path) -> ClusterOptions {
 }
 
 #[tokio::test]
-async fn roles_audit_failover_and_a_new_authority() -> Result<()> {
+async fn roles_and_the_audit_log_survive_a_failover_and_the_ca_can_be_rotated() -> Result<()> {
     let (old, new) = (Authority::new("old")?, Authority::new("new")?);
     let certificates = folder(&old)?;
     let (source, target) = tokio::try_join!(
@@ -67,7 +67,7 @@ async fn roles_audit_failover_and_a_new_authority() -> Result<()> {
         follows(&source, &target, 2).await?;
         cluster.restart(&leader)?;
         cluster.wait_ready().await?;
-        ensure!(audit(&cluster, "eve").await? == audited, "another leader, another past");
+        ensure!(audit(&cluster, "eve").await? == audited, "the audit log changed with the leader");
         roll_over(&mut cluster, certificates.path(), &old, &new).await?;
         follows(&source, &target, 3).await
     };
@@ -75,46 +75,47 @@ async fn roles_audit_failover_and_a_new_authority() -> Result<()> {
     cluster.attach_logs(outcome)
 }
 
-/// Everybody does what they may, and nobody more.
+/// Creates a source and a task as different users, and checks that the roles are enforced and the commands
+/// are audited.
 async fn people(cluster: &Cluster, source: &Database, target: &Database) -> Result<()> {
     let file =
         |name: &str, text: String| Ok::<_, anyhow::Error>(cluster.write(name, &text)?.display().to_string());
     let source = file("source.yaml", SourceFile::new(SOURCE, source).yaml())?;
     let task = file("task.yaml", TaskFile::new(TASK, SOURCE, target, &["shop"]).yaml())?;
-    let refused = async |who: &str, words: &[&str], says: &str| {
-        let told = cluster.dmctl_as(who, words).await?;
-        ensure!(told.code != 0 && told.stderr.contains(says), "{who} {words:?}: {told:?}");
+    let rejected = async |user: &str, args: &[&str], expected: &str| {
+        let output = cluster.dmctl_as(user, args).await?;
+        ensure!(output.code != 0 && output.stderr.contains(expected), "{user} {args:?}: {output:?}");
         Ok(())
     };
     let create = ["operate-source", "create", &source];
-    refused(
+    rejected(
         "olga",
         &create,
-        "`olga` has the role operator, and operate-source create, update, stop needs admin",
+        "`olga` has the role operator, but operate-source create, update, stop requires admin",
     )
     .await?;
     cluster.dmctl_as("ada", &create).await?.success()?;
-    refused("eve", &["start-task", &task], "code=51056").await?;
+    rejected("eve", &["start-task", &task], "code=51056").await?;
     cluster.dmctl_as("olga", &["start-task", &task]).await?.success()?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     cluster.dmctl_as("eve", &["query-status", TASK]).await?.success()?;
     cluster.dmctl_as("eve", &["operate-source", "show"]).await?.success()?;
-    refused("eve", &["pause-task", TASK], "needs operator").await?;
-    refused("mallory", &["list-member"], "common name `mallory` is not in `cert-allowed-cn`").await?;
+    rejected("eve", &["pause-task", TASK], "requires operator").await?;
+    rejected("mallory", &["list-member"], "common name `mallory` is not in `cert-allowed-cn`").await?;
 
-    // Whichever master is asked, it is olga who asks.
+    // The caller's identity is preserved when a follower forwards the request.
     for master in ["m1", "m2", "m3"] {
-        let words = cluster.certificate("olga");
-        let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let args = cluster.certificate("olga");
+        let mut args: Vec<&str> = args.iter().map(String::as_str).collect();
         for command in ["pause-task", "resume-task"] {
-            words.extend([command, TASK]);
-            cluster.dmctl_by_bare(&[master], &words).await?.success()?;
-            words.truncate(3);
+            args.extend([command, TASK]);
+            cluster.dmctl_by_bare(&[master], &args).await?.success()?;
+            args.truncate(3);
         }
     }
     let audited = audit(cluster, "eve").await?;
     let commands: Vec<(&str, &str)> =
-        audited.iter().map(|(who, what, _)| (who.as_str(), what.as_str())).collect();
+        audited.iter().map(|(user, what, _)| (user.as_str(), what.as_str())).collect();
     let create = format!("operate-source create {SOURCE}");
     let [start, pause, resume] =
         ["start", "pause", "resume"].map(|op| format!("{op}-task {TASK} on {SOURCE}"));
@@ -123,23 +124,23 @@ async fn people(cluster: &Cluster, source: &Database, target: &Database) -> Resu
     ensure!(commands == wanted, "{audited:?}");
     ensure!(audited.iter().all(|(_, _, outcome)| outcome == "done"), "{audited:?}");
 
-    let told = cluster.dmctl_bare(&["list-member"]).await?;
-    ensure!(told.code != 0 && told.stderr.contains("this port speaks TLS"), "{told:?}");
+    let output = cluster.dmctl_bare(&["list-member"]).await?;
+    ensure!(output.code != 0 && output.stderr.contains("this port requires TLS"), "{output:?}");
     Ok(())
 }
 
-/// Who, what, outcome.
-async fn audit(cluster: &Cluster, who: &str) -> Result<Vec<(String, String, String)>> {
-    let answer = cluster.dmctl_as(who, &["audit", "--limit", "0"]).await?.success()?;
-    let commands = answer["commands"].as_array().cloned().unwrap_or_default();
+/// Reads the audit log as `user`, and returns the user, command and outcome of each entry.
+async fn audit(cluster: &Cluster, user: &str) -> Result<Vec<(String, String, String)>> {
+    let response = cluster.dmctl_as(user, &["audit", "--limit", "0"]).await?.success()?;
+    let commands = response["commands"].as_array().cloned().unwrap_or_default();
     let text = |command: &Json, key: &str| command[key].as_str().unwrap_or_default().to_owned();
     Ok(commands.iter().map(|c| (text(c, "who"), text(c, "command"), text(c, "outcome"))).collect())
 }
 
-/// Waits until a row that the source commits now is at the target.
+/// Inserts the row `id` on the source, and waits until the target has it.
 async fn follows(source: &Database, target: &Database, id: u32) -> Result<()> {
     source.run(&[&format!("INSERT INTO shop.t VALUES ({id})")]).await?;
-    wait_until(LONG, "the row to arrive", async || {
+    wait_until(TIMEOUT, "the row to arrive", async || {
         let found: Option<u32> =
             target.conn().await?.query_first(format!("SELECT id FROM shop.t WHERE id = {id}")).await?;
         Ok(found == Some(id))
@@ -147,26 +148,28 @@ async fn follows(source: &Database, target: &Database, id: u32) -> Result<()> {
     .await
 }
 
-/// Files change under the running cluster, until only another CA counts; then every connection is made anew.
+/// Replaces the certificate files of the running cluster until only the CA `new` is trusted, then restarts
+/// every member to force new connections.
 async fn roll_over(cluster: &mut Cluster, dir: &Path, old: &Authority, new: &Authority) -> Result<()> {
     let members = [cluster.names(true), cluster.names(false)].concat();
-    let noticed = |cluster: &Cluster, word: &str| -> Result<Vec<usize>> {
+    let count_in_logs = |cluster: &Cluster, word: &str| -> Result<Vec<usize>> {
         members.iter().map(|m| Ok(cluster.member(m)?.log_text()?.matches(word).count())).collect()
     };
     let step = async |cluster: &Cluster, word: &str, change: &dyn Fn() -> Result<()>| {
-        let before = noticed(cluster, word)?;
+        let before = count_in_logs(cluster, word)?;
         change()?;
-        let what = format!("every member to say: {word}");
-        let all = async || Ok(noticed(cluster, word)?.iter().zip(&before).all(|(now, before)| now > before));
-        wait_until(LONG, &what, all).await
+        let what = format!("every member to log: {word}");
+        let all =
+            async || Ok(count_in_logs(cluster, word)?.iter().zip(&before).all(|(now, before)| now > before));
+        wait_until(TIMEOUT, &what, all).await
     };
-    const TAKEN: &str = "new connections use the new ones";
+    const RELOADED: &str = "new connections use them";
     let ca = dir.join("ca.pem");
-    step(cluster, "the former ones stay in use", &|| replace(&ca, "no certificate")).await?;
+    step(cluster, "the previous ones remain in use", &|| replace(&ca, "no certificate")).await?;
     cluster.dmctl_as("eve", &["list-member"]).await.map(drop)?;
-    step(cluster, TAKEN, &|| replace(&ca, &format!("{}{}", old.pem, new.pem))).await?;
-    step(cluster, TAKEN, &|| new.node(dir, "node", "dm")).await?;
-    step(cluster, TAKEN, &|| replace(&ca, &new.pem)).await?;
+    step(cluster, RELOADED, &|| replace(&ca, &format!("{}{}", old.pem, new.pem))).await?;
+    step(cluster, RELOADED, &|| new.node(dir, "node", "dm")).await?;
+    step(cluster, RELOADED, &|| replace(&ca, &new.pem)).await?;
     for member in &members {
         cluster.restart(member)?;
         cluster.wait_ready().await?;
@@ -176,7 +179,7 @@ async fn roll_over(cluster: &mut Cluster, dir: &Path, old: &Authority, new: &Aut
     Ok(())
 }
 
-/// An rpc with an empty message, on a connection of its own.
+/// Calls the RPC `path` with an empty message on a new connection. The inner result is the RPC's status.
 async fn ask(security: &Security, address: &str, path: &str) -> Result<Result<(), Status>> {
     let channel = security.connect(Endpoint::from_shared(format!("http://{address}"))?).await?;
     let mut client = tonic::client::Grpc::new(channel);
@@ -185,9 +188,9 @@ async fn ask(security: &Security, address: &str, path: &str) -> Result<Result<()
     Ok(client.unary(Request::new(()), PathAndQuery::try_from(path)?, codec).await.map(drop))
 }
 
-/// Every rpc of the service, and the ports on which only nodes speak, asked by somebody who may only look.
+/// A viewer calls every RPC of the master service, and the ports that are reserved for nodes.
 #[tokio::test]
-async fn a_viewer_changes_nothing_by_any_rpc() -> Result<()> {
+async fn a_viewer_may_call_only_read_only_rpcs() -> Result<()> {
     let certificates = folder(&Authority::new("ca")?)?;
     let dir = certificates.path();
     let cluster = Cluster::start_with(options(1, 1, dir)).await?;
@@ -211,7 +214,7 @@ async fn a_viewer_changes_nothing_by_any_rpc() -> Result<()> {
             }
         }
     }
-    let looks = [
+    let read_only = [
         "GetCfg",
         "GetHistory",
         "GetMasterCfg",
@@ -223,7 +226,7 @@ async fn a_viewer_changes_nothing_by_any_rpc() -> Result<()> {
         "ShowAudit",
         "ShowDDLLocks",
     ];
-    ensure!(allowed == looks.map(str::to_owned).into(), "{allowed:?}");
+    ensure!(allowed == read_only.map(str::to_owned).into(), "{allowed:?}");
 
     let members = cluster.list_member().await?;
     let peer =
@@ -232,23 +235,23 @@ async fn a_viewer_changes_nothing_by_any_rpc() -> Result<()> {
     for (address, path) in
         [(peer, "/raftdm.peer.v1.Peer/Hello"), (&worker, "/raftdm.worker.v1.WorkerSession/Check")]
     {
-        let refused =
-            |answer: Result<(), Status>| answer.is_err_and(|status| status.message().contains("`eve`"));
-        ensure!(refused(ask(&eve, address, path).await?), "{path} answers eve");
-        ensure!(!refused(ask(&node, address, path).await?), "{path} takes a node for eve");
+        let rejected =
+            |response: Result<(), Status>| response.is_err_and(|status| status.message().contains("`eve`"));
+        ensure!(rejected(ask(&eve, address, path).await?), "{path} accepts eve");
+        ensure!(!rejected(ask(&node, address, path).await?), "{path} mistakes a node for eve");
     }
     Ok(())
 }
 
-/// What docs/tls.md says makes a cluster.
+/// The commands and the configuration in docs/tls.md produce a working cluster.
 #[tokio::test]
 async fn the_manuals_certificates_work() -> Result<()> {
     let manual = include_str!("../../../docs/tls.md");
     let script: String =
         manual.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     let scratch = Scratch::new("manual")?;
-    let made = Command::new("bash").args(["-euc", &script]).current_dir(scratch.path()).output()?;
-    ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    let output = Command::new("bash").args(["-euc", &script]).current_dir(scratch.path()).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text =
         manual.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).context("no example")?;
     let roles = text.lines().filter(|line| !line.starts_with("ssl-")).collect::<Vec<_>>().join("\n");

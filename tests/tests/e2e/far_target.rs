@@ -1,4 +1,5 @@
-//! A target in another city: what counts is how many round trips come one after the other.
+//! Tests a target with a high network latency, where the number of sequential round trips determines the
+//! speed.
 
 use std::time::Duration;
 
@@ -11,8 +12,9 @@ use mysql_async::prelude::Queryable as _;
 
 const SOURCE: &str = "source-01";
 const TASK: &str = "far";
-const LONG: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
+/// A cluster that reaches its target through a proxy that adds latency.
 struct Far {
     cluster: Cluster,
     source: Database,
@@ -21,6 +23,7 @@ struct Far {
 }
 
 impl Far {
+    /// Starts the servers and the cluster, and creates `tables` source tables with one row each.
     async fn start(tables: u32) -> Result<Self> {
         let server = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
         let (source, target, cluster) = tokio::try_join!(server(), server(), Cluster::start(1, 2))?;
@@ -32,9 +35,9 @@ impl Far {
             conn.query_drop(table).await?;
         }
         cluster.create_source(&SourceFile::new(SOURCE, &source)).await?;
-        let way = Proxy::start(target.port()).await?;
-        way.set_distance(Duration::from_millis(30));
-        Ok(Self { cluster, source, target, way })
+        let proxy = Proxy::start(target.port()).await?;
+        proxy.set_distance(Duration::from_millis(30));
+        Ok(Self { cluster, source, target, way: proxy })
     }
 
     async fn start_task(&self) -> Result<()> {
@@ -47,15 +50,15 @@ impl Far {
     }
 
     async fn until_rows(&self, rows: u64) -> Result<()> {
-        let there = async || Ok(self.number("SELECT COUNT(*) FROM shop.t0").await? == rows);
-        wait_until(LONG, "rows at the target", there).await.with_context(|| self.cluster.last_words())
+        let has_rows = async || Ok(self.number("SELECT COUNT(*) FROM shop.t0").await? == rows);
+        wait_until(TIMEOUT, "rows on the target", has_rows).await.with_context(|| self.cluster.last_words())
     }
 
     async fn until_sync(&self) -> Result<()> {
-        self.cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await.map(drop)
+        self.cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await.map(drop)
     }
 
-    /// While the task is paused, each row in a transaction of its own.
+    /// Pauses the task, and inserts `rows` rows on the source, each in its own transaction.
     async fn backlog(&self, rows: u64) -> Result<()> {
         self.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         self.source.run(&[&format!("FOR n IN 1..{rows} DO INSERT INTO shop.t0 VALUES (n, n); END FOR")]).await
@@ -66,77 +69,80 @@ impl Far {
     }
 }
 
-/// The bounds are over twice what an idle machine counts: on a busy one, connections that work side by side fall out of step.
+/// The limits are more than twice the counts on an idle machine, because the round trips of concurrent
+/// connections overlap less on a busy one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_and_a_take_over_need_few_round_trips_however_many_tables_there_are() -> Result<()> {
-    let mut far = Far::start(150).await?;
-    far.start_task().await?;
-    far.until_rows(1).await?;
-    let start = far.way.round_trips();
-    far.until_sync().await?;
-    let worker = far.cluster.bound_worker(SOURCE).await?.context("a worker")?;
-    far.cluster.kill9(&worker)?;
-    let before = far.way.round_trips();
-    far.source.run(&["INSERT INTO shop.t0 VALUES (1, 1)"]).await?;
-    far.until_rows(2).await?;
-    let take_over = far.way.round_trips() - before;
-    println!("round trips: {start} to the first row, {take_over} to a successor's");
-    ensure!(start < 110 && take_over < 70, "{start} round trips of the start, {take_over} of the take-over");
-    let diff = compare_databases(&far.source, &far.target, &["shop"]).await?;
+async fn the_round_trips_of_a_start_and_a_takeover_do_not_grow_with_the_table_count() -> Result<()> {
+    let mut remote = Far::start(150).await?;
+    remote.start_task().await?;
+    remote.until_rows(1).await?;
+    let start = remote.way.round_trips();
+    remote.until_sync().await?;
+    let worker = remote.cluster.bound_worker(SOURCE).await?.context("the source has no worker")?;
+    remote.cluster.kill9(&worker)?;
+    let before = remote.way.round_trips();
+    remote.source.run(&["INSERT INTO shop.t0 VALUES (1, 1)"]).await?;
+    remote.until_rows(2).await?;
+    let takeover = remote.way.round_trips() - before;
+    println!("round trips until the first row: {start} after the start, {takeover} after the takeover");
+    ensure!(start < 110 && takeover < 70, "the start took {start} round trips, the takeover {takeover}");
+    let diff = compare_databases(&remote.source, &remote.target, &["shop"]).await?;
     ensure!(diff.is_equal() && diff.tables_compared == 150, "{diff}");
     Ok(())
 }
 
-/// With the usual batches of 1000 transactions it would be 60 packets at least.
+/// With the usual batch size of 1000 transactions, the backlog would take at least 60 requests.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_travels_in_larger_batches_and_a_refused_transaction_is_still_named() -> Result<()> {
-    let far = Far::start(1).await?;
-    // Up to a thousand transactions will travel one by one.
-    far.way.set_distance(Duration::from_millis(10));
-    let mut task = TaskFile::new(TASK, SOURCE, &far.target, &["shop"]);
-    (task.target_port, task.instance) = (far.way.port(), vec!["syncer-thread: 1".to_owned()]);
-    far.cluster.start_task(&task).await?;
-    far.until_sync().await?;
-    far.backlog(60_000).await?;
-    // A lane that is idle gets what there is at once: it is kept busy, so that the worker's speed decides nothing.
-    let mut in_the_way = far.target.conn().await?;
-    in_the_way.query_drop("BEGIN; INSERT INTO shop.t0 VALUES (1, 0)").await?;
-    far.resume().await?;
-    wait_until(LONG, "the backlog to be read", async || {
-        let status = far.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
+async fn a_backlog_uses_larger_batches_and_a_rejected_transaction_is_still_identified() -> Result<()> {
+    let remote = Far::start(1).await?;
+    // Reduce the latency, because up to 1000 transactions will be sent one by one.
+    remote.way.set_distance(Duration::from_millis(10));
+    let mut task = TaskFile::new(TASK, SOURCE, &remote.target, &["shop"]);
+    (task.target_port, task.instance) = (remote.way.port(), vec!["syncer-thread: 1".to_owned()]);
+    remote.cluster.start_task(&task).await?;
+    remote.until_sync().await?;
+    remote.backlog(60_000).await?;
+    // An idle lane sends whatever is queued at once. Block the lane, so that the batch size does not depend
+    // on the worker's speed.
+    let mut blocker = remote.target.conn().await?;
+    blocker.query_drop("BEGIN; INSERT INTO shop.t0 VALUES (1, 0)").await?;
+    remote.resume().await?;
+    wait_until(TIMEOUT, "the backlog to be read", async || {
+        let status = remote.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
         Ok(status["sync"]["totalRows"] == "60000")
     })
     .await?;
-    in_the_way.query_drop("ROLLBACK").await?;
-    far.until_rows(60_001).await?;
-    let packets = far.number(&format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE lane >= 0")).await?;
-    ensure!(packets < 30, "{packets} packets");
+    blocker.query_drop("ROLLBACK").await?;
+    remote.until_rows(60_001).await?;
+    let requests =
+        remote.number(&format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE lane >= 0")).await?;
+    ensure!(requests < 30, "{requests} requests");
 
-    far.source.run(&["TRUNCATE shop.t0"]).await?;
-    far.until_rows(0).await?;
-    far.backlog(20_000).await?;
-    far.target.run(&["INSERT INTO shop.t0 VALUES (10020, 0)"]).await?;
-    far.resume().await?;
-    let stopped = wait_until_value(LONG, "the task to stop", async || {
-        Ok(far.cluster.subtask(TASK, SOURCE).await?.filter(|status| status["stage"] == "Paused"))
+    remote.source.run(&["TRUNCATE shop.t0"]).await?;
+    remote.until_rows(0).await?;
+    remote.backlog(20_000).await?;
+    remote.target.run(&["INSERT INTO shop.t0 VALUES (10020, 0)"]).await?;
+    remote.resume().await?;
+    let stopped = wait_until_value(TIMEOUT, "the task to stop", async || {
+        Ok(remote.cluster.subtask(TASK, SOURCE).await?.filter(|status| status["stage"] == "Paused"))
     });
-    let error = stopped.await.with_context(|| far.cluster.last_words())?["result"]["errors"].to_string();
+    let error = stopped.await.with_context(|| remote.cluster.last_words())?["result"]["errors"].to_string();
     ensure!(error.contains("'10020'") && error.contains("startLocation"), "{error}");
-    // Alone, behind everything that came before it.
-    ensure!(far.number("SELECT COUNT(*) FROM shop.t0").await? == 10_020);
+    // All transactions before the rejected one are applied, and none after it.
+    ensure!(remote.number("SELECT COUNT(*) FROM shop.t0").await? == 10_020);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_tables_that_are_created_together_the_one_that_is_refused_is_named() -> Result<()> {
-    let far = Far::start(3).await?;
+async fn the_error_names_the_rejected_table_in_a_batch_of_create_statements() -> Result<()> {
+    let remote = Far::start(3).await?;
     let key = "CONSTRAINT taken FOREIGN KEY (v) REFERENCES t0 (id)";
-    far.source.run(&[&format!("ALTER TABLE shop.t1 ADD {key}")]).await?;
+    remote.source.run(&[&format!("ALTER TABLE shop.t1 ADD {key}")]).await?;
     let taken = format!("CREATE TABLE shop.other (v INT, {key})");
-    far.target.run(&["CREATE DATABASE shop", "SET foreign_key_checks = 0", &taken]).await?;
-    // Whether it tells the error already depends on who is quicker.
-    drop(far.start_task().await);
-    let error = format!("{:#}", far.until_sync().await.err().context("the task has not stopped")?);
-    ensure!(error.contains("create `shop`.`t1` at the target"), "{error}");
+    remote.target.run(&["CREATE DATABASE shop", "SET foreign_key_checks = 0", &taken]).await?;
+    // Whether `start-task` already reports the error depends on timing.
+    drop(remote.start_task().await);
+    let error = format!("{:#}", remote.until_sync().await.err().context("the task has not stopped")?);
+    ensure!(error.contains("create `shop`.`t1` on the target"), "{error}");
     Ok(())
 }

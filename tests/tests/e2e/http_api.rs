@@ -1,4 +1,4 @@
-//! A task's life over HTTP, with real databases: kept, started, changed, removed, and begun anew.
+//! Tests the life cycle of a task through the HTTP API, with real databases.
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -6,27 +6,28 @@ use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, call_
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value, json};
 
-const LONG: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Calls the HTTP API of `m1` and returns the response. Fails unless the status is 2xx.
 async fn ask(cluster: &Cluster, method: &str, path: &str, body: Value) -> Result<Value> {
-    let (status, answer) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
-    ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
-    Ok(answer)
+    let (status, response) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
+    ensure!((200..300).contains(&status), "{method} {path}: {status} {response}");
+    Ok(response)
 }
 
-/// Waits until the target has the source's rows, each once.
+/// Waits until `copy.t` on the target has exactly the rows `ids`.
 async fn follows(target: &Database, ids: &[u32]) -> Result<()> {
-    wait_until(LONG, &format!("the rows {ids:?}"), async || {
+    wait_until(TIMEOUT, &format!("the rows {ids:?}"), async || {
         let mut conn = target.conn().await?;
-        let there = conn.query::<u32, _>("SELECT id FROM copy.t ORDER BY id").await;
+        let found = conn.query::<u32, _>("SELECT id FROM copy.t ORDER BY id").await;
         conn.disconnect().await?;
-        Ok(there.is_ok_and(|there| there == ids))
+        Ok(found.is_ok_and(|found| found == ids))
     })
     .await
 }
 
 #[tokio::test]
-async fn a_task_lives_over_http() -> Result<()> {
+async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
@@ -50,12 +51,12 @@ async fn a_task_lives_over_http() -> Result<()> {
     };
     let cluster = Cluster::start_with(options).await?;
 
-    let mut wanted = json!({
+    let mut source_config = json!({
         "source_name": "s", "host": "127.0.0.1", "port": source.port(), "user": "one", "password": "one-pw",
         "enable_gtid": true, "enable": true,
     });
-    let made = ask(&cluster, "POST", "/sources", json!({ "source": wanted })).await?;
-    ensure!(made["flavor"] == "mariadb" && made["purge"]["expires"] == 0, "{made}");
+    let created = ask(&cluster, "POST", "/sources", json!({ "source": source_config })).await?;
+    ensure!(created["flavor"] == "mariadb" && created["purge"]["expires"] == 0, "{created}");
     ensure!(ask(&cluster, "GET", "/sources/s/schemas", Value::Null).await? == json!(["aside", "shop"]));
     ensure!(ask(&cluster, "GET", "/sources/s/schemas/aside", Value::Null).await? == json!(["u"]));
     let task = json!({ "task": {
@@ -70,31 +71,31 @@ async fn a_task_lives_over_http() -> Result<()> {
     } });
     ask(&cluster, "POST", "/tasks", task.clone()).await?;
     let targets = ask(&cluster, "GET", "/tasks/t/sources/s/migrate_targets", Value::Null).await?;
-    let there =
+    let mapping =
         json!({ "source_schema": "shop", "source_table": "t", "target_schema": "copy", "target_table": "t" });
-    ensure!(targets == json!({ "total": 1, "data": [there] }), "{targets}");
-    // A start time is for a binlog that is followed. The attempt leaves nothing behind.
+    ensure!(targets == json!({ "total": 1, "data": [mapping] }), "{targets}");
+    // A start time is valid only for an incremental task. The rejected request has no side effects.
     let time = json!({ "start_time": "2026-01-01T00:00:00+08:00" });
     let master = cluster.member("m1")?.addr();
-    let (status, answer) = call_api(&master, "POST", "/tasks/t/start", &time).await?;
-    ensure!(status == 400 && answer["error_code"] == 51025, "{status} {answer}");
+    let (status, response) = call_api(&master, "POST", "/tasks/t/start", &time).await?;
+    ensure!(status == 400 && response["error_code"] == 51025, "{status} {response}");
     ask(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
     follows(&target, &[1, 2]).await?;
-    // What `sync_diff_inspector` logs in with.
-    let (_, told) = call_http(&master, "GET", "/apis/v1alpha1/subtasks/t", &Value::Null).await?;
-    let subtask = told["cfgs"][0].as_str().unwrap_or_default();
+    // `sync_diff_inspector` reads its credentials from this endpoint.
+    let (_, configs) = call_http(&master, "GET", "/apis/v1alpha1/subtasks/t", &Value::Null).await?;
+    let subtask = configs["cfgs"][0].as_str().unwrap_or_default();
     for line in ["[from]", "password = \"one-pw\"", "[[route-rules]]", "target-schema = \"copy\""] {
         ensure!(subtask.lines().any(|l| l == line), "{line}: {subtask}");
     }
 
     // The account changes while the task runs.
-    (wanted["user"], wanted["password"]) = (json!("two"), json!("two-pw"));
-    ask(&cluster, "PUT", "/sources/s", json!({ "source": wanted })).await?;
+    (source_config["user"], source_config["password"]) = (json!("two"), json!("two-pw"));
+    ask(&cluster, "PUT", "/sources/s", json!({ "source": source_config })).await?;
     source.run(&["SET sql_log_bin=0", "DROP USER one", "KILL USER one"]).await?;
     source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
     follows(&target, &[1, 2, 3]).await?;
 
-    // A paused task has another file, and goes on where it stood.
+    // A task whose configuration is updated while it is paused resumes from its checkpoint.
     ask(&cluster, "POST", "/tasks/t/stop", Value::Null).await?;
     source.run(&["INSERT INTO shop.t VALUES (4)"]).await?;
     let mut changed = ask(&cluster, "GET", "/tasks/t", Value::Null).await?;
@@ -104,7 +105,7 @@ async fn a_task_lives_over_http() -> Result<()> {
     ask(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
     follows(&target, &[2, 3, 4]).await?;
 
-    // Removed and created again, it begins anew: also what it had copied comes again.
+    // A task that is deleted and created again starts from scratch, including the load.
     ask(&cluster, "DELETE", "/tasks/t?force=true", Value::Null).await?;
     target.run(&["DROP DATABASE copy"]).await?;
     ask(&cluster, "POST", "/tasks", task).await?;

@@ -1,4 +1,4 @@
-//! Input beyond the documented limits is refused with a reason, and the master keeps running.
+//! Input beyond the documented limits is rejected with a reason, and the master keeps running.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, ClusterOptions, send_http};

@@ -1,4 +1,4 @@
-//! A cluster without TLS that is given a join token, and then another one, as docs/tls.md says.
+//! Tests adding, rotating and enforcing the join token of a cluster without TLS, as described in docs/tls.md.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use serde_json::{Value as Json, json};
 
 const OLD: &str = "0ld0ld0ld0ld0ld0ld0ld0ld0ld0ld0ld";
 const NEW: &str = "n3wn3wn3wn3wn3wn3wn3wn3wn3wn3wn3w";
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The flag that names a new file with this text.
+/// Writes `text` to the file `name`, and returns a `--join-token-path` flag that points to it.
 fn flag(scratch: &Scratch, name: &str, text: &str) -> Result<String> {
     let path = scratch.path().join(name);
     std::fs::write(&path, text)?;
@@ -23,7 +23,7 @@ fn flag(scratch: &Scratch, name: &str, text: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_introduced_and_changed_while_a_task_runs() -> Result<()> {
+async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
     let (source, target, mut cluster) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
@@ -37,8 +37,8 @@ async fn it_is_introduced_and_changed_while_a_task_runs() -> Result<()> {
     let both = flag(&scratch, "both", &format!("\u{feff}{OLD}\r\n{NEW}\r\n"))?;
     let outcome = async {
         let mut id = 0;
-        // The cluster's own dmctl has no token: it only looks.
-        for (flags, of_dmctl) in [
+        // The test cluster's own dmctl calls have no token, and are read-only.
+        for (flags, dmctl_flag) in [
             (vec![old.as_str(), "--join-token-optional"], &old),
             (vec![&old], &old),
             (vec![&both], &old),
@@ -51,14 +51,14 @@ async fn it_is_introduced_and_changed_while_a_task_runs() -> Result<()> {
                 cluster.wait_ready().await?;
                 for master in ["m1", "m2", "m3"] {
                     let listed = async || {
-                        let command = [of_dmctl, "operate-source", "show"];
+                        let command = [dmctl_flag, "operate-source", "show"];
                         cluster.dmctl_by(&[master], &command).await?.success().map(|_| true)
                     };
-                    wait_until(LONG, &format!("{master} after {name} got {flags:?}"), listed).await?;
+                    wait_until(TIMEOUT, &format!("{master} after {name} got {flags:?}"), listed).await?;
                 }
                 id += 1;
                 source.run(&[&format!("INSERT INTO shop.t VALUES ({id})")]).await?;
-                wait_until(LONG, "the row to arrive", async || {
+                wait_until(TIMEOUT, "the row to arrive", async || {
                     Ok(target.conn().await?.query_first("SELECT COUNT(*) FROM shop.t").await? == Some(id))
                 })
                 .await?;
@@ -66,17 +66,17 @@ async fn it_is_introduced_and_changed_while_a_task_runs() -> Result<()> {
         }
         for name in [cluster.names(true), cluster.names(false)].concat() {
             let log = cluster.member(&name)?.log_text()?;
-            ensure!(!log.contains("code=51054"), "{name} has refused somebody, or was refused");
+            ensure!(!log.contains("code=51054"), "{name} logged a rejected join token");
         }
-        let refused = cluster.dmctl(&[&old, "pause-task", "t1"]).await?;
-        ensure!((refused.stdout + &refused.stderr).contains("has another join token"));
+        let rejected = cluster.dmctl(&[&old, "pause-task", "t1"]).await?;
+        ensure!((rejected.stdout + &rejected.stderr).contains("has a different join token"));
         cluster.dmctl(&[&new, "pause-task", "t1"]).await?.success().map(drop)
     };
     outcome.await.with_context(|| cluster.last_words())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_lacks_it_is_told_and_only_looks() -> Result<()> {
+async fn a_caller_without_the_token_is_read_only_and_gets_a_clear_error() -> Result<()> {
     let scratch = Scratch::new("tokens")?;
     let (ours, other) = (flag(&scratch, "ours", OLD)?, flag(&scratch, "other", NEW)?);
     let mut cluster = Cluster::start_with(ClusterOptions {
@@ -96,12 +96,12 @@ async fn whoever_lacks_it_is_told_and_only_looks() -> Result<()> {
             ensure!(file.stdout.contains("join-token-path"), "{file:?}");
             shown += &(file.stdout + &cluster.member(name)?.log_text()?);
         }
-        ensure!(!shown.contains(OLD) && !shown.contains(NEW), "a token is shown");
+        ensure!(!shown.contains(OLD) && !shown.contains(NEW), "a token leaked into a log or a configuration");
 
         let short = flag(&scratch, "short", "secret\n")?;
         cluster.start_worker("short", &[short])?;
         let worker = cluster.member_mut("short")?;
-        wait_until(LONG, "the worker to end", || std::future::ready(worker.ended().map(|e| e.is_some())))
+        wait_until(TIMEOUT, "the worker to exit", || std::future::ready(worker.ended().map(|e| e.is_some())))
             .await?;
         ensure!(worker.log_tail(5).contains("too short"));
         Ok(())
@@ -109,16 +109,17 @@ async fn whoever_lacks_it_is_told_and_only_looks() -> Result<()> {
     outcome.await.with_context(|| cluster.last_words())
 }
 
+/// Checks what dmctl and HTTP clients may do with and without the join token. `token` is dmctl's flag for it.
 async fn people(cluster: &Cluster, token: &str) -> Result<()> {
     let exported = cluster.dir().join("exported").display().to_string();
     let export = ["config", "export", "--path", &exported];
     let basic = format!("Basic {}", STANDARD.encode(format!("anybody:{OLD}")));
-    // One of them forwards.
+    // One of the two masters forwards the requests to the leader.
     for name in ["m1", "m2"] {
         cluster.dmctl_by(&[name], &["list-member"]).await?.success()?;
-        let refused = cluster.dmctl_by(&[name], &export).await?;
-        let told = format!("{}{}", refused.stdout, refused.stderr);
-        ensure!(refused.code != 0 && told.contains("shows no join token"), "{refused:?}");
+        let rejected = cluster.dmctl_by(&[name], &export).await?;
+        let output = format!("{}{}", rejected.stdout, rejected.stderr);
+        ensure!(rejected.code != 0 && output.contains("presented no join token"), "{rejected:?}");
         let done = cluster.dmctl_by(&[name], &[&[token][..], &export].concat()).await?;
         ensure!(done.code == 0, "{done:?}");
 
@@ -131,56 +132,57 @@ async fn people(cluster: &Cluster, token: &str) -> Result<()> {
             [("Accept: */*".to_owned(), 401), (format!("Authorization: Bearer {OLD}"), 200)]
         {
             let headers = format!("Host: {address}\r\n{header}");
-            let answer = send_http(&address, "POST", "/dashboard/api/edit", &headers, &file).await?;
-            ensure!(answer.0 == status, "{header}: {answer:?}");
+            let response = send_http(&address, "POST", "/dashboard/api/edit", &headers, &file).await?;
+            ensure!(response.0 == status, "{header}: {response:?}");
         }
         let pause = json!({ "op": "Pause" });
-        for (header, status, says) in [
-            ("Accept: */*".to_owned(), 401, "shows no join token"),
-            (format!("Authorization: Bearer {NEW}"), 401, "shows a wrong join token"),
-            ("raftdm-caller: ada\r\nraftdm-role: admin".to_owned(), 403, "forwards a call"),
+        for (header, status, expected) in [
+            ("Accept: */*".to_owned(), 401, "presented no join token"),
+            (format!("Authorization: Bearer {NEW}"), 401, "presented a wrong join token"),
+            ("raftdm-caller: ada\r\nraftdm-role: admin".to_owned(), 403, "forwarded a request"),
             (format!("Authorization: Bearer {OLD}"), 200, "\"result\""),
             (format!("Authorization: {basic}"), 200, "\"result\""),
         ] {
             let headers = format!("Host: it\r\n{header}");
-            let answer = send_http(&address, "PUT", "/apis/v1alpha1/tasks/t1", &headers, &pause).await?;
-            ensure!(answer.0 == status && answer.1.contains(says), "{header}: {answer:?}");
+            let response = send_http(&address, "PUT", "/apis/v1alpha1/tasks/t1", &headers, &pause).await?;
+            ensure!(response.0 == status && response.1.contains(expected), "{header}: {response:?}");
         }
     }
     Ok(())
 }
 
-/// Each is told, and so is the log of whom it calls.
+/// Checks that members with no token, or with the wrong token of the flag `other`, are rejected and that the
+/// reason is logged.
 async fn members(cluster: &mut Cluster, other: &str) -> Result<()> {
     let logged = async |cluster: &Cluster, names: &[&str], text: &str| {
         let has =
             |name: &&str| cluster.member(name).and_then(|m| m.log_text()).is_ok_and(|log| log.contains(text));
-        wait_until(LONG, &format!("{names:?} to log `{text}`"), async || Ok(names.iter().all(has))).await
+        wait_until(TIMEOUT, &format!("{names:?} to log `{text}`"), async || Ok(names.iter().all(has))).await
     };
     cluster.start_worker("none", &["--join-token-path=".into()])?;
-    logged(cluster, &["none"], "shows no join token, and registering a worker needs").await?;
+    logged(cluster, &["none"], "presented no join token, but registering a worker requires").await?;
     cluster.kill9("none")?;
     cluster.start_worker("wrong", &[other.into()])?;
-    logged(cluster, &["wrong", "m1"], "has another join token").await?;
+    logged(cluster, &["wrong", "m1"], "has a different join token").await?;
     cluster.kill9("wrong")?;
     cluster.add_master("m3")?;
     cluster.wait_ready().await?;
     let members = cluster.list_member().await?.to_string();
     ensure!(!members.contains("\"none\"") && !members.contains("\"wrong\""), "{members}");
 
-    // A member that has lost the token: it is not heard, and sent nothing.
+    // A member that has lost its token can neither send nor receive messages.
     cluster.member_mut("m3")?.change(|program| program.without("--join-token"));
     cluster.restart("m3")?;
-    logged(cluster, &["m3"], "a caller has a join token, and this program has none").await?;
-    logged(cluster, &["m3"], "shows no join token, and speaking to this port needs").await?;
+    logged(cluster, &["m3"], "a client has a join token, but this process has none").await?;
+    logged(cluster, &["m3"], "presented no join token, but access to this port requires").await?;
     logged(cluster, &[&cluster.leader().await?], "has no join token").await?;
     cluster.kill9("m3")?;
 
     let worker = cluster.member("w1")?.addr();
-    let orders =
+    let session =
         send_http(&worker, "POST", "/raftdm.worker.v1.WorkerSession/Session", "Host: it", &Json::Null);
-    let orders = orders.await?;
-    ensure!(orders.0 == 403 && orders.1.contains("shows no join token"), "{orders:?}");
+    let session = session.await?;
+    ensure!(session.0 == 403 && session.1.contains("presented no join token"), "{session:?}");
     ensure!(send_http(&worker, "GET", "/metrics", "Host: it", &Json::Null).await?.0 == 200);
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! End to end: real databases, the real programs, the commands and files that a user types.
+//! End-to-end tests, which run the real programs against real databases with the commands and files of a
+//! user.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod added_tables;

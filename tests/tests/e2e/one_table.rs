@@ -1,4 +1,4 @@
-//! In which form the rows of a large table travel.
+//! Tests whether the load writes a large table with `INSERT` or with `LOAD DATA`.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use dm_tests::{
 };
 use mysql_async::prelude::Queryable as _;
 
-/// By default MariaDB gives a `LOAD DATA` the table's AUTO-INC lock until it ends.
+/// By default, MariaDB holds the table's AUTO-INC lock for the whole `LOAD DATA` statement.
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_do_not_take_turns_at_a_table_with_auto_increment() -> Result<()> {
+async fn load_connections_do_not_wait_for_the_auto_inc_lock() -> Result<()> {
     let options = || DatabaseOptions::default().line("innodb-monitor-enable=lock_table_lock_waits");
     let server = || Database::start(Flavor::MariaDb, options());
     let (source, target, cluster) = tokio::try_join!(server(), server(), Cluster::start(1, 1))?;
@@ -30,7 +30,7 @@ async fn connections_do_not_take_turns_at_a_table_with_auto_increment() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> {
+async fn wide_rows_use_insert_and_narrow_rows_use_load_data() -> Result<()> {
     let server = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
     let (source, target, cluster) = tokio::try_join!(server(), server(), Cluster::start(1, 1))?;
     let table = |name, bytes| {
@@ -40,7 +40,7 @@ async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> 
     };
     let analyze = "ANALYZE TABLE shop.wide, shop.narrow";
     source.run(&["CREATE DATABASE shop", &table("wide", 4000), &table("narrow", 100), analyze]).await?;
-    // Only with this optional privilege can a load keep its statements' text out of the binlog.
+    // The load needs this optional privilege to keep the text of its statements out of the binlog.
     let optional = format!("GRANT BINLOG ADMIN ON *.* TO {TARGET_USER}");
     target.run(&[&optional, "SET GLOBAL log_output = 'TABLE', general_log = 1"]).await?;
     cluster.create_source(&SourceFile::new("s", &source)).await?;
@@ -50,8 +50,8 @@ async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> 
     let sql = format!("SELECT {}, {} FROM mysql.general_log", loads("wide"), loads("narrow"));
     let mut conn = target.conn().await?;
     conn.query_drop("SET GLOBAL general_log = 0").await?;
-    let as_lines: Option<(bool, bool)> = conn.query_first(sql).await?;
-    ensure!(as_lines == Some((false, true)), "{as_lines:?}");
+    let uses_load_data: Option<(bool, bool)> = conn.query_first(sql).await?;
+    ensure!(uses_load_data == Some((false, true)), "{uses_load_data:?}");
     let events: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS").await?;
     let has = |kind: &str| {
         let text = |event: &mysql_async::Row, column| event.get::<Vec<u8>, _>(column).unwrap_or_default();
@@ -59,7 +59,10 @@ async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> 
             |event| String::from_utf8_lossy(&text(event, "Info")).replace('`', "").contains("shop.wide");
         events.iter().any(|event| text(event, "Event_type") == kind.as_bytes() && is_of_wide(event))
     };
-    ensure!(has("Table_map") && !has("Annotate_rows"), "the target's binlog has to have the rows, and once");
+    ensure!(
+        has("Table_map") && !has("Annotate_rows"),
+        "the target's binlog must contain the rows exactly once"
+    );
     let diff = compare_databases(&source, &target, &["shop"]).await?;
     ensure!(diff.is_equal(), "{diff}");
     Ok(())

@@ -1,4 +1,5 @@
-//! `dmctl binlog` through the real programs; what it sets outlives the leader and the worker.
+//! Tests `dmctl binlog` and `dmctl binlog-schema`. Binlog operators survive the loss of the leader and of the
+//! worker.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use serde_json::Value as Json;
 
 const SOURCE: &str = "source-01";
 const TASK: &str = "operated";
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The words of the command that an error tells to type.
+/// Returns the arguments of the `dmctl binlog VERB` command that the workaround `text` suggests.
 fn told(text: &str, verb: &str) -> Result<Vec<String>> {
     let start =
         text.find(&format!("dmctl binlog {verb} ")).with_context(|| format!("no command in {text}"))?;
@@ -22,8 +23,9 @@ fn told(text: &str, verb: &str) -> Result<Vec<String>> {
     Ok(words[1..].to_vec())
 }
 
+/// Waits until the task fails with a workaround that suggests `binlog skip`, and returns the workaround.
 async fn stopped(cluster: &Cluster) -> Result<String> {
-    wait_until_value(LONG, "a stop with a command to type", async || {
+    wait_until_value(TIMEOUT, "an error that suggests a command", async || {
         let Some(status) = cluster.subtask(TASK, SOURCE).await? else { return Ok(None) };
         let errors = status["result"]["errors"].as_array().cloned().unwrap_or_default();
         let text = errors.first().and_then(|e| e["Workaround"].as_str()).unwrap_or_default();
@@ -33,32 +35,32 @@ async fn stopped(cluster: &Cluster) -> Result<String> {
 }
 
 async fn pending(cluster: &Cluster) -> Result<Vec<Json>> {
-    let answer = cluster.dmctl(&["binlog", "list", TASK]).await?.success()?;
-    let text = answer["sources"][0]["msg"].as_str().context("no row")?;
+    let response = cluster.dmctl(&["binlog", "list", TASK]).await?.success()?;
+    let text = response["sources"][0]["msg"].as_str().context("no row")?;
     Ok(serde_json::from_str(text)?)
 }
 
 async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -> Result<()> {
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&TaskFile::new(TASK, SOURCE, target, &["shop"])).await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     // A healthy task has nothing to skip.
     let healthy = cluster.dmctl(&["binlog", "skip", TASK]).await?.json()?;
     ensure!(healthy["sources"][0]["msg"] == format!("source '{SOURCE}' has no error"), "{healthy}");
     let unknown = cluster.dmctl(&["binlog", "list", "another"]).await?.json()?;
     ensure!(unknown["result"] == false, "{unknown}");
 
-    // Skipped where it stands still, without a place.
+    // Without a position, `binlog skip` applies to the statement that failed.
     target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     source.run(&["ALTER TABLE shop.t ADD COLUMN a INT", "INSERT INTO shop.t VALUES (2, 1)"]).await?;
     stopped(cluster).await?;
     cluster.dmctl(&["binlog", "skip", TASK]).await?.success()?;
-    wait_until(LONG, "the first row after the skip", async || {
+    wait_until(TIMEOUT, "the first row after the skip", async || {
         Ok(compare_databases(source, target, &["shop"]).await?.is_equal())
     })
     .await?;
 
-    // Set while nobody can use it; the leader dies; the next worker uses it.
+    // The operator is set while the worker is down, and the leader is killed before the worker applies it.
     target.run(&["ALTER TABLE shop.t ADD COLUMN b BIGINT"]).await?;
     source
         .run(&[
@@ -66,9 +68,9 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
             "INSERT INTO shop.t VALUES (3, 1, 2, 3)",
         ])
         .await?;
-    let told_replace = told(&stopped(cluster).await?, "replace")?;
+    let suggested = told(&stopped(cluster).await?, "replace")?;
     cluster.kill9("w1")?;
-    let mut replace: Vec<String> = told_replace.iter().take_while(|w| *w != "SQL;").cloned().collect();
+    let mut replace: Vec<String> = suggested.iter().take_while(|w| *w != "SQL;").cloned().collect();
     replace.push("ALTER TABLE shop.t ADD COLUMN c INT;".to_owned());
     cluster.dmctl(&replace).await?.success()?;
     let before = pending(cluster).await?;
@@ -77,13 +79,13 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     cluster.kill9(&leader)?;
     ensure!(pending(cluster).await? == before, "the operator is lost with the leader");
     cluster.restart("w1")?;
-    wait_until(LONG, "the rows after the replaced DDL", async || {
+    wait_until(TIMEOUT, "the rows after the replaced DDL", async || {
         Ok(compare_databases(source, target, &["shop"]).await?.is_equal())
     })
     .await?;
-    wait_until(LONG, "the operator is consumed", async || Ok(pending(cluster).await?.is_empty())).await?;
+    wait_until(TIMEOUT, "the operator is consumed", async || Ok(pending(cluster).await?.is_empty())).await?;
 
-    // The definitions that a paused task has stored.
+    // The stored table definitions can be read and updated only while the task is paused.
     let list = ["binlog-schema", "list", TASK, "shop", "t", "-s", SOURCE];
     let running = cluster.dmctl(&list).await?.json()?;
     ensure!(running["sources"][0]["result"] == false, "{running}");
@@ -92,18 +94,18 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     ensure!(shown["sources"][0]["msg"].as_str().is_some_and(|m| m.contains("`t`")), "{shown}");
     let bad = cluster.write("bad.sql", "CREATE TABLE t (id")?.display().to_string();
     let update = ["binlog-schema", "update", TASK, "shop", "t", &bad, "-s", SOURCE];
-    let refused = cluster.dmctl(&update).await?.json()?;
-    ensure!(refused["sources"][0]["result"] == false, "{refused}");
+    let rejected = cluster.dmctl(&update).await?.json()?;
+    ensure!(rejected["sources"][0]["result"] == false, "{rejected}");
     let from = ["binlog-schema", "update", TASK, "shop", "t", "--from-source", "-s", SOURCE];
     cluster.dmctl(&from).await?.success()?;
     cluster.dmctl(&["resume-task", TASK]).await?.success()?;
     source.run(&["INSERT INTO shop.t VALUES (4, 1, 2, 3)"]).await?;
-    wait_until(LONG, "rows after the definition was set", async || {
+    wait_until(TIMEOUT, "rows after the definition was set", async || {
         Ok(compare_databases(source, target, &["shop"]).await?.is_equal())
     })
     .await?;
 
-    // Set for an event that is yet to come, and withdrawn.
+    // Set an operator for a future event, and revert it.
     cluster.dmctl(&["binlog", "skip", TASK, "-b", "mysql-bin.999999:4"]).await?.success()?;
     ensure!(pending(cluster).await?.len() == 1, "not pending");
     cluster.dmctl(&["binlog", "revert", TASK, "-b", "mysql-bin.999999:4"]).await?.success()?;

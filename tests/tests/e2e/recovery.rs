@@ -1,4 +1,4 @@
-//! The masters are lost: a new cluster goes on where the targets stand.
+//! Tests that a new cluster resumes from the checkpoints on the target after all masters are lost.
 
 use std::time::Duration;
 
@@ -12,70 +12,74 @@ use mysql_async::prelude::Queryable as _;
 const SOURCE: &str = "source-01";
 const TASK: &str = "kept";
 const SCHEMAS: [&str; 1] = ["work"];
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
-async fn a_new_cluster_goes_on_where_the_target_stands() -> Result<()> {
+async fn a_new_cluster_resumes_from_the_checkpoint_on_the_target() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
     )?;
-    let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let mut cluster = Cluster::start(3, 2).await?;
-    let outcome = scenario(&mut cluster, &source, &target, load).await;
+    let outcome = scenario(&mut cluster, &source, &target, workload).await;
     cluster.attach_logs(outcome)
 }
 
-/// Rows that are committed at the source now come to the target.
-async fn goes_on(load: &Workload, target: &Database) -> Result<()> {
-    let committed = load.committed();
-    wait_until(LONG, "new rows at the target", async || {
-        let there: Option<u64> = target.conn().await?.query_first("SELECT COUNT(*) FROM work.ledger").await?;
-        Ok(there.unwrap_or_default() > committed)
+/// Waits until the target has a row that the workload commits after this call.
+async fn goes_on(workload: &Workload, target: &Database) -> Result<()> {
+    let committed = workload.committed();
+    wait_until(TIMEOUT, "new rows on the target", async || {
+        let count: Option<u64> = target.conn().await?.query_first("SELECT COUNT(*) FROM work.ledger").await?;
+        Ok(count.unwrap_or_default() > committed)
     })
     .await
 }
 
-/// The cluster to which the task belongs at the target.
+/// Returns the ID of the cluster that owns the task according to the target.
 async fn owner(target: &Database) -> Result<String> {
     let sql = format!("SELECT cluster_id FROM dm_meta.{TASK}_lane WHERE lane = -1");
     target.conn().await?.query_first(sql).await?.context("no row of lane -1")
 }
 
-/// Stage and errors of the task's subtask.
+/// Returns the stage of the subtask, and its errors as JSON text.
 async fn state(cluster: &Cluster) -> Result<(String, String)> {
     let status = cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
     Ok((status["stage"].as_str().unwrap_or_default().to_owned(), status["result"]["errors"].to_string()))
 }
 
-async fn gives_way(cluster: &Cluster, to: &str) -> Result<()> {
-    wait_until(LONG, "the other cluster's task to stop", async || {
+/// Waits until the task in `cluster` has stopped with an error that names the cluster `new_owner`.
+async fn gives_way(cluster: &Cluster, new_owner: &str) -> Result<()> {
+    wait_until(TIMEOUT, "the other cluster's task to stop", async || {
         let (stage, errors) = state(cluster).await?;
-        ensure!(stage == "Paused" && errors.contains("51002") && errors.contains(to), "{stage}: {errors}");
+        ensure!(
+            stage == "Paused" && errors.contains("51002") && errors.contains(new_owner),
+            "{stage}: {errors}"
+        );
         Ok(true)
     })
     .await
 }
 
-/// A person in each of two clusters wants the same task at one target.
+/// Operators start the same task, with the same target, in two clusters.
 #[tokio::test]
-async fn a_living_cluster_gives_way_and_never_takes_back_by_itself() -> Result<()> {
+async fn a_running_cluster_yields_its_task_and_never_reclaims_it_automatically() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
     )?;
-    let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let (mut first, second) = tokio::try_join!(Cluster::start(1, 1), Cluster::start(1, 1))?;
     let task = TaskFile::new(TASK, SOURCE, &target, &SCHEMAS);
     first.create_source(&SourceFile::new(SOURCE, &source)).await?;
     first.start_task(&task).await?;
-    first.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    first.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     let one = owner(&target).await?;
 
     second.create_source(&SourceFile::new(SOURCE, &source)).await?;
     let file = second.write("task.yaml", &task.yaml())?.display().to_string();
-    let answer = second.dmctl(&["start-task", &file]).await?.success()?;
-    ensure!(answer["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains(&one)), "{answer}");
+    let response = second.dmctl(&["start-task", &file]).await?.success()?;
+    ensure!(response["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains(&one)), "{response}");
     let two = owner(&target).await?;
     ensure!(one != two);
     gives_way(&first, &two).await?;
@@ -85,17 +89,17 @@ async fn a_living_cluster_gives_way_and_never_takes_back_by_itself() -> Result<(
         first.wait_ready().await?;
         gives_way(&first, &two).await.with_context(|| format!("after a restart of {member}"))?;
     }
-    goes_on(&load, &target).await?;
+    goes_on(&workload, &target).await?;
     ensure!(owner(&target).await? == two && state(&second).await?.0 == "Running");
 
-    // Only a person's word counts, and it does at once.
+    // Only an operator's command reclaims the task, and it takes effect immediately.
     first.dmctl(&["resume-task", TASK]).await?.success()?;
     gives_way(&second, &one).await?;
-    goes_on(&load, &target).await?;
+    goes_on(&workload, &target).await?;
     ensure!(owner(&target).await? == one);
 
-    load.stop().await?;
-    wait_until(LONG, "everything to be applied", async || {
+    workload.stop().await?;
+    wait_until(TIMEOUT, "everything to be applied", async || {
         let status = first.subtask(TASK, SOURCE).await?.context("no subtask")?;
         ensure!(status["sync"]["synced"] == true, "{status}");
         Ok(true)
@@ -103,20 +107,25 @@ async fn a_living_cluster_gives_way_and_never_takes_back_by_itself() -> Result<(
     .await?;
     let diff = compare_databases(&source, &target, &SCHEMAS).await?;
     ensure!(diff.is_equal(), "{diff}");
-    let wrong = check_workload(target.opts(), "work").await?;
-    ensure!(wrong.is_empty(), "{wrong:?}");
+    let violations = check_workload(target.opts(), "work").await?;
+    ensure!(violations.is_empty(), "{violations:?}");
     Ok(())
 }
 
-async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, load: Workload) -> Result<()> {
+async fn scenario(
+    cluster: &mut Cluster,
+    source: &Database,
+    target: &Database,
+    workload: Workload,
+) -> Result<()> {
     let task = TaskFile::new(TASK, SOURCE, target, &SCHEMAS);
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&task).await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
 
     let lost = owner(target).await?;
 
-    // Nothing is left, neither of masters nor of workers.
+    // All masters and workers lose their data directories.
     let members = [cluster.names(true), cluster.names(false)].concat();
     for member in &members {
         cluster.lose_disk(member)?;
@@ -127,27 +136,27 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, l
     cluster.wait_ready().await?;
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     let file = cluster.write("again.yaml", &task.yaml())?.display().to_string();
-    // As DM's own client asks for it.
-    let answer = cluster.dmctl(&["start-task", &file]).await?.success()?;
-    let said = answer["sources"][0]["msg"].as_str().unwrap_or_default();
-    ensure!(said.contains(&format!("taken over from cluster {lost}")), "{answer}");
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
-    goes_on(&load, target).await?;
+    // Use no flag that DM's own client lacks.
+    let response = cluster.dmctl(&["start-task", &file]).await?.success()?;
+    let message = response["sources"][0]["msg"].as_str().unwrap_or_default();
+    ensure!(message.contains(&format!("taken over from cluster {lost}")), "{response}");
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
+    goes_on(&workload, target).await?;
 
-    // One data directory is left: nobody has to type anything else, and the workers come by themselves.
+    // If one data directory survives, recovering from it is enough, and the workers rejoin automatically.
     cluster.recover_from("m2").await?;
     cluster.wait_ready().await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
-    goes_on(&load, target).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
+    goes_on(&workload, target).await?;
 
-    load.stop().await?;
-    wait_until(LONG, "target equal to source", async || {
+    workload.stop().await?;
+    wait_until(TIMEOUT, "target equal to source", async || {
         let diff = compare_databases(source, target, &SCHEMAS).await?;
         ensure!(diff.is_equal(), "{diff}");
         Ok(true)
     })
     .await?;
-    let wrong = check_workload(target.opts(), "work").await?;
-    ensure!(wrong.is_empty(), "{wrong:?}");
+    let violations = check_workload(target.opts(), "work").await?;
+    ensure!(violations.is_empty(), "{violations:?}");
     Ok(())
 }

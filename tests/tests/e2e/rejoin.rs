@@ -1,4 +1,4 @@
-//! Workers that come back, by themselves and to their own cluster.
+//! Tests that workers rejoin automatically, and only their own cluster.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, Member, wait_until, wait_until_value};
 use serde_json::Value as Json;
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Stage of the worker in `list-member`; none when it is not known.
+/// Returns the worker's stage in `list-member`, or `None` if it is not listed.
 async fn stage(cluster: &Cluster, worker: &str) -> Result<Option<String>> {
     Ok(stage_in(&cluster.list_member().await?, worker))
 }
@@ -27,13 +27,14 @@ async fn a_worker_removed_while_it_was_frozen_registers_again() -> Result<()> {
     outcome.with_context(|| cluster.last_words())
 }
 
-/// As when somebody copies a unit file and forgets the name. (Of a flag that comes twice the last one counts, as in DM.)
+/// This happens when a unit file is copied without changing the name. If a flag is repeated, the last value
+/// wins, as in DM.
 #[tokio::test]
-async fn a_second_worker_under_one_name_is_refused_and_the_first_goes_on() -> Result<()> {
+async fn a_worker_with_a_duplicate_name_is_rejected_and_the_first_keeps_running() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let twin = ["--name=w1".to_owned()];
     cluster.start_worker("twin", &twin)?;
-    let ended = wait_until_value(LONG, "the second process to end", || {
+    let ended = wait_until_value(TIMEOUT, "the second process to exit", || {
         std::future::ready(cluster.member_mut("twin").and_then(Member::ended))
     })
     .await?;
@@ -43,9 +44,10 @@ async fn a_second_worker_under_one_name_is_refused_and_the_first_goes_on() -> Re
     Ok(())
 }
 
-/// The first master has lost its disk while the others were down, and is started as it was: a cluster of its own.
+/// The first master loses its disk while the others are down. Restarted with the same flags, it forms a new
+/// cluster.
 #[tokio::test]
-async fn a_worker_stays_with_its_cluster_when_a_foreign_master_answers_first() -> Result<()> {
+async fn a_worker_stays_with_its_cluster_when_a_foreign_master_responds_first() -> Result<()> {
     let mut cluster = Cluster::start(1, 0).await?;
     for master in ["m2", "m3"] {
         cluster.add_master(master)?;
@@ -60,30 +62,33 @@ async fn a_worker_stays_with_its_cluster_when_a_foreign_master_answers_first() -
     let members = async |cluster: &Cluster, master| {
         cluster.dmctl_by(&[master], &["list-member", "--worker"]).await?.success()
     };
-    wait_until(LONG, "the foreign cluster", async || members(&cluster, "m1").await.map(|_| true)).await?;
+    wait_until(TIMEOUT, "the foreign cluster", async || members(&cluster, "m1").await.map(|_| true)).await?;
     for member in ["m2", "m3", "w1"] {
         cluster.restart(member)?;
     }
-    let back = wait_until(LONG, "the worker to be back", async || {
+    let back = wait_until(TIMEOUT, "the worker to be back", async || {
         Ok(stage_in(&members(&cluster, "m2").await?, "w1").as_deref() == Some("free"))
     });
     back.await.with_context(|| cluster.last_words())?;
-    ensure!(stage_in(&members(&cluster, "m1").await?, "w1").is_none(), "the foreign cluster counts on it");
+    ensure!(
+        stage_in(&members(&cluster, "m1").await?, "w1").is_none(),
+        "the worker joined the foreign cluster"
+    );
     Ok(())
 }
 
 async fn scenario(cluster: &mut Cluster) -> Result<()> {
     let worker = cluster.names(false).remove(0);
     cluster.freeze(&worker)?;
-    wait_until(LONG, "the frozen worker to be offline", async || {
+    wait_until(TIMEOUT, "the frozen worker to be offline", async || {
         Ok(stage(cluster, &worker).await?.as_deref() == Some("offline"))
     })
     .await?;
     cluster.dmctl(&["offline-member", "--worker", "--name", &worker]).await?.success()?;
-    wait_until(LONG, "the worker to be forgotten", async || Ok(stage(cluster, &worker).await?.is_none()))
+    wait_until(TIMEOUT, "the worker to be forgotten", async || Ok(stage(cluster, &worker).await?.is_none()))
         .await?;
     cluster.thaw(&worker)?;
-    wait_until(LONG, "the worker to be back", async || {
+    wait_until(TIMEOUT, "the worker to be back", async || {
         Ok(stage(cluster, &worker).await?.as_deref() == Some("free"))
     })
     .await

@@ -1,4 +1,4 @@
-//! The commands on relay logs, on a source that is written to.
+//! Tests the relay log commands while the source is under write load.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use serde_json::Value;
 const SOURCE: &str = "source-01";
 const TASK: &str = "relayed";
 const SCHEMAS: [&str; 1] = ["work"];
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
-async fn a_relay_log_is_operated_while_the_source_is_written() -> Result<()> {
+async fn relay_commands_work_under_write_load() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MySql, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
     )?;
-    let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let cluster = Cluster::start(3, 2).await?;
-    let outcome = scenario(&cluster, &source, &target, load).await;
+    let outcome = scenario(&cluster, &source, &target, workload).await;
     cluster.attach_logs(outcome)
 }
 
@@ -31,21 +31,21 @@ async fn relay(cluster: &Cluster) -> Result<Value> {
     Ok(status["sources"][0]["sourceStatus"]["relayStatus"].clone())
 }
 
-/// Waits for a relay log that has all that the source had a moment ago.
+/// Waits until the relay log has caught up with the source, and returns its status.
 async fn caught_up(cluster: &Cluster) -> Result<Value> {
-    wait_until_value(LONG, "the relay log", async || {
+    wait_until_value(TIMEOUT, "the relay log", async || {
         let relay = relay(cluster).await?;
-        // GTIDs are told once a second.
-        let told = |r: &Value| r["relayBinlogGtid"].as_str().is_some_and(|gtids| !gtids.is_empty());
-        Ok(Some(relay).filter(|r| r["relayCatchUpMaster"] == true && r["stage"] == "Running" && told(r)))
+        // GTIDs are reported only once per second.
+        let has_gtids = |r: &Value| r["relayBinlogGtid"].as_str().is_some_and(|gtids| !gtids.is_empty());
+        Ok(Some(relay).filter(|r| r["relayCatchUpMaster"] == true && r["stage"] == "Running" && has_gtids(r)))
     })
     .await
 }
 
-async fn scenario(cluster: &Cluster, source: &Database, target: &Database, load: Workload) -> Result<()> {
+async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workload: Workload) -> Result<()> {
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&TaskFile::new(TASK, SOURCE, target, &SCHEMAS)).await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     ensure!(relay(cluster).await?.is_null());
     let started = cluster.dmctl(&["start-relay", "-s", SOURCE]).await?.success()?;
     ensure!(started["sources"] == serde_json::json!([]), "{started}");
@@ -54,15 +54,15 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, load:
     ensure!(status["result"].is_null(), "{status}");
 
     source.run(&["FLUSH BINARY LOGS"]).await?;
-    let folder = status["relaySubDir"].as_str().unwrap_or_default().to_owned();
-    let second = ["purge-relay", "-s", SOURCE, "-f", "binlog.000002", "--sub-dir", &folder];
-    wait_until(LONG, "the second file", async || {
+    let subdir = status["relaySubDir"].as_str().unwrap_or_default().to_owned();
+    let second = ["purge-relay", "-s", SOURCE, "-f", "binlog.000002", "--sub-dir", &subdir];
+    wait_until(TIMEOUT, "the second file", async || {
         Ok(cluster.dmctl(&second).await?.json()?["sources"][0]["result"] == true)
     })
     .await?;
 
-    // Whoever has the source next keeps its own, from where the task stands.
-    let worker = cluster.bound_worker(SOURCE).await?.context("a worker")?;
+    // The next worker of the source starts its own relay log at the task's checkpoint.
+    let worker = cluster.bound_worker(SOURCE).await?.context("the source has no worker")?;
     let other = if worker == "w1" { "w2" } else { "w1" };
     cluster.dmctl(&["transfer-source", SOURCE, other]).await?.success()?;
     caught_up(cluster).await?;
@@ -77,14 +77,14 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, load:
     cluster.dmctl(&["stop-relay", "-s", SOURCE]).await?.success()?;
     ensure!(relay(cluster).await?.is_null());
 
-    load.stop().await?;
-    wait_until(LONG, "target equal to source", async || {
+    workload.stop().await?;
+    wait_until(TIMEOUT, "target equal to source", async || {
         let diff = compare_databases(source, target, &SCHEMAS).await?;
         ensure!(diff.is_equal(), "{diff}");
         Ok(true)
     })
     .await?;
-    let wrong = check_workload(target.opts(), "work").await?;
-    ensure!(wrong.is_empty(), "{wrong:?}");
+    let violations = check_workload(target.opts(), "work").await?;
+    ensure!(violations.is_empty(), "{violations:?}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `start-task` refuses a task that closes a loop with a running task of the cluster.
+//! `start-task` rejects a task that closes a loop with a running task of the cluster.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ async fn the_reverse_task_starts_only_after_the_forward_task_is_stopped() -> Res
     cluster.wait_subtask(TIMEOUT, ("forward", "a"), ("Running", "Sync")).await?;
 
     let reverse = TaskFile::new("reverse", "b", &a, &["shop"]);
-    let refusal = format!("{:#}", cluster.start_task(&reverse).await.expect_err("the task closes a loop"));
-    ensure!(refusal.contains("51100") && refusal.contains("dmctl stop-task forward"), "{refusal}");
+    let error = format!("{:#}", cluster.start_task(&reverse).await.expect_err("the task closes a loop"));
+    ensure!(error.contains("51100") && error.contains("dmctl stop-task forward"), "{error}");
 
     cluster.dmctl(&["stop-task", "forward"]).await?.success()?;
     cluster.start_task(&reverse).await?;

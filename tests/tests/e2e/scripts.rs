@@ -1,4 +1,5 @@
-//! Files that were written for DM, and what scripts and dashboards cut out of answers.
+//! Tests configuration files that were written for DM, and the output that DM users' scripts and dashboards
+//! parse.
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -10,12 +11,13 @@ use serde_json::json;
 
 use crate::added_tables::has;
 
-const LONG: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const SHOP: [&str; 2] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.t (id INT PRIMARY KEY, name VARCHAR(9) CHARACTER SET latin1)",
 ];
 
+/// Returns a new source that has the table `shop.t`, an empty target and a cluster.
 async fn servers(flavor: Flavor, options: DatabaseOptions) -> Result<(Database, Database, Cluster)> {
     let (source, target) = tokio::try_join!(
         Database::start(flavor, options),
@@ -33,7 +35,7 @@ async fn value(database: &Database, sql: &str) -> Result<String> {
 }
 
 #[tokio::test]
-async fn settings_of_dm_files_mean_what_they_mean_there() -> Result<()> {
+async fn dm_settings_keep_their_meaning() -> Result<()> {
     let (source, target, cluster) = servers(Flavor::MySql, DatabaseOptions::default()).await?;
     let uuid = value(&source, "SELECT @@server_uuid").await?;
     let mut file = SourceFile::new("s", &source);
@@ -50,7 +52,7 @@ async fn settings_of_dm_files_mean_what_they_mean_there() -> Result<()> {
     .map(String::from)
     .into();
     cluster.start_task(&task).await?;
-    cluster.wait_subtask(LONG, ("t", "s"), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
     source
         .run(&[
             "INSERT INTO shop.t VALUES (3, 'café'), (4, 'crème')",
@@ -65,7 +67,7 @@ async fn settings_of_dm_files_mean_what_they_mean_there() -> Result<()> {
     has(&target, "not_yet.t", 1).await?;
     assert_eq!(value(&target, "SELECT GROUP_CONCAT(name ORDER BY id) FROM shop.t").await?, "thé,crème");
     assert_eq!(value(&target, "SELECT COLLATION(name) FROM not_yet.t").await?, "utf8mb4_unicode_ci");
-    wait_until(LONG, "the relay log has the source's binlog", async || {
+    wait_until(TIMEOUT, "the relay log has the source's binlog", async || {
         let status = cluster.dmctl(&["query-status", "-s", "s"]).await?.success()?;
         Ok(status["sources"][0]["sourceStatus"]["relayStatus"]["relayCatchUpMaster"] == true)
     })
@@ -73,14 +75,14 @@ async fn settings_of_dm_files_mean_what_they_mean_there() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_start_time_counts_whatever_meta_lacks() -> Result<()> {
+async fn start_time_overrides_an_invalid_or_empty_meta() -> Result<()> {
     let (source, target, cluster) = servers(Flavor::MariaDb, DatabaseOptions::default()).await?;
     target.run(&SHOP).await?;
     cluster.create_source(&SourceFile::new("s", &source)).await?;
     let now = async || value(&source, "SELECT CAST(NOW() AS CHAR)").await;
     for (id, meta) in (1..).zip(["meta: {binlog-name: gone.000001, binlog-pos: 4}", "meta: {}", "meta:"]) {
         let before = now().await?;
-        let time = wait_until_value(LONG, "the next second", async || {
+        let time = wait_until_value(TIMEOUT, "the next second", async || {
             Ok(Some(now().await?).filter(|now| *now > before))
         })
         .await?;
@@ -96,15 +98,15 @@ async fn a_start_time_counts_whatever_meta_lacks() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_position_in_an_error_is_the_statements_own_and_skips_it() -> Result<()> {
+async fn the_position_in_an_error_identifies_the_statement_and_works_with_binlog_skip() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
         let (source, target, cluster) = servers(flavor, DatabaseOptions::default()).await?;
         cluster.create_source(&SourceFile::new("s", &source)).await?;
         cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
-        cluster.wait_subtask(LONG, ("t", "s"), ("Running", "Sync")).await?;
+        cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
         target.run(&["INSERT INTO shop.t VALUES (1, 'a'), (2, 'a')"]).await?;
         source.run(&["ALTER TABLE shop.t ADD UNIQUE (name)", "INSERT INTO shop.t VALUES (3, 'b')"]).await?;
-        let stopped = cluster.wait_subtask(LONG, ("t", "s"), ("Paused", "Sync")).await?;
+        let stopped = cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Paused", "Sync")).await?;
         let error = stopped["result"]["errors"][0].to_string();
         ensure!(
             error.matches("startLocation").count() == 1 && error.contains("Error 1062 (23000)"),
@@ -119,7 +121,7 @@ async fn the_position_in_an_error_is_the_statements_own_and_skips_it() -> Result
             conn.query_first(format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1")).await?;
         conn.disconnect().await?;
         let text: String = event.and_then(|event| event.get("Info")).context("no event")?;
-        ensure!(text.contains("ADD UNIQUE"), "at {pos} stands {text}");
+        ensure!(text.contains("ADD UNIQUE"), "the event at {pos} is {text}");
         cluster.dmctl(&["binlog", "skip", "t", "-b", &format!("{file}:{pos}")]).await?.success()?;
         has(&target, "shop.t", 3).await?;
     }
@@ -127,13 +129,13 @@ async fn the_position_in_an_error_is_the_statements_own_and_skips_it() -> Result
 }
 
 #[tokio::test]
-async fn statuses_and_metrics_have_what_scripts_look_for() -> Result<()> {
+async fn statuses_and_metrics_contain_what_scripts_expect() -> Result<()> {
     let by_position = DatabaseOptions { gtid: false, ..DatabaseOptions::default() };
     let (source, target, mut cluster) = servers(Flavor::MariaDb, by_position).await?;
     cluster.create_source(&SourceFile { gtid: false, ..SourceFile::new("s", &source) }).await?;
     assert_eq!(cluster.dmctl(&["query-status"]).await?.success()?["tasks"], json!([]));
     cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
-    cluster.wait_subtask(LONG, ("t", "s"), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
     let status = cluster.subtask("t", "s").await?.context("no status")?;
     assert_eq!(status["sync"]["masterBinlogGtid"], value(&source, "SELECT @@gtid_binlog_pos").await?);
 
@@ -152,16 +154,16 @@ async fn statuses_and_metrics_have_what_scripts_look_for() -> Result<()> {
         }
     }
 
-    for (command, words) in [(["stop", "t"], "is not enabled"), (["status", "nobody"], "nobody")] {
-        let answer = cluster.dmctl(&["validation", command[0], command[1]]).await?.json()?;
-        ensure!(answer["result"] == false && answer["msg"].to_string().contains(words), "{answer}");
+    for (command, expected) in [(["stop", "t"], "is not enabled"), (["status", "nobody"], "nobody")] {
+        let response = cluster.dmctl(&["validation", command[0], command[1]]).await?.json()?;
+        ensure!(response["result"] == false && response["msg"].to_string().contains(expected), "{response}");
     }
     cluster.dmctl(&["validation", "start", "t"]).await?.success()?;
     cluster.kill9(&worker)?;
-    wait_until(LONG, "the validation's status names the dead worker's source", async || {
-        let answer = cluster.dmctl(&["validation", "status", "t"]).await?.json()?;
-        Ok(answer["result"] == false
-            && answer["msg"].to_string().contains("s relevant worker-client not found"))
+    wait_until(TIMEOUT, "the validation's status names the dead worker's source", async || {
+        let response = cluster.dmctl(&["validation", "status", "t"]).await?.json()?;
+        Ok(response["result"] == false
+            && response["msg"].to_string().contains("s relevant worker-client not found"))
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Shards of several sources that become one table, and their DDL.
+//! Tests DDL on shards of several sources that are merged into one target table.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use serde_json::Value as Json;
 
 pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
 pub const TASK: &str = "merged";
-pub const LONG: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop\n    table-pattern: \"t_*\"\n    target-schema: shop\n    \
                       target-table: t";
 
-/// Two sources, a target and a cluster whose workers can be held.
+/// Two sources, a target, and a cluster whose workers can be held at failpoints.
 pub struct System {
     pub cluster: Cluster,
     pub sources: Vec<Database>,
@@ -25,7 +25,8 @@ pub struct System {
 }
 
 impl System {
-    /// `shards` of each source with two rows each, loaded and followed.
+    /// Creates `shards` tables with two rows each on both sources, and starts a task that merges them in the
+    /// shard mode `mode`.
     pub async fn start(mode: &str, shards: usize, workers: usize) -> Result<Self> {
         let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
         let (one, two, target) = tokio::try_join!(start(), start(), start())?;
@@ -48,11 +49,12 @@ impl System {
         .await
     }
 
-    /// A cluster that merges tables of these sources, by a task like this.
+    /// Starts a cluster and a merge task, adjusted by `configure`, and waits until both sources are
+    /// replicating.
     pub async fn serve(
         (sources, target): (Vec<Database>, Database),
         workers: usize,
-        with: impl FnOnce(&mut TaskFile),
+        configure: impl FnOnce(&mut TaskFile),
     ) -> Result<Self> {
         let holds = Scratch::new("holds")?;
         let env = vec![("RAFT_DM_HOLD_DIR".to_owned(), holds.path().display().to_string())];
@@ -65,70 +67,83 @@ impl System {
         let mut task = TaskFile::new(TASK, SOURCES[0], &target, &["shop"]);
         task.sources = SOURCES.map(str::to_owned).to_vec();
         task.instance.push("route-rules: [merge]".to_owned());
-        with(&mut task);
+        configure(&mut task);
         cluster.start_task(&task).await?;
         for source in SOURCES {
-            cluster.wait_subtask(LONG, (TASK, source), ("Running", "Sync")).await?;
+            cluster.wait_subtask(TIMEOUT, (TASK, source), ("Running", "Sync")).await?;
         }
         Ok(Self { cluster, sources, target, holds })
     }
 
-    /// Runs a scenario, and keeps the logs of one that fails.
+    /// Runs `scenario`, and attaches the cluster's logs if it fails.
     pub async fn run(mut self, scenario: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let outcome = scenario(&mut self).await;
         self.cluster.attach_logs(outcome)
     }
 
-    /// Whichever worker comes to the failpoint next stays there.
-    pub fn arm(&self, place: &str) -> Result<()> {
+    /// Makes every worker block when it reaches `failpoint`.
+    pub fn arm(&self, failpoint: &str) -> Result<()> {
         for worker in self.cluster.names(false) {
             let dir = self.holds.path().join(worker);
             std::fs::create_dir_all(&dir)?;
-            std::fs::write(dir.join(place), "")?;
+            std::fs::write(dir.join(failpoint), "")?;
         }
         Ok(())
     }
 
-    /// The worker that stays there.
-    pub async fn held(&self, place: &str) -> Result<String> {
-        let held = |worker: &String| self.holds.path().join(worker).join(format!("{place}.held")).exists();
-        wait_until_value(LONG, place, || async { Ok(self.cluster.names(false).into_iter().find(held)) }).await
-    }
-
-    /// Kills who stays there, and starts it again.
-    pub async fn kill_held(&mut self, place: &str) -> Result<()> {
-        let dead = self.held(place).await?;
-        self.cluster.kill9(&dead)?;
-        self.release(place);
-        self.cluster.restart(&dead)
-    }
-
-    /// Lets everybody go on who stays there, or is about to come there.
-    pub fn release(&self, place: &str) {
-        for worker in self.cluster.names(false) {
-            let dir = self.holds.path().join(worker);
-            let _ = std::fs::remove_file(dir.join(place));
-            let _ = std::fs::remove_file(dir.join(format!("{place}.held")));
-        }
-    }
-
-    async fn locks(&self) -> Result<(String, Vec<Json>)> {
-        let answer = self.cluster.dmctl(&["shard-ddl-lock", TASK]).await?.success()?;
-        let locks = answer["locks"].as_array().cloned().unwrap_or_default();
-        Ok((answer["msg"].as_str().unwrap_or_default().to_owned(), locks))
-    }
-
-    pub async fn lock(&self, what: &str, wanted: impl Fn(&Json, &str) -> bool) -> Result<(Json, String)> {
-        wait_until_value(LONG, what, async || {
-            let (msg, locks) = self.locks().await?;
-            Ok(locks.into_iter().find(|lock| wanted(lock, &msg)).map(|lock| (lock, msg)))
+    /// Waits until a worker is blocked at `failpoint`, and returns its name.
+    pub async fn held(&self, failpoint: &str) -> Result<String> {
+        let held =
+            |worker: &String| self.holds.path().join(worker).join(format!("{failpoint}.held")).exists();
+        wait_until_value(TIMEOUT, failpoint, || async {
+            Ok(self.cluster.names(false).into_iter().find(held))
         })
         .await
     }
 
-    /// Waits until the merged table has what the shards have, in these columns, and nobody waits.
+    /// Waits until a worker is blocked at `failpoint`, kills it, disarms the failpoint and restarts the
+    /// worker.
+    pub async fn kill_held(&mut self, failpoint: &str) -> Result<()> {
+        let dead = self.held(failpoint).await?;
+        self.cluster.kill9(&dead)?;
+        self.release(failpoint);
+        self.cluster.restart(&dead)
+    }
+
+    /// Disarms `failpoint`, and releases the workers that are blocked at it.
+    pub fn release(&self, failpoint: &str) {
+        for worker in self.cluster.names(false) {
+            let dir = self.holds.path().join(worker);
+            let _ = std::fs::remove_file(dir.join(failpoint));
+            let _ = std::fs::remove_file(dir.join(format!("{failpoint}.held")));
+        }
+    }
+
+    /// Returns the message and the locks that `dmctl shard-ddl-lock` prints.
+    async fn locks(&self) -> Result<(String, Vec<Json>)> {
+        let response = self.cluster.dmctl(&["shard-ddl-lock", TASK]).await?.success()?;
+        let locks = response["locks"].as_array().cloned().unwrap_or_default();
+        Ok((response["msg"].as_str().unwrap_or_default().to_owned(), locks))
+    }
+
+    /// Waits until `predicate` accepts a shard DDL lock and the message of `dmctl shard-ddl-lock`, and
+    /// returns both.
+    pub async fn lock(
+        &self,
+        description: &str,
+        predicate: impl Fn(&Json, &str) -> bool,
+    ) -> Result<(Json, String)> {
+        wait_until_value(TIMEOUT, description, async || {
+            let (msg, locks) = self.locks().await?;
+            Ok(locks.into_iter().find(|lock| predicate(lock, &msg)).map(|lock| (lock, msg)))
+        })
+        .await
+    }
+
+    /// Waits until the merged table equals the union of the shards in `columns`, and no shard DDL lock is
+    /// left.
     pub async fn equal(&self, shards: usize, columns: &str) -> Result<()> {
-        wait_until(LONG, "the merged table to be what its shards are", async || {
+        wait_until(TIMEOUT, "the merged table to equal its shards", async || {
             let mut wanted = Vec::new();
             for source in &self.sources {
                 for shard in 1..=shards {
@@ -138,14 +153,18 @@ impl System {
             wanted.sort();
             let found = rows(&self.target, &format!("SELECT {columns} FROM shop.t")).await?;
             if wanted != found {
-                let gone = wanted.iter().find(|row| !found.contains(row));
-                let more = found.iter().find(|row| !wanted.contains(row));
-                bail!("{} rows of {}; lacking {gone:?}, too many {more:?}", found.len(), wanted.len());
+                let missing = wanted.iter().find(|row| !found.contains(row));
+                let extra = found.iter().find(|row| !wanted.contains(row));
+                bail!(
+                    "{} rows instead of {}; missing {missing:?}, extra {extra:?}",
+                    found.len(),
+                    wanted.len()
+                );
             }
             Ok(true)
         })
         .await?;
-        wait_until(LONG, "no lock", async || {
+        wait_until(TIMEOUT, "no lock", async || {
             let (msg, locks) = self.locks().await?;
             ensure!(locks.is_empty() && msg == "no DDL lock exists", "{msg}: {locks:?}");
             Ok(true)
@@ -154,6 +173,7 @@ impl System {
     }
 }
 
+/// Runs the query, and returns its rows as sorted lines of comma-separated SQL literals.
 pub async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let rows: Vec<mysql_async::Row> = conn.query(sql).await?;
@@ -173,7 +193,7 @@ pub async fn on_all(system: &System, statements: &[&str]) -> Result<()> {
 }
 
 #[tokio::test]
-async fn each_shard_has_its_ddl_in_its_own_time() -> Result<()> {
+async fn optimistic_shards_apply_their_ddl_independently() -> Result<()> {
     System::start("optimistic", 2, 2).await?.run(in_its_own_time).await
 }
 
@@ -182,7 +202,7 @@ async fn in_its_own_time(system: &mut System) -> Result<()> {
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN a INT NOT NULL, ADD COLUMN b VARCHAR(9) DEFAULT 'x', ADD INDEX a (a)"])
         .await?;
     one.run(&["UPDATE shop.t_1 SET a = 5", "INSERT INTO shop.t_1 VALUES (11, 1, 2, 'y')"]).await?;
-    // Shards that do not have it go on meanwhile.
+    // Shards without the new columns keep replicating.
     on_all(system, &["UPDATE shop.t_2 SET v = v + 10", "INSERT INTO shop.t_2 VALUES (@@server_id, 4)"])
         .await?;
     let (lock, _) =
@@ -194,7 +214,7 @@ async fn in_its_own_time(system: &mut System) -> Result<()> {
     );
     let ddl = lock["DDLs"][0].as_str().unwrap_or_default();
     ensure!(ddl.starts_with("ALTER TABLE `shop`.`t` ADD COLUMN `a` INT"), "{lock}");
-    // The others in another order, and in other statements.
+    // The other shards make the same changes in another order, and with different statements.
     for (source, shard) in [(two, 2), (two, 1), (one, 2)] {
         source.run(&[&format!("ALTER TABLE shop.t_{shard} ADD COLUMN b VARCHAR(9) DEFAULT 'x'")]).await?;
         source.run(&[&format!("UPDATE shop.t_{shard} SET b = v WHERE v > 1")]).await?;
@@ -205,36 +225,36 @@ async fn in_its_own_time(system: &mut System) -> Result<()> {
     }
     system.equal(2, "id, v, a, b").await?;
 
-    // A new shard, a column that goes, a type that grows, and the table of one shard that is emptied.
-    let made =
+    // Add a shard, drop a column, widen a type and truncate a shard.
+    let create =
         "CREATE TABLE shop.t_3 (id BIGINT PRIMARY KEY, v INT, a INT NOT NULL, b VARCHAR(9), INDEX a (a))";
-    one.run(&[made, "INSERT INTO shop.t_3 (id, a) VALUES (77, 7)"]).await?;
+    one.run(&[create, "INSERT INTO shop.t_3 (id, a) VALUES (77, 7)"]).await?;
     one.run(&["ALTER TABLE shop.t_1 DROP COLUMN b, MODIFY v BIGINT", "UPDATE shop.t_1 SET v = 5000000000"])
         .await?;
     two.run(&["UPDATE shop.t_1 SET b = 'still'"]).await?;
-    let there =
+    let matching_rows =
         || rows(&system.target, "SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77");
-    wait_until(LONG, "rows of both kinds", async || Ok(there().await?.len() >= 6)).await?;
+    wait_until(TIMEOUT, "rows of both kinds", async || Ok(matching_rows().await?.len() >= 6)).await?;
     one.run(&["TRUNCATE TABLE shop.t_3", "DROP TABLE shop.t_3"]).await?;
     one.run(&["ALTER TABLE shop.t_2 DROP COLUMN b, MODIFY v BIGINT"]).await?;
     on_all(system, &["INSERT INTO shop.t_2 (id, v, a) VALUES (@@server_id + 5000, 1, 1)"]).await?;
     for shard in [1, 2] {
         two.run(&[&format!("ALTER TABLE shop.t_{shard} DROP COLUMN b, MODIFY v BIGINT")]).await?;
     }
-    wait_until(LONG, "the column to go with the last shard", async || {
+    wait_until(TIMEOUT, "the column to be dropped with the last shard", async || {
         Ok(rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
     })
     .await?;
     ensure!(
         rows(&system.target, "SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
-        "as in DM its rows stay"
+        "the rows of a dropped shard must be kept, as in DM"
     );
     system.target.run(&["DELETE FROM shop.t WHERE id = 77"]).await?;
     system.equal(2, "id, v, a").await
 }
 
 #[tokio::test]
-async fn what_can_not_be_joined_waits_for_all_or_for_a_person() -> Result<()> {
+async fn incompatible_ddl_waits_for_all_shards_or_for_the_operator() -> Result<()> {
     System::start("pessimistic", 1, 1).await?.run(waits_for_all).await
 }
 
@@ -242,11 +262,11 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     let [one, _] = system.sources.as_slice() else { bail!("two sources") };
     let rename = "ALTER TABLE shop.t_1 CHANGE v w INT";
     one.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    let (lock, msg) = system.lock("the wait", |_, msg| msg.contains("waits")).await?;
+    let (lock, msg) = system.lock("the wait", |_, msg| msg.contains("is waiting")).await?;
     ensure!(lock["owner"] == SOURCES[0] && lock["unsynced"] == serde_json::json!([SOURCES[1]]), "{lock}");
     ensure!(msg.contains("`shop`.`t_1` of source source-02 has not reached this change yet"), "{msg}");
     ensure!(msg.contains("dmctl shard-ddl-lock unlock 'merged-`shop`.`t`'"), "{msg}");
-    let status = system.cluster.subtask(TASK, SOURCES[0]).await?.context("a subtask")?;
+    let status = system.cluster.subtask(TASK, SOURCES[0]).await?.context("no subtask")?;
     ensure!(status["unresolvedDDLLockID"] == lock["ID"] && status["stage"] == "Running", "{status}");
     ensure!(status["sync"]["blockingDDLs"] == lock["DDLs"], "{status}");
     let leader = system.cluster.leader().await?;
@@ -261,7 +281,7 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     let rows_of_one = ("dumpling_dump_finished_rows", "source-01", 2.0);
     let waits = |source, waits| ("dm_syncer_shard_lock_resolving", source, waits);
     metrics("w1", &[waits(SOURCES[0], 1.0), waits(SOURCES[1], 0.0), rows_of_one]).await?;
-    // Neither the loss of the leader nor that of the worker changes anything.
+    // The lock survives the loss of the leader and of the worker.
     system.cluster.kill9(&leader)?;
     system.lock("the lock at the next leader", |lock, _| lock["owner"] == SOURCES[0]).await?;
     system.cluster.restart(&leader)?;
@@ -269,20 +289,20 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     system.cluster.restart("w1")?;
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     two.run(&["UPDATE shop.t_1 SET v = v + 5"]).await?;
-    wait_until(LONG, "rows of the other shard", async || {
+    wait_until(TIMEOUT, "rows of the other shard", async || {
         Ok(rows(&system.target, "SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
     system.equal(1, "id, w").await?;
     for name in ["dm_syncer_txn_duration_time_count", "dm_syncer_query_duration_time_count"] {
-        wait_until(LONG, name, async || Ok(system.cluster.member("w1")?.metric(name, TASK).await? > 0.0))
+        wait_until(TIMEOUT, name, async || Ok(system.cluster.member("w1")?.metric(name, TASK).await? > 0.0))
             .await?;
     }
     let leader = system.cluster.leader().await?;
     ensure!(system.cluster.member(&leader)?.metric("dm_master_ddl_state_number", TASK).await? == 0.0);
 
-    // The same defaults, written in another way.
+    // Equal defaults that are spelled differently do not conflict.
     let mut defaults =
         [("+02:00", "2020-01-01 02:00:00", "0"), ("-01:00", "2019-12-31 23:00:00", "b'0'")].iter();
     for source in [one, two] {
@@ -294,37 +314,37 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     }
     system.equal(1, "id, w, s, f").await?;
 
-    // Other values than the others have: only a person knows what is meant.
+    // Different defaults conflict, and only the operator can resolve that.
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 1"]).await?;
-    wait_until(LONG, "the column", async || {
+    wait_until(TIMEOUT, "the column", async || {
         Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
     })
     .await?;
     two.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 2", "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    let (lock, _) = system.lock("the conflict", |_, msg| msg.contains("begins with another value")).await?;
-    let id = lock["ID"].as_str().context("an id")?;
+    let (lock, _) = system.lock("the conflict", |_, msg| msg.contains("has a different default")).await?;
+    let id = lock["ID"].as_str().context("the lock has no ID")?;
     let nobody = system.cluster.dmctl(&["shard-ddl-lock", "unlock", id, "-s", SOURCES[0]]).await?.json()?;
     ensure!(
         nobody["result"] == false && nobody["msg"].as_str().is_some_and(|m| m.contains("code=51072")),
         "{nobody}"
     );
     system.cluster.dmctl(&["unlock-ddl-lock", id, "-s", SOURCES[1], "--action", "skip"]).await?.success()?;
-    // Its rows are found by the other columns, and have the source's value once they change.
+    // The shard's rows are matched by the other columns, and get the source's value when they are updated.
     system.equal(1, "id, w, d").await?;
 
-    // A person who knows that the others follow soon need not let the first one wait.
+    // An operator who knows that the other shards will follow can execute the DDL early.
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     let rename = "ALTER TABLE shop.t_1 CHANGE w x INT";
     one.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;
     let (lock, _) =
         system.lock("the next wait", |_, msg| msg.contains("has not reached this change yet")).await?;
-    let id = lock["ID"].as_str().context("an id")?;
-    let words = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--action", "exec"];
-    system.cluster.dmctl(&words).await?.success()?;
-    // The other has not had it yet, and it is decided.
+    let id = lock["ID"].as_str().context("the lock has no ID")?;
+    let args = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--action", "exec"];
+    system.cluster.dmctl(&args).await?.success()?;
+    // The lock is resolved, although the other shard has not reached the DDL.
     let (msg, locks) = system.locks().await?;
     ensure!(locks.is_empty(), "{msg}: {locks:?}");
-    wait_until(LONG, "the new name", async || {
+    wait_until(TIMEOUT, "the new name", async || {
         Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
     })
     .await?;

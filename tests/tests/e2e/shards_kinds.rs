@@ -1,11 +1,12 @@
-//! Merged shards whose keys collide, that a tool alters, and that were never copied.
+//! Tests special cases of shard merges, such as colliding keys, online schema changes and incremental tasks.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable as _;
 
-use crate::shards::{LONG, ROUTES, SOURCES, System, TASK, on_all, rows};
+use crate::shards::{ROUTES, SOURCES, System, TASK, TIMEOUT, on_all, rows};
 
+/// Starts two sources and a target, and runs the statements `tables` on both sources.
 async fn servers(flavor: Flavor, tables: &[&str]) -> Result<(Vec<Database>, Database)> {
     let start = || Database::start(flavor, DatabaseOptions::default());
     let (one, two, target) =
@@ -21,7 +22,8 @@ const BY_SHARD: &str = "routes:\n  merge:\n    schema-pattern: shop\n    table-p
                         target-table: t\n    extract-table: {table-regexp: \"(t_.*)\", target-column: shard}\n    \
                         extract-source: {source-regexp: \"(.*)\", target-column: source}";
 
-/// Every shard counts its rows from 1; two columns at the target tell them apart. gh-ost alters one after the other.
+/// Every shard numbers its rows from 1, so two extra target columns identify the shard. The shards are
+/// altered in turn, as gh-ost does it.
 #[tokio::test]
 async fn a_tool_alters_shards_with_the_same_keys() -> Result<()> {
     let tables = [
@@ -37,10 +39,10 @@ async fn a_tool_alters_shards_with_the_same_keys() -> Result<()> {
             "CREATE TABLE shop.t (id BIGINT NOT NULL, v INT, shard VARCHAR(20), source VARCHAR(20), PRIMARY KEY (source, shard, id))",
         ])
         .await?;
-    let with = |task: &mut dm_tests::TaskFile| {
+    let configure = |task: &mut dm_tests::TaskFile| {
         task.extra = vec!["is-sharding: true".to_owned(), BY_SHARD.to_owned()];
     };
-    System::serve((sources, target), 2, with).await?.run(altered_by_a_tool).await
+    System::serve((sources, target), 2, configure).await?.run(altered_by_a_tool).await
 }
 
 async fn altered_by_a_tool(system: &mut System) -> Result<()> {
@@ -57,7 +59,7 @@ async fn altered_by_a_tool(system: &mut System) -> Result<()> {
                 ])
                 .await?;
         }
-        // Rows of shards that are not altered yet.
+        // Also write to the shards that are not altered yet.
         on_all(system, &["UPDATE shop.t_2 SET v = v + 1", "DELETE FROM shop.t_1 WHERE id = 1"]).await?;
     }
     system.equal(2, "id, v, note").await?;
@@ -65,9 +67,10 @@ async fn altered_by_a_tool(system: &mut System) -> Result<()> {
     Ok(())
 }
 
-/// Nothing is known of the tables but what the source says now; one was altered before the task began.
+/// Without a load, only the sources' current definitions are known. One shard was altered before the task
+/// started.
 #[tokio::test]
-async fn shards_that_were_never_copied_are_looked_up() -> Result<()> {
+async fn an_incremental_task_reads_shard_definitions_from_the_sources() -> Result<()> {
     let tables = [
         "CREATE TABLE shop.t_1 (id BIGINT PRIMARY KEY, v INT, old INT)",
         "CREATE TABLE shop.t_2 LIKE shop.t_1",
@@ -80,12 +83,12 @@ async fn shards_that_were_never_copied_are_looked_up() -> Result<()> {
         .await?;
     let name = rows(&sources[0], "SHOW BINARY LOGS").await?.remove(0);
     let name = name.split('\'').nth(1).unwrap_or_default().to_owned();
-    let with = move |task: &mut dm_tests::TaskFile| {
+    let configure = move |task: &mut dm_tests::TaskFile| {
         task.mode = "incremental".to_owned();
         task.instance.push(format!("meta: {{binlog-name: {name}, binlog-pos: 4}}"));
         task.extra = vec!["shard-mode: optimistic".to_owned(), ROUTES.to_owned()];
     };
-    System::serve((sources, target), 1, with).await?.run(looked_up).await
+    System::serve((sources, target), 1, configure).await?.run(looked_up).await
 }
 
 async fn looked_up(system: &mut System) -> Result<()> {
@@ -96,8 +99,8 @@ async fn looked_up(system: &mut System) -> Result<()> {
     for (source, id, shard) in shards() {
         source.run(&[&format!("INSERT INTO shop.t_{shard} (id, v) VALUES ({id}, 1)")]).await?;
     }
-    // Definitions have been read by then.
-    wait_until(LONG, "the first rows", async || {
+    // Once the rows arrive, the definitions have been read.
+    wait_until(TIMEOUT, "the first rows", async || {
         Ok(rows(&system.target, "SELECT id FROM shop.t").await?.len() == 4)
     })
     .await?;
@@ -108,16 +111,16 @@ async fn looked_up(system: &mut System) -> Result<()> {
     system.sources[0]
         .run(&["ALTER TABLE shop.t_1 DROP COLUMN old", "ALTER TABLE shop.t_2 DROP COLUMN old"])
         .await?;
-    let there = || rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'old'");
-    ensure!(!there().await?.is_empty(), "one shard still has it");
+    let old_column = || rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'old'");
+    ensure!(!old_column().await?.is_empty(), "the column was dropped while a shard still has it");
     system.sources[1].run(&["ALTER TABLE shop.t_1 DROP COLUMN old"]).await?;
-    wait_until(LONG, "the column to go", async || Ok(there().await?.is_empty())).await?;
+    wait_until(TIMEOUT, "the column to be dropped", async || Ok(old_column().await?.is_empty())).await?;
     system.equal(2, "id, v, new").await
 }
 
-/// Rows are the same but for a column that some shards do not have yet.
+/// The rows of the shards differ only in a column that some shards do not have yet.
 #[tokio::test]
-async fn a_shard_without_a_key_takes_no_row_of_another_one() -> Result<()> {
+async fn a_keyless_shard_never_changes_the_rows_of_another_shard() -> Result<()> {
     let tables = [
         "CREATE TABLE shop.t_1 (v INT)",
         "CREATE TABLE shop.t_2 LIKE shop.t_1",
@@ -125,16 +128,16 @@ async fn a_shard_without_a_key_takes_no_row_of_another_one() -> Result<()> {
         "INSERT INTO shop.t_2 VALUES (1), (2), (2)",
     ];
     let servers = servers(Flavor::MariaDb, &tables).await?;
-    let with = |task: &mut dm_tests::TaskFile| {
+    let configure = |task: &mut dm_tests::TaskFile| {
         task.extra = vec!["shard-mode: optimistic".to_owned(), ROUTES.to_owned()];
     };
-    System::serve(servers, 2, with).await?.run(without_a_key).await
+    System::serve(servers, 2, configure).await?.run(without_a_key).await
 }
 
 async fn without_a_key(system: &mut System) -> Result<()> {
     let add = "ALTER TABLE shop.t_1 ADD COLUMN b INT DEFAULT 3";
     system.sources[0].run(&[add, "UPDATE shop.t_1 SET b = 5"]).await?;
-    // The other source would take its own rows for these.
+    // The DDL must wait, because the other source would mistake these rows for its own.
     system.lock("the wait", |_, msg| msg.contains("writes to the table")).await?;
     system.sources[1].run(&[add, "UPDATE shop.t_1 SET b = 6"]).await?;
     on_all(system, &["DELETE FROM shop.t_2 WHERE v = 2 LIMIT 1", "UPDATE shop.t_2 SET v = 7 WHERE v = 1"])
@@ -147,9 +150,9 @@ async fn without_a_key(system: &mut System) -> Result<()> {
     system.equal(2, "v, b").await
 }
 
-/// The source that has the turn is paused for long: another one need not wait for it.
+/// The source that owns the lock stays paused. The operator can let the other source continue without it.
 #[tokio::test]
-async fn the_turn_is_taken_from_a_shard_that_does_not_come_back() -> Result<()> {
+async fn force_remove_takes_the_lock_from_a_paused_owner() -> Result<()> {
     System::start("pessimistic", 1, 2).await?.run(taken_from_one_that_is_away).await
 }
 
@@ -160,8 +163,8 @@ async fn taken_from_one_that_is_away(system: &mut System) -> Result<()> {
     system.held("before_ddl").await?;
     system.cluster.dmctl(&["pause-task", TASK, "-s", SOURCES[0]]).await?;
     system.kill_held("before_ddl").await?;
-    // Another worker has it now, and no unit of it runs there.
-    wait_until(LONG, "the pause", async || {
+    // The source moves to another worker, where its subtask stays paused.
+    wait_until(TIMEOUT, "the pause", async || {
         Ok(system.cluster.subtask(TASK, SOURCES[0]).await?.is_some_and(|status| status["stage"] == "Paused"))
     })
     .await?;
@@ -169,9 +172,9 @@ async fn taken_from_one_that_is_away(system: &mut System) -> Result<()> {
     let waits = |lock: &serde_json::Value, _: &str| lock["owner"] == SOURCES[0];
     let (lock, _) = system.lock("the lock", waits).await?;
     let id = lock["ID"].as_str().unwrap_or_default();
-    let words = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--force-remove"];
-    system.cluster.dmctl(&words).await?.success()?;
-    wait_until(LONG, "the rows of the other one", async || {
+    let args = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--force-remove"];
+    system.cluster.dmctl(&args).await?.success()?;
+    wait_until(TIMEOUT, "the rows of the other shard", async || {
         Ok(rows(&system.target, "SELECT a FROM shop.t WHERE a = 4").await?.len() == 2)
     })
     .await?;
@@ -179,9 +182,9 @@ async fn taken_from_one_that_is_away(system: &mut System) -> Result<()> {
     system.equal(1, "id, v, a").await
 }
 
-/// While a shard's DDL is executed, its source's stream goes on, and may come to statements that concern nobody.
+/// While a shard's DDL is executing, its source keeps replicating and may reach unrelated statements.
 #[tokio::test]
-async fn a_ddl_keeps_its_turn_until_it_is_done() -> Result<()> {
+async fn a_shard_owns_the_lock_until_its_ddl_finishes() -> Result<()> {
     System::start("optimistic", 1, 2).await?.run(kept).await
 }
 
@@ -193,33 +196,33 @@ async fn kept(system: &mut System) -> Result<()> {
             "CREATE TABLE shop.other (id INT PRIMARY KEY)",
         ])
         .await?;
-    wait_until(LONG, "a table of its own", async || {
+    wait_until(TIMEOUT, "the table that is not merged", async || {
         Ok(!rows(&system.target, "SHOW TABLES FROM shop LIKE 'other'").await?.is_empty())
     })
     .await?;
-    // Whoever reads the table holds the ALTER up.
+    // An open transaction holds a metadata lock, which blocks the ALTER TABLE.
     let mut reader = system.target.conn().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop("SELECT * FROM shop.t").await?;
     system.sources[0].run(&[add]).await?;
-    wait_until(LONG, "the ALTER to wait", async || {
+    wait_until(TIMEOUT, "the ALTER to wait", async || {
         let waiting = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata lock%'";
         Ok(!rows(&system.target, waiting).await?.is_empty())
     })
     .await?;
     system.sources[0].run(&["CREATE DATABASE elsewhere", "INSERT INTO shop.other VALUES (1)"]).await?;
-    wait_until(LONG, "a row behind the statement", async || {
+    wait_until(TIMEOUT, "a row written after the DDL", async || {
         Ok(rows(&system.target, "SELECT id FROM shop.other").await?.len() == 1)
     })
     .await?;
     system.sources[1].run(&[add]).await?;
     let second = "source-02-`shop`.`t_1`";
-    let stands = |lock: &serde_json::Value, _: &str| {
+    let has_reached = |lock: &serde_json::Value, _: &str| {
         lock["synced"].as_array().is_some_and(|shards| shards.iter().any(|shard| shard == second))
     };
-    let (lock, _) = system.lock("the second shard", stands).await?;
+    let (lock, _) = system.lock("the second shard", has_reached).await?;
     ensure!(lock["owner"] == "source-01-`shop`.`t_1`", "{lock}");
-    // It has had neither a row nor a DDL.
+    // The new shard is listed, although it has had neither a row change nor an ALTER TABLE.
     ensure!(lock["unsynced"] == serde_json::json!(["source-01-`shop`.`t_new`"]), "{lock}");
     reader.query_drop("COMMIT").await?;
     reader.disconnect().await?;
@@ -228,30 +231,30 @@ async fn kept(system: &mut System) -> Result<()> {
 }
 
 #[tokio::test]
-async fn strict_mode_stops_where_others_would_have_to_wait() -> Result<()> {
+async fn strict_mode_fails_on_a_conflict_instead_of_waiting() -> Result<()> {
     System::start("optimistic\nstrict-optimistic-shard-mode: true", 1, 1).await?.run(strict).await
 }
 
 async fn strict(system: &mut System) -> Result<()> {
     system.sources[0].run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 1"]).await?;
-    wait_until(LONG, "the column", async || {
+    wait_until(TIMEOUT, "the column", async || {
         Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
     })
     .await?;
     system.sources[1]
         .run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 2", "UPDATE shop.t_1 SET v = v + 1"])
         .await?;
-    system.cluster.wait_subtask(LONG, (TASK, SOURCES[1]), ("Paused", "Sync")).await?;
+    system.cluster.wait_subtask(TIMEOUT, (TASK, SOURCES[1]), ("Paused", "Sync")).await?;
     let status = system.cluster.subtask(TASK, SOURCES[1]).await?.unwrap_or_default();
-    ensure!(status.to_string().contains("begins with another value"), "{status}");
-    let (lock, _) = system.lock("the conflict", |_, msg| msg.contains("begins with another value")).await?;
+    ensure!(status.to_string().contains("has a different default"), "{status}");
+    let (lock, _) = system.lock("the conflict", |_, msg| msg.contains("has a different default")).await?;
     let id = lock["ID"].as_str().unwrap_or_default();
     system.cluster.dmctl(&["unlock-ddl-lock", id, "-s", SOURCES[1], "--action", "skip"]).await?.success()?;
     system.cluster.dmctl(&["resume-task", TASK, "-s", SOURCES[1]]).await?.success()?;
     system.equal(1, "id, v, d").await
 }
 
-/// Shards of one server stand behind one another in its binlog: none can wait for the next one.
+/// The shards of one server share its binlog, so a shard cannot wait for a later one.
 #[tokio::test]
 async fn shards_of_one_server_are_altered_one_after_the_other() -> Result<()> {
     System::start("pessimistic", 3, 2).await?.run(one_after_the_other).await
@@ -276,7 +279,7 @@ async fn one_after_the_other(system: &mut System) -> Result<()> {
         for shard in 1..=3 {
             on_all(system, &[&format!("ALTER TABLE shop.t_{shard} {change}")]).await?;
             for other in 1..=3 {
-                // Those behind it have the former column still.
+                // The later shards still have the previous column.
                 let name = if other <= shard { next } else { column };
                 let id = 100 * round + 10 * shard + other;
                 let insert = format!(

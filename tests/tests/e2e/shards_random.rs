@@ -1,6 +1,7 @@
-//! Random DDL and rows on every shard, in its own time, while workers and leaders are killed: the merged table is what its shards are.
+//! Runs random DDL and DML on each shard independently while workers and leaders are killed. The merged table
+//! must equal the union of its shards.
 //!
-//! `RAFT_DM_RANDOM_SEED` changes what is written and who is killed. No seed repeats how they meet.
+//! `RAFT_DM_RANDOM_SEED` selects the statements and the killed processes. It does not reproduce their timing.
 
 use std::{
     sync::{
@@ -19,7 +20,7 @@ use crate::shards::{SOURCES, System};
 const STATEMENTS: usize = 12;
 const SHARDS: usize = 2;
 
-/// The statements that every shard gets, and the columns that are left.
+/// Returns random ALTER TABLE clauses for every shard to run, and the added columns that remain afterwards.
 fn script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
     let (mut script, mut columns, mut keys) = (Vec::new(), Vec::<String>::new(), Vec::new());
     for n in 0..STATEMENTS {
@@ -53,10 +54,10 @@ fn script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
     (script, columns)
 }
 
-/// Writes to one shard, with a statement of the script now and then.
+/// Runs the clauses of `script` on one shard, with random DML before each.
 async fn shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng) -> Result<()> {
     let mut conn = Conn::new(opts).await?;
-    // Columns without a default may be left out.
+    // Allow inserts to omit columns that have no default.
     conn.query_drop("SET sql_mode = ''").await?;
     let table = format!("shop.t_{shard}");
     let base: u64 = conn.query_first(format!("SELECT MAX(id) FROM {table}")).await?.context("rows")?;
@@ -76,7 +77,7 @@ async fn shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng
                 _ => format!("INSERT INTO {table} (id, v) VALUES ({next}, {next} % 7)"),
             };
             conn.query_drop(sql).await?;
-            // How often is an input, not a wait for something.
+            // This sleep sets the write rate; it does not wait for a condition.
             tokio::time::sleep(Duration::from_millis(random.random_range(1..30))).await;
         }
         conn.query_drop(format!("ALTER TABLE {table} {statement}")).await?;
@@ -85,12 +86,12 @@ async fn shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng
 }
 
 #[tokio::test]
-async fn pessimistic_shards_altered_at_random_are_merged_whoever_is_killed() -> Result<()> {
+async fn pessimistic_merge_survives_random_ddl_and_kills() -> Result<()> {
     merged("pessimistic", 2).await
 }
 
 #[tokio::test]
-async fn optimistic_shards_altered_at_random_are_merged_whoever_is_killed() -> Result<()> {
+async fn optimistic_merge_survives_random_ddl_and_kills() -> Result<()> {
     merged("optimistic", 1).await
 }
 
@@ -129,7 +130,7 @@ async fn scenario(system: &mut System, seed: u64) -> Result<()> {
         let member = match random.random_range(0..3) {
             0 => match system.cluster.leader().await {
                 Ok(leader) => leader,
-                // The last one has just been killed.
+                // The previous leader has just been killed.
                 Err(_) => continue,
             },
             n => format!("w{n}"),
@@ -138,11 +139,11 @@ async fn scenario(system: &mut System, seed: u64) -> Result<()> {
         system.cluster.restart(&member)?;
         kills += 1;
         if kills > 200 {
-            bail!("the writers do not come to their end");
+            bail!("the writers do not finish");
         }
     }
     all.await??;
-    println!("{kills} processes were killed on the way of {SOURCES:?}");
+    println!("killed {kills} processes while merging {SOURCES:?}");
     system
         .equal(
             SHARDS,

@@ -1,4 +1,4 @@
-//! More silent clients at every port than the processes may have descriptors.
+//! Tests ports that receive more idle connections than the process has file descriptors.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream};
 
 const CLIENTS: usize = 1000;
 const HARD_LIMIT: usize = 512;
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_lock_nobody_out() -> Result<()> {
-    let says: [&[u8]; 5] = [
+async fn idle_connections_do_not_lock_out_other_clients() -> Result<()> {
+    let payloads: [&[u8]; 5] = [
         b"",
         b"GET /status HTTP/1.1\r\nHo",
         b"POST /apis/v1alpha1/tasks HTTP/1.1\r\nHost: it\r\nContent-Length: 9\r\n\r\n{",
         b"GET /health HTTP/1.1\r\nHost: it\r\n\r\n",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
     ];
-    flood(ClusterOptions::default(), &says).await
+    flood(ClusterOptions::default(), &payloads).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nor_with_tls() -> Result<()> {
+async fn idle_connections_do_not_lock_out_other_clients_with_tls() -> Result<()> {
     let (ca, scratch) = (Authority::new("ours")?, Scratch::new("certificates")?);
     replace(&scratch.path().join("ca.pem"), &ca.pem)?;
     ca.node(scratch.path(), "node", "dm")?;
@@ -31,7 +31,9 @@ async fn nor_with_tls() -> Result<()> {
     flood(options, &[b"", b"\x16\x03", b"G"]).await
 }
 
-async fn flood(options: ClusterOptions, says: &[&[u8]]) -> Result<()> {
+/// Floods every port with connections that send one of `payloads` and then stall, and checks that the cluster
+/// keeps working.
+async fn flood(options: ClusterOptions, payloads: &[&[u8]]) -> Result<()> {
     dm_process::raise_open_files_limit();
     let mut cluster = Cluster::start_with(ClusterOptions { masters: 1, workers: 1, ..options }).await?;
     let outcome = async {
@@ -52,18 +54,19 @@ async fn flood(options: ClusterOptions, says: &[&[u8]]) -> Result<()> {
 
         let mut silent = Vec::new();
         for address in [cluster.member("m1")?.addr(), peer, cluster.member("w1")?.addr()] {
-            for said in says.iter().cycle().take(CLIENTS) {
-                let mut stream = within(LONG, "a connection", TcpStream::connect(&address)).await?;
-                stream.write_all(said).await?;
+            for payload in payloads.iter().cycle().take(CLIENTS) {
+                let mut stream = within(TIMEOUT, "a connection", TcpStream::connect(&address)).await?;
+                stream.write_all(payload).await?;
                 silent.push(stream);
             }
         }
-        // New connections to all three ports: dmctl's, a new master's, and that master's to the worker once it leads.
+        // All three ports must accept new connections: from dmctl, from a new master, and from that master to
+        // the worker once it leads.
         cluster.add_master("m2")?;
         cluster.add_worker("w2", &[]).await?;
-        ensure!(sessions_lost(&cluster)? == lost_before, "the session with the worker was cut");
+        ensure!(sessions_lost(&cluster)? == lost_before, "the session with the worker was interrupted");
         cluster.dmctl_by(&["m1"], &["operate-leader", "evict"]).await?.success()?;
-        dm_tests::wait_until(LONG, "m2 to lead", async || Ok(cluster.leader().await? == "m2")).await?;
+        dm_tests::wait_until(TIMEOUT, "m2 to lead", async || Ok(cluster.leader().await? == "m2")).await?;
         cluster.wait_ready().await?;
         cluster.dmctl(&["config", "worker", "w1"]).await?.success()?;
 
@@ -71,7 +74,7 @@ async fn flood(options: ClusterOptions, says: &[&[u8]]) -> Result<()> {
             let member = cluster.member(name)?;
             let log = member.log_text()?;
             ensure!(log.contains(&format!("[limit={HARD_LIMIT}]")), "{name} has not raised its limit");
-            ensure!(log.contains("as many connections as it takes"), "{name} was not full");
+            ensure!(log.contains("a port has reached its connection limit"), "{name} never hit the limit");
             ensure!(!log.contains("Too many open files"), "{name} ran out of descriptors");
             ensure!(log.lines().count() < CLIENTS / 2, "the clients have filled the log of {name}");
             let open = std::fs::read_dir(format!("/proc/{}/fd", member.pid()?))?.count();
@@ -82,9 +85,9 @@ async fn flood(options: ClusterOptions, says: &[&[u8]]) -> Result<()> {
     outcome.await.with_context(|| cluster.last_words())
 }
 
-/// Something else has taken the descriptors.
+/// The file descriptors run out for a reason other than connections.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_outlives_errors_of_accept() -> Result<()> {
+async fn a_listener_survives_accept_errors() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     let worker = cluster.member("w1")?;
     let limit = async |soft: &str| {
@@ -96,13 +99,13 @@ async fn a_port_outlives_errors_of_accept() -> Result<()> {
     };
     let address = worker.addr();
     limit("3").await?;
-    let asking = tokio::spawn(async move {
+    let request = tokio::spawn(async move {
         dm_tests::send_http(&address, "GET", "/health", "Host: it", &serde_json::Value::Null).await
     });
-    let reports = || anyhow::Ok(worker.log_text()?.matches("can't accept connections").count());
-    dm_tests::wait_until(LONG, "the error in the log", async || Ok(reports()? > 0)).await?;
+    let reports = || anyhow::Ok(worker.log_text()?.matches("cannot accept connections").count());
+    dm_tests::wait_until(TIMEOUT, "the error in the log", async || Ok(reports()? > 0)).await?;
     limit("512").await?;
-    ensure!(within(LONG, "the answer", asking).await??.0 == 200);
+    ensure!(within(TIMEOUT, "the response", request).await??.0 == 200);
     ensure!(reports()? == 1);
     cluster.wait_ready().await
 }

@@ -1,4 +1,5 @@
-//! `synced` is what people cut over on: it holds against the source's end at the moment of the question.
+//! Users cut over when a task reports `synced`, so it must refer to the source's binlog position at the time
+//! of the request.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,7 +10,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
-const LONG: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One name for each source server, used for its source id, its task and its schema.
 const NAMES: [&str; 4] = ["maria", "maria_pos", "my", "my_pos"];
@@ -31,6 +32,7 @@ async fn run_for_each_task(fixture: &Fixture, command: &str) -> Result<()> {
     Ok(())
 }
 
+/// Starts a task for each of `NAMES`: from MariaDB and MySQL, by GTID and by position.
 async fn start() -> Result<Fixture> {
     let by_position = || DatabaseOptions { gtid: false, ..DatabaseOptions::default() };
     let mysql = Flavor::MySql.as_source();
@@ -56,7 +58,7 @@ async fn start() -> Result<Fixture> {
 }
 
 #[tokio::test]
-async fn synced_holds_against_the_sources_end_at_the_moment_of_the_question() -> Result<()> {
+async fn synced_refers_to_the_source_position_at_the_time_of_the_request() -> Result<()> {
     let mut fixture = start().await?;
     let outcome = scenario(&mut fixture).await;
     fixture.cluster.attach_logs(outcome)
@@ -64,32 +66,32 @@ async fn synced_holds_against_the_sources_end_at_the_moment_of_the_question() ->
 
 async fn scenario(fixture: &mut Fixture) -> Result<()> {
     for name in NAMES {
-        fixture.wait_synced(LONG, name, name).await?;
+        fixture.wait_synced(TIMEOUT, name, name).await?;
         let sync = fixture.sync_status(name, name).await?;
         ensure!(sync["masterBinlog"] == sync["syncerBinlog"], "{sync}");
     }
 
-    // Nothing happens at the source but a rotation; and then a new stream finds nothing to read.
+    // The task is synced after a mere binlog rotation, and after a restart that finds nothing to read.
     for (name, source) in named_sources(fixture) {
         source.run(&["FLUSH BINARY LOGS"]).await?;
-        fixture.wait_synced(LONG, name, name).await?;
+        fixture.wait_synced(TIMEOUT, name, name).await?;
     }
     fixture.cluster.kill9("w1")?;
     fixture.cluster.restart("w1")?;
     for name in NAMES {
-        fixture.wait_synced(LONG, name, name).await.context("after a restart of the worker")?;
+        fixture.wait_synced(TIMEOUT, name, name).await.context("after a restart of the worker")?;
     }
 
     // A paused task reads nothing.
     run_for_each_task(fixture, "pause-task").await?;
     for (name, source) in named_sources(fixture) {
-        fixture.wait_synced(LONG, name, name).await.context("nothing is missing")?;
+        fixture.wait_synced(TIMEOUT, name, name).await.context("nothing is missing")?;
         source.run(&[&format!("INSERT INTO {name}.t VALUES (1), (2), (3)")]).await?;
         let mut known = false;
         while !known {
             let sync = fixture.sync_status(name, name).await?;
             ensure!(sync["synced"] == false, "{sync}");
-            // On a busy machine the source may not have answered in time.
+            // On a busy machine, the source may not have reported its position in time.
             known = sync["masterBinlog"] != sync["syncerBinlog"];
         }
         let path = format!("/tasks/{name}/status");
@@ -98,40 +100,43 @@ async fn scenario(fixture: &mut Fixture) -> Result<()> {
     }
     let worker = fixture.cluster.member("w1")?;
     for name in NAMES {
-        let place = async |node: &str| {
+        let position = async |node: &str| {
             let label = format!("node=\"{node}\",source_id=\"{name}\"");
             let file = worker.metric("dm_syncer_binlog_file", &label).await?;
             anyhow::Ok(file * 1e9 + worker.metric("dm_syncer_binlog_pos", &label).await?)
         };
-        ensure!(place("master").await? > place("syncer").await?, "the metrics of {name}");
+        ensure!(position("master").await? > position("syncer").await?, "the metrics of {name}");
     }
     run_for_each_task(fixture, "resume-task").await?;
 
-    // Whenever it says so, all that was there before the question is at the target.
+    // Whenever `synced` is true, the target has every row that was committed before the request.
     for (name, source) in named_sources(fixture) {
-        let mut said = 0;
+        let mut synced_count = 0;
         for id in 10..40 {
             source.run(&[&format!("INSERT INTO {name}.t VALUES ({id})")]).await?;
             if fixture.sync_status(name, name).await?["synced"] == true {
-                said += 1;
+                synced_count += 1;
                 let rows = count_target_rows(fixture, name).await?;
                 ensure!(rows == id - 6, "{name}: {rows} rows after {id}");
             }
         }
-        ensure!(said > 5, "{name} was synced {said} times of 30, though hardly anything was written");
+        ensure!(
+            synced_count > 5,
+            "{name} was synced {synced_count} times of 30, though hardly anything was written"
+        );
     }
 
-    // A source that hangs: the answer comes all the same, and claims nothing.
+    // If the source hangs, the response still arrives promptly, and `synced` is false.
     let hung = NAMES[0];
     fixture.source.freeze()?;
-    let begun = Instant::now();
-    let answer = fixture.cluster.dmctl(&["query-status", hung]).await?.json();
-    let took = begun.elapsed();
+    let started = Instant::now();
+    let response = fixture.cluster.dmctl(&["query-status", hung]).await?.json();
+    let took = started.elapsed();
     fixture.source.thaw()?;
-    let answer = answer?;
-    let row = &answer["sources"][0];
-    ensure!(row["subTaskStatus"][0]["sync"]["synced"] == false, "{answer}");
-    ensure!(row["msg"].as_str().is_some_and(|msg| msg.contains("is not known")), "{answer}");
-    ensure!(took < Duration::from_secs(1), "{took:?}, with the start of dmctl");
-    fixture.wait_synced(LONG, hung, hung).await
+    let response = response?;
+    let row = &response["sources"][0];
+    ensure!(row["subTaskStatus"][0]["sync"]["synced"] == false, "{response}");
+    ensure!(row["msg"].as_str().is_some_and(|msg| msg.contains("cannot be confirmed")), "{response}");
+    ensure!(took < Duration::from_secs(1), "query-status took {took:?}, including the startup of dmctl");
+    fixture.wait_synced(TIMEOUT, hung, hung).await
 }

@@ -1,4 +1,4 @@
-//! A database behind TLS, set up with the files that a user has beside dmctl.
+//! Tests TLS to a database, with certificate files that exist only where dmctl runs.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use dm_tests::{
     wait_until,
 };
 
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
 async fn files_of_the_security_block_are_read_by_dmctl_and_kept_secret() -> Result<()> {
@@ -34,22 +34,22 @@ async fn files_of_the_security_block_are_read_by_dmctl_and_kept_secret() -> Resu
     let [key, wrong] = [write("key.pem", &own.key)?, write("wrong.pem", &other.key)?];
     let mut file = SourceFile::new("source-01", &source);
     file.extra = vec![format!("  security: {{ssl-ca: {ca}, ssl-cert: {cert}, ssl-key: {wrong}}}")];
-    let refused = format!("{:#}", cluster.create_source(&file).await.unwrap_err());
-    ensure!(refused.contains("11112") && refused.contains(&wrong), "{refused}");
+    let error = format!("{:#}", cluster.create_source(&file).await.unwrap_err());
+    ensure!(error.contains("11112") && error.contains(&wrong), "{error}");
     file.extra = vec![format!("  security: {{ssl-ca: {ca}, ssl-cert: {cert}, ssl-key: {key}}}")];
     cluster.create_source(&file).await?;
     for path in [ca, cert, key] {
         std::fs::remove_file(path)?;
     }
     cluster.start_task(&TaskFile::new("task", "source-01", &target, &["shop"])).await?;
-    cluster.wait_subtask(LONG, ("task", "source-01"), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, ("task", "source-01"), ("Running", "Sync")).await?;
     source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
-    wait_until(LONG, "the row at the target", || async {
+    wait_until(TIMEOUT, "the row on the target", || async {
         Ok(compare_databases(&source, &target, &["shop"]).await?.is_equal())
     })
     .await?;
 
-    // Who changes something else in it needs neither the password nor the files of the certificates.
+    // Updating another setting requires neither the password nor the certificate files.
     let edited = cluster.dir().join("edited.yaml").display().to_string();
     cluster.dmctl(&["config", "source", "source-01", "--path", &edited]).await?.success()?;
     let shown = std::fs::read_to_string(&edited)?;
@@ -57,7 +57,7 @@ async fn files_of_the_security_block_are_read_by_dmctl_and_kept_secret() -> Resu
     std::fs::write(&edited, shown.replace("remain-space: 15", "remain-space: 1"))?;
     cluster.dmctl(&["operate-source", "update", &edited]).await?.success()?;
     source.run(&["INSERT INTO shop.t VALUES (4)"]).await?;
-    wait_until(LONG, "the row after the update", || async {
+    wait_until(TIMEOUT, "the row after the update", || async {
         Ok(compare_databases(&source, &target, &["shop"]).await?.is_equal())
     })
     .await?;

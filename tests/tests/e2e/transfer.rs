@@ -1,4 +1,5 @@
-//! `transfer-source` while the source is written: nothing lost, nothing twice, and hardly a pause.
+//! Tests that `transfer-source` under write load neither loses nor repeats a row, and measures the
+//! interruption.
 
 use std::time::{Duration, Instant};
 
@@ -13,9 +14,10 @@ use tokio::{sync::watch, task::JoinHandle};
 const SOURCE: &str = "source-01";
 const TASK: &str = "moved";
 const SCHEMAS: [&str; 1] = ["work"];
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Longest time in which no new row came to the target, from now until told to end.
+/// Starts measuring the longest interval without a new row on the target. Sending `true` ends the
+/// measurement, and the task then returns the interval.
 async fn longest_pause(target: &Database) -> Result<(watch::Sender<bool>, JoinHandle<Result<Duration>>)> {
     let (end, ended) = watch::channel(false);
     let mut conn = target.conn().await?;
@@ -36,33 +38,33 @@ async fn longest_pause(target: &Database) -> Result<(watch::Sender<bool>, JoinHa
 }
 
 #[tokio::test]
-async fn a_source_moves_to_and_fro_under_writes() -> Result<()> {
+async fn a_source_is_transferred_back_and_forth_under_write_load() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
     )?;
-    let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let cluster = Cluster::start(3, 2).await?;
-    let outcome = scenario(&cluster, &source, &target, load).await;
+    let outcome = scenario(&cluster, &source, &target, workload).await;
     cluster.attach_logs(outcome)
 }
 
-async fn scenario(cluster: &Cluster, source: &Database, target: &Database, load: Workload) -> Result<()> {
+async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workload: Workload) -> Result<()> {
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&TaskFile::new(TASK, SOURCE, target, &SCHEMAS)).await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     for _ in 0..4 {
-        let from = cluster.bound_worker(SOURCE).await?.context("a worker")?;
+        let from = cluster.bound_worker(SOURCE).await?.context("the source has no worker")?;
         let to = if from == "w1" { "w2" } else { "w1" };
         let (end, measured) = longest_pause(target).await?;
-        let answer = cluster.dmctl(&["transfer-source", SOURCE, to]).await?.success()?;
-        ensure!(answer["msg"] == "", "{answer}");
+        let response = cluster.dmctl(&["transfer-source", SOURCE, to]).await?.success()?;
+        ensure!(response["msg"] == "", "{response}");
         ensure!(cluster.bound_worker(SOURCE).await?.as_deref() == Some(to));
-        let committed = load.committed();
-        wait_until(LONG, "rows written after the hand-over", async || {
+        let committed = workload.committed();
+        wait_until(TIMEOUT, "rows written after the transfer", async || {
             let mut conn = target.conn().await?;
-            let there: Option<u64> = conn.query_first("SELECT COUNT(*) FROM work.ledger").await?;
-            Ok(there.unwrap_or_default() > committed)
+            let count: Option<u64> = conn.query_first("SELECT COUNT(*) FROM work.ledger").await?;
+            Ok(count.unwrap_or_default() > committed)
         })
         .await?;
         end.send_replace(true);
@@ -72,27 +74,27 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, load:
     ensure!(even["moves"].as_array().is_some_and(Vec::is_empty), "{even}");
     cluster.create_source(&SourceFile::new("source-02", source)).await?;
     let (first, second) = (cluster.bound_worker(SOURCE).await?, cluster.bound_worker("source-02").await?);
-    ensure!(first != second, "the emptier worker gets it");
-    let both = first.context("a worker")?;
+    ensure!(first != second, "the new source must go to the less loaded worker");
+    let both = first.context("the source has no worker")?;
     cluster.dmctl(&["transfer-source", "source-02", &both]).await?.success()?;
     let planned = cluster.dmctl(&["balance-sources", "--dry-run"]).await?.success()?;
     let moved = cluster.dmctl(&["balance-sources"]).await?.success()?;
     ensure!(moved["moves"].as_array().is_some_and(|m| m.len() == 1 && moved == planned), "{moved} {planned}");
     ensure!(cluster.bound_worker(SOURCE).await? != cluster.bound_worker("source-02").await?);
 
-    load.stop().await?;
-    wait_until(LONG, "target equal to source", async || {
+    workload.stop().await?;
+    wait_until(TIMEOUT, "target equal to source", async || {
         let diff = compare_databases(source, target, &SCHEMAS).await?;
         ensure!(diff.is_equal(), "{diff}");
         Ok(true)
     })
     .await?;
-    let wrong = check_workload(target.opts(), "work").await?;
-    ensure!(wrong.is_empty(), "{wrong:?}");
+    let violations = check_workload(target.opts(), "work").await?;
+    ensure!(violations.is_empty(), "{violations:?}");
 
     let unknown = cluster.dmctl(&["transfer-source", SOURCE, "w9"]).await?;
-    let answer = unknown.json()?;
-    ensure!(unknown.code == 0 && answer["result"] == false, "{unknown:?}");
-    ensure!(answer["msg"].as_str().is_some_and(|m| m.contains("code=46004")), "{answer}");
+    let response = unknown.json()?;
+    ensure!(unknown.code == 0 && response["result"] == false, "{unknown:?}");
+    ensure!(response["msg"].as_str().is_some_and(|m| m.contains("code=46004")), "{response}");
     Ok(())
 }

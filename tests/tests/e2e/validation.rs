@@ -1,4 +1,4 @@
-//! `dmctl validation` through the real programs.
+//! Tests the `dmctl validation` commands.
 
 use std::time::Duration;
 
@@ -11,15 +11,16 @@ use serde_json::Value as Json;
 
 const SOURCE: &str = "source-01";
 const TASK: &str = "proven";
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn status(cluster: &Cluster) -> Result<Json> {
     cluster.dmctl(&["validation", "status", TASK]).await?.json()
 }
 
+/// Waits until the validator's error counts are `rows` (`NEW/IGNORED/RESOLVED`), and returns its status.
 async fn counted(cluster: &Cluster, rows: &str) -> Result<Json> {
     let text = format!("new/ignored/resolved: {rows}");
-    wait_until_value(LONG, &text, async || {
+    wait_until_value(TIMEOUT, &text, async || {
         let status = status(cluster).await?;
         Ok((status["validators"][0]["errorRowsStatus"] == text).then_some(status))
     })
@@ -32,7 +33,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     file.instance.push("validator-config-name: quick".to_owned());
     file.extra.push("validators:\n  quick: {validate-interval: 200ms, row-error-delay: 1s}".to_owned());
     cluster.start_task(&file).await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     let none = status(cluster).await?;
     ensure!(none["result"] == false && none["msg"].as_str().is_some_and(|m| m.contains("43006")), "{none}");
     let plain = cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
@@ -40,7 +41,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
 
     let started = cluster.dmctl(&["validation", "start", TASK]).await?.success()?;
     ensure!(started["msg"] == "success", "{started}");
-    wait_until(LONG, "the validation runs", async || {
+    wait_until(TIMEOUT, "the validation runs", async || {
         let status = status(cluster).await?;
         Ok(status["validators"][0]["validatorBinlog"].as_str().is_some_and(|text| !text.is_empty()))
     })
@@ -52,7 +53,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     );
     cluster.dmctl(&["validation", "start", TASK]).await?.success()?;
 
-    // A row that somebody has removed at the target, and that the source changes later.
+    // Delete a row on the target, then update it on the source.
     target.run(&["DELETE FROM shop.t WHERE id = 1"]).await?;
     source.run(&["ALTER TABLE shop.t ADD COLUMN w INT", "UPDATE shop.t SET w = 5 WHERE id = 1"]).await?;
     let found = counted(cluster, "1/0/0").await?;
@@ -65,18 +66,18 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     ensure!(error["srcData"] == "[1, 1, 5]" && error["dstData"] == "[]", "{errors}");
     let id = error["id"].as_str().context("no id")?.to_owned();
 
-    // The worker and the leader die: both the desired state and what was found stay.
+    // The validator's desired state and its errors survive the loss of the worker and the leader.
     cluster.kill9("w1")?;
     let leader = cluster.leader().await?;
     cluster.kill9(&leader)?;
     cluster.restart("w1")?;
     counted(cluster, "1/0/0").await?;
-    // What was not yet known as compared is compared again, and a difference is found again, as the same one.
-    wait_until(LONG, "everything is compared", async || {
+    // Rows after the validator's checkpoint are compared again, which must not duplicate the error.
+    wait_until(TIMEOUT, "everything is compared", async || {
         let status = status(cluster).await?;
         let Some(subtask) = cluster.subtask(TASK, SOURCE).await? else { return Ok(false) };
         let (validator, applied) = (&status["validators"][0], &subtask["sync"]["syncerBinlog"]);
-        Ok(applied.as_str().is_some_and(|place| !place.is_empty())
+        Ok(applied.as_str().is_some_and(|position| !position.is_empty())
             && validator["validatorBinlog"] == *applied)
     })
     .await?;
@@ -93,7 +94,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     ensure!(left["error"].as_array().is_some_and(Vec::is_empty), "{left}");
     cluster.dmctl(&["validation", "clear-error", TASK, "--all"]).await?.success()?;
     counted(cluster, "0/0/0").await?;
-    wait_until(LONG, "it is cleared at the target", async || {
+    wait_until(TIMEOUT, "the error to be deleted on the target", async || {
         let mut conn = target.conn().await?;
         let sql = "SELECT COUNT(*) FROM dm_meta.proven_validation_error";
         let rows: Option<u64> = mysql_async::prelude::Queryable::query_first(&mut conn, sql).await?;
@@ -102,25 +103,27 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     })
     .await?;
 
-    let place = "(mysql-bin.999999, 4)";
-    cluster.dmctl(&["validation", "update", TASK, "--cutover-binlog-pos", place]).await?.success()?;
-    wait_until(LONG, "the cutover is shown", async || {
-        Ok(status(cluster).await?["validators"][0]["cutoverBinlogPos"] == place)
+    let position = "(mysql-bin.999999, 4)";
+    cluster.dmctl(&["validation", "update", TASK, "--cutover-binlog-pos", position]).await?.success()?;
+    wait_until(TIMEOUT, "the cutover is shown", async || {
+        Ok(status(cluster).await?["validators"][0]["cutoverBinlogPos"] == position)
     })
     .await?;
     cluster.dmctl(&["validation", "stop", "--all-task"]).await?.success()?;
-    wait_until(LONG, "it stops", async || Ok(status(cluster).await?["validators"][0]["stage"] == "Stopped"))
-        .await?;
+    wait_until(TIMEOUT, "the validator to stop", async || {
+        Ok(status(cluster).await?["validators"][0]["stage"] == "Stopped")
+    })
+    .await?;
     target.run(&["INSERT INTO shop.t VALUES (1, 1, 5)"]).await?;
     source.run(&["INSERT INTO shop.t VALUES (2, 2, 2)"]).await?;
-    wait_until(LONG, "the task goes on", async || {
+    wait_until(TIMEOUT, "replication to continue", async || {
         Ok(compare_databases(source, target, &["shop"]).await?.is_equal())
     })
     .await
 }
 
 #[tokio::test]
-async fn validation_is_started_asked_and_stopped_by_dmctl() -> Result<()> {
+async fn dmctl_starts_queries_and_stops_validation() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
         Database::start_target(Flavor::MySql, DatabaseOptions::default()),

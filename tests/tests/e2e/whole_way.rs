@@ -1,5 +1,5 @@
-//! Three masters, two workers: a database is copied and followed while it is written, and kill -9 of the leader and
-//! of the worker loses nothing and applies nothing twice.
+//! Loads and replicates a database under write load, with three masters and two workers. Killing the leader
+//! and the worker must neither lose nor repeat a transaction.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use mysql_async::prelude::Queryable as _;
 const SOURCE: &str = "source-01";
 const TASK: &str = "migration";
 const SCHEMAS: [&str; 2] = ["work", "shop"];
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A second schema with many types, and rows that only bytes tell apart.
+/// A second schema with many column types, and rows that differ only in a binary comparison.
 const SHOP: &[&str] = &[
     "CREATE DATABASE shop CHARACTER SET utf8mb4",
     "CREATE TABLE shop.types (id INT PRIMARY KEY, ti TINYINT UNSIGNED, bi BIGINT UNSIGNED, de DECIMAL(30,10), fl FLOAT, \
@@ -35,18 +35,23 @@ async fn control(source_flavor: Flavor, target_flavor: Flavor) -> Result<()> {
         Database::start_target(target_flavor, DatabaseOptions::default()),
     )?;
     source.run(SHOP).await?;
-    let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
-    wait_until(LONG, "a first hundred transactions", async || Ok(load.committed() >= 100)).await?;
+    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+    wait_until(TIMEOUT, "a first hundred transactions", async || Ok(workload.committed() >= 100)).await?;
 
     let mut cluster = Cluster::start(3, 2).await?;
-    let outcome = scenario(&mut cluster, &source, &target, load).await;
+    let outcome = scenario(&mut cluster, &source, &target, workload).await;
     cluster.attach_logs(outcome)
 }
 
-async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, load: Workload) -> Result<()> {
+async fn scenario(
+    cluster: &mut Cluster,
+    source: &Database,
+    target: &Database,
+    workload: Workload,
+) -> Result<()> {
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&TaskFile::new(TASK, SOURCE, target, &SCHEMAS)).await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
     follows(source, target, "the load").await?;
 
     let old_leader = cluster.leader().await?;
@@ -62,9 +67,9 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, l
     follows(source, target, "the worker's death").await?;
     cluster.restart(&old_worker)?;
     cluster.wait_ready().await?;
-    cluster.wait_subtask(LONG, (TASK, SOURCE), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
 
-    // DDL while rows flow, then rows that depend on it.
+    // Run DDL under write load, then write rows that depend on it.
     source
         .run(&[
             "ALTER TABLE shop.nokey ADD COLUMN c VARCHAR(10) NOT NULL DEFAULT 'd'",
@@ -75,20 +80,20 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, l
         ])
         .await?;
 
-    let counts = load.stop().await?;
-    let equal = wait_until(LONG, "target equal to source", async || {
+    let counts = workload.stop().await?;
+    let equal = wait_until(TIMEOUT, "target equal to source", async || {
         let diff = compare_databases(source, target, &SCHEMAS).await?;
         ensure!(diff.is_equal(), "{diff}");
         Ok(true)
     });
     equal.await?;
-    let wrong = check_workload(target.opts(), "work").await?;
-    ensure!(wrong.is_empty(), "{wrong:?}");
+    let violations = check_workload(target.opts(), "work").await?;
+    ensure!(violations.is_empty(), "{violations:?}");
     let mut conn = target.conn().await?;
     let serials: Option<u64> = conn.query_first("SELECT COUNT(*) FROM work.ledger").await?;
     ensure!(
         serials == Some(counts.ledger.iter().sum()),
-        "{serials:?} serials at the target, written: {counts:?}"
+        "{serials:?} serials on the target, written: {counts:?}"
     );
 
     cluster.dmctl(&["stop-task", TASK]).await?.success()?;
@@ -99,41 +104,42 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, l
     Ok(())
 }
 
-/// Waits until a row that the source commits from now on is at the target.
+/// Waits until the target has a row that the source commits after this call. `after` names the step in a
+/// timeout error.
 async fn follows(source: &Database, target: &Database, after: &str) -> Result<()> {
     let newest = "SELECT COALESCE(MAX(serial), 0) FROM work.ledger WHERE writer=0";
     let now: u64 = source.conn().await?.query_first(newest).await?.unwrap_or_default();
-    wait_until(LONG, &format!("a row committed after {after}"), async || {
-        let there: Option<u64> = target.conn().await?.query_first(newest).await?;
-        Ok(there.unwrap_or_default() > now)
+    wait_until(TIMEOUT, &format!("a row committed after {after}"), async || {
+        let on_target: Option<u64> = target.conn().await?.query_first(newest).await?;
+        Ok(on_target.unwrap_or_default() > now)
     })
     .await
 }
 
-/// The worker that the source is bound to, once it is another one than `not`.
-async fn bound(cluster: &Cluster, not: Option<&str>) -> Result<String> {
-    wait_until_value(LONG, "the source bound to a worker", || async {
-        Ok(cluster.bound_worker(SOURCE).await?.filter(|name| Some(name.as_str()) != not))
+/// Waits until the source is bound to a worker other than `excluded`, and returns that worker.
+async fn bound(cluster: &Cluster, excluded: Option<&str>) -> Result<String> {
+    wait_until_value(TIMEOUT, "the source bound to a worker", || async {
+        Ok(cluster.bound_worker(SOURCE).await?.filter(|name| Some(name.as_str()) != excluded))
     })
     .await
 }
 
 #[tokio::test]
-async fn spine_mariadb_to_mariadb() -> Result<()> {
+async fn migration_survives_kills_from_mariadb_to_mariadb() -> Result<()> {
     control(Flavor::MariaDb, Flavor::MariaDb).await
 }
 
 #[tokio::test]
-async fn spine_mariadb_to_mysql() -> Result<()> {
+async fn migration_survives_kills_from_mariadb_to_mysql() -> Result<()> {
     control(Flavor::MariaDb, Flavor::MySql).await
 }
 
 #[tokio::test]
-async fn spine_mysql_to_mariadb() -> Result<()> {
+async fn migration_survives_kills_from_mysql_to_mariadb() -> Result<()> {
     control(Flavor::MySql, Flavor::MariaDb).await
 }
 
 #[tokio::test]
-async fn spine_mysql_to_mysql() -> Result<()> {
+async fn migration_survives_kills_from_mysql_to_mysql() -> Result<()> {
     control(Flavor::MySql, Flavor::MySql).await
 }

@@ -1,5 +1,5 @@
-//! `cargo install --git`, up to where it would compile. That the crate raft-dm names all that the programs need is shown by
-//! `deploy/release.sh`, which compiles them with nothing else.
+//! Tests `cargo install --git` up to the point where it would compile. `deploy/release.sh` builds from the
+//! crate raft-dm alone, which shows that its dependencies are complete.
 use std::{env, fs, path::PathBuf};
 
 use dm_tests::Scratch;
@@ -12,7 +12,8 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
     let dir = scratch.path();
     let home = env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.unwrap_or_else(|| PathBuf::from(env::var("HOME").unwrap()).join(".cargo"));
-    // The files as they are now; and a home that has the crates, so that the clone does not stay in the real one.
+    // Commit the working tree to a new repository. Use a separate Cargo home that shares the registry, so
+    // that the clone is not left in the real one.
     let prepare = format!(
         "git init -q repository; git -C '{workspace}' ls-files -z | tar -C '{workspace}' --null -T - -c | tar -C repository -x
          git -C repository add .; git -C repository -c user.name=test -c user.email=test@example.invalid commit -qm all
@@ -24,19 +25,20 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
 
     let crates = PROGRAMS.iter().map(|program| (*program, std::slice::from_ref(program)));
     for (name, programs) in crates.chain([("raft-dm", &PROGRAMS[..])]) {
-        // Asked for a program that the crate has not, cargo resolves the lock file and lists those that it has.
+        // Given an unknown program, cargo resolves the lock file and lists the crate's programs.
         let install = format!(
             "CARGO_HOME=$PWD/home CARGO_TARGET_DIR=$PWD/target \
              cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
         );
-        let said = shell(dir, &install).await.unwrap_err().to_string();
-        assert!(!said.contains("no Cargo.lock"), "{said}");
-        let listed = said.split_once("available bin targets:").unwrap_or_else(|| panic!("{said}")).1;
-        assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{said}");
+        let output = shell(dir, &install).await.unwrap_err().to_string();
+        assert!(!output.contains("no Cargo.lock"), "{output}");
+        let listed = output.split_once("available bin targets:").unwrap_or_else(|| panic!("{output}")).1;
+        assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{output}");
     }
 }
 
-/// The settings from the line `from` up to the line `to`, without comments and without those for the test tools.
+/// Returns the manifest's lines between `from` and `to`, without comments and without the settings of the
+/// test tools.
 fn settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
     let section = manifest.lines().skip_while(|line| *line != from).skip(1).take_while(|line| *line != to);
     let skipped = ["#", "dm-chaos.", "dm-tests."];

@@ -1,33 +1,36 @@
-//! Commands that have to end well, and in time.
+//! Runs commands that must succeed within a timeout.
 use std::{path::Path, process::Stdio};
 
 use anyhow::{Result, ensure};
 use dm_tests::{Network, Program, within};
 use tokio::process::Command;
 
-use crate::DEADLINE;
+use crate::TIMEOUT;
 
-/// Standard output, and then standard error.
+/// Runs `command`, and returns its standard output followed by its standard error. Fails on a non-zero exit
+/// status or a timeout.
 pub async fn run(command: &mut Command) -> Result<String> {
-    let what = format!("{:?}", command.as_std());
-    let output = within(DEADLINE, &what, command.stdin(Stdio::null()).kill_on_drop(true).output()).await?;
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    ensure!(output.status.success(), "{what} has ended with {}:\n{said}", output.status);
-    Ok(said)
+    let description = format!("{:?}", command.as_std());
+    let output =
+        within(TIMEOUT, &description, command.stdin(Stdio::null()).kill_on_drop(true).output()).await?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success(), "{description} exited with {}:\n{text}", output.status);
+    Ok(text)
 }
 
-/// A script of bash in a folder; it ends at the first command that fails.
+/// Runs a bash script in `dir`, and returns its output. The script stops at the first failing command.
 pub async fn shell(dir: &Path, script: &str) -> Result<String> {
     run(Command::new("bash").args(["-euo", "pipefail", "-c", script]).current_dir(dir)).await
 }
 
-/// Runs its arguments at a member of the network, with mounts and processes of their own: all end with the test.
+/// Returns a program that runs its arguments on `member` in new mount and PID namespaces, so that all its
+/// processes exit with the test.
 pub fn contained(network: &Network, member: &str) -> Result<Program> {
-    let own = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--"];
-    Ok(Program::new("env").args(network.enter(member)?).args(own))
+    let unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--"];
+    Ok(Program::new("env").args(network.enter(member)?).args(unshare))
 }
 
-/// Shows the text where a part is missing.
+/// Asserts that `text` contains all of `parts`.
 #[track_caller]
 pub fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {

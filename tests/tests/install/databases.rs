@@ -1,10 +1,10 @@
-//! Source and target for the commands of a document.
+//! The source and target against which the manual's commands run.
 use anyhow::Result;
 use dm_tests::{Database, DatabaseOptions, Flavor, Network, Running, compare_databases, wait_until};
 
-use crate::{DEADLINE, command::contained};
+use crate::{TIMEOUT, command::contained};
 
-/// A server with an administrator, which a member of the network offers at port 3306.
+/// Starts a server with an administrator account, and a process that forwards port 3306 of `member` to it.
 pub async fn database(network: &Network, member: &str, flavor: Flavor) -> Result<(Database, Running)> {
     let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
     let database =
@@ -18,11 +18,12 @@ pub async fn database(network: &Network, member: &str, flavor: Flavor) -> Result
     Ok((database, port))
 }
 
-/// Rows and DDL arrive, with no more privileges than the page grants.
+/// Adds `column` and a row to `shop.orders`, and waits until the target has both. This shows that the
+/// documented privileges suffice.
 pub async fn follows(source: &Database, target: &Database, column: &str) {
     let alter = format!("ALTER TABLE shop.orders ADD {column} INT");
     source.run(&[&alter, &format!("INSERT INTO shop.orders ({column}) VALUES (1)")]).await.unwrap();
-    wait_until(DEADLINE, &format!("the row `{column}` at the target"), async || {
+    wait_until(TIMEOUT, &format!("the row `{column}` on the target"), async || {
         let diff = compare_databases(source, target, &["shop"]).await?;
         Ok(diff.is_equal() && diff.rows_compared > 1)
     })

@@ -1,4 +1,4 @@
-//! The folder that `deploy/release.sh` has filled.
+//! The output directory of `deploy/release.sh`.
 use std::{env, fs, path::PathBuf};
 
 use crate::VERSION;
@@ -6,15 +6,16 @@ use crate::VERSION;
 pub struct Dist(pub PathBuf);
 
 impl Dist {
-    /// `None`, with a word, on a person's own machine that has none.
+    /// Returns the directory in `RAFT_DM_DIST`. If the variable is unset, panics in CI, and elsewhere prints
+    /// a notice and returns `None`.
     pub fn given() -> Option<Self> {
         let Some(dir) = env::var_os("RAFT_DM_DIST") else {
-            let advice = "RAFT_DM_DIST has to name a folder that deploy/release.sh has filled";
+            let advice = "set RAFT_DM_DIST to the output directory of deploy/release.sh";
             assert!(env::var_os("CI").is_none(), "{advice}");
             eprintln!("NOT TESTED: {advice}");
             return None;
         };
-        Some(Self(fs::canonicalize(dir).expect("the folder that RAFT_DM_DIST names")))
+        Some(Self(fs::canonicalize(dir).expect("the directory that RAFT_DM_DIST names")))
     }
 
     pub fn package(&self) -> PathBuf {

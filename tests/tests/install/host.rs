@@ -1,4 +1,4 @@
-//! A fresh Debian that systemd has booted, as a member of a [`Network`].
+//! A fresh Debian system that runs systemd, as a member of a [`Network`].
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -10,7 +10,7 @@ use dm_tests::{Network, Running, Scratch, cache_dir, wait_until_value};
 use tokio::process::Command;
 
 use crate::{
-    DEADLINE,
+    TIMEOUT,
     command::{contained, run},
     workspace,
 };
@@ -19,16 +19,16 @@ use crate::{
 pub const HOME: &str = "/home/admin";
 
 pub struct Host {
-    /// Process id of its systemd.
+    /// The process ID of the host's systemd.
     init: u32,
-    // In this order: the processes end, and then their folders go.
+    // The drop order matters: the processes must exit before their directories are removed.
     _running: Running,
     _cgroup: Cgroup,
     _scratch: Scratch,
 }
 
 impl Host {
-    /// Boots it with these lines in `/etc/hosts`, and no name server.
+    /// Boots a host called `name` on `member`, with the lines `hosts` in `/etc/hosts` and no name server.
     pub async fn boot(network: &Network, member: &str, name: &str, hosts: &str) -> Result<Self> {
         let root = cache_dir().join("systemd-root");
         ensure!(root.exists(), "{} is missing: run deploy/server-root.sh systemd", root.display());
@@ -38,7 +38,7 @@ impl Host {
         fs::write(etc.join("hostname"), name)?;
         fs::write(etc.join("resolv.conf"), "")?;
         fs::write(etc.join("machine-id"), "")?;
-        // As Debian's installer has it: to the host itself its name is a loopback address.
+        // Like Debian's installer, map the host's own name to a loopback address.
         fs::write(etc.join("hosts"), format!("127.0.0.1 localhost\n127.0.1.1 {name}\n{hosts}"))?;
 
         let cgroup = Cgroup(format!("raft-dm-{}-{name}", std::process::id()));
@@ -47,7 +47,7 @@ impl Host {
             .args([name, &cgroup.0])
             .output_to(&log)
             .start()?;
-        let init = wait_until_value(DEADLINE, format!("systemd of {name}"), async || {
+        let init = wait_until_value(TIMEOUT, format!("systemd of {name}"), async || {
             let init = child(running.pid()).and_then(child);
             let init = init.with_context(|| fs::read_to_string(&log).unwrap_or_default())?;
             Ok((fs::read_to_string(format!("/proc/{init}/comm"))? == "systemd\n").then_some(init))
@@ -60,36 +60,36 @@ impl Host {
         Ok(host)
     }
 
-    /// One of its files, as we reach it.
+    /// Returns the path through which the test can access the host's `file`.
     pub fn path(&self, file: &str) -> PathBuf {
         format!("/proc/{}/root{file}", self.init).into()
     }
 
-    /// Copies a file of ours into one of its folders.
-    pub fn put(&self, file: &Path, folder: &str) -> Result<()> {
-        fs::copy(file, self.path(folder).join(file.file_name().context("a file")?))?;
+    /// Copies the local `file` into the host's directory `dir`.
+    pub fn put(&self, file: &Path, dir: &str) -> Result<()> {
+        fs::copy(file, self.path(dir).join(file.file_name().context("a file")?))?;
         Ok(())
     }
 
-    /// A script of bash, which ends at the first command that fails.
+    /// Runs a bash script as root, and returns its output. The script stops at the first failing command.
     pub async fn root(&self, script: &str) -> Result<String> {
         self.script("root", "/root", script).await
     }
 
-    /// The same as `admin`.
+    /// Runs a bash script as the user `admin`, and returns its output.
     pub async fn admin(&self, script: &str) -> Result<String> {
         self.script("admin", HOME, script).await
     }
 
-    /// Runs a script as root until it ends well.
+    /// Retries a script as root until it succeeds, and returns its output.
     pub async fn until(&self, script: &str) -> Result<String> {
-        wait_until_value(DEADLINE, script, async || {
-            let said = self.root(script).await;
-            if said.is_err() {
-                // Each try costs some processes.
+        wait_until_value(TIMEOUT, script, async || {
+            let output = self.root(script).await;
+            if output.is_err() {
+                // Poll slowly, because each attempt starts several processes.
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
-            said.map(Some)
+            output.map(Some)
         })
         .await
     }
@@ -109,19 +109,19 @@ fn child(pid: u32) -> Result<u32> {
     Ok(children.split_whitespace().next().context("no child")?.parse()?)
 }
 
-/// The control group that `boot.sh` makes; it is removed with this.
+/// The control group that `boot.sh` creates. It is removed on drop.
 struct Cgroup(String);
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        let end = Instant::now() + DEADLINE;
+        let deadline = Instant::now() + TIMEOUT;
         for hierarchy in ["", "unified", "systemd"] {
             let dir = Path::new("/sys/fs/cgroup").join(hierarchy).join(&self.0);
-            // It is busy until the last of its processes has ended.
+            // The group is busy until its last process has exited.
             while dir.exists()
                 && let Err(error) = remove_folders(&dir)
             {
-                if Instant::now() >= end {
+                if Instant::now() >= deadline {
                     return eprintln!("cannot remove {}: {error}", dir.display());
                 }
                 std::thread::sleep(Duration::from_millis(20));

@@ -1,4 +1,4 @@
-//! The container image, loaded into a store of the test's own.
+//! The container image, loaded into a temporary image store.
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -12,12 +12,12 @@ pub struct Image {
 }
 
 impl Image {
-    /// The name that it has when it is loaded.
+    /// Returns the name and tag of the image.
     pub fn name() -> String {
         format!("localhost/raft-dm:{VERSION}")
     }
 
-    /// Loads it, and makes one container of it.
+    /// Loads the image, and creates one container from it.
     pub async fn load(dist: &Dist) -> Result<Self> {
         let image = Self { store: Scratch::new("image")? };
         image.buildah(&["pull", "--quiet", &format!("docker-archive:{}", dist.image().display())]).await?;
@@ -25,27 +25,27 @@ impl Image {
         Ok(image)
     }
 
-    /// Runs a command in the container, as the image says.
+    /// Runs a command in the container with the image's settings, and returns its output.
     pub async fn run(&self, command: &[&str]) -> Result<String> {
         self.buildah(&[&["run", "--isolation", "chroot", "it", "--"], command].concat()).await
     }
 
-    /// The files of the container.
+    /// Mounts the container's root file system, and returns its path.
     pub async fn root(&self) -> Result<PathBuf> {
         Ok(self.buildah(&["mount", "it"]).await?.trim().into())
     }
 
-    /// A part of the image's configuration.
+    /// Returns the field `name` of the image's OCI configuration.
     pub async fn setting(&self, name: &str) -> Result<String> {
-        let said =
+        let output =
             self.buildah(&["inspect", "--format", &format!("{{{{.OCIv1.Config.{name}}}}}"), "it"]).await?;
-        Ok(said.trim().to_owned())
+        Ok(output.trim().to_owned())
     }
 
-    async fn buildah(&self, words: &[&str]) -> Result<String> {
+    async fn buildah(&self, args: &[&str]) -> Result<String> {
         let mut command = Command::new("buildah");
         command.arg("--root").arg(self.store.path().join("root"));
         command.arg("--runroot").arg(self.store.path().join("run"));
-        run(command.args(["--storage-driver", "vfs"]).args(words)).await
+        run(command.args(["--storage-driver", "vfs"]).args(args)).await
     }
 }

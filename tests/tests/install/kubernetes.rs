@@ -1,4 +1,5 @@
-//! The container image, and the manifests that run it. There is no Kubernetes here: see docs/install.md.
+//! Tests the container image and the Kubernetes manifests without a real Kubernetes cluster. See
+//! docs/install.md.
 use std::{fs, path::Path};
 
 use dm_tests::{Network, Program, Running, Scratch, call_http, wait_until};
@@ -6,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::{
-    DEADLINE, EXPOSED, PROGRAMS, VERSION,
+    EXPOSED, PROGRAMS, TIMEOUT, VERSION,
     command::{assert_has, shell},
     dist::Dist,
     image::Image,
@@ -29,11 +30,11 @@ fn object(kind: &str, name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn the_manifests_fit_the_schemas_and_each_other() {
+async fn the_manifests_are_valid_and_consistent() {
     let validate =
         "\"$(deploy/python-tool.sh kubernetes-validate)\" --strict -k 1.25 -k 1.37 deploy/kubernetes/*";
-    let said = shell(&workspace(), validate).await.unwrap();
-    assert_eq!(said.matches(" passed for ").count(), 2 * manifests().len(), "{said}");
+    let output = shell(&workspace(), validate).await.unwrap();
+    assert_eq!(output.matches(" passed for ").count(), 2 * manifests().len(), "{output}");
     for name in ["dm-master", "dm-worker"] {
         let set = &object("StatefulSet", name)["spec"];
         let labels = &set["template"]["metadata"]["labels"];
@@ -41,7 +42,7 @@ async fn the_manifests_fit_the_schemas_and_each_other() {
         assert_eq!(&set["selector"]["matchLabels"], labels);
         assert_eq!(&service["selector"], labels);
         assert_eq!(&object("PodDisruptionBudget", name)["spec"]["selector"]["matchLabels"], labels);
-        // What the test below takes for granted: all pods start, and have names before they are ready.
+        // The test below assumes that all pods start at once, and have DNS names before they are ready.
         assert_eq!(set["podManagementPolicy"], "Parallel");
         assert_eq!(
             (&service["clusterIP"], &service["publishNotReadyAddresses"]),
@@ -78,10 +79,10 @@ async fn the_image_runs_the_pods_of_the_manifests() {
         Pod::start(set, &name, &root, dir, (&network, member)).unwrap()
     };
 
-    // A master whose peers have neither a process nor a name yet lives, and is not ready.
+    // A master whose peers are neither running nor resolvable is live, but not ready.
     let mut pods = vec![start(&masters, 0, "m1"), start(&workers, 0, "m4"), start(&workers, 1, "m5")];
     publish(&dns, dir, &pods).await;
-    wait_until(DEADLINE, "the first master to live", || pods[0].probe("livenessProbe")).await.unwrap();
+    wait_until(TIMEOUT, "the first master to live", || pods[0].probe("livenessProbe")).await.unwrap();
     assert!(!pods[0].probe("readinessProbe").await.unwrap());
     pods.extend([start(&masters, 1, "m2"), start(&masters, 2, "m3")]);
     publish(&dns, dir, &pods).await;
@@ -95,10 +96,10 @@ async fn the_image_runs_the_pods_of_the_manifests() {
         assert_has(&log, &["[join_token=true]"]);
     }
 
-    // A pod comes back with its volume at another address, and is needed for the majority.
+    // A pod restarts with its volume at another address, and is then needed for the quorum.
     pods[0].running.kill9().unwrap();
     let ended = async || Ok(pods[0].probe("livenessProbe").await.is_err());
-    wait_until(DEADLINE, "the former pod to end", ended).await.unwrap();
+    wait_until(TIMEOUT, "the previous pod to exit", ended).await.unwrap();
     pods[0] = start(&masters, 0, "m6");
     publish(&dns, dir, &pods).await;
     all_work(&pods).await;
@@ -106,15 +107,15 @@ async fn the_image_runs_the_pods_of_the_manifests() {
     all_work(&pods).await;
 }
 
-/// All probes succeed, and every master can tell that the leader has sessions with both workers.
+/// Waits until all probes succeed, and every master lists both workers as free.
 async fn all_work(pods: &[Pod]) {
     for pod in pods {
         for probe in ["livenessProbe", "readinessProbe"] {
-            wait_until(DEADLINE, &format!("{probe} of {}", pod.name), || pod.probe(probe)).await.unwrap();
+            wait_until(TIMEOUT, &format!("{probe} of {}", pod.name), || pod.probe(probe)).await.unwrap();
         }
     }
     for pod in pods.iter().filter(|pod| pod.name.starts_with("dm-master")) {
-        wait_until(DEADLINE, &format!("{} to list two workers", pod.name), async || {
+        wait_until(TIMEOUT, &format!("{} to list two workers", pod.name), async || {
             let address = format!("{}:8261", pod.address);
             let (_, members) = call_http(&address, "GET", "/apis/v1alpha1/members", &Value::Null).await?;
             Ok(members.to_string().matches("\"free\"").count() == 2)
@@ -124,7 +125,7 @@ async fn all_work(pods: &[Pod]) {
     }
 }
 
-/// It knows the names in the file `names`, and asks nobody else.
+/// Starts a DNS server that resolves only the hosts in the file `names` in `dir`.
 fn name_server(network: &Network, dir: &Path) -> Running {
     let search = format!("{DOMAIN} svc.cluster.local cluster.local");
     let resolver = format!("nameserver {}\nsearch {search}\noptions ndots:5\n", network.host());
@@ -146,14 +147,14 @@ fn name_server(network: &Network, dir: &Path) -> Running {
         .unwrap()
 }
 
-/// The names that a headless service gives to its pods.
+/// Publishes the DNS names that a headless service would give to `pods`.
 async fn publish(dns: &Running, dir: &Path, pods: &[Pod]) {
     let line = |pod: &Pod| {
         let set = object("StatefulSet", pod.name.rsplit_once('-').unwrap().0);
         format!("{} {}.{}.{DOMAIN}\n", pod.address, pod.name, set["spec"]["serviceName"].as_str().unwrap())
     };
-    // Before that SIGHUP would end it.
-    wait_until(DEADLINE, "dnsmasq", async || Ok(fs::read_to_string(dir.join("dns.log"))?.contains("/names")))
+    // SIGHUP would terminate dnsmasq before it has finished starting.
+    wait_until(TIMEOUT, "dnsmasq", async || Ok(fs::read_to_string(dir.join("dns.log"))?.contains("/names")))
         .await
         .unwrap();
     fs::write(dir.join("names"), pods.iter().map(line).collect::<String>()).unwrap();

@@ -1,4 +1,4 @@
-//! What people install: the files of `deploy/release.sh`, in the folder that `RAFT_DM_DIST` names, and the samples.
+//! Tests the sample files, and the release files that `deploy/release.sh` wrote to `RAFT_DM_DIST`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cargo;
@@ -18,15 +18,15 @@ mod tarball;
 
 use std::{env, path::PathBuf, time::Duration};
 
-/// Bound on every wait: for a slow, busy machine.
-const DEADLINE: Duration = Duration::from_secs(180);
+/// The timeout of every wait, long enough for a slow, busy machine.
+const TIMEOUT: Duration = Duration::from_secs(180);
 const PROGRAMS: [&str; 3] = ["dm-master", "dm-worker", "dmctl"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// How the warning about a port begins.
+/// The start of the warning about a port that is exposed without TLS.
 const EXPOSED: &str = "listening beyond this machine without TLS";
 
-/// The folder of the workspace.
+/// Returns the root directory of the workspace.
 fn workspace() -> PathBuf {
     let tests = PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR"));
-    tests.parent().expect("the crate is a folder of the workspace").to_owned()
+    tests.parent().expect("the crate is inside the workspace").to_owned()
 }

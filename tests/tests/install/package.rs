@@ -1,4 +1,4 @@
-//! The Debian package and the tarball on one host, by the commands of docs/install.md.
+//! Installs the Debian package and the tarball on one host with the commands of docs/install.md.
 use dm_tests::Network;
 
 use crate::{
@@ -48,10 +48,11 @@ async fn a_host_runs_the_package_and_then_the_tarball() {
     a_master_that_needs_a_person_stays_down(&host).await;
 }
 
+/// Checks the systemd units, manual pages and shell completions that are installed under `prefix`.
 async fn units_and_manuals(host: &Host, prefix: &str) {
     let verify = format!("systemd-analyze verify {prefix}/lib/systemd/system/dm-{{master,worker}}.service");
     assert_eq!(host.root(&verify).await.unwrap(), "");
-    // Of 100, at which a unit is not confined at all.
+    // The exposure scale ends at 100, which means no sandboxing.
     host.root("systemd-analyze security --threshold=20 dm-master dm-worker").await.unwrap();
     for (program, flag) in PROGRAMS.into_iter().zip(["--peer-urls", "--spool-limit-mb", "--rpc-timeout"]) {
         assert_has(&host.admin(&format!("man {program}")).await.unwrap(), &[flag]);
@@ -108,18 +109,19 @@ async fn reload_and_restart(host: &Host) {
         host.root(&format!("systemctl reload {unit}")).await.unwrap_err();
         host.until(&format!("journalctl -u {unit} | grep /etc/raft-dm/ca.pem")).await.unwrap();
     }
-    assert_eq!(host.root(PIDS).await.unwrap(), pids, "a reload that fails ends nothing");
+    assert_eq!(host.root(PIDS).await.unwrap(), pids, "a failed reload must not stop a process");
     host.root("systemctl restart dm-worker").await.unwrap_err();
 
-    // Both come back by themselves: the worker from its wrong file, the master from a kill.
+    // systemd restarts both: the worker after its invalid configuration, and the master after a kill.
     host.root("sed -i 's/^ssl-/#ssl-/' /etc/raft-dm/*.toml; systemctl kill -s KILL dm-master").await.unwrap();
     host.until("systemctl show -p NRestarts dm-master | grep -x NRestarts=1").await.unwrap();
     host.until("curl -fsS 127.0.0.1:8262/health").await.unwrap();
     host.until(WORKER_IS_FREE).await.unwrap();
 }
 
+/// Checks that systemd does not restart a master whose error needs the operator.
 async fn a_master_that_needs_a_person_stays_down(host: &Host) {
-    // The data directory is then another master's.
+    // With another name, the data directory belongs to a different master.
     let rename = "sed -i 's/^#name/name/' /etc/raft-dm/dm-master.toml; systemctl restart dm-master";
     host.root(rename).await.unwrap();
     let state = "systemctl is-failed dm-master; systemctl show -p ExecMainStatus -p NRestarts dm-master";

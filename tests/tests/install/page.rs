@@ -1,9 +1,9 @@
-//! The commands of a document.
+//! Extracts shell commands from the manual.
 use std::fs;
 
 use crate::workspace;
 
-/// Each heading that has blocks of `sh`, with these blocks.
+/// Returns each second-level heading of `document` that has `sh` code blocks, with those blocks.
 pub fn commands(document: &str) -> Vec<(String, Vec<String>)> {
     let text = fs::read_to_string(workspace().join(document)).unwrap();
     let sections = text.split("\n## ").map(|section| {
@@ -14,7 +14,7 @@ pub fn commands(document: &str) -> Vec<(String, Vec<String>)> {
     sections.filter(|(_, blocks)| !blocks.is_empty()).collect()
 }
 
-/// The blocks under one heading.
+/// Returns the `sh` code blocks under `heading` in `document`.
 pub fn commands_under(document: &str, heading: &str) -> Vec<String> {
     commands(document).into_iter().find(|(title, _)| title == heading).expect("the heading").1
 }

@@ -20,14 +20,16 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// With the image's files in `root`, read-only. `dir` has `resolv.conf`, each secret as a folder, and gets the volumes.
+    /// Starts the pod `name` of the StatefulSet `set` on the network member `at`, with the image in `root`
+    /// mounted read-only. `dir` holds `resolv.conf` and a directory for each secret, and receives the
+    /// volumes.
     pub fn start(set: &Value, name: &str, root: &Path, dir: &Path, at: (&Network, &str)) -> Result<Self> {
         let spec = &set["spec"]["template"]["spec"];
         let container = spec["containers"][0].clone();
         let (user, group) = (&spec["securityContext"]["runAsUser"], &spec["securityContext"]["runAsGroup"]);
-        let own = dir.join(name);
-        for folder in ["root", "new"] {
-            fs::create_dir_all(own.join(folder))?;
+        let pod_dir = dir.join(name);
+        for subdir in ["root", "new"] {
+            fs::create_dir_all(pod_dir.join(subdir))?;
         }
 
         let mut script = format!(
@@ -35,13 +37,13 @@ impl Pod {
              cp ../resolv.conf new/upper/etc
              mount -t overlay overlay -o 'lowerdir={},upperdir=new/upper,workdir=new/work' root
              mount -t proc proc root/proc; mount --bind /dev root/dev\n",
-            own.display(),
+            pod_dir.display(),
             root.display()
         );
         for mount in list(&container["volumeMounts"]) {
             let (volume, path) = (text(&mount["name"])?, text(&mount["mountPath"])?);
             let secret = list(&spec["volumes"]).iter().find(|v| v["name"] == volume).map(|v| &v["secret"]);
-            // What `fsGroup` makes of a volume: it stays root's.
+            // Like `fsGroup`, change the volume's group and leave root as its owner.
             script += &match secret {
                 Some(secret) => {
                     let mode = secret["defaultMode"].as_u64().context("a mode")?;
@@ -67,12 +69,13 @@ impl Pod {
                 true => name,
                 false => text(&variable["value"])?,
             };
-            let place = format!("$({})", text(&variable["name"])?);
-            command.iter_mut().for_each(|word| *word = word.replace(&place, value));
+            let placeholder = format!("$({})", text(&variable["name"])?);
+            command.iter_mut().for_each(|word| *word = word.replace(&placeholder, value));
         }
         let (network, member) = at;
-        let log = own.join("log");
-        // The shell stays as the first process: the kernel ends the pod with it, which a change of the user would undo.
+        let log = pod_dir.join("log");
+        // Keep the shell as PID 1. The kernel kills the pod together with it, and a change of user would
+        // disable that.
         let running = contained(network, member)?
             .args(["bash", "-ec", &format!("({script}); exit"), "bash"])
             .args(command)
@@ -81,14 +84,14 @@ impl Pod {
         Ok(Self { name: name.to_owned(), address: network.address(member)?, running, container, log })
     }
 
-    /// Whether `livenessProbe` or `readinessProbe` succeeds.
+    /// Returns whether `probe` (`livenessProbe` or `readinessProbe`) succeeds.
     pub async fn probe(&self, probe: &str) -> Result<bool> {
         let get = &self.container[probe]["httpGet"];
         let port = list(&self.container["ports"]).iter().find(|port| port["name"] == get["port"]);
         let address = format!("{}:{}", self.address, port.context("the port of the probe")?["containerPort"]);
-        let answer =
+        let response =
             send_http(&address, "GET", text(&get["path"])?, &format!("Host: {address}"), &Value::Null).await;
-        Ok(answer.with_context(|| self.log())?.0 == 200)
+        Ok(response.with_context(|| self.log())?.0 == 200)
     }
 
     pub fn log(&self) -> String {
@@ -101,5 +104,5 @@ fn list(value: &Value) -> &[Value] {
 }
 
 fn text(value: &Value) -> Result<&str> {
-    value.as_str().with_context(|| format!("{value} is no text"))
+    value.as_str().with_context(|| format!("{value} is not a string"))
 }

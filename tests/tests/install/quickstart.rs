@@ -1,4 +1,4 @@
-//! docs/quickstart.md, command by command, on three hosts with systemd and ssh.
+//! Runs every command of docs/quickstart.md on three hosts with systemd and ssh.
 use std::fs;
 
 use anyhow::Result;
@@ -40,9 +40,9 @@ async fn every_command_of_the_quickstart_works() {
     let mut checked = Vec::new();
     for (heading, blocks) in commands("docs/quickstart.md") {
         let before = dm1.root(PIDS).await.unwrap();
-        let said = type_in(dm1, &blocks.join("\n")).await;
-        println!("## {heading}\n{said}");
-        assert!(!said.contains("\"result\": false"), "{heading}");
+        let output = type_in(dm1, &blocks.join("\n")).await;
+        println!("## {heading}\n{output}");
+        assert!(!output.contains("\"result\": false"), "{heading}");
         let after = dm1.root(PIDS).await.unwrap();
         match heading.as_str() {
             "A source and a task" => follows(&source, &target, "loaded").await,
@@ -63,7 +63,7 @@ async fn every_command_of_the_quickstart_works() {
                 );
             }
             "Upgrade" => {
-                assert_has(&said, &["dm-master still runs the former program"]);
+                assert_has(&output, &["dm-master still runs the previous version"]);
                 assert!(before.split_whitespace().all(|pid| !after.split_whitespace().any(|p| p == pid)));
                 follows(&source, &target, "upgraded").await;
             }
@@ -78,7 +78,7 @@ async fn every_command_of_the_quickstart_works() {
         assert_has(&log, &["[address=0.0.0.0:8291]", "[address=0.0.0.0:8262]", "[tls=true]"]);
         assert!(!log.contains(EXPOSED), "{log}");
     }
-    // The host that has the source fails.
+    // Shut down the host whose worker serves the source.
     let workers = type_in(dm1, "dmctl query-status shop").await;
     let lost = NAMES.iter().position(|name| workers.contains(&format!("\"worker\": \"{name}\""))).unwrap();
     let mut hosts = hosts;
@@ -86,7 +86,8 @@ async fn every_command_of_the_quickstart_works() {
     follows(&source, &target, "failed_over").await;
 }
 
-/// As in one shell: variables, functions and umask last from one call to the next.
+/// Runs `commands` as `admin`, and returns their output. Variables, functions and the umask persist between
+/// calls, as in one shell.
 async fn type_in(host: &Host, commands: &str) -> String {
     let script = format!(
         "cd {WORK}; . ~/shell; set -a; exec 2>&1\n{commands}\n{{ export -p; declare -f; umask -p; }} > ~/shell"
@@ -94,7 +95,7 @@ async fn type_in(host: &Host, commands: &str) -> String {
     host.admin(&script).await.unwrap()
 }
 
-/// What the page asks for at its beginning.
+/// Boots three hosts that meet the prerequisites of the quickstart.
 async fn hosts(network: &Network) -> Result<Vec<Host>> {
     let boot = async |n: usize| {
         let mut others = String::new();
@@ -117,7 +118,8 @@ async fn hosts(network: &Network) -> Result<Vec<Host>> {
     Ok(hosts)
 }
 
-/// The same package with a later version, and a changed configuration file.
+/// Builds `raft-dm_newer.deb`, a copy of the package with a later version and a changed configuration file,
+/// and returns its directory.
 async fn newer(dist: &Dist) -> Scratch {
     let scratch = Scratch::new("newer").unwrap();
     let script = format!(

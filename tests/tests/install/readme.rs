@@ -1,4 +1,4 @@
-//! The README's lines, from the package to a first migration.
+//! Runs the README's commands, from installing the package to a first migration.
 use dm_tests::{Flavor, Network};
 
 use crate::{
@@ -29,13 +29,13 @@ async fn the_first_migration_works() {
 
     let install = commands_under("README.md", "Install").join("\n");
     let (release, install) = install.split_once('\n').unwrap();
-    assert_eq!(release, "./deploy/release.sh --out dist", "what has made the package");
+    assert_eq!(release, "./deploy/release.sh --out dist", "the command that built the package");
     host.admin("mkdir dist").await.unwrap();
     host.put(&dist.package(), &format!("{HOME}/dist")).unwrap();
     host.admin(install).await.unwrap();
     host.until("curl -fsS 127.0.0.1:8262/health").await.unwrap();
-    let said = host.admin(&commands_under("README.md", "A first migration").join("\n")).await.unwrap();
-    assert!(!said.contains("\"result\": false"), "{said}");
-    assert_has(&said, &["TASK", "shop-1"]);
+    let output = host.admin(&commands_under("README.md", "A first migration").join("\n")).await.unwrap();
+    assert!(!output.contains("\"result\": false"), "{output}");
+    assert_has(&output, &["TASK", "shop-1"]);
     follows(&source, &target, "followed").await;
 }

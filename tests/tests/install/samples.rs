@@ -1,4 +1,4 @@
-//! The sample files: as they are, and with every setting that they show in a comment.
+//! Tests the sample configuration files, both unchanged and with all their settings uncommented.
 use std::fs;
 
 use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile, with_tls_files};
@@ -7,27 +7,29 @@ use schemars::{JsonSchema, schema_for};
 
 use crate::workspace;
 
-/// A setting follows its `#` at once; a sentence after a blank.
+/// Returns `sample` unchanged, and with its settings uncommented. A setting follows its `#` directly, and
+/// prose follows a space.
 fn both(sample: &str) -> [String; 2] {
     [sample.to_owned(), Regex::new(r"(?m)^( *)#(\S)").unwrap().replace_all(sample, "$1$2").into_owned()]
 }
 
+/// Asserts that `sample` shows every key of `T`, except for those that are ignored, rejected or deprecated.
 fn assert_shows_every_key<T: JsonSchema>(sample: &str) {
     let schema = schema_for!(T).to_value();
     for (key, about) in schema["properties"].as_object().unwrap() {
         let about = about["description"].as_str().unwrap();
-        let idle = ["No effect", "Refused", "Older"].iter().any(|word| about.starts_with(word));
+        let obsolete = ["No effect", "Refused", "Legacy"].iter().any(|word| about.starts_with(word));
         let shown = Regex::new(&format!(r"(?m)^#?({key} =|\[{key}\])")).unwrap().is_match(sample);
-        assert_eq!(shown, !idle, "{key} in the sample of {}", T::schema_name());
+        assert_eq!(shown, !obsolete, "{key} in the sample of {}", T::schema_name());
     }
 }
 
 #[test]
-fn those_of_master_and_worker_are_valid_and_complete() {
+fn master_and_worker_samples_are_valid_and_complete() {
     let [plain, full] =
         both(MasterFile::SAMPLE).map(|text| MasterFile::parse(&text).unwrap().validate().unwrap());
     assert!(plain.tls.is_none() && full.tls.is_some() && full.initial_cluster.len() == 3);
-    // Where a sample shows a default, it is the default.
+    // The defaults that the sample shows must be the real defaults.
     assert_eq!(
         (
             plain.lease_ttl,
@@ -54,9 +56,9 @@ fn those_of_master_and_worker_are_valid_and_complete() {
 }
 
 #[test]
-fn those_of_sources_and_tasks_are_valid() {
+fn source_and_task_samples_are_valid() {
     let read = |file: &str| fs::read_to_string(workspace().join(file)).unwrap();
-    // dmctl puts the content of the file in the place of its name.
+    // dmctl replaces the name of a certificate file with its content, so the file must exist.
     let ca = dm_tests::Authority::new("ca").unwrap().pem;
     let scratch = dm_tests::Scratch::new("samples").unwrap();
     let file = scratch.path().join("ca.pem");

@@ -1,11 +1,11 @@
-//! The programs of the tarball, on a Linux that is older than the one that built them.
+//! Runs the programs of the tarball on an older Linux than the one that built them.
 use std::fs;
 
 use dm_tests::{Network, Scratch, cache_dir, call_http, wait_until};
 use serde_json::Value;
 
 use crate::{
-    DEADLINE, PROGRAMS,
+    PROGRAMS, TIMEOUT,
     command::{assert_has, contained, shell},
     dist::Dist,
     workspace,
@@ -36,7 +36,8 @@ async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
     );
     assert_eq!(share.join("raft-dm/monitoring").exists(), workspace().join("deploy/monitoring").exists());
 
-    // Debian 11, with glibc 2.31. A program that goes by this nsswitch.conf finds no name.
+    // The root is Debian 11 with glibc 2.31. A program that follows this nsswitch.conf cannot resolve any
+    // name.
     let network = Network::start(1, 0).await.unwrap();
     let address = network.address("m1").unwrap();
     fs::write(dir.join("upper/etc/hosts"), format!("{address} old\n")).unwrap();
@@ -59,7 +60,7 @@ async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
         .output_to(dir.join("log"))
         .start()
         .unwrap();
-    wait_until(DEADLINE, "dmctl to list the worker", async || Ok(dir.join("listed").exists())).await.unwrap();
+    wait_until(TIMEOUT, "dmctl to list the worker", async || Ok(dir.join("listed").exists())).await.unwrap();
     let status = call_http(&format!("{address}:8261"), "GET", "/status", &Value::Null).await.unwrap();
     assert_eq!(status.0, 200);
 }

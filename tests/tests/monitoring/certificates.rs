@@ -1,4 +1,4 @@
-//! Certificates whose end a test chooses.
+//! Certificates whose expiry date the test chooses.
 
 use std::{
     net::Ipv4Addr,
@@ -10,11 +10,11 @@ use anyhow::Result;
 use dm_tests::{Scratch, replace};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 
-/// A folder with `ca.pem`, and `.pem` and `.key` of `node` and `prometheus`.
+/// A directory with `ca.pem`, and the `.pem` and `.key` files of `node` and `prometheus`.
 pub struct Certificates {
     dir: Scratch,
     issuer: Issuer<'static, KeyPair>,
-    /// Of every certificate, so that a new one is one file.
+    /// The key of all certificates, so that a renewal replaces only one file.
     key: KeyPair,
 }
 
@@ -23,18 +23,19 @@ impl Certificates {
         let (dir, mut params, key) = (Scratch::new("certificates")?, named("CA")?, KeyPair::generate()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         replace(&dir.path().join("ca.pem"), &params.self_signed(&key)?.pem())?;
-        let made = Self { dir, issuer: Issuer::new(params, key), key: KeyPair::generate()? };
+        let certificates = Self { dir, issuer: Issuer::new(params, key), key: KeyPair::generate()? };
         for name in ["node", "prometheus"] {
-            replace(&made.dir().join(format!("{name}.key")), &made.key.serialize_pem())?;
-            made.issue(name, 365)?;
+            replace(&certificates.dir().join(format!("{name}.key")), &certificates.key.serialize_pem())?;
+            certificates.issue(name, 365)?;
         }
-        Ok(made)
+        Ok(certificates)
     }
 
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
+    /// Writes a certificate for `name` that expires in `days` days.
     pub fn issue(&self, name: &str, days: u64) -> Result<()> {
         let mut params = named(name)?;
         params.subject_alt_names = vec![SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];

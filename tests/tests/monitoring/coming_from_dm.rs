@@ -1,5 +1,5 @@
-//! The commands of docs/coming-from-dm.md, there and back. No DM runs: where the document calls DM's dmctl, the test leaves
-//! what DM would, the folder `dm-export` and rows in `dm_meta`.
+//! Runs the commands of docs/coming-from-dm.md in both directions. DM itself does not run: where the page
+//! calls DM's dmctl, the test creates what DM would, namely the directory `dm-export` and rows in `dm_meta`.
 
 use std::path::Path;
 
@@ -8,30 +8,31 @@ use dm_proto::config::TaskConfig;
 use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, wait_until, within};
 use mysql_async::{Row, prelude::Queryable as _};
 
-use crate::{LONG, commands, path, read};
+use crate::{TIMEOUT, commands, path, read};
 
 const EXPORT: &str = "tests/tests/monitoring/dm-export";
-/// The files have it as DM's manual shows it, encrypted with the key that DM had built in.
+/// The exported files contain this password as DM's manual shows it, encrypted with DM's built-in key.
 const PASSWORD: &str = "abc!@#123";
 const SOURCES: [&str; 2] = ["mysql-01", "mariadb-02"];
-/// With the numbers of their sources. DM stops `shop` cleanly; of `orders` it has applied more than its checkpoint says.
+/// Each task with the indexes of its sources. DM stops `shop` cleanly, and has applied `orders` beyond its
+/// checkpoint.
 const TASKS: [(&str, &[usize]); 2] = [("shop", &[0]), ("orders", &[0, 1])];
 
-/// File, position and GTIDs.
+/// A binlog file name, a position and a GTID set.
 type Point = (String, u64, String);
 
 struct Move {
     cluster: Cluster,
     sources: [Database; 2],
     target: Database,
-    /// Where the person types.
+    /// The operator's working directory.
     dir: Scratch,
-    /// Tasks that DM has got back.
+    /// The number of tasks that were handed back to DM.
     returned: usize,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_of_dm_move_here_and_back_without_a_load() -> Result<()> {
+async fn tasks_move_from_dm_and_back_without_a_load() -> Result<()> {
     let dir = Scratch::new("move")?;
     let key = dir.path().join("key");
     std::fs::write(&key, "7".repeat(64))?;
@@ -48,12 +49,13 @@ async fn tasks_of_dm_move_here_and_back_without_a_load() -> Result<()> {
             ..ClusterOptions::default()
         }),
     )?;
-    let mut moving = Move { cluster, sources: [one, two], target, dir, returned: 0 };
-    let outcome = moving.follow_the_document().await;
-    moving.cluster.attach_logs(outcome)
+    let mut switchover = Move { cluster, sources: [one, two], target, dir, returned: 0 };
+    let outcome = switchover.follow_the_document().await;
+    switchover.cluster.attach_logs(outcome)
 }
 
-/// Also for masters without a key. DM writes every key that it knows: only one that says something is worth a warning.
+/// The password is readable even without a secret key. DM exports every configuration key, so only keys that
+/// are set may cause a warning.
 #[test]
 fn an_exported_task_is_read_with_its_password_and_few_warnings() {
     let file = read(&format!("{EXPORT}/tasks/shop.yaml")).replace("PORT_OF_target", "1");
@@ -70,18 +72,18 @@ impl Move {
     async fn follow_the_document(&mut self) -> Result<()> {
         self.as_dm_has_copied().await?;
         let document = read("docs/coming-from-dm.md");
-        let (here, back) = document.split_once("## The way back").context("no way back")?;
-        self.type_all(here).await?;
+        let (forward, back) = document.split_once("## The way back").context("no way back")?;
+        self.type_all(forward).await?;
         self.write(100).await?;
         self.equal().await?;
         let log = self.cluster.member("w1")?.log_text()?;
         ensure!(log.contains("unit=Sync") && !log.contains("unit=Load"), "tables were copied again");
         self.type_all(back).await?;
-        ensure!(self.returned == TASKS.len(), "DM has not got its tasks back");
+        ensure!(self.returned == TASKS.len(), "not all tasks were handed back to DM");
         Ok(())
     }
 
-    /// A line that names the task `shop` is typed for each task.
+    /// Runs the shell blocks of `text`. A line that names the task `shop` is repeated for each task.
     async fn type_all(&mut self, text: &str) -> Result<()> {
         for line in commands::shell_lines(text) {
             for (task, sources) in if line.contains("shop") { &TASKS[..] } else { &TASKS[..1] } {
@@ -108,28 +110,27 @@ impl Move {
         shell.args(["-c", line]).current_dir(self.dir.path()).kill_on_drop(true);
         shell.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH")?));
         let output =
-            within(LONG, line, shell.env("DM_MASTER_ADDR", self.cluster.master_addrs()).output()).await?;
-        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        eprintln!("$ {line}\n{said}");
-        ensure!(output.status.success() && !said.contains("\"result\": false"), "{said}");
+            within(TIMEOUT, line, shell.env("DM_MASTER_ADDR", self.cluster.master_addrs()).output()).await?;
+        let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        eprintln!("$ {line}\n{text}");
+        ensure!(output.status.success() && !text.contains("\"result\": false"), "{text}");
         Ok(())
     }
 
     async fn as_dm(&mut self, command: &[&str], task: &str, sources: &[usize]) -> Result<()> {
         match command {
-            ["config", "export", "--path", folder] => {
-                self.export(&path(EXPORT), &self.dir.path().join(folder))
-            }
+            ["config", "export", "--path", dir] => self.export(&path(EXPORT), &self.dir.path().join(dir)),
             ["query-status", _] | ["shard-ddl-lock"] => Ok(()),
             ["stop-task", _] => self.stop_in_dm(task, sources).await,
             ["start-task", file] => {
                 ensure!(self.dir.path().join(file).is_file(), "there is no such file");
                 self.start_in_dm(task, sources).await
             }
-            _ => bail!("the test does not know what DM does then"),
+            _ => bail!("the test cannot simulate this command of DM"),
         }
     }
 
+    /// Copies DM's export recursively, and fills in the ports of the test servers.
     fn export(&self, from: &Path, to: &Path) -> Result<()> {
         if from.is_dir() {
             std::fs::create_dir(to)?;
@@ -145,7 +146,8 @@ impl Move {
         Ok(std::fs::write(to, text)?)
     }
 
-    /// Tables and rows at both ends, and the checkpoints of tasks that run.
+    /// Creates what running DM tasks would have left: tables and rows on the sources and the target, and
+    /// checkpoints.
     async fn as_dm_has_copied(&self) -> Result<()> {
         for database in self.sources.iter().chain([&self.target]) {
             database.create_user("dm", PASSWORD, "ALL").await?;
@@ -201,7 +203,8 @@ impl Move {
         Ok(())
     }
 
-    /// DM goes on up to here. Then the sources are written while nobody follows them.
+    /// Simulates DM applying its last changes and stopping `task`. After the last task, the sources get
+    /// writes that are not replicated.
     async fn stop_in_dm(&self, task: &str, sources: &[usize]) -> Result<()> {
         if task == "shop" {
             self.apply_as_dm(0, "INSERT INTO shop.log VALUES (2), (2)").await?;
@@ -220,9 +223,10 @@ impl Move {
         self.write(50).await
     }
 
-    /// DM would go on at the sources' ends, without safe mode, and read definitions from the target.
+    /// Checks that DM would resume `task` at the end of each source's binlog, without safe mode and with
+    /// definitions from the target.
     async fn start_in_dm(&mut self, task: &str, sources: &[usize]) -> Result<()> {
-        ensure!(self.cluster.subtask(task, SOURCES[0]).await?.is_none(), "the task still runs here");
+        ensure!(self.cluster.subtask(task, SOURCES[0]).await?.is_none(), "the task still runs in raft-dm");
         for &n in sources {
             let (file, pos, gtids) = self.end(n).await?;
             let sql = format!(
@@ -240,12 +244,13 @@ impl Move {
         Ok(())
     }
 
+    /// Runs `sql` on a source and on the target, as if DM had replicated it.
     async fn apply_as_dm(&self, source: usize, sql: &str) -> Result<()> {
         self.sources[source].run(&[sql]).await?;
         self.target.run(&[&sql.replace("t_1", "t")]).await
     }
 
-    /// Changes of every table, with keys from `id` on.
+    /// Writes to every source table, with new keys starting at `id`.
     async fn write(&self, id: usize) -> Result<()> {
         self.sources[0].run(&["INSERT INTO shop.log VALUES (1), (3)"]).await?;
         for (n, source) in self.sources.iter().enumerate() {
@@ -259,12 +264,16 @@ impl Move {
         Ok(())
     }
 
-    /// Also waits, as the document says, until every task is `synced`.
+    /// Waits until every task is `synced`, as the page instructs, and the target has the sources' rows.
     async fn equal(&self) -> Result<()> {
-        wait_until(LONG, "the target has the sources' rows", async || {
+        wait_until(TIMEOUT, "the target has the sources' rows", async || {
             for (task, sources) in TASKS {
                 for &n in sources {
-                    let status = self.cluster.subtask(task, SOURCES[n]).await?.context("nobody runs it")?;
+                    let status = self
+                        .cluster
+                        .subtask(task, SOURCES[n])
+                        .await?
+                        .context("the subtask is not running")?;
                     ensure!(status["sync"]["synced"] == true, "{status}");
                 }
             }
@@ -279,7 +288,8 @@ impl Move {
         .await
     }
 
-    /// Of a source's binlog; GTIDs only of the first, which has `enable-gtid`.
+    /// Returns the current binlog position of a source. Only the first source, which has `enable-gtid`,
+    /// includes GTIDs.
     async fn end(&self, source: usize) -> Result<Point> {
         let database = &self.sources[source];
         let sql = database.server().show_binlog_status();
@@ -294,7 +304,7 @@ impl Move {
     }
 }
 
-/// Sorted, with blanks between the values.
+/// Runs the query, and returns its rows as sorted lines of space-separated values.
 async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let found: Vec<Row> = conn.query(sql).await?;

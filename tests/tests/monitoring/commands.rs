@@ -1,4 +1,4 @@
-//! The commands that documents and alerts name are commands of dmctl.
+//! Tests that dmctl accepts the commands that the manual and the alerts mention.
 
 use anyhow::{Result, anyhow};
 use clap::Parser as _;
@@ -6,13 +6,13 @@ use dmctl::args::Root;
 
 use crate::read;
 
-/// Commands in back quotes.
+/// Returns the dmctl commands that `text` has in backticks.
 pub fn quoted(text: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
     quoted.filter(|span| span.starts_with("dmctl ")).collect()
 }
 
-/// The lines of a document's shell blocks.
+/// Returns the non-empty lines of the document's `sh` code blocks.
 pub fn shell_lines(document: &str) -> Vec<&str> {
     let blocks = document.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("sh\n"));
     blocks.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()).collect()
@@ -23,23 +23,24 @@ pub fn words(command: &str) -> Result<Vec<String>> {
     shlex::split(command).ok_or_else(|| anyhow!("{command}: invalid quoting"))
 }
 
+/// Fails if dmctl's argument parser rejects `command`.
 pub fn accepted(command: &str) -> Result<()> {
     Root::try_parse_from(words(command)?).map(drop).map_err(|error| anyhow!("{command}: {}", error.kind()))
 }
 
 #[test]
 fn documents_name_commands_that_dmctl_accepts() {
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
         let document = read(&format!("docs/{name}.md"));
         let prose: String = document.split("```").step_by(2).collect();
         let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));
         let commands: Vec<String> = lines.map(str::to_owned).chain(quoted(&prose)).collect();
         assert!(!commands.is_empty(), "{name} has no command");
-        refused.extend(
+        rejected.extend(
             commands.iter().filter_map(|c| accepted(c).err()).map(|error| format!("{name}: {error}")),
         );
     }
-    assert!(refused.is_empty(), "{refused:#?}");
-    assert!(accepted("dmctl binlog skip").is_err(), "the parser refuses nothing");
+    assert!(rejected.is_empty(), "{rejected:#?}");
+    assert!(accepted("dmctl binlog skip").is_err(), "the parser accepts an incomplete command");
 }

@@ -1,4 +1,4 @@
-//! Every query of every dashboard, asked of a Prometheus that has seen a cluster's life.
+//! Runs every query of the Grafana dashboards against a Prometheus that has scraped the fault scenario.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value as Json;
@@ -8,13 +8,14 @@ use crate::{
     prometheus::{Prometheus, RANGE},
 };
 
-/// What a person has chosen at the top of the page.
+/// The values of the dashboard variables.
 const CHOICES: [(&str, &str); 4] =
     [("$cluster", "main"), ("$task", "shop"), ("$source", "(s1|s2)"), ("$__rate_interval", RANGE)];
 
-/// `times`: of the first and the last sample, in seconds since 1970.
+/// Checks that every dashboard query returns data within `times`, the Unix times of the first and the last
+/// sample.
 pub async fn every_query_has_data(prometheus: &Prometheus, times: (u64, u64)) -> Result<()> {
-    let (mut wrong, mut asked) = (Vec::new(), 0);
+    let (mut failures, mut total) = (Vec::new(), 0);
     for file in std::fs::read_dir(path("deploy/monitoring"))? {
         let file = file?.path();
         if file.extension().is_none_or(|extension| extension != "json") {
@@ -22,18 +23,18 @@ pub async fn every_query_has_data(prometheus: &Prometheus, times: (u64, u64)) ->
         }
         let dashboard: Json = serde_json::from_str(&std::fs::read_to_string(&file)?)?;
         for (title, query, legend) in queries(&dashboard)? {
-            asked += 1;
+            total += 1;
             if let Err(error) = has_data(prometheus, &query, &legend, times).await {
-                wrong.push(format!("{}, {title}: {query}: {error:#}", dashboard["title"]));
+                failures.push(format!("{}, {title}: {query}: {error:#}", dashboard["title"]));
             }
         }
     }
-    ensure!(asked > 0 && wrong.is_empty(), "of {asked} queries: {wrong:#?}");
-    eprintln!("{asked} queries of dashboards have data");
+    ensure!(total > 0 && failures.is_empty(), "of {total} queries: {failures:#?}");
+    eprintln!("{total} queries of dashboards have data");
     Ok(())
 }
 
-/// Title, query and legend: of the lists to choose from, and of the panels.
+/// Returns the title, query and legend of each variable and panel target of `dashboard`.
 fn queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
     let list = |value: &Json| value.as_array().cloned().with_context(|| format!("no list: {value}"));
     let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
@@ -46,7 +47,10 @@ fn queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
     }
     for panel in list(&dashboard["panels"])? {
         if panel["type"] == "row" {
-            ensure!(list(&panel["panels"])?.is_empty(), "panels of a closed row are not looked at");
+            ensure!(
+                list(&panel["panels"])?.is_empty(),
+                "the test cannot check the panels of a collapsed row"
+            );
             continue;
         }
         for target in list(&panel["targets"])? {
@@ -56,12 +60,13 @@ fn queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
     Ok(queries)
 }
 
+/// Checks that `query` returns data within `times`, with every label that `legend` uses.
 async fn has_data(prometheus: &Prometheus, query: &str, legend: &str, times: (u64, u64)) -> Result<()> {
     let query = CHOICES.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
     let series = prometheus.series(&query, times).await?;
     let values = series.iter().filter_map(|one| one["values"].as_array()).flatten();
     let mut numbers = values.filter_map(|value| value[1].as_str()?.parse::<f64>().ok());
-    // A metric that nothing feeds is there too, with 0. Only what counts a fault may stay so.
+    // A metric that is never updated is still exported as 0. Only fault counters may stay at 0.
     let never_zero = query.contains("rate(");
     ensure!(numbers.any(|n| n.is_finite() && (n > 0.0 || !never_zero)), "no data");
     for label in legend.split("{{").filter_map(|rest| Some(rest.split_once("}}")?.0)) {

@@ -1,4 +1,4 @@
-//! Each alert's fault is made and mended, under the eyes of Debian's Prometheus.
+//! Causes and repairs the fault behind each alert while Debian's Prometheus monitors the cluster.
 
 use std::{
     collections::BTreeSet,
@@ -10,17 +10,17 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Disk, TaskFile, replace};
 use mysql_async::prelude::Queryable as _;
 
-use crate::{LONG, dashboards, prometheus, read, watched::Watched};
+use crate::{TIMEOUT, dashboards, prometheus, read, watched::Watched};
 
-/// Of each shard, before the task begins.
+/// The number of rows in each shard before the task starts.
 const ROWS: u32 = 40_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_alert_fires_and_ends_and_every_panel_has_data() -> Result<()> {
+async fn every_alert_fires_and_resolves_and_every_panel_has_data() -> Result<()> {
     let program = Command::new("prometheus").arg("--version").output().context("prometheus is not installed");
-    if let Err(why) = program.and_then(|_| Disk::check()) {
-        ensure!(std::env::var_os("CI").is_none(), why);
-        eprintln!("\n*** NOT TESTED: alerts and dashboards, because {why:#} ***\n");
+    if let Err(reason) = program.and_then(|_| Disk::check()) {
+        ensure!(std::env::var_os("CI").is_none(), reason);
+        eprintln!("\n*** NOT TESTED: alerts and dashboards, because {reason:#} ***\n");
         return Ok(());
     }
     prometheus::check_files()?;
@@ -42,15 +42,16 @@ async fn scenario(w: &mut Watched) -> Result<()> {
     let (rules, document) = (w.prometheus.rules().await?, read("docs/monitoring.md"));
     let names: BTreeSet<String> =
         rules.iter().filter_map(|rule| Some(rule["name"].as_str()?.to_owned())).collect();
-    let untried: Vec<_> = names.difference(&w.fired).collect();
-    ensure!(untried.is_empty(), "this test makes no fault for {untried:?}");
-    ensure!(names.len() == rules.len(), "two rules have one name, and one fault may be of either");
-    let untold: Vec<_> = names.iter().filter(|name| !document.contains(&format!("`{name}`"))).collect();
-    ensure!(untold.is_empty(), "docs/monitoring.md lacks {untold:?}");
+    let untested: Vec<_> = names.difference(&w.fired).collect();
+    ensure!(untested.is_empty(), "the test causes no fault for {untested:?}");
+    ensure!(names.len() == rules.len(), "two rules share a name, so one of them may be untested");
+    let undocumented: Vec<_> = names.iter().filter(|name| !document.contains(&format!("`{name}`"))).collect();
+    ensure!(undocumented.is_empty(), "docs/monitoring.md lacks {undocumented:?}");
     dashboards::every_query_has_data(&w.prometheus, (began, now()?)).await
 }
 
-/// Task `shop` merges both sources, and finds its table locked. Task `archive` finds a row in its way.
+/// Checks the alerts for blocked loads. The task `shop` merges both sources into a locked table, and
+/// `archive` hits a duplicate row.
 async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
     for (n, source) in (1..).zip(&w.sources) {
         source
@@ -72,7 +73,7 @@ async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
             ])
             .await?;
     }
-    // Without it rows go in smaller pieces, one each second at this speed.
+    // Without `local_infile`, the load writes smaller batches: one per second at this rate.
     w.target.run(&["SET GLOBAL local_infile = OFF"]).await?;
     w.until("sum(up)", 4.0).await?;
     w.alerts(&[]).await?;
@@ -101,14 +102,14 @@ async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
     w.target.run(&["DELETE FROM old.t"]).await?;
     w.follow_advice("DM_load_process_exists_with_error", "resume-task").await?;
     for source in ["s1", "s2"] {
-        w.cluster.wait_subtask(LONG, ("shop", source), ("Running", "Sync")).await?;
+        w.cluster.wait_subtask(TIMEOUT, ("shop", source), ("Running", "Sync")).await?;
     }
     w.alerts(&[]).await?;
     w.until("absent(dm_loader_progress)", 1.0).await?;
     w.until("sum(dumpling_dump_finished_rows{task='shop'})", f64::from(2 * ROWS)).await
 }
 
-/// Exactly, and by kind.
+/// Checks that the metrics count inserted, updated and deleted rows exactly.
 async fn rows_are_counted(w: &mut Watched) -> Result<()> {
     for (n, source) in (1..).zip(&w.sources) {
         source
@@ -130,11 +131,12 @@ async fn rows_are_counted(w: &mut Watched) -> Result<()> {
     Ok(())
 }
 
-/// Only the source that has something to write is named. Meanwhile the certificates near their end.
+/// Checks that a locked target raises alerts only for the source with pending writes. Also checks the alert
+/// for expiring certificates.
 async fn a_target_that_takes_nothing(w: &mut Watched) -> Result<()> {
     let mut lock = w.target.conn().await?;
     lock.query_drop("LOCK TABLES shop.t WRITE").await?;
-    // As a source that is a delayed replica logs it.
+    // Log an old timestamp, as a source that is a delayed replica does.
     w.sources[0]
         .run(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "UPDATE shop.t SET v = 2 WHERE id = 11"])
         .await?;
@@ -160,7 +162,7 @@ async fn a_shard_that_waits_and_a_full_disk(w: &mut Watched) -> Result<()> {
         .await?;
     replace(&w.certificates.dir().join("node.pem"), "no certificate")?;
     let relay = ["DM_remain_storage_of_relay_log", "DM_relay_process_exits_with_error s1"];
-    // dmctl can't use that file either, so it is mended first.
+    // dmctl cannot use the invalid certificate either, so repair it first.
     w.alerts(&[&["DM_pending_DDL"][..], &relay, &["DM_certificate_stale"; 4]].concat()).await?;
     w.certificates.issue("node", 365)?;
     let lock = w.follow_advice("DM_pending_DDL", "shard-ddl-lock").await?;
@@ -172,7 +174,8 @@ async fn a_shard_that_waits_and_a_full_disk(w: &mut Watched) -> Result<()> {
     w.alerts(&[]).await
 }
 
-/// It has a row too many for one source, and lacks one of the other.
+/// Checks the alerts for an extra and a missing row on the target, and for a paused task and an unreachable
+/// source.
 async fn a_target_that_differs(w: &mut Watched) -> Result<()> {
     w.target.run(&["INSERT INTO shop.t VALUES (14, 99)", "DELETE FROM shop.t WHERE id = 21"]).await?;
     w.sources[0].run(&["INSERT INTO shop.t VALUES (14, 0)"]).await?;
@@ -186,7 +189,7 @@ async fn a_target_that_differs(w: &mut Watched) -> Result<()> {
     w.follow_advice("DM_validation_errors", "resolve-error").await?;
     w.alerts(&[]).await?;
 
-    // A pause and a source that is away are told apart.
+    // A paused task and an unreachable source raise different alerts.
     w.cluster.dmctl(&["pause-task", "shop", "-s", "s1"]).await?.success()?;
     w.sources[1].kill9()?;
     w.alerts(&["DM_task_state s1", "DM_sync_process_exists_with_error s2"]).await?;
@@ -210,7 +213,7 @@ async fn lost_workers(w: &mut Watched) -> Result<()> {
 
 async fn lost_masters(w: &mut Watched) -> Result<()> {
     let mut masters = w.cluster.names(true);
-    // The leader is left: it has to say that it leads no more.
+    // Kill the leader last: without a quorum, it must report that it no longer leads.
     let leader = w.cluster.leader().await?;
     masters.sort_by_key(|name| *name == leader);
     let also: [&[&str]; 3] = [&[], &["DM_master_no_leader"], &["DM_master_all_down"]];

@@ -1,4 +1,4 @@
-//! What people watch a cluster with, and the documents that tell them what to type.
+//! Tests the alerts, the Grafana dashboards, and the commands in the manual's operations pages.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod certificates;
@@ -11,10 +11,10 @@ mod watched;
 
 use std::{path::PathBuf, time::Duration};
 
-/// For whatever has to come, also on a busy machine.
-const LONG: Duration = Duration::from_secs(120);
+/// The timeout of every wait, long enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A path of the repository.
+/// Resolves `name` relative to the repository root.
 fn path(name: &str) -> PathBuf {
     PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("..").join(name)
 }

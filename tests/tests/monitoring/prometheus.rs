@@ -1,4 +1,4 @@
-//! A real Prometheus with the files of deploy/monitoring, in which only addresses and times are others.
+//! Runs a real Prometheus with the files of deploy/monitoring, changing only their addresses and durations.
 
 use std::{
     fmt::Write as _,
@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{path, read};
 
-/// In place of every range: three samples.
+/// The duration that replaces every range in a query. It covers three samples.
 pub const RANGE: &str = "3s";
 
 pub struct Prometheus {
@@ -26,17 +26,18 @@ pub struct Prometheus {
     addr: String,
 }
 
-/// `promtool` accepts the sample configuration and its rules as they are.
+/// Checks that `promtool` accepts the unmodified sample configuration and its rules.
 pub fn check_files() -> Result<()> {
     let config = path("deploy/monitoring/prometheus.yml");
     let output = Command::new("promtool").args(["check", "config", "--lint-fatal"]).arg(config).output()?;
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && said.contains("rules found"), "{said}");
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && text.contains("rules found"), "{text}");
     Ok(())
 }
 
 impl Prometheus {
-    /// In the folder with the certificates; scrapes these masters and workers.
+    /// Starts Prometheus in `dir`, which holds the certificates. `targets` has the addresses of the masters
+    /// and of the workers.
     pub fn start(dir: &Path, targets: [Vec<String>; 2]) -> Result<Self> {
         let (config, addr) = (dir.join("prometheus.yml"), format!("127.0.0.1:{}", free_port()));
         std::fs::write(dir.join("alerts.yml"), quick_rules())?;
@@ -49,26 +50,26 @@ impl Prometheus {
         Ok(Self { process: program.start()?, config, addr })
     }
 
-    /// Other masters and workers from now on.
+    /// Replaces the addresses of the scraped masters and workers.
     pub fn scrape(&self, targets: [Vec<String>; 2]) -> Result<()> {
         replace(&self.config, &configuration(targets)?)?;
         self.process.signal(Signal::HUP)
     }
 
-    /// The alerting rules, each with its `health` and its `alerts`.
+    /// Returns the alerting rules, each with its `health` and its `alerts`.
     pub async fn rules(&self) -> Result<Vec<Json>> {
         let data = self.get("rules").await?;
         let groups = data["groups"].as_array().context("no groups")?;
         Ok(groups.iter().filter_map(|group| group["rules"].as_array()).flatten().cloned().collect())
     }
 
-    /// The value of a query with one result.
+    /// Returns the value of an instant query that has one result.
     pub async fn number(&self, query: &str) -> Result<f64> {
         let data = self.get(&format!("query?query={}", encoded(query))).await?;
         Ok(data["result"][0]["value"][1].as_str().with_context(|| format!("{query}: {data}"))?.parse()?)
     }
 
-    /// The series of a query, second by second between two times.
+    /// Returns the series of a range query between two Unix times, with a step of one second.
     pub async fn series(&self, query: &str, (start, end): (u64, u64)) -> Result<Vec<Json>> {
         let data =
             self.get(&format!("query_range?query={}&start={start}&end={end}&step=1", encoded(query))).await?;
@@ -77,14 +78,14 @@ impl Prometheus {
 
     async fn get(&self, call: &str) -> Result<Json> {
         let mut stream = TcpStream::connect(&self.addr).await?;
-        // With this version the answer does not come in chunks.
+        // HTTP/1.0 avoids a chunked response.
         stream.write_all(format!("GET /api/v1/{call} HTTP/1.0\r\n\r\n").as_bytes()).await?;
         let mut text = String::new();
         stream.read_to_string(&mut text).await?;
-        let body = text.split_once("\r\n\r\n").context("the answer ends early")?.1;
-        let mut answer: Json = serde_json::from_str(body).with_context(|| body.to_owned())?;
-        ensure!(answer["status"] == "success", "{answer}");
-        Ok(answer["data"].take())
+        let body = text.split_once("\r\n\r\n").context("the response is truncated")?.1;
+        let mut response: Json = serde_json::from_str(body).with_context(|| body.to_owned())?;
+        ensure!(response["status"] == "success", "{response}");
+        Ok(response["data"].take())
     }
 }
 
@@ -95,7 +96,7 @@ fn encoded(text: &str) -> String {
     })
 }
 
-/// The sample with its lines for TLS, and with none of its addresses.
+/// Returns the sample configuration with TLS enabled, intervals of one second and the addresses `targets`.
 fn configuration(targets: [Vec<String>; 2]) -> Result<String> {
     let (mut targets, mut text) = (targets.into_iter(), String::new());
     for line in read("deploy/monitoring/prometheus.yml").lines() {
@@ -112,7 +113,8 @@ fn configuration(targets: [Vec<String>; 2]) -> Result<String> {
     Ok(text)
 }
 
-/// The rules with minutes made seconds: every `for` is one, and every range and offset [`RANGE`]. Thresholds stay.
+/// Returns the alerting rules with every `for` set to one second, and every range and offset to [`RANGE`].
+/// The thresholds are unchanged.
 fn quick_rules() -> String {
     let quick = |line: &str| match line.split_once(" for: ") {
         Some((indent, _)) if indent.trim().is_empty() => format!("{indent} for: 1s\n"),

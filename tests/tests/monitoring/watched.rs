@@ -1,4 +1,4 @@
-//! A cluster with TLS whose one worker has two sources, and a Prometheus that watches it.
+//! A TLS cluster with one worker and two sources, monitored by Prometheus.
 
 use std::{
     collections::BTreeSet,
@@ -11,9 +11,9 @@ use dm_tests::{
 };
 use serde_json::Value as Json;
 
-use crate::{LONG, certificates::Certificates, commands, prometheus::Prometheus};
+use crate::{TIMEOUT, certificates::Certificates, commands, prometheus::Prometheus};
 
-/// Prometheus has something new each second.
+/// Prometheus has new samples only once per second.
 const LOOK: Duration = Duration::from_millis(200);
 
 pub struct Watched {
@@ -23,19 +23,19 @@ pub struct Watched {
     pub sources: [Database; 2],
     pub target: Database,
     pub certificates: Certificates,
-    /// Of the relay log; after the processes that use it.
+    /// The disk of the relay log. It is dropped after the processes that use it.
     pub disk: Disk,
-    _disk_folder: Scratch,
+    _disk_dir: Scratch,
     /// Names of the alerts that were expected, and have fired.
     pub fired: BTreeSet<String>,
-    /// Those that fire now.
+    /// The alerts that are currently firing.
     firing: Vec<Json>,
 }
 
 impl Watched {
     pub async fn start() -> Result<Self> {
         let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
-        let (certificates, folder) = (Certificates::new()?, Scratch::new("relay")?);
+        let (certificates, scratch) = (Certificates::new()?, Scratch::new("relay")?);
         let options = ClusterOptions {
             masters: 3,
             workers: 1,
@@ -46,7 +46,7 @@ impl Watched {
         let (one, two, target, cluster) =
             tokio::try_join!(start(), start(), start(), Cluster::start_with(options))?;
         let prometheus = Prometheus::start(certificates.dir(), targets(&cluster))?;
-        let relay_dir = folder.path().join("disk");
+        let relay_dir = scratch.path().join("disk");
         let disk = Disk::mount(&relay_dir, 64)?;
         let mut relayed = SourceFile::new("s1", &one);
         relayed.extra = vec!["enable-relay: true".to_owned(), format!("relay-dir: {}", relay_dir.display())];
@@ -60,36 +60,37 @@ impl Watched {
             target,
             certificates,
             disk,
-            _disk_folder: folder,
+            _disk_dir: scratch,
             fired,
             firing,
         })
     }
 
-    /// Prometheus learns of the workers that were added.
+    /// Makes Prometheus scrape all members, including workers that were added.
     pub fn scrape_all(&self) -> Result<()> {
         self.prometheus.scrape(targets(&self.cluster))
     }
 
-    /// Waits until these alerts fire, and no other one fires or is about to. Each is its name, and its source or worker if it has one.
-    pub async fn alerts(&mut self, wanted: &[&str]) -> Result<()> {
-        let (mut wanted, began) = (wanted.to_vec(), Instant::now());
-        wanted.sort_unstable();
-        let alerts = wait_until_value(LONG, format!("the alerts {wanted:?}"), async || {
+    /// Waits until exactly the `expected` alerts are firing and none is pending. Each is given as its name,
+    /// followed by its source or worker if it has one.
+    pub async fn alerts(&mut self, expected: &[&str]) -> Result<()> {
+        let (mut expected, began) = (expected.to_vec(), Instant::now());
+        expected.sort_unstable();
+        let alerts = wait_until_value(TIMEOUT, format!("the alerts {expected:?}"), async || {
             tokio::time::sleep(LOOK).await;
             let rules = self.prometheus.rules().await?;
             if let Some(broken) = rules.iter().find(|rule| rule["health"] == "err") {
-                return Ok(Some(Err(anyhow::anyhow!("a rule can't be evaluated: {broken}"))));
+                return Ok(Some(Err(anyhow::anyhow!("a rule cannot be evaluated: {broken}"))));
             }
             let alerts: Vec<Json> =
                 rules.iter().filter_map(|r| r["alerts"].as_array()).flatten().cloned().collect();
             let mut seen: Vec<String> = alerts.iter().map(named).collect();
             seen.sort_unstable();
-            ensure!(seen == wanted && !rules.is_empty(), "there are {seen:?}");
+            ensure!(seen == expected && !rules.is_empty(), "the active alerts are {seen:?}");
             Ok(Some(Ok(alerts)))
         });
         self.firing = alerts.await??;
-        eprintln!("{wanted:?} after {:.1?}", began.elapsed());
+        eprintln!("{expected:?} after {:.1?}", began.elapsed());
         for alert in &self.firing {
             readable(alert)?;
             self.fired.insert(text(&alert["labels"]["alertname"]).to_owned());
@@ -97,13 +98,14 @@ impl Watched {
         Ok(())
     }
 
-    /// Executes the command with this word that the description of a firing alert names; gives what dmctl has printed.
+    /// Runs the command that contains `word` in the description of the firing alert `name`, and returns
+    /// dmctl's output.
     pub async fn follow_advice(&self, name: &str, word: &str) -> Result<String> {
         let alert = self
             .firing
             .iter()
             .find(|alert| alert["labels"]["alertname"] == name)
-            .context("it does not fire")?;
+            .context("the alert is not firing")?;
         let advised = commands::quoted(text(&alert["annotations"]["description"]));
         let command = advised
             .iter()
@@ -114,12 +116,12 @@ impl Watched {
         Ok(output.stdout)
     }
 
-    /// Waits until a query has this value.
-    pub async fn until(&self, query: &str, wanted: f64) -> Result<()> {
-        wait_until_value(LONG, format!("{query} = {wanted}"), async || {
+    /// Waits until `query` returns `expected`.
+    pub async fn until(&self, query: &str, expected: f64) -> Result<()> {
+        wait_until_value(TIMEOUT, format!("{query} = {expected}"), async || {
             tokio::time::sleep(LOOK).await;
             let value = self.prometheus.number(query).await?;
-            ensure!(value == wanted, "it is {value}");
+            ensure!(value == expected, "the value is {value}");
             Ok(Some(()))
         })
         .await
@@ -136,6 +138,7 @@ fn text(value: &Json) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// Formats an alert as its name, its source or worker, and `(pending)` unless it is firing.
 fn named(alert: &Json) -> String {
     let labels = &alert["labels"];
     let pending = Some("(pending)").filter(|_| alert["state"] != "firing");
@@ -143,7 +146,7 @@ fn named(alert: &Json) -> String {
     [labels["alertname"].as_str(), subject, pending].into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-/// Its texts have no holes, and it says what to type.
+/// Checks that the alert's texts have no empty or unexpanded placeholders, and suggest valid dmctl commands.
 fn readable(alert: &Json) -> Result<()> {
     let [summary, description] = ["summary", "description"].map(|key| text(&alert["annotations"][key]));
     for text in [summary, description] {

@@ -1,4 +1,4 @@
-//! `configuration.md`: the types as which the four files are read.
+//! Generates `configuration.md` from the types of the four configuration files.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use crate::page::{About, capitalized, code, compare, table};
 
 const HEAD: &str = "# Configuration files
 
-Unknown keys are refused, with their line. A duration is a text such as `500ms`, `10s` or `1h30m`; a size is a number of bytes or a text such as
-`64MiB`. A pattern for names is a text with `*` at its end, `?` and `[a-z]`, or a regular expression after `~`.
+An unknown key is rejected with its line number. A duration is a string such as `500ms`, `10s` or `1h30m`. A size is a number of bytes or a string such as
+`64MiB`. A name pattern may contain `?`, `[a-z]` and a trailing `*`. A pattern that starts with `~` is a regular expression.
 
-In the headings `NAME` stands for a name of your choice, and `[]` for the entries of a list.
+In the headings, `NAME` stands for a name of your choice, and `[]` for the entries of a list.
 
 - [The task file](#the-task-file), for `dmctl start-task`
 - [The source file](#the-source-file), for `dmctl operate-source create`
@@ -22,22 +22,22 @@ In the headings `NAME` stands for a name of your choice, and `[]` for the entrie
 - [dm-worker.toml](#dm-workertoml), for `dm-worker --config`
 ";
 
-/// The keys of one file.
+/// The keys of one configuration file.
 pub struct File {
     pub title: &'static str,
     pub sections: Vec<Section>,
 }
 
-/// Keys that stand together: those of the file itself, or those of a block in it.
+/// The top-level keys of a file, or the keys of one nested block.
 pub struct Section {
-    /// Keys that lead to it; `NAME` stands for any name, `-` for an entry of a list.
+    /// The keys that lead to the block. `NAME` stands for any name, and `-` for a list entry.
     pub path: Vec<String>,
     pub keys: Vec<Key>,
 }
 
 pub struct Key {
     pub name: String,
-    /// In words.
+    /// The type as the page shows it, such as `list of strings`.
     pub kind: String,
     pub about: About,
 }
@@ -53,7 +53,7 @@ pub fn files() -> [File; 4] {
 }
 
 #[test]
-fn configuration() {
+fn configuration_page_is_up_to_date() {
     let mut text = HEAD.to_owned();
     for file in files() {
         text += &format!("\n## {}\n", file.title);
@@ -69,20 +69,20 @@ fn configuration() {
 
 impl Section {
     fn text(&self) -> String {
-        let starting = |word: &str| {
-            let of =
+        let rows_with_prefix = |word: &str| {
+            let to_row =
                 |key: &Key| Some(vec![code(&key.name), capitalized(key.about.meaning.strip_prefix(word)?)]);
-            self.keys.iter().filter_map(of).collect::<Vec<_>>()
+            self.keys.iter().filter_map(to_row).collect::<Vec<_>>()
         };
-        let (idle, refused) = (starting("No effect: "), starting("Refused: "));
-        let counts =
+        let (ignored, rejected) = (rows_with_prefix("No effect: "), rows_with_prefix("Refused: "));
+        let is_effective =
             |key: &&Key| !["No effect: ", "Refused: "].iter().any(|w| key.about.meaning.starts_with(w));
-        let rows: Vec<Vec<String>> = self.keys.iter().filter(counts).map(Key::row).collect();
+        let rows: Vec<Vec<String>> = self.keys.iter().filter(is_effective).map(Key::row).collect();
         let mut text = String::new();
         for (before, head, rows) in [
-            ("", &["Key", "Type", "Default", "Meaning"][..], rows),
-            ("Keys of DM that are accepted and have no effect:\n\n", &["Key", "Why"], idle),
-            ("Keys of DM that are refused:\n\n", &["Key", "Why"], refused),
+            ("", &["Key", "Type", "Default", "Description"][..], rows),
+            ("DM keys that are accepted but have no effect:\n\n", &["Key", "Reason"], ignored),
+            ("DM keys that are rejected:\n\n", &["Key", "Reason"], rejected),
         ] {
             if !rows.is_empty() {
                 text += &format!("\n{before}{}", table(head, rows));
@@ -99,7 +99,8 @@ impl Key {
     }
 }
 
-/// The keys of a schema, block after block; one that may stand at several places is described at the first.
+/// Returns the sections of a JSON schema, breadth first. A block that can appear in several places is
+/// described only at the first.
 fn sections(schema: &Value) -> Vec<Section> {
     let mut found: Vec<Section> = Vec::new();
     let mut described = BTreeSet::new();
@@ -125,10 +126,11 @@ fn sections(schema: &Value) -> Vec<Section> {
     found
 }
 
+/// Returns the description of the key `name` from its JSON schema, followed by its allowed values.
 fn about(name: &str, key: &Value) -> About {
     let mut about = About::new(key["description"].as_str().unwrap_or_default());
     let values = key["x-values"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    // Only the worker knows them.
+    // The event names are not in the schema, because only the worker knows them.
     let events = EVENT_NAMES.iter().copied().filter(|_| name == "events");
     let values: Vec<String> = values.chain(events).map(code).collect();
     if !values.is_empty() {
@@ -137,7 +139,8 @@ fn about(name: &str, key: &Value) -> About {
     about
 }
 
-/// A type in words. `path` grows by what leads from the key to a block, and `block` hears of each block.
+/// Returns the name of the type of `key`, such as `list of blocks`. Appends each list or map level to `path`,
+/// and calls `block` with the name, path and schema of a nested block.
 fn kind(
     root: &Value,
     key: &Value,
@@ -163,7 +166,7 @@ fn kind(
         one => vec![one.clone()],
     };
     match types.iter().find_map(|t| t.as_str().filter(|t| *t != "null")) {
-        Some("string") => "text".to_owned(),
+        Some("string") => "string".to_owned(),
         Some("integer" | "number") => "number".to_owned(),
         Some("boolean") => "`true`, `false`".to_owned(),
         Some("array") => {
@@ -172,7 +175,7 @@ fn kind(
         }
         Some("object") => {
             path.push("NAME".to_owned());
-            format!("{}s by name", kind(root, &key["additionalProperties"], path, block))
+            format!("map of {}s", kind(root, &key["additionalProperties"], path, block))
         }
         other => panic!("a key of type {other:?}: {key}"),
     }

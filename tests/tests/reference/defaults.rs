@@ -1,11 +1,12 @@
-//! The defaults that the texts of keys state are true: a file that has them means the same as one that has not.
+//! Tests the documented defaults: setting a key to its default must be equivalent to omitting it.
 
 use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile};
 use serde_json::{Value, json};
 
 use crate::configuration::files;
 
-/// Files with every block in which a key may have a default.
+/// Returns a minimal configuration for the file `title` that contains every block in which a key may have a
+/// default.
 fn least(title: &str) -> Value {
     let database = json!({ "host": "h", "port": 1, "user": "u" });
     match title {
@@ -32,7 +33,8 @@ fn least(title: &str) -> Value {
     }
 }
 
-/// What a file means, without its warnings.
+/// Parses `file` as the kind of file that `title` names, and returns the `Debug` form of the result without
+/// warnings.
 fn meaning(title: &str, file: &Value) -> String {
     let yaml = file.to_string();
     match title {
@@ -50,13 +52,13 @@ fn meaning(title: &str, file: &Value) -> String {
     }
 }
 
-/// A default that is a value, and not a description.
+/// Returns the value of a default that is a single literal in backticks, or `None` if it is prose.
 fn literal(default: &str) -> Option<&str> {
     default.strip_prefix('`')?.strip_suffix('`').filter(|value| !value.contains('`'))
 }
 
 #[test]
-fn stated_defaults_are_true() {
+fn documented_defaults_match_the_code() {
     let mut checked = 0;
     for file in files() {
         let without = least(file.title);
@@ -67,7 +69,7 @@ fn stated_defaults_are_true() {
             for key in &section.keys {
                 let Some(default) = literal(&key.about.default) else { continue };
                 let value = match key.kind.as_str() {
-                    "text" | "list of texts" => Value::from(default),
+                    "string" | "list of strings" => Value::from(default),
                     _ => serde_json::from_str(default).unwrap(),
                 };
                 let value = if key.kind.starts_with("list") { json!([value]) } else { value };

@@ -1,4 +1,4 @@
-//! `errors.md`: the table of `dm_proto::error`.
+//! Generates `errors.md` from the error codes in `dm_proto::error`.
 
 use dm_proto::error::{Code, Verdict, with_task};
 
@@ -6,31 +6,34 @@ use crate::page::{capitalized, compare, table};
 
 const HEAD: &str = "# Error codes
 
-An error looks like this, in logs, in `dmctl` and in the HTTP API:
+Errors have the same format in logs, in `dmctl` and in the HTTP API:
 
 ```text
 [code=20031:class=config:scope=internal:level=medium], Message: ..., RawCause: ..., Workaround: ...
 ```
 
-`Message` names the task, source, table or position. `RawCause` is what a database server or the operating system has said. `Workaround`
-says what to do; it may be more exact than the advice in this table. Commands are those of `dmctl`.
+`Message` says what failed, and on which task, source, table or position. `RawCause` is the error of the database server or the operating system. `Workaround`
+says what to do, and may be more specific than this table. Commands such as `resume-task` are `dmctl` commands.
 
-After an error a task either **tries again** by itself, or **waits** until you have acted and execute `resume-task`. In a request that was
-refused, \"waits\" means that the same request will be refused again.
+If the retry is **automatic**, the task retries by itself. If it is **manual**, the task stays failed until you fix the cause and run `resume-task`.
+For a rejected request, **manual** means that the same request will be rejected again.
 
 ";
 
 #[test]
-fn errors() {
+fn errors_page_is_up_to_date() {
     let rows = Code::all().iter().map(|entry| {
-        let then = match entry.verdict {
-            Verdict::Retryable => "tries again",
-            _ => "waits",
+        let retry = match entry.verdict {
+            Verdict::Retryable => "automatic",
+            _ => "manual",
         };
-        // Without a name it shows all tasks, also those whose name was wrong.
+        // Without a task name, `query-status` lists all tasks, which also helps if the name was wrong.
         let advice = with_task(entry.workaround, "TASK").replace("query-status TASK", "query-status");
         let advice = advice.strip_prefix("Please ").map_or_else(|| advice.clone(), capitalized);
-        vec![entry.number.to_string(), entry.meaning.to_owned(), advice, then.to_owned()]
+        vec![entry.number.to_string(), entry.meaning.to_owned(), advice, retry.to_owned()]
     });
-    compare("errors.md", &format!("{HEAD}{}", table(&["Code", "What happened", "What to do", "Then"], rows)));
+    compare(
+        "errors.md",
+        &format!("{HEAD}{}", table(&["Code", "What happened", "What to do", "Retry"], rows)),
+    );
 }

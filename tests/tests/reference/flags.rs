@@ -1,4 +1,4 @@
-//! `flags.md`: the command lines of the three programs, as clap has them.
+//! Generates `flags.md` from the clap definitions of the three programs.
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
@@ -6,12 +6,12 @@ use crate::page::{About, capitalized, code, compare, table};
 
 const HEAD: &str = "# Flags
 
-`--help` after a program or a command shows the same. A long flag may be written with one dash, as in DM, and its value after a blank or
-after `=`. Flags of `dm-master` and `dm-worker` win over the key of the same name in the [configuration file](configuration.md).
+Every program and command prints this information with `--help`. As in DM, a long flag may be written with one dash. Its value follows a space or
+`=`. A flag of `dm-master` or `dm-worker` overrides the key of the same name in the [configuration file](configuration.md).
 ";
 
 #[test]
-fn flags() {
+fn flags_page_is_up_to_date() {
     let mut text = HEAD.to_owned();
     let programs = [
         dm_master::options::Options::command(),
@@ -22,9 +22,9 @@ fn flags() {
     compare("flags.md", &text);
 }
 
-/// A program, or a command of those `above` it, and then its own commands.
-fn describe(command: &Command, above: &[&Command], text: &mut String) {
-    let line = [above, &[command]].concat();
+/// Appends the sections of `command` and its subcommands to `text`. `parents` is empty for a program.
+fn describe(command: &Command, parents: &[&Command], text: &mut String) {
+    let line = [parents, &[command]].concat();
     let name = line.iter().map(|command| command.get_name()).collect::<Vec<_>>().join(" ");
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     let paragraphs = about.split("\n\n").map(|paragraph| About::new(paragraph).meaning);
@@ -34,30 +34,32 @@ fn describe(command: &Command, above: &[&Command], text: &mut String) {
         paragraphs.collect::<Vec<_>>().join("\n\n")
     );
 
-    let known =
-        |arg: &Arg| above.iter().flat_map(|c| c.get_arguments()).any(|other| other.get_id() == arg.get_id());
-    let (mut rows, mut idle) = (Vec::new(), Vec::new());
+    let is_inherited = |arg: &Arg| {
+        parents.iter().flat_map(|c| c.get_arguments()).any(|other| other.get_id() == arg.get_id())
+    };
+    let (mut rows, mut ignored) = (Vec::new(), Vec::new());
     let (positional, flags): (Vec<&Arg>, Vec<&Arg>) =
-        command.get_arguments().filter(|arg| !known(arg)).partition(|arg| arg.is_positional());
+        command.get_arguments().filter(|arg| !is_inherited(arg)).partition(|arg| arg.is_positional());
     for arg in positional.into_iter().chain(flags) {
-        let [spelled, default, meaning] = row(arg);
+        let [syntax, default, meaning] = row(arg);
         match meaning.strip_prefix("No effect: ") {
-            Some(why) => idle.push(vec![spelled, capitalized(why)]),
+            Some(reason) => ignored.push(vec![syntax, capitalized(reason)]),
             None if arg.is_hide_set() => {}
-            None => rows.push(vec![spelled, default, meaning]),
+            None => rows.push(vec![syntax, default, meaning]),
         }
     }
-    let (shown, older): (Vec<&Command>, Vec<&Command>) =
+    let (shown, deprecated): (Vec<&Command>, Vec<&Command>) =
         command.get_subcommands().partition(|command| !command.is_hide_set());
-    let older = older.iter().map(|c| (c, c.get_about().map(ToString::to_string).unwrap_or_default()));
-    let older = older.filter(|(_, about)| !about.is_empty());
+    let deprecated =
+        deprecated.iter().map(|c| (c, c.get_about().map(ToString::to_string).unwrap_or_default()));
+    let deprecated = deprecated.filter(|(_, about)| !about.is_empty());
     for (before, head, rows) in [
-        ("", &["Argument", "Default", "Meaning"][..], rows),
-        ("Accepted for DM's sake, and without effect:\n\n", &["Argument", "Why"], idle),
+        ("", &["Argument", "Default", "Description"][..], rows),
+        ("Accepted for compatibility with DM, but ignored:\n\n", &["Argument", "Reason"], ignored),
         (
-            "Commands of earlier versions of DM, and what to use in their place:\n\n",
-            &["Command", "Now"],
-            older
+            "Commands of earlier versions of DM, and their replacements:\n\n",
+            &["Command", "Replacement"],
+            deprecated
                 .map(|(c, about)| vec![code(c.get_name()), capitalized(about.trim_start_matches("DM 1.0: "))])
                 .collect(),
         ),
@@ -69,7 +71,7 @@ fn describe(command: &Command, above: &[&Command], text: &mut String) {
     shown.into_iter().for_each(|command| describe(command, &line, text));
 }
 
-/// How it is written, its default and its meaning.
+/// Returns the syntax, the default and the description of `arg`.
 fn row(arg: &Arg) -> [String; 3] {
     let about = About::new(&arg.get_help().map(ToString::to_string).unwrap_or_default());
     let own: Vec<String> =
@@ -91,7 +93,7 @@ fn row(arg: &Arg) -> [String; 3] {
     [spelled(arg, takes_value), default, meaning]
 }
 
-/// `full` or, with a help text, `skip` (it is not executed).
+/// Formats an allowed value as code, followed by its help text in parentheses if it has one.
 fn value(value: &clap::builder::PossibleValue) -> String {
     match value.get_help() {
         Some(help) => format!("{} ({help})", code(value.get_name())),
@@ -99,7 +101,7 @@ fn value(value: &clap::builder::PossibleValue) -> String {
     }
 }
 
-/// `-n`, `--name NAME`.
+/// Formats the syntax of `arg`, such as `-n`, `--name NAME`.
 fn spelled(arg: &Arg, takes_value: bool) -> String {
     let names = arg.get_value_names().map(|names| names.iter().map(ToString::to_string).collect::<Vec<_>>());
     let name = names.map_or_else(|| arg.get_id().to_string().to_uppercase(), |names| names.join(" "));

@@ -1,30 +1,31 @@
-//! The lines that `docs/operating.md` tells people to search for are those of the code.
+//! Tests that the log messages listed in `docs/operating.md` exist in the code.
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
 #[test]
-fn log_lines_in_the_manual_are_written() {
+fn documented_log_messages_exist_in_the_code() {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("..");
     let manual = fs::read_to_string(root.join("docs/operating.md")).unwrap();
     let rows =
         manual.lines().filter(|line| line.starts_with("| master | `") || line.starts_with("| worker | `"));
     let mut code = String::new();
-    ["worker/src", "raft-master/src"].iter().for_each(|folder| read(&root.join(folder), &mut code));
-    let mut looked = 0;
+    ["worker/src", "raft-master/src"].iter().for_each(|dir| read(&root.join(dir), &mut code));
+    let mut checked = 0;
     for row in rows.filter(|row| !row.contains("not in the log")) {
         let ours = row.split(" | ").nth(2).unwrap();
         for line in ours.split('`').skip(1).step_by(2).filter(|line| !line.contains(':')) {
-            looked += 1;
+            checked += 1;
             assert!(code.contains(&format!("\"{line}\"")), "no program writes `{line}`");
         }
     }
-    assert!(looked > 8, "only {looked} lines: the table has moved");
+    assert!(checked > 8, "only {checked} lines: the table has moved");
 }
 
-fn read(folder: &Path, code: &mut String) {
-    for entry in fs::read_dir(folder).unwrap() {
+/// Appends the text of every file below `dir` to `code`.
+fn read(dir: &Path, code: &mut String) {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => read(&path, code),

@@ -1,5 +1,5 @@
-//! The pages of `docs/reference` are made from the code: from the types of the configuration files, the flags, the table of errors and the
-//! metrics. Each test compares a page with what the code says.
+//! Generates the pages of `docs/reference` from the configuration types, flags, error codes and metrics, and
+//! tests that the committed pages are up to date.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod configuration;

@@ -1,4 +1,4 @@
-//! `metrics.md`: what both programs add to their metrics.
+//! Generates `metrics.md` from the metrics that the master and the worker register.
 
 use dm_net::Security;
 use dm_process::metrics::Description;
@@ -7,14 +7,14 @@ use crate::page::{About, code, compare, table};
 
 const HEAD: &str = "# Metrics
 
-Masters and workers serve their metrics in the text form of Prometheus: `/metrics` at `master-addr` and `worker-addr`. Many have the names that
-they have in DM. Alert rules and dashboards: [Prometheus and Grafana](../monitoring.md).
+Masters and workers serve metrics in the Prometheus text format at `/metrics` on `master-addr` and `worker-addr`. Many metrics have the same
+name as in DM. For alert rules and dashboards, see [Prometheus and Grafana](../monitoring.md).
 
-Labels: `task`, `source_id` and `worker` are names. A histogram has the series `_bucket`, `_sum` and `_count`.
+The labels `task`, `source_id` and `worker` hold the name of the task, source and worker. A histogram has the series `_bucket`, `_sum` and `_count`.
 ";
 
 #[test]
-fn metrics() {
+fn metrics_page_is_up_to_date() {
     let master = dm_master::metrics::Metrics::new(Security::default()).unwrap();
     let worker = dm_worker::metrics::Metrics::new("worker", Security::default()).unwrap();
     let text = format!(
@@ -32,5 +32,5 @@ fn rows(metrics: &[Description]) -> String {
         let labels: Vec<String> = metric.labels.iter().map(|label| code(label)).collect();
         vec![code(&metric.name), metric.kind.clone(), labels.join(", "), About::new(&metric.help).meaning]
     });
-    table(&["Name", "Type", "Labels", "Meaning"], rows)
+    table(&["Name", "Type", "Labels", "Description"], rows)
 }

@@ -1,8 +1,9 @@
-//! What all pages need.
+//! Helpers for formatting and checking the reference pages.
 
 use std::{fs, path::Path};
 
-/// Fails where a page is not what the code says; writes it instead if `RAFT_DM_WRITE_REFERENCE` is set.
+/// Asserts that `page` in docs/reference equals `text`. If `RAFT_DM_WRITE_REFERENCE` is set, writes the page
+/// instead.
 pub fn compare(page: &str, text: &str) {
     let root = std::env::var("CARGO_MANIFEST_DIR").unwrap();
     let file = Path::new(&root).join("../docs/reference").join(page);
@@ -10,15 +11,15 @@ pub fn compare(page: &str, text: &str) {
         return fs::write(file, text).unwrap();
     }
     let found = fs::read_to_string(&file).unwrap_or_default();
-    let differs = found.lines().zip(text.lines()).find(|(found, made)| found != made);
+    let differs = found.lines().zip(text.lines()).find(|(found, generated)| found != generated);
     assert!(
         found == text,
-        "docs/reference/{page} is not what the code says: {differs:?}\nMake it anew, and read the difference:\n    \
+        "docs/reference/{page} is out of date: {differs:?}\nRegenerate it, and review the diff:\n    \
          RAFT_DM_WRITE_REFERENCE=1 cargo test -p dm-tests --test reference"
     );
 }
 
-/// A Markdown table.
+/// Formats a Markdown table with the column titles `head`.
 pub fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let line = |cells: Vec<String>| {
         let cells: Vec<String> = cells.iter().map(|cell| cell.trim().replace('|', "\\|")).collect();
@@ -39,7 +40,7 @@ pub fn capitalized(text: &str) -> String {
     chars.next().map_or(String::new(), |first| first.to_uppercase().chain(chars).collect())
 }
 
-/// The text about a key or flag in its parts: `Meaning. Default: value.` or `Meaning. Required.`
+/// The parsed help text of a key or flag: `Meaning. Default: value.` or `Meaning. Required.`
 pub struct About {
     pub meaning: String,
     pub default: String,

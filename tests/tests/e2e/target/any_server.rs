@@ -1,8 +1,8 @@
-//! Load, sync, DDL, failover, shard merge and validation, with nothing but SQL at the target.
+//! Tests load, sync, DDL, failover, shard merge and validation. The tests need only SQL access to the target.
 use anyhow::{Result, ensure};
 use dm_tests::{Workload, WorkloadOptions, wait_until};
 
-use super::migration::{LONG, Migration, at_any_server};
+use super::migration::{Migration, TIMEOUT, at_any_server};
 
 const TEXTS: &str = "k VARCHAR(20) CHARACTER SET latin1 NOT NULL, g VARCHAR(20) CHARACTER SET gbk, r TEXT CHARACTER SET cp1251, \
      w VARCHAR(20) CHARACTER SET utf16, u VARCHAR(20) CHARACTER SET utf8mb3, m VARCHAR(20), e ENUM('é', 'b') CHARACTER SET latin1";
@@ -15,7 +15,7 @@ pub async fn workload(m: &Migration) -> Result<Workload> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_are_loaded_and_followed() -> Result<()> {
+async fn values_are_loaded_and_replicated() -> Result<()> {
     at_any_server(async |m| {
         let texts = async |table: &str, key: &str| {
             let rows = format!("INSERT INTO {table} (k, g, r, w, u, m, e) VALUES ('café €', {VALUES}), ('thé', {VALUES})");
@@ -43,7 +43,7 @@ async fn values_are_loaded_and_followed() -> Result<()> {
         m.equal(&["loaded", "keyless", "followed", "types"]).await?;
         m.run(&["UPDATE hidden SET v = 2"]).await?;
  m.same("SELECT my_row_id, v FROM ~.hidden", "SELECT my_row_id, v FROM ~.hidden").await?;
-        // Columns that ignore letter case at the source do so at the target.
+        // Columns that are case-insensitive on the source are also case-insensitive on the target.
         let found = "SELECT k FROM ~.followed WHERE u = 'ä' AND m LIKE 'IT%'";
         m.same(found, found).await
     })
@@ -51,7 +51,7 @@ async fn values_are_loaded_and_followed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_has_the_effect_that_it_had_at_the_source() -> Result<()> {
+async fn ddl_has_the_same_effect_as_on_the_source() -> Result<()> {
     at_any_server(async |m| {
         m.start("", "").await?;
         m.run(&["CREATE TABLE t (id INT PRIMARY KEY, a INT DEFAULT 1)"]).await?;
@@ -91,7 +91,7 @@ async fn killed_and_frozen_workers_neither_lose_nor_repeat_a_row() -> Result<()>
         let workload = workload(m).await?;
         let rows_arrive = async |m: &Migration| {
             let enough = format!("SELECT COUNT(*) > {} FROM ~.ledger", workload.committed());
-            wait_until(LONG, "new rows at the target", async || Ok(m.at_target(&enough).await? == ["'1'"]))
+            wait_until(TIMEOUT, "new rows on the target", async || Ok(m.at_target(&enough).await? == ["'1'"]))
                 .await
         };
         m.start("", "").await?;

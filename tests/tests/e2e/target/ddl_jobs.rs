@@ -1,12 +1,13 @@
-//! A DDL is executed once where it outlives its connection and its worker.
+//! Tests that DDL is executed exactly once on a target whose DDL jobs outlive the connection and the worker.
 use anyhow::Result;
 use dm_tests::{StandIn, Switch, wait_until};
 
-use super::migration::{LONG, Migration, at, stand_in};
+use super::migration::{Migration, TIMEOUT, at, stand_in};
 
-/// Executed twice it takes itself back, and no definition shows it.
+/// A second execution of this statement undoes the first, and the table definition does not reveal it.
 const SWAP: &str = "ALTER TABLE t CHANGE a b INT, CHANGE b a INT AFTER id";
 
+/// Runs `test` with a task that replicates the table `t` to a stand-in for TiDB 8.
 async fn following(test: impl AsyncFnOnce(&mut Migration, &StandIn) -> Result<()>) -> Result<()> {
     let (_mysql, tidb, opts) = stand_in(&Switch::tidb_8()).await?;
     at(opts, async |m| {
@@ -22,7 +23,7 @@ async fn following(test: impl AsyncFnOnce(&mut Migration, &StandIn) -> Result<()
 }
 
 async fn held(tidb: &StandIn) -> Result<()> {
-    wait_until(LONG, "the statement at the target", async || Ok(tidb.holds())).await
+    wait_until(TIMEOUT, "the statement on the target", async || Ok(tidb.holds())).await
 }
 
 fn alters(tidb: &StandIn) -> Vec<&'static str> {
@@ -30,7 +31,7 @@ fn alters(tidb: &StandIn) -> Vec<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_job_of_a_dead_worker_is_waited_for() -> Result<()> {
+async fn a_takeover_waits_for_the_ddl_job_of_the_dead_worker() -> Result<()> {
     following(async |m, tidb| {
         tidb.hold_job("ADD");
         m.run(&["ALTER TABLE t ADD KEY (a)", "UPDATE t SET a = 5"]).await?;
@@ -46,7 +47,7 @@ async fn the_job_of_a_dead_worker_is_waited_for() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_whose_connection_ends_is_sent_again_only_if_it_was_cancelled() -> Result<()> {
+async fn a_job_that_loses_its_connection_is_resent_only_if_it_was_cancelled() -> Result<()> {
     following(async |m, tidb| {
         for cancels in [true, false] {
             tidb.set(Switch::KillCancelsJob, cancels);
@@ -67,14 +68,14 @@ async fn a_job_whose_connection_ends_is_sent_again_only_if_it_was_cancelled() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_that_is_on_its_way_never_arrives_after_a_take_over() -> Result<()> {
+async fn an_in_flight_statement_is_never_executed_after_a_takeover() -> Result<()> {
     following(async |m, tidb| {
         tidb.hold_statement("TRUNCATE TABLE");
         m.run(&["TRUNCATE TABLE t", "INSERT INTO t VALUES (7, 7, 7)"]).await?;
         held(tidb).await?;
         m.kill_worker().await?;
         m.equal(&["t"]).await?;
-        assert!(!tidb.holds(), "the former worker's TRUNCATE can still be executed");
+        assert!(!tidb.holds(), "the previous worker's TRUNCATE can still be executed");
         Ok(())
     })
     .await
@@ -86,7 +87,7 @@ async fn the_worker_is_killed_in_each_part_of_an_alter() -> Result<()> {
         tidb.hold_job(".0 */");
         m.run(&[SWAP, "INSERT INTO t VALUES (7, 8, 9)"]).await?;
         for next in 1..=3 {
-            wait_until(LONG, "the next part", async || Ok(alters(tidb).len() == next && tidb.holds()))
+            wait_until(TIMEOUT, "the next part", async || Ok(alters(tidb).len() == next && tidb.holds()))
                 .await?;
             m.kill_worker().await?;
             tidb.hold_job(&format!(".{next} */"));
@@ -100,14 +101,14 @@ async fn the_worker_is_killed_in_each_part_of_an_alter() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_that_fails_is_where_the_task_resumes() -> Result<()> {
+async fn a_split_alter_resumes_at_the_part_that_failed() -> Result<()> {
     following(async |m, tidb| {
         m.at_target("INSERT INTO ~.t VALUES (9, 9, 3)").await?;
         m.run(&["ALTER TABLE t ADD c INT DEFAULT 1, ADD UNIQUE (b, c)"]).await?;
         m.until_status("Error 1062").await?;
-        m.until_status("DEFAULT 1]; left, and lost by a skip: [ALTER").await?;
+        m.until_status("DEFAULT 1]; not executed, and lost if the statement is skipped: [ALTER").await?;
         m.cluster.dmctl(&["binlog", "inject", "t", "ALTER TABLE t ADD d INT"]).await?;
-        m.until_status("nothing can be injected").await?;
+        m.until_status("cannot inject statements before a DDL statement").await?;
         m.at_target("DELETE FROM ~.t WHERE id = 9").await?;
         m.cluster.dmctl(&["binlog", "revert", "t"]).await?.success()?;
         m.cluster.dmctl(&["resume-task", "t"]).await?;

@@ -1,11 +1,11 @@
-//! What TiDB lacks, limits or leaves open: it is told, worked around, or stops the task by name.
+//! Tests that each limitation of TiDB is reported, is worked around, or stops the task with a specific error.
 use anyhow::{Result, ensure};
 use dm_tests::{Flavor, Switch, wait_until};
 use mysql_async::OptsBuilder;
 
 use super::{
     any_server::{WORKLOAD, workload},
-    migration::{LONG, Migration, at, stand_in},
+    migration::{Migration, TIMEOUT, at, stand_in},
 };
 
 fn says(text: &str, parts: &[&str]) -> Result<()> {
@@ -15,14 +15,14 @@ fn says(text: &str, parts: &[&str]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_profile_follows_what_the_server_does() -> Result<()> {
+async fn the_profile_follows_the_behaviour_of_the_server() -> Result<()> {
     let (mysql, tidb, opts) = stand_in(&Switch::tidb_6()).await?;
-    let shown =
+    let status =
         async |m: &Migration| anyhow::Ok(m.cluster.dmctl(&["query-status", "t", "--more"]).await?.stdout);
     at(mysql.opts(), async |m| {
         m.start("", "").await?;
         says(
-            &shown(m).await?,
+            &status(m).await?,
             &["guard: IF; DDL: ends with its connection; KILL works; load: LOAD DATA; text: as the source"],
         )
     })
@@ -35,10 +35,10 @@ async fn the_profile_follows_what_the_server_does() -> Result<()> {
         ensure!(tidb.jobs().is_empty(), "the pre-check has changed the target");
         m.start("", "").await?;
         says(
-            &shown(m).await?,
+            &status(m).await?,
             &["load: INSERT; text: as UTF-8; 6 character sets, 11 collations; rows up to 6291456 bytes"],
         )?;
-        for (switch, then) in [
+        for (switch, fragment) in [
             (Switch::CommittingLoad, "load: INSERT"),
             (Switch::UncountedLoad, "load: LOAD DATA"),
             (Switch::EagerSubqueries, "guard: IF"),
@@ -46,7 +46,7 @@ async fn the_profile_follows_what_the_server_does() -> Result<()> {
             (Switch::JobList, "code=51005"),
         ] {
             tidb.set(switch, false);
-            says(&m.task("check-task", "", "").await?, &[then])?;
+            says(&m.task("check-task", "", "").await?, &[fragment])?;
         }
         ensure!(
             m.at_target("SELECT DISTINCT source_id FROM ~_meta.t_lane").await? == ["'s'"],
@@ -58,7 +58,7 @@ async fn the_profile_follows_what_the_server_does() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pre_check_tells_what_tables_lose() -> Result<()> {
+async fn the_pre_check_reports_unsupported_table_features() -> Result<()> {
     let (mysql, _tidb, opts) = stand_in(&Switch::tidb_6()).await?;
     mysql.run(&["CREATE USER dm IDENTIFIED BY 'p'", "GRANT ALL ON `raft%`.* TO dm"]).await?;
     let m =
@@ -68,36 +68,42 @@ async fn the_pre_check_tells_what_tables_lose() -> Result<()> {
     says(&m.task("start-task", "", "").await?, &["\"result\": false", "code=51005", grant])?;
     mysql.run(&[grant]).await?;
     m.run(&["CREATE TABLE t (id INT PRIMARY KEY, n INT ZEROFILL CHECK (n > 0), a TEXT CHARSET latin1, j TEXT CHARSET sjis, FULLTEXT (a), KEY (n DESC))"]).await?;
-    let told = [
+    let expected = [
         "\"result\": true",
         "FULLTEXT",
         "descending",
         "CHECK",
         "ZEROFILL",
         "latin1_swedish_ci becomes latin1_bin",
-        "sjis can't be converted",
-        "latin1 has more bytes as UTF-8",
+        "sjis cannot be converted",
+        "latin1 needs more bytes as UTF-8",
     ];
-    says(&m.task("check-task", "", "").await?, &told)?;
+    says(&m.task("check-task", "", "").await?, &expected)?;
     m.run(&[
         "CREATE TABLE T (id INT PRIMARY KEY, p POINT, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
     ])
     .await?;
     says(
         &m.task("start-task", "", "").await?,
-        &["\"result\": false", "no spatial types", "would be one table", "cascades"],
+        &[
+            "\"result\": false",
+            "does not support spatial types",
+            "would become one table",
+            "has a cascading foreign key",
+        ],
     )?;
-    ensure!(m.at_target("SHOW DATABASES LIKE '~%'").await?.is_empty(), "something was changed");
+    ensure!(m.at_target("SHOW DATABASES LIKE '~%'").await?.is_empty(), "the target was changed");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_that_fail_or_are_not_answered_bring_each_row_once() -> Result<()> {
+async fn commits_that_fail_or_have_an_unknown_outcome_apply_each_row_once() -> Result<()> {
     let (_mysql, tidb, opts) = stand_in(Switch::ALL).await?;
     at(opts, async |m| {
         let workload = workload(m).await?;
         m.start("", "").await?;
-        wait_until(LONG, "each outcome twice", async || Ok(tidb.hits(Switch::UnknownCommits) >= 6)).await?;
+        wait_until(TIMEOUT, "each outcome twice", async || Ok(tidb.hits(Switch::UnknownCommits) >= 6))
+            .await?;
         workload.stop().await?;
         ensure!(tidb.hits(Switch::CommitConflicts) >= 3);
         m.equal(&WORKLOAD).await
@@ -106,7 +112,7 @@ async fn commits_that_fail_or_are_not_answered_bring_each_row_once() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_transactions_go_in_parts_and_large_rows_are_named() -> Result<()> {
+async fn large_transactions_go_in_parts_and_oversized_rows_are_reported() -> Result<()> {
     let (_mysql, tidb, opts) = stand_in(&[Switch::tidb_8(), vec![Switch::TransactionLimit]].concat()).await?;
     at(opts, async |m| {
         m.start("", "").await?;
@@ -126,7 +132,7 @@ async fn large_transactions_go_in_parts_and_large_rows_are_named() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_of_more_than_a_row_holds_are_stored() -> Result<()> {
+async fn definitions_of_more_than_the_row_size_limit_are_stored() -> Result<()> {
     let (_mysql, _tidb, opts) = stand_in(&Switch::tidb_8()).await?;
     at(opts, async |m| {
         let columns: String =
@@ -142,7 +148,7 @@ async fn definitions_of_more_than_a_row_holds_are_stored() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn auto_random_takes_rows_and_what_would_be_wrong_stops_the_task() -> Result<()> {
+async fn auto_random_accepts_rows_and_lossy_changes_stop_the_task() -> Result<()> {
     let (_mysql, _tidb, opts) = stand_in(&Switch::tidb_8()).await?;
     at(opts, async |m| {
         m.at_target("CREATE DATABASE ~").await?;
@@ -162,9 +168,9 @@ async fn auto_random_takes_rows_and_what_would_be_wrong_stops_the_task() -> Resu
             "INSERT INTO T VALUES (4, 'c')",
         ])
         .await?;
-        m.until_status("a value in sjis can't be converted exactly").await?;
+        m.until_status("a value in sjis cannot be converted exactly").await?;
         m.cluster.dmctl(&["binlog", "skip", "t"]).await?;
-        m.until_status("are one table at the target").await?;
+        m.until_status("the target ignores letter case in table names").await?;
         m.cluster.dmctl(&["stop-task", "t"]).await?.success()?;
         let route =
             "routes: {r: {schema-pattern: ~, table-pattern: T, target-schema: ~, target-table: other}}";

@@ -1,4 +1,4 @@
-//! One migration from a MySQL into a target that is known only by its address.
+//! A fixture that migrates to a target of which only the address is known.
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -7,9 +7,10 @@ use futures::FutureExt as _;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
 use serde_json::json;
 
-pub const LONG: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// In all texts `~` stands for the name of its database, which is new at the target.
+/// A migration of one database that does not exist on the target yet. In queries and task files, `~` stands
+/// for the database name.
 pub struct Migration {
     pub cluster: Cluster,
     pub source: Database,
@@ -17,7 +18,7 @@ pub struct Migration {
     pub database: String,
 }
 
-/// A MySQL, the stand-in in front of it, and the way in.
+/// Starts MySQL behind a TiDB stand-in, and returns both with the options for connecting to the stand-in.
 pub async fn stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
     let mysql =
         Database::start_target(Flavor::MySql, DatabaseOptions::default().line("local-infile=ON")).await?;
@@ -26,7 +27,8 @@ pub async fn stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> 
     Ok((mysql, stand_in, opts))
 }
 
-/// Runs a test against the server of `RAFT_DM_TARGET`; without one, against stand-ins for an old and a new TiDB.
+/// Runs `test` against the server in `RAFT_DM_TARGET` or, if that is unset, against stand-ins for TiDB 6.5
+/// and 8.5.
 pub async fn at_any_server(test: impl AsyncFn(&mut Migration) -> Result<()>) -> Result<()> {
     if let Ok(url) = std::env::var("RAFT_DM_TARGET") {
         let opts = Opts::from_url(&url)
@@ -35,42 +37,44 @@ pub async fn at_any_server(test: impl AsyncFn(&mut Migration) -> Result<()>) -> 
     }
     for (version, switches) in [("6.5", Switch::tidb_6()), ("8.5", Switch::tidb_8())] {
         let (_mysql, _stand_in, opts) = stand_in(&switches).await?;
-        at(opts, &test).await.with_context(|| format!("with the manners of TiDB {version}"))?;
+        at(opts, &test).await.with_context(|| format!("on the stand-in for TiDB {version}"))?;
     }
     Ok(())
 }
 
-/// Leaves nothing behind at the target, however the test ends.
+/// Runs `test` with a migration to `target`, then drops its databases there, even if the test fails or
+/// panics.
 pub async fn at(target: Opts, test: impl AsyncFnOnce(&mut Migration) -> Result<()>) -> Result<()> {
     let mut migration = Migration::to(target.clone(), Flavor::MySql).await?;
-    let ended = AssertUnwindSafe(test(&mut migration)).catch_unwind().await;
-    let (database, last_words) = (migration.database.clone(), migration.cluster.last_words());
+    let outcome = AssertUnwindSafe(test(&mut migration)).catch_unwind().await;
+    let (database, log_tails) = (migration.database.clone(), migration.cluster.last_words());
     drop(migration);
     for suffix in ["", "_meta"] {
         rows(&target, &format!("DROP DATABASE IF EXISTS {database}{suffix}")).await?;
     }
     let left = rows(&target, &format!("SHOW DATABASES LIKE '{database}%'")).await?;
-    ensure!(left.is_empty(), "left at the target: {left:?}");
-    ended
+    ensure!(left.is_empty(), "left on the target: {left:?}");
+    outcome
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        .map_err(|error| anyhow!("{error:#}\n{last_words}"))
+        .map_err(|error| anyhow!("{error:#}\n{log_tails}"))
 }
 
-/// Sorted; text as an application with UTF-8 reads it.
+/// Runs the query with utf8mb4 and UTC, and returns its rows as sorted lines of SQL literals.
 pub async fn rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
-    let asking = async {
+    let query = async {
         let mut conn = Conn::new(server.clone()).await?;
         conn.query_drop("SET NAMES utf8mb4, time_zone = '+00:00'").await?;
         let rows: Vec<Row> = conn.query(sql).await?;
         conn.disconnect().await.map(|()| rows)
     };
     let text = |row: Row| row.unwrap().iter().map(|value| value.as_sql(true)).collect::<Vec<_>>().join(" ");
-    let mut rows: Vec<String> = within(LONG, sql, asking).await?.into_iter().map(text).collect();
+    let mut rows: Vec<String> = within(TIMEOUT, sql, query).await?.into_iter().map(text).collect();
     rows.sort();
     Ok(rows)
 }
 
 impl Migration {
+    /// Starts a source with an empty database, and a cluster without a task.
     pub async fn to(target: Opts, source: Flavor) -> Result<Self> {
         let (source, cluster) =
             tokio::try_join!(Database::start(source, DatabaseOptions::default()), Cluster::start(1, 2))?;
@@ -80,7 +84,7 @@ impl Migration {
         Ok(Self { cluster, source, target, database })
     }
 
-    /// At the source, in its database.
+    /// Runs `statements` in the migrated database on the source.
     pub async fn run(&self, statements: &[&str]) -> Result<()> {
         self.source.run(&[&[format!("USE {}", self.database).as_str()], statements].concat()).await
     }
@@ -89,7 +93,8 @@ impl Migration {
         rows(&self.target, &sql.replace('~', &self.database)).await
     }
 
-    /// What `check-task` or `start-task` prints for task `t`, with more keys of its instance and more lines.
+    /// Runs `command` (`check-task` or `start-task`) for the task `t`, and returns the output. `instance`
+    /// adds keys to the task's instance, and `lines` adds top-level lines.
     pub async fn task(&self, command: &str, instance: &str, lines: &str) -> Result<String> {
         let to = &self.target;
         let target = json!({ "host": to.ip_or_hostname(), "port": to.tcp_port(), "user": to.user(), "password": to.pass().unwrap_or_default() });
@@ -103,15 +108,16 @@ impl Migration {
         Ok(self.cluster.dmctl(&[command, &file.display().to_string()]).await?.stdout)
     }
 
-    /// Starts the task, and waits until it follows the binlog.
+    /// Starts the task with the additions of `run_task_command`, and waits until it reaches the sync unit.
     pub async fn start(&self, instance: &str, lines: &str) -> Result<()> {
-        let said = self.task("start-task", instance, lines).await?;
-        ensure!(said.contains("\"result\": true"), "{said}");
+        let output = self.task("start-task", instance, lines).await?;
+        ensure!(output.contains("\"result\": true"), "{output}");
         self.until_status("\"unit\":\"Sync\"").await
     }
 
+    /// Waits until the subtask's status, as compact JSON, contains `part`.
     pub async fn until_status(&self, part: &str) -> Result<()> {
-        wait_until(LONG, part, async || {
+        wait_until(TIMEOUT, part, async || {
             let status = self.cluster.subtask("t", "s").await?.unwrap_or_default().to_string();
             ensure!(status.contains(part), "{status}");
             Ok(true)
@@ -119,19 +125,20 @@ impl Migration {
         .await
     }
 
-    /// Once the task says `synced`, both queries have the same rows.
+    /// Waits until the task is synced, and checks that the queries `source` and `target` return the same,
+    /// non-empty result.
     pub async fn same(&self, source: &str, target: &str) -> Result<()> {
         self.until_status("\"synced\":true").await?;
-        let (here, there) = (
+        let (source_rows, target_rows) = (
             rows(&self.source.opts(), &source.replace('~', &self.database)).await?,
             self.at_target(target).await?,
         );
-        let first = here.iter().zip(&there).find(|(a, b)| a != b);
+        let first = source_rows.iter().zip(&target_rows).find(|(a, b)| a != b);
         ensure!(
-            !here.is_empty() && here == there,
-            "{target}: {} rows for {}; {first:?}",
-            there.len(),
-            here.len()
+            !source_rows.is_empty() && source_rows == target_rows,
+            "{target}: {} rows instead of {}; first difference: {first:?}",
+            target_rows.len(),
+            source_rows.len()
         );
         Ok(())
     }
@@ -148,10 +155,10 @@ impl Migration {
     }
 
     pub async fn until_moved_from(&self, worker: &str) -> Result<()> {
-        wait_until(LONG, "another worker", async || Ok(self.worker().await? != worker)).await
+        wait_until(TIMEOUT, "another worker", async || Ok(self.worker().await? != worker)).await
     }
 
-    /// The other worker takes over, and this one comes back.
+    /// Kills the source's worker, waits until the other worker takes over, and restarts the killed one.
     pub async fn kill_worker(&mut self) -> Result<()> {
         let worker = self.worker().await?;
         self.cluster.kill9(&worker)?;

@@ -1,27 +1,30 @@
-//! Each switch of the stand-in breaks a client that relies on what TiDB lacks. The other tests run the product with the switches on.
+//! Tests that each switch of the stand-in breaks a client that relies on a feature that TiDB lacks. The other
+//! modules run the product with the switches enabled.
 use anyhow::{Result, ensure};
 use dm_tests::{StandIn, Switch, wait_until};
 use futures::{StreamExt as _, stream};
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
 
-use super::migration::{LONG, rows, stand_in};
+use super::migration::{TIMEOUT, rows, stand_in};
 
 const LOAD: &str = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE d.t (id)";
 
-/// The first value of a packet's answer, or the number of its error.
+/// Runs `sql`, and returns the first value of the result, the server's error number, or `lost` for any other
+/// error.
 async fn ask(conn: &mut Conn, sql: &str) -> String {
     conn.set_infile_handler(async { Ok(stream::iter([Ok("1\n".into())]).boxed()) });
-    let asking = async {
+    let query = async {
         let row: Option<Row> = conn.query_first(sql).await?;
         Ok(row.and_then(|row| row.get::<Option<String>, _>(0)?).unwrap_or_default())
     };
-    asking.await.unwrap_or_else(|error| match error {
+    query.await.unwrap_or_else(|error| match error {
         mysql_async::Error::Server(error) => error.code.to_string(),
         _ => "lost".to_owned(),
     })
 }
 
-/// Packets of two connections (`+`: of the second), and the last answer without the switch and with it.
+/// Returns the requests that demonstrate `switch`, and the result of the last one with the switch off and on.
+/// A request that starts with `+` uses a second connection.
 fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
     Some(match switch {
         Switch::EagerSubqueries => (vec!["SET @a = IF(1, 1, (SELECT 1 UNION ALL SELECT 2))"], ["", "1242"]),
@@ -124,7 +127,8 @@ fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
         Switch::NoDatadir => (vec!["SELECT @@datadir IS NULL"], ["0", "1193"]),
         Switch::NoFulltextIndex => (vec!["CREATE FULLTEXT INDEX f ON d.t (v)"], ["", "8200"]),
         Switch::StatisticsTimeouts => (vec!["DELETE FROM d.t", "SELECT @@warning_count"], ["0", "1"]),
-        // These need a client that dies or a large packet: see `ddl_jobs`, `limits`, and the test below.
+        // These switches need a killed client or a large request. See `ddl_jobs`, `limits` and the test
+        // below.
         Switch::DetachedDdl | Switch::KillCancelsJob | Switch::TransactionLimit | Switch::OrphanedPackets => {
             return None;
         }
@@ -134,7 +138,7 @@ fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_switch_changes_what_a_client_sees() -> Result<()> {
     let (mysql, ..) = stand_in(&[]).await?;
-    for (switch, (packets, expected)) in
+    for (switch, (requests, expected)) in
         Switch::ALL.iter().filter_map(|switch| Some((*switch, case(*switch)?)))
     {
         for (on, expected) in [false, true].into_iter().zip(expected) {
@@ -151,9 +155,10 @@ async fn each_switch_changes_what_a_client_sees() -> Result<()> {
             let opts: Opts = OptsBuilder::from_opts(mysql.opts()).tcp_port(tidb.port()).into();
             let mut conns = [Conn::new(opts.clone()).await?, Conn::new(opts).await?];
             let mut last = String::new();
-            for packet in &packets {
-                last = ask(&mut conns[usize::from(packet.starts_with('+'))], packet.trim_start_matches('+'))
-                    .await;
+            for request in &requests {
+                last =
+                    ask(&mut conns[usize::from(request.starts_with('+'))], request.trim_start_matches('+'))
+                        .await;
             }
             assert_eq!(last, expected, "{switch:?} {on}");
         }
@@ -162,7 +167,7 @@ async fn each_switch_changes_what_a_client_sees() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_fence_refuses_a_packet_that_outlives_its_worker() -> Result<()> {
+async fn the_fence_rejects_a_request_that_outlives_its_worker() -> Result<()> {
     let (mysql, tidb, opts) = stand_in(&Switch::tidb_8()).await?;
     super::migration::at(opts, async |m| {
         m.run(&["CREATE TABLE t (v INT)"]).await?;
@@ -170,18 +175,18 @@ async fn the_fence_refuses_a_packet_that_outlives_its_worker() -> Result<()> {
         m.until_status("\"synced\":true").await?;
         tidb.hold_statement("`lane` = 0 AND `epoch`");
         m.run(&["INSERT INTO t VALUES (1)"]).await?;
-        wait_until(LONG, "the packet at the target", async || Ok(tidb.holds())).await?;
+        wait_until(TIMEOUT, "the request to reach the target", async || Ok(tidb.holds())).await?;
         m.kill_worker().await?;
         m.equal(&["t"]).await?;
         let before = tidb.hits(Switch::OrphanedPackets);
         tidb.release();
-        wait_until(LONG, "the packet's swap and guard", async || {
+        wait_until(TIMEOUT, "the request's swap and guard", async || {
             Ok(tidb.hits(Switch::OrphanedPackets) >= before + 2)
         })
         .await?;
-        // Waits for its transaction, if that has got the lane's row.
+        // If the request's transaction has locked the lane's row, this waits until it ends.
         rows(&mysql.opts(), &format!("SELECT 1 FROM {}_meta.t_lane FOR UPDATE", m.database)).await?;
-        ensure!(m.at_target("SELECT v FROM ~.t").await? == ["'1'"], "the row came twice");
+        ensure!(m.at_target("SELECT v FROM ~.t").await? == ["'1'"], "the row was applied twice");
         Ok(())
     })
     .await

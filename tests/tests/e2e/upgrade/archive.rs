@@ -14,16 +14,18 @@ use dm_tests::{
 };
 use serde_json::{Value as Json, json};
 
-pub const LONG: Duration = Duration::from_secs(120);
-/// The fixture names these ports of 127.0.0.1, and a master calls what it names. They are below those of `free_port`.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+/// The archive contains these ports of 127.0.0.1, and the master connects to them. They are below the range
+/// of `free_port`.
 pub const SOURCE_PORT: u16 = 11_731;
 pub const TARGET_PORT: u16 = 11_732;
 const MASTER_PORTS: (u16, u16) = (11_733, 11_734);
 const WORKER_PORT: u16 = 11_735;
 pub const ACCOUNT: (&str, &str) = ("migrator", "fixture-password");
-/// The tasks of round 1 are in the snapshot, those of round 2 in the log behind it. Each has a source of its own.
+/// The tasks of round 1 are in the Raft snapshot, and those of round 2 in the log after it. Each round has
+/// its own source.
 pub const ROUNDS: [u8; 2] = [1, 2];
-/// With the round, each is the name of a task and of its schema.
+/// A kind followed by the round number is the name of a task and of its schema.
 pub const KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
 
 /// What the archived master needs besides a `Fixture`: proxies on its fixed ports, and its configuration.
@@ -48,7 +50,7 @@ impl ArchiveEnvironment {
                 source.run(&[&create, &format!("INSERT INTO {name}.t_{id} VALUES ({id})")]).await?;
             }
         }
-        let proxies = wait_until_value(3 * LONG, "the fixture's ports to be free", async || {
+        let proxies = wait_until_value(3 * TIMEOUT, "the fixture's ports to be free", async || {
             let to_source = Proxy::start_at(Ipv4Addr::LOCALHOST, SOURCE_PORT, source.port()).await?;
             let to_target = Proxy::start_at(Ipv4Addr::LOCALHOST, TARGET_PORT, target.port()).await?;
             for port in [MASTER_PORTS.0, MASTER_PORTS.1, WORKER_PORT] {
@@ -62,7 +64,7 @@ impl ArchiveEnvironment {
         Ok((Self { scratch, _proxies: proxies }, source, target))
     }
 
-    /// From its next start on the master has the key.
+    /// Configures a secret key, which the master uses from its next start.
     pub fn give_key(&self) -> Result<()> {
         let key = self.scratch.path().join("key");
         std::fs::write(&key, "5".repeat(64))?;
@@ -70,7 +72,8 @@ impl ArchiveEnvironment {
         Ok(std::fs::write(self.scratch.path().join("master.toml"), line)?)
     }
 
-    /// A master `m1`, of today unless `programs` says otherwise. The first worker that is added has the fixture's port.
+    /// Returns the options for one master, from `programs` or else the current build. The first worker that
+    /// is added gets the archive's port.
     pub fn cluster_options(&self, programs: Option<PathBuf>) -> ClusterOptions {
         let config = format!("--config={}", self.scratch.path().join("master.toml").display());
         ClusterOptions {
@@ -84,26 +87,27 @@ impl ArchiveEnvironment {
     }
 }
 
-/// The fixture's file.
+/// Returns the path of the archive with the data directory of the earliest release.
 pub fn archive() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("tests/e2e/upgrade/master-9d37e4f.tar.xz"))
 }
 
-/// Runs `tar`.
-pub fn tar(with: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
-    let output = with(&mut Command::new("tar")).output()?;
+/// Runs `tar` with the arguments that `configure` adds.
+pub fn tar(configure: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
+    let output = configure(&mut Command::new("tar")).output()?;
     ensure!(output.status.success(), "tar: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
-/// A call of the HTTP API that has to succeed.
+/// Calls the HTTP API of `m1` and returns the response. Fails unless the status is 2xx.
 pub async fn ask(cluster: &Cluster, method: &str, path: &str, body: Json) -> Result<Json> {
-    let (status, answer) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
-    ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
-    Ok(answer)
+    let (status, response) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
+    ensure!((200..300).contains(&status), "{method} {path}: {status} {response}");
+    Ok(response)
 }
 
-/// What a master says of its state without asking a worker.
+/// Returns the API responses and the audit log that the master serves from its own state, without contacting
+/// a worker.
 pub async fn answers(cluster: &Cluster) -> Result<Json> {
     let mut answers = json!({});
     for path in ["/cluster/info", "/sources", "/tasks", "/tasks/templates"] {

@@ -1,4 +1,4 @@
-//! What the earliest release has stored opens whole with today's programs, and work goes on with it.
+//! Tests that the current programs read everything that the earliest release stored, and can run its tasks.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -10,14 +10,14 @@ use dm_state::State;
 use dm_tests::{Cluster, Fixture, Scratch, wait_until};
 use serde_json::Value as Json;
 
-use super::archive::{ACCOUNT, ArchiveEnvironment, LONG, ROUNDS, answers, archive, ask, tar};
+use super::archive::{ACCOUNT, ArchiveEnvironment, ROUNDS, TIMEOUT, answers, archive, ask, tar};
 
 fn unpack(into: &Path) -> Result<()> {
     let archive = archive()?;
     tar(|tar| tar.args(["--no-same-owner", "-xJf"]).arg(archive).arg("-C").arg(into))
 }
 
-/// As `dm-master recover` reads it.
+/// Reads the cluster state from a master's data directory, as `dm-master recover` does.
 fn stored(dir: &Path) -> Result<State> {
     let scratch = Scratch::new("log")?;
     let found = SurvivingState::read(dir, scratch.path(), ClusterMachine::default())?;
@@ -25,7 +25,7 @@ fn stored(dir: &Path) -> Result<State> {
     Ok(found.machine.state().clone())
 }
 
-/// Everything that `make_fixture` has asked for.
+/// Asserts that `state` contains everything that `make_fixture` created.
 fn assert_whole(state: &State) {
     assert_eq!((state.former_clusters.len(), state.workers.len()), (1, 1));
     assert!(state.sources["source1"].config.contains(ACCOUNT.1));
@@ -52,26 +52,32 @@ fn assert_whole(state: &State) {
     assert!(state.audit.iter().len() > 10 && state.requests.iter().next().is_some());
 }
 
-/// Today's answer has everything of the earlier one; it may have more fields.
-fn assert_kept(then: &Json, now: &Json, at: &str) {
-    match (then, now) {
-        (Json::Object(then), _) => {
-            then.iter().for_each(|(key, then)| assert_kept(then, &now[key], &format!("{at}.{key}")));
+/// Asserts that `current` has every field of `archived`, with the same value. It may have more fields. `path`
+/// labels a failure.
+fn assert_kept(archived: &Json, current: &Json, path: &str) {
+    match (archived, current) {
+        (Json::Object(archived), _) => {
+            archived
+                .iter()
+                .for_each(|(key, archived)| assert_kept(archived, &current[key], &format!("{path}.{key}")));
         }
-        (Json::Array(then), Json::Array(now)) if then.len() == now.len() => {
-            then.iter().zip(now).for_each(|(then, now)| assert_kept(then, now, &format!("{at}[]")));
+        (Json::Array(archived), Json::Array(current)) if archived.len() == current.len() => {
+            archived
+                .iter()
+                .zip(current)
+                .for_each(|(archived, current)| assert_kept(archived, current, &format!("{path}[]")));
         }
-        _ => assert_eq!(then, now, "{at}"),
+        _ => assert_eq!(archived, current, "{path}"),
     }
 }
 
 fn files(export: &Path) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
-    for folder in ["sources", "tasks"] {
-        for entry in fs::read_dir(export.join(folder))? {
+    for subdir in ["sources", "tasks"] {
+        for entry in fs::read_dir(export.join(subdir))? {
             let entry = entry?;
             files.insert(
-                format!("{folder}/{}", entry.file_name().display()),
+                format!("{subdir}/{}", entry.file_name().display()),
                 fs::read_to_string(entry.path())?,
             );
         }
@@ -79,26 +85,27 @@ fn files(export: &Path) -> Result<BTreeMap<String, String>> {
     Ok(files)
 }
 
-/// The cluster's export is the fixture's, byte for byte.
+/// Checks that `dmctl config export` reproduces the archived export byte for byte.
 async fn exports_the_same(cluster: &Cluster, unpacked: &Path) -> Result<()> {
     let export = cluster.dir().join("export");
     let exported = cluster.dmctl(&["config", "export", "--path", &export.display().to_string()]).await?;
     ensure!(exported.code == 0, "{exported:?}");
-    let (then, now) = (files(&unpacked.join("export"))?, files(&export)?);
-    assert_eq!(then.len(), 10);
-    assert_eq!(then, now);
+    let (archived, current) = (files(&unpacked.join("export"))?, files(&export)?);
+    assert_eq!(archived.len(), 10);
+    assert_eq!(archived, current);
     Ok(())
 }
 
-/// The schemas come to the target, and so does a new row in each.
+/// Waits until `schemas` are loaded, and checks that a new row `id` in each is replicated.
 async fn migrated(fixture: &Fixture, schemas: &[&str], id: u32) -> Result<()> {
-    fixture.wait_equal(LONG, schemas).await.context("the tables at the target")?;
+    fixture.wait_equal(TIMEOUT, schemas).await.context("the tables on the target")?;
     for schema in schemas {
         fixture.source.run(&[&format!("INSERT INTO {schema}.t_1 VALUES ({id})")]).await?;
     }
-    fixture.wait_equal(LONG, schemas).await.context("new rows at the target")
+    fixture.wait_equal(TIMEOUT, schemas).await.context("new rows on the target")
 }
 
+/// Starts the master on the archived data directory, checks its state, and runs two of its tasks.
 async fn data_directory(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
     let cluster = &mut fixture.cluster;
     let dir = cluster.dir().join("m1");
@@ -106,33 +113,37 @@ async fn data_directory(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
     fs::remove_dir_all(&dir)?;
     fs::rename(unpacked.join("m1"), &dir)?;
     assert_whole(&stored(&dir)?);
-    // Today's program writes a snapshot of all this.
+    // Make the current master write a snapshot of this state.
     cluster.member_mut("m1")?.set_env("RAFT_DM_SNAPSHOT_EVERY", "3");
     let newest = || fs::read_dir(dir.join("snapshots"))?.map(|e| Ok(e?.path())).collect::<Result<Vec<_>>>();
     let earlier = newest()?;
     cluster.restart("m1")?;
     cluster.wait_ready().await?;
-    let then = serde_json::from_str(&fs::read_to_string(unpacked.join("answers.json"))?)?;
-    assert_kept(&then, &answers(cluster).await?, "answers");
+    let archived = serde_json::from_str(&fs::read_to_string(unpacked.join("answers.json"))?)?;
+    assert_kept(&archived, &answers(cluster).await?, "answers");
     exports_the_same(cluster, unpacked).await?;
     let is_new = |file: &std::path::PathBuf| {
         file.extension().is_some_and(|e| e == "snapshot") && !earlier.contains(file)
     };
-    wait_until(LONG, "a snapshot", async || Ok(newest()?.iter().any(is_new))).await?;
+    wait_until(TIMEOUT, "a snapshot", async || Ok(newest()?.iter().any(is_new))).await?;
     cluster.kill9("m1")?;
     assert_whole(&stored(&dir)?);
 
-    // The databases are new, so the tasks that had run have no checkpoint there. Those that were never started need none.
+    // The databases are new, so tasks that had run have no checkpoint there. Use the tasks that were never
+    // started.
     cluster.restart("m1")?;
     cluster.add_worker("w1", &[]).await?;
     for (task, source) in [("kept1", "source1"), ("kept2", "source2")] {
-        wait_until(LONG, "the source's worker", async || Ok(cluster.bound_worker(source).await?.is_some()))
-            .await?;
+        wait_until(TIMEOUT, "the source's worker", async || {
+            Ok(cluster.bound_worker(source).await?.is_some())
+        })
+        .await?;
         ask(cluster, "POST", &format!("/tasks/{task}/start"), Json::Null).await?;
     }
     migrated(fixture, &["kept1", "kept2"], 10).await
 }
 
+/// Imports the archived export into an empty cluster, and checks that its tasks replicate.
 async fn export(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
     let cluster = &mut fixture.cluster;
     fixture.target.run(&["DROP DATABASE dm_meta", "DROP DATABASE kept1", "DROP DATABASE kept2"]).await?;
@@ -145,7 +156,7 @@ async fn export(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_masters_directory_and_its_export_open_whole_and_work_goes_on() -> Result<()> {
+async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
     let (environment, source, target) = ArchiveEnvironment::start().await?;
     let unpacked = environment.scratch.path();
     unpack(unpacked)?;

@@ -1,5 +1,5 @@
-//! Each stored format of a master in a version to come: what today's program says, and what the earliest release says.
-//! docs/formats.md tells both.
+//! Tests how the current master and that of the earliest release react to a future version of each stored
+//! format. See docs/changing-formats.md.
 
 use std::{
     collections::BTreeMap,
@@ -15,13 +15,13 @@ use dm_tests::{Cluster, ClusterOptions, earlier_programs, wait_until_value};
 use prost::Message as _;
 use serde_json::{Value as Json, json};
 
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const WORDS: &str = "written by a later version: run that one";
-/// What the earliest release says where it is right.
+/// The advice of the earliest release when it recognises a later format.
 const EARLIEST_WORDS: &str = "run the version that the other masters run";
 const WIPE: &str = "wipe its data directory";
 
-/// What a later version has done to a data directory.
+/// A change that a later version could make to a data directory.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Member,
@@ -34,12 +34,13 @@ enum Change {
     CommandKind,
     ClusterVersion,
     SnapshotFile,
-    /// A snapshot of format 1 that sorts last, with a state image of format 2: the barrier of docs/formats.md.
+    /// A snapshot of format 1 that sorts last and holds a state image of format 2: the barrier of
+    /// docs/changing-formats.md.
     Barrier,
 }
 
 impl Change {
-    /// Each with what the earliest release says to it; `None` where it starts.
+    /// Each change with the advice that the earliest release prints for it, or `None` if that release starts.
     const ALL: [(Self, Option<&str>); 11] = [
         (Self::Member, Some(WIPE)),
         (Self::MemberWithNewField, Some(WIPE)),
@@ -98,7 +99,7 @@ fn member(dir: &Path, fields: Json) -> Result<()> {
     Ok(fs::write(dir.join("member.json"), member.to_string())?)
 }
 
-/// Only one slot of the votes has the later format; the other one would do.
+/// Writes a later format into one slot of the sentinel file. The other slot stays readable.
 fn sentinel(dir: &Path) -> Result<()> {
     let body = json!({ "format": 2, "votes": [] }).to_string();
     let length = u16::try_from(body.len())?.to_be_bytes();
@@ -110,12 +111,12 @@ fn envelope(format: u8, key: &[u8], body: &[u8]) -> Vec<u8> {
     [&[format][..], &crc32fast::hash(&[key, &[format], body].concat()).to_be_bytes(), body].concat()
 }
 
-/// sled releases its lock a moment after it was dropped.
+/// Opens the Raft log in `dir`. Retries, because sled releases its lock shortly after it is dropped.
 async fn log(dir: &Path) -> Result<sled::Db> {
-    wait_until_value(LONG, "the log's lock", async || Ok(Some(sled::open(dir.join("log"))?))).await
+    wait_until_value(TIMEOUT, "the log's lock", async || Ok(Some(sled::open(dir.join("log"))?))).await
 }
 
-/// Adds a committed entry in an envelope of this format.
+/// Appends a committed entry to the Raft log in `dir`, in an envelope of `format`.
 async fn commit(dir: &Path, format: u8, payload: Option<peer::entry::Payload>) -> Result<()> {
     let db = log(dir).await?;
     let (entries, meta) = (db.open_tree("log")?, db.open_tree("meta")?);
@@ -146,7 +147,7 @@ fn barrier(dir: &Path) -> Result<()> {
     Ok(fs::write(dir.join("snapshots/later-version.snapshot"), file)?)
 }
 
-/// Every file below a folder with its bytes, and every folder.
+/// Returns every path below `dir`, with the content of a file or `None` for a directory.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Option<Vec<u8>>>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir)? {
@@ -161,7 +162,7 @@ fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Option<Vec<u8>>>> {
     Ok(found)
 }
 
-/// One master that has run, and its directory as it has left it.
+/// A stopped master, and a copy of the data directory that it left.
 struct Stopped {
     cluster: Cluster,
     programs: PathBuf,
@@ -178,7 +179,7 @@ impl Stopped {
         Ok(Self { original: contents(&dir)?, cluster, programs, dir })
     }
 
-    /// The original directory with one change.
+    /// Restores the original data directory, and applies `change` to it.
     async fn change(&self, change: Change) -> Result<()> {
         fs::remove_dir_all(&self.dir)?;
         fs::create_dir(&self.dir)?;
@@ -186,25 +187,25 @@ impl Stopped {
             bytes.as_ref().map_or_else(|| fs::create_dir(path), |bytes| fs::write(path, bytes))?;
         }
         change.make(&self.dir).await?;
-        // Until sled has let go of its files they may change.
+        // The files may change until sled has released its lock.
         let file = fs::File::open(self.dir.join("log/db"))?;
-        wait_until_value(LONG, "the log's lock", async || {
+        wait_until_value(TIMEOUT, "the log's lock", async || {
             Ok(Some(rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?))
         })
         .await
     }
 
-    /// Starts the master: its refusal, or `None` when it serves.
+    /// Starts the master, and returns the error with which it exits, or `None` if it becomes healthy.
     async fn refusal(&mut self) -> Result<Option<String>> {
         self.cluster.restart("m1")?;
         let member = self.cluster.member_mut("m1")?;
         let addr = member.addr();
-        let serves = dm_tests::wait_until(LONG, "the master to serve", async || {
+        let serves = dm_tests::wait_until(TIMEOUT, "the master to serve", async || {
             Ok(dm_tests::call_http(&addr, "GET", "/health", &Json::Null).await?.0 == 200)
         });
         let ended = tokio::select! {
             serves = serves => serves.map(|()| None)?,
-            ended = wait_until_value(LONG, "its end", || std::future::ready(member.ended())) => Some(ended?),
+            ended = wait_until_value(TIMEOUT, "the master to exit", || std::future::ready(member.ended())) => Some(ended?),
         };
         member.kill9()?;
         let Some(status) = ended else { return Ok(None) };
@@ -212,34 +213,38 @@ impl Stopped {
         Ok(Some(member.log_tail(1)))
     }
 
-    /// The refusal of `dm-master recover`.
-    fn recover(&self, more: &[&str]) -> Result<String> {
+    /// Runs `dm-master recover`, which must fail, and returns its standard error.
+    fn recover(&self, extra_args: &[&str]) -> Result<String> {
         let mut command = std::process::Command::new(self.programs.join("dm-master"));
-        let output = command.arg("recover").arg("--from").arg(&self.dir).args(more).output()?;
+        let output = command.arg("recover").arg("--from").arg(&self.dir).args(extra_args).output()?;
         ensure!(!output.status.success(), "recovered: {}", String::from_utf8_lossy(&output.stdout));
         Ok(String::from_utf8(output.stderr)?)
     }
 }
 
-fn is_right(said: &str, words: &str) -> bool {
-    said.contains(words) && !said.contains("damaged") && !said.contains("wipe")
+/// Returns whether `message` contains `advice`, and neither claims damage nor suggests wiping the directory.
+fn is_right(message: &str, advice: &str) -> bool {
+    message.contains(advice) && !message.contains("damaged") && !message.contains("wipe")
 }
 
 #[tokio::test]
-async fn every_later_format_is_refused_and_no_byte_changes() -> Result<()> {
+async fn every_later_format_is_rejected_without_changing_a_file() -> Result<()> {
     let mut master = Stopped::new(dm_tests::bin_dir()?).await?;
     let new = master.cluster.dir().join("new");
     let flag = format!("--data-dir={}", new.display());
     for (change, _) in Change::ALL {
         master.change(change).await?;
         let before = contents(&master.dir)?;
-        let start = master.refusal().await?.with_context(|| format!("{change:?}: it starts"))?;
+        let start = master.refusal().await?.with_context(|| format!("{change:?}: the master started"))?;
         println!("{change:?}: {start}");
         let forced = master.recover(&["--force-new-cluster", "--master-addr=127.0.0.1:1", &flag]);
-        for said in [Ok(start), master.recover(&[]), forced] {
-            let said = said.with_context(|| format!("{change:?}"))?;
-            ensure!(is_right(&said, WORDS), "{change:?}: {said}");
-            ensure!(said.contains(&master.dir.display().to_string()), "{change:?} names no folder: {said}");
+        for message in [Ok(start), master.recover(&[]), forced] {
+            let message = message.with_context(|| format!("{change:?}"))?;
+            ensure!(is_right(&message, WORDS), "{change:?}: {message}");
+            ensure!(
+                message.contains(&master.dir.display().to_string()),
+                "{change:?} names no directory: {message}"
+            );
         }
         ensure!(contents(&master.dir)? == before && !new.exists(), "{change:?}: files have changed");
     }
@@ -247,37 +252,38 @@ async fn every_later_format_is_refused_and_no_byte_changes() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_earliest_release_finds_the_right_words_at_the_barrier() -> Result<()> {
+async fn the_earliest_release_gives_correct_advice_at_the_barrier() -> Result<()> {
     let Some(programs) = earlier_programs()? else { return Ok(()) };
     let mut master = Stopped::new(programs).await?;
-    for (change, words) in Change::ALL {
+    for (change, advice) in Change::ALL {
         master.change(change).await?;
-        let said = master.refusal().await?;
-        println!("{change:?}: {said:?}");
-        let as_documented = match (&said, words) {
-            (Some(said), Some(WIPE)) => said.contains(WIPE),
-            (Some(said), Some(words)) => is_right(said, words),
-            (said, words) => said.is_none() && words.is_none(),
+        let message = master.refusal().await?;
+        println!("{change:?}: {message:?}");
+        let as_documented = match (&message, advice) {
+            (Some(message), Some(WIPE)) => message.contains(WIPE),
+            (Some(message), Some(advice)) => is_right(message, advice),
+            (message, advice) => message.is_none() && advice.is_none(),
         };
-        ensure!(as_documented, "{change:?}: {said:?}");
+        ensure!(as_documented, "{change:?}: {message:?}");
     }
 
-    // The rule as a whole: the barrier, the later formats under new names, and the old files as they were.
+    // Apply the complete rule: write the barrier, store the later formats under new names, and keep the old
+    // files.
     master.change(Change::Barrier).await?;
     fs::create_dir(master.dir.join("format-2"))?;
     fs::write(master.dir.join("format-2/member.json"), r#"{"format": 2}"#)?;
-    let but_sled = |dir: &Path| {
+    let files_except_log = |dir: &Path| {
         let mut files = contents(dir)?;
         files.retain(|path, _| !path.starts_with(dir.join("log")));
         anyhow::Ok(files)
     };
-    let before = but_sled(&master.dir)?;
-    for said in [master.refusal().await?.context("it starts")?, master.recover(&[])?] {
-        ensure!(is_right(&said, EARLIEST_WORDS), "{said}");
+    let before = files_except_log(&master.dir)?;
+    for message in [master.refusal().await?.context("the master started")?, master.recover(&[])?] {
+        ensure!(is_right(&message, EARLIEST_WORDS), "{message}");
     }
-    ensure!(but_sled(&master.dir)? == before, "files have changed");
+    ensure!(files_except_log(&master.dir)? == before, "files have changed");
 
-    // Its dmctl does not read `format.json`, but it repeats a key that it does not know.
+    // The earliest dmctl does not read `format.json`, but its error quotes an unknown key.
     master.change(Change::Sentinel).await?;
     master.cluster.restart("m1")?;
     master.cluster.wait_ready().await?;

@@ -1,4 +1,5 @@
-//! Makes the fixture with the programs of the earliest release: a master's data directory, its export, and its answers.
+//! Creates the archive with the programs of the earliest release: a master's data directory, its export and
+//! its API responses.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, Fixture, SourceFile, TaskFile, earlier_programs, wait_until};
@@ -6,7 +7,7 @@ use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 
 use super::archive::{
-    ACCOUNT, ArchiveEnvironment, LONG, SOURCE_PORT, TARGET_PORT, answers, archive, ask, tar,
+    ACCOUNT, ArchiveEnvironment, SOURCE_PORT, TARGET_PORT, TIMEOUT, answers, archive, ask, tar,
 };
 
 fn account() -> (String, String) {
@@ -18,7 +19,7 @@ async fn create_source(fixture: &Fixture, id: &str) -> Result<()> {
     fixture.cluster.create_source(&file).await
 }
 
-/// One task of each kind, with everything that a master keeps about tasks.
+/// Creates one task of each kind for `round`, covering everything that a master stores about tasks.
 async fn round(fixture: &Fixture, round: u8) -> Result<()> {
     let cluster = &fixture.cluster;
     let source = format!("source{round}");
@@ -31,7 +32,7 @@ async fn round(fixture: &Fixture, round: u8) -> Result<()> {
         let task = fixture.task_file(&name, &source, &[&name]);
         let mut task = TaskFile { target_port: TARGET_PORT, target_user: account(), ..task };
         match kind {
-            // An entry of several parts.
+            // The long file forces a log entry of several parts.
             "running" => task.extra.extend((0..400).map(|line| format!("# line {line} of a long comment"))),
             "merged" => {
                 task.instance.push("route-rules: [merge]".into());
@@ -43,7 +44,7 @@ async fn round(fixture: &Fixture, round: u8) -> Result<()> {
             _ => {}
         }
         cluster.start_task(&task).await?;
-        cluster.wait_subtask(LONG, (&name, &source), ("Running", "Sync")).await?;
+        cluster.wait_subtask(TIMEOUT, (&name, &source), ("Running", "Sync")).await?;
     }
     dmctl(format!("start-relay -s {source}")).await?;
     dmctl(format!("limit-load running{round} --rows 1234")).await?;
@@ -54,7 +55,7 @@ async fn round(fixture: &Fixture, round: u8) -> Result<()> {
     dmctl(format!("binlog skip running{round} --binlog-pos=mysql-bin.999990:{round}00")).await?;
     dmctl(format!("pause-task paused{round}")).await?;
     fixture.source.run(&[&format!("ALTER TABLE merged{round}.t_1 ADD COLUMN v INT")]).await?;
-    wait_until(LONG, "a shard that waits", async || {
+    wait_until(TIMEOUT, "a shard that waits", async || {
         let locks = dmctl(format!("shard-ddl-lock merged{round}")).await?;
         ensure!(locks["locks"][0].is_object(), "{locks}");
         Ok(true)
@@ -71,13 +72,13 @@ async fn round(fixture: &Fixture, round: u8) -> Result<()> {
         ask(cluster, "POST", "/tasks", task).await?;
     }
     ask(cluster, "POST", &format!("/tasks/deleted{round}/start"), Json::Null).await?;
-    cluster.wait_subtask(LONG, (&format!("deleted{round}"), &source), ("Running", "Sync")).await?;
+    cluster.wait_subtask(TIMEOUT, (&format!("deleted{round}"), &source), ("Running", "Sync")).await?;
     ask(cluster, "DELETE", &format!("/tasks/deleted{round}?force=true"), Json::Null).await?;
     let template = ask(cluster, "GET", &format!("/tasks/kept{round}"), Json::Null).await?;
     ask(cluster, "POST", "/tasks/templates", template).await.map(drop)
 }
 
-/// That release makes a snapshot after 5000 entries.
+/// Commits entries until the master writes a snapshot, which the earliest release does after 5000 entries.
 async fn fill(cluster: &Cluster) -> Result<()> {
     let snapshots = cluster.dir().join("m1/snapshots");
     let mut port = 0;
@@ -88,12 +89,13 @@ async fn fill(cluster: &Cluster) -> Result<()> {
         });
         try_join_all(notes).await?;
         port += 16;
-        ensure!(port < 20_000, "no snapshot is made");
+        ensure!(port < 20_000, "the master wrote no snapshot");
     }
     Ok(())
 }
 
-/// `cargo test --test e2e make_fixture -- --ignored`. The fixture stands for what users have: it is made anew only to hold more.
+/// Run with `cargo test --test e2e make_fixture -- --ignored`. The archive represents users' data, so
+/// regenerate it only to add more state.
 #[tokio::test]
 #[ignore = "rewrites the fixture"]
 async fn make_fixture() -> Result<()> {
@@ -102,10 +104,10 @@ async fn make_fixture() -> Result<()> {
     let mut fixture =
         Fixture::start_between(source, target, environment.cluster_options(Some(programs))).await?;
     fixture.cluster.add_worker("w1", &[]).await?;
-    // Without a key: this source is stored in clear.
+    // The master has no key yet, so this source is stored in plaintext.
     create_source(&fixture, "source1").await?;
     environment.give_key()?;
-    // The state gets a former cluster.
+    // Recovery records a previous cluster in the state.
     fixture.cluster.recover_from("m1").await?;
     fixture.cluster.wait_ready().await?;
     round(&fixture, 1).await?;

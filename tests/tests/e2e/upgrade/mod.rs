@@ -1,4 +1,5 @@
-//! Other versions than today's: what the earliest release (commit 9d37e4f) has stored, its programs, and formats to come.
+//! Tests compatibility with the data and programs of the earliest release (commit 9d37e4f), and with future
+//! formats.
 
 mod archive;
 mod fixture;

@@ -1,4 +1,4 @@
-//! A cluster of the earliest release becomes one of today's, member by member, under write load.
+//! Tests a rolling upgrade from the earliest release to the current build under write load.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,8 +10,8 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
 
-const LONG: Duration = Duration::from_secs(120);
-/// Each is the name of a schema, of its source and of its task.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Each name is used for a schema, its source and its task.
 const NAMES: [&str; 2] = ["one", "two"];
 /// The cluster version of the earliest release.
 const EARLIEST: u64 = 6;
@@ -19,7 +19,7 @@ const EARLIEST: u64 = 6;
 #[derive(Clone, Copy, Debug)]
 enum Build {
     Earliest,
-    Today,
+    Current,
 }
 
 /// A cluster under write load whose programs can be replaced.
@@ -28,7 +28,7 @@ struct RollingUpgrade {
     installed: Installed,
     earliest: PathBuf,
     loads: Vec<Workload>,
-    /// Tables that were created since the tasks began.
+    /// The number of tables that were created in each schema since the tasks started.
     tables: u32,
 }
 
@@ -36,11 +36,12 @@ impl RollingUpgrade {
     fn install(&self, program: &str, build: Build) -> Result<()> {
         match build {
             Build::Earliest => self.installed.install(program, &self.earliest),
-            Build::Today => self.installed.install(program, &bin_dir()?),
+            Build::Current => self.installed.install(program, &bin_dir()?),
         }
     }
 
-    /// As docs/operating.md says it: SIGTERM, the other program with the same arguments.
+    /// Restarts `member` on `build` as docs/operating.md describes (SIGTERM, then the same arguments), and
+    /// checks that replication continues.
     async fn replace(&mut self, member: &str, build: Build) -> Result<()> {
         println!("{member} becomes {build:?}");
         let master = self.fixture.cluster.member(member)?.is_master();
@@ -50,13 +51,13 @@ impl RollingUpgrade {
         if master {
             let addr = self.fixture.cluster.member(member)?.addr();
             let healthy = async || Ok(call_http(&addr, "GET", "/health", &Json::Null).await?.0 == 200);
-            wait_until(LONG, &format!("{member} to be healthy"), healthy).await?;
+            wait_until(TIMEOUT, &format!("{member} to be healthy"), healthy).await?;
         }
         self.fixture.cluster.wait_ready().await?;
         self.goes_on().await.with_context(|| format!("after {member} became {build:?}"))
     }
 
-    /// A DDL, and rows that are committed after it, come to the target.
+    /// Checks that a DDL statement, and rows committed after it, reach the target.
     async fn goes_on(&mut self) -> Result<()> {
         self.tables += 1;
         for (name, load) in NAMES.iter().zip(&self.loads) {
@@ -67,24 +68,24 @@ impl RollingUpgrade {
             );
             self.fixture.source.run(&[&create, &insert]).await?;
             let (committed, sql) = (load.committed(), format!("SELECT COUNT(*) FROM {name}.ledger, {table}"));
-            wait_until(LONG, &format!("new rows of {name} at the target"), async || {
-                let there: Option<u64> = self.fixture.target.conn().await?.query_first(&sql).await?;
-                Ok(there.unwrap_or_default() > committed)
+            wait_until(TIMEOUT, &format!("new rows of {name} on the target"), async || {
+                let count: Option<u64> = self.fixture.target.conn().await?.query_first(&sql).await?;
+                Ok(count.unwrap_or_default() > committed)
             })
             .await?;
         }
         Ok(())
     }
 
-    /// Commands that are stored, and commands that read, by the `dmctl` that is installed.
+    /// Checks that both modifying and read-only commands work with the installed `dmctl`.
     async fn obeys(&mut self) -> Result<()> {
         for (command, stage) in [("pause-task", "Paused"), ("resume-task", "Running")] {
             self.fixture.cluster.dmctl(&[command, NAMES[0]]).await?.success()?;
-            self.fixture.cluster.wait_subtask(LONG, (NAMES[0], NAMES[0]), (stage, "Sync")).await?;
+            self.fixture.cluster.wait_subtask(TIMEOUT, (NAMES[0], NAMES[0]), (stage, "Sync")).await?;
         }
-        for words in [&["audit"][..], &["config", "task", NAMES[0]], &["operate-source", "show"]] {
-            let answer = self.fixture.cluster.dmctl(words).await?.success()?;
-            ensure!(answer.to_string().contains(NAMES[0]), "{words:?}: {answer}");
+        for args in [&["audit"][..], &["config", "task", NAMES[0]], &["operate-source", "show"]] {
+            let response = self.fixture.cluster.dmctl(args).await?.success()?;
+            ensure!(response.to_string().contains(NAMES[0]), "{args:?}: {response}");
         }
         self.goes_on().await
     }
@@ -94,10 +95,10 @@ impl RollingUpgrade {
             self.fixture.cluster.dmctl(&["transfer-source", source, worker]).await?.success()?;
         }
         let bound = async || Ok(self.fixture.cluster.bound_worker(source).await?.as_deref() == Some(worker));
-        wait_until(LONG, &format!("{worker} to serve {source}"), bound).await
+        wait_until(TIMEOUT, &format!("{worker} to serve {source}"), bound).await
     }
 
-    /// The others are evicted until it leads.
+    /// Evicts the other masters until `master` is the leader.
     async fn lead(&self, master: &str) -> Result<()> {
         let others: Vec<String> =
             self.fixture.cluster.names(true).into_iter().filter(|m| m != master).collect();
@@ -106,7 +107,7 @@ impl RollingUpgrade {
                 self.fixture.cluster.dmctl_at(other, &["operate-leader", verb]).await?.success()?;
             }
             let leads = async || Ok(self.fixture.cluster.leader().await? == master);
-            wait_until(LONG, &format!("{master} to lead"), leads).await?;
+            wait_until(TIMEOUT, &format!("{master} to lead"), leads).await?;
         }
         Ok(())
     }
@@ -117,6 +118,7 @@ impl RollingUpgrade {
         status["cluster_version"].as_u64().with_context(|| format!("no version in {status}"))
     }
 
+    /// Upgrades one member at a time, and checks each mix of versions and when a rollback is possible.
     async fn upgrade(&mut self) -> Result<()> {
         for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
             self.fixture.create_source(name).await?;
@@ -124,49 +126,49 @@ impl RollingUpgrade {
             self.fixture.start_task(name, name, &[name]).await?;
         }
         for name in NAMES {
-            self.fixture.wait_replicating(LONG, name, name).await?;
+            self.fixture.wait_replicating(TIMEOUT, name, name).await?;
         }
-        // From here on each kind of worker has a source, whichever kind of master leads.
-        self.replace("w1", Build::Today).await?;
+        // From here on, a worker of each build serves a source, whichever build leads.
+        self.replace("w1", Build::Current).await?;
         self.serve("one", "w1").await?;
         self.serve("two", "w2").await?;
-        self.install("dmctl", Build::Today)?;
-        self.obeys().await.context("today's dmctl and worker with the earliest masters")?;
+        self.install("dmctl", Build::Current)?;
+        self.obeys().await.context("the current dmctl and worker with the earliest masters")?;
         self.install("dmctl", Build::Earliest)?;
 
         let leader = self.fixture.cluster.leader().await?;
         let followers: Vec<String> =
             self.fixture.cluster.names(true).into_iter().filter(|m| *m != leader).collect();
         let first = &followers[0];
-        self.replace(first, Build::Today).await?;
+        self.replace(first, Build::Current).await?;
         self.lead(first).await?;
-        self.obeys().await.context("today's leader with the earliest followers")?;
-        // The way back is open, with what today's program has written as the leader.
+        self.obeys().await.context("the current leader with the earliest followers")?;
+        // A rollback is still possible, even after the current build has written entries as the leader.
         self.replace(first, Build::Earliest).await?;
         for master in [first, &followers[1], &leader] {
             ensure!(self.version(master).await? == EARLIEST);
-            self.replace(master, Build::Today).await?;
+            self.replace(master, Build::Current).await?;
         }
         let raised = async || Ok(self.version(first).await? == dm_state::CLUSTER_VERSION);
-        wait_until(LONG, "today's cluster version", raised).await?;
-        self.obeys().await.context("the earliest dmctl and worker with today's masters")?;
-        self.replace("w2", Build::Today).await?;
+        wait_until(TIMEOUT, "the current cluster version", raised).await?;
+        self.obeys().await.context("the earliest dmctl and worker with the current masters")?;
+        self.replace("w2", Build::Current).await?;
 
-        // Now it is closed, and the attempt does no harm.
+        // With the cluster version raised, a rollback fails without causing damage.
         self.fixture.cluster.stop(first).await?;
         self.install("dm-master", Build::Earliest)?;
         self.fixture.cluster.restart(first)?;
         let member = self.fixture.cluster.member_mut(first)?;
-        wait_until(LONG, "the earliest master to end", || {
+        wait_until(TIMEOUT, "the earliest master to exit", || {
             std::future::ready(member.ended().map(|e| e.is_some()))
         })
         .await?;
-        let said = member.log_tail(1);
+        let message = member.log_tail(1);
         ensure!(
-            said.contains("run the version that the other masters run") && !said.contains("wipe"),
-            "{said}"
+            message.contains("run the version that the other masters run") && !message.contains("wipe"),
+            "{message}"
         );
-        self.install("dm-master", Build::Today)?;
+        self.install("dm-master", Build::Current)?;
         self.fixture.cluster.restart(first)?;
         self.fixture.cluster.wait_ready().await?;
         self.goes_on().await?;
@@ -174,10 +176,10 @@ impl RollingUpgrade {
         for load in self.loads.drain(..) {
             load.stop().await?;
         }
-        self.fixture.wait_equal(LONG, &NAMES).await?;
+        self.fixture.wait_equal(TIMEOUT, &NAMES).await?;
         for name in NAMES {
-            let wrong = check_workload(self.fixture.target.opts(), name).await?;
-            ensure!(wrong.is_empty(), "{name}: {wrong:?}");
+            let violations = check_workload(self.fixture.target.opts(), name).await?;
+            ensure!(violations.is_empty(), "{name}: {violations:?}");
         }
         Ok(())
     }
