@@ -1,14 +1,14 @@
-//! Hosts: each runs one process, on a runtime and clocks of its own. One thread lets all of them run in turn.
+//! Simulated hosts. Each runs one process with its own runtime and clocks, and one thread steps them in turn.
 use std::{future::Future, time::Duration};
 
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{machine, net};
 
-/// Time that passes in one turn.
+/// The simulated time that passes in one step.
 pub const STEP: Duration = Duration::from_millis(2);
 const NANO: u64 = 1_000_000_000;
-/// The simulation begins here on every wall clock, in seconds since 1970.
+/// The initial offset of every wall clock, in seconds since 1970.
 const EPOCH: u64 = 1_800_000_000;
 
 /// One host.
@@ -18,9 +18,9 @@ pub struct Host {
     monotonic: u64,
     /// Wall clock minus monotonic clock, in nanoseconds.
     offset: i64,
-    /// How fast its clocks run, in percent.
+    /// The speed of the host's clocks, in percent of real time.
     pub rate: u64,
-    /// Stopped as by SIGSTOP; its clocks go on.
+    /// Whether the process is stopped, as by SIGSTOP. The clocks keep running.
     pub frozen: bool,
     owed: u64,
 }
@@ -42,6 +42,7 @@ impl Host {
         self.process.is_some()
     }
 
+    /// Makes this host the current one for the simulated clocks and network.
     fn enter(&self, silent: bool) {
         machine::set_clock(self.monotonic, self.monotonic.saturating_add_signed(self.offset));
         net::enter(&self.name, silent);
@@ -57,7 +58,7 @@ impl Host {
         self.process = Some(runtime);
     }
 
-    /// Ends the process at once. With `silent` not even its connections are closed: the power is gone.
+    /// Kills the process. `silent` simulates a power failure, in which its connections are not closed.
     pub fn kill(&mut self, silent: bool) {
         self.enter(silent);
         if let Some(runtime) = self.process.take() {
@@ -66,12 +67,12 @@ impl Host {
         net::enter("", false);
     }
 
-    /// Lets its wall clock jump.
+    /// Moves the host's wall clock by `seconds`.
     pub fn jump(&mut self, seconds: i64) {
         self.offset += seconds * NANO as i64;
     }
 
-    /// Lets a step's time pass.
+    /// Advances the host's clocks by one step, and runs its process unless it is frozen.
     pub fn step(&mut self) {
         let passing = STEP * u32::try_from(self.rate).unwrap() / 100;
         let nanos = u64::try_from(passing.as_nanos()).unwrap();
@@ -85,7 +86,7 @@ impl Host {
         if let Some(runtime) = &self.process {
             runtime.block_on(async {
                 if owed > 0 {
-                    // Nothing ran meanwhile: all timers are late at once.
+                    // After a freeze, all overdue timers fire at once.
                     tokio::time::advance(Duration::from_nanos(owed)).await;
                 }
                 tokio::time::sleep(passing).await;

@@ -1,8 +1,8 @@
-//! The machine under the simulation: its clocks and its randomness.
+//! Simulated clocks and randomness.
 //!
-//! The test binary's own `clock_gettime` and `getrandom` stand in front of the C library's. While a simulation runs on a
-//! thread they give the time of the host whose turn it is and bytes drawn from the seed; elsewhere they ask the kernel.
-//! So the product's `Instant`, `SystemTime`, hash maps and random numbers need no seam of their own.
+//! The test binary overrides the C library's `clock_gettime` and `getrandom`. On a simulation thread, they
+//! return the current host's time and bytes derived from the seed. On other threads, they call the kernel.
+//! The product's `Instant`, `SystemTime`, hash maps and random numbers therefore need no test hooks.
 use std::cell::Cell;
 
 #[derive(Clone, Copy)]
@@ -18,18 +18,18 @@ thread_local! {
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on the thread's randomness comes from the seed.
+/// Derives all further randomness on this thread from `seed`.
 pub fn seed(seed: u64) {
     RANDOM.with(|random| random.set(Some(seed ^ 0x9e37_79b9_7f4a_7c15)));
 }
 
-/// Whose turn it is: the clocks of a host, in nanoseconds.
+/// Sets the times, in nanoseconds, that `clock_gettime` returns on this thread.
 pub fn set_clock(monotonic: u64, wall: u64) {
     CLOCK.with(|clock| clock.set(Some(Clock { monotonic, wall })));
 }
 
+/// Returns the generator's next state and its output.
 fn next(state: u64) -> (u64, u64) {
-    // splitmix64
     let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -37,7 +37,7 @@ fn next(state: u64) -> (u64, u64) {
     (state, z ^ (z >> 31))
 }
 
-/// The simulation's own dice, independent of what the product draws.
+/// The simulation's random number generator, independent of the randomness that the product consumes.
 pub struct Dice(u64);
 
 impl Dice {
@@ -51,26 +51,26 @@ impl Dice {
         value
     }
 
-    /// A number below `n`.
+    /// Returns a random number in `0..n`.
     pub fn below(&mut self, n: u64) -> u64 {
         self.roll() % n.max(1)
     }
 
-    /// From `low` up to `high`, not included.
+    /// Returns a random number in `low..high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low))
     }
 
-    /// True once in `n`.
+    /// Returns true with a probability of 1 in `n`.
     pub fn once_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 }
 
-// SAFETY of the two: they have the signatures and meanings of the C library's functions of the same names, write only
-// to the memory that the caller hands over for it, and allocate nothing.
+// SAFETY: Both functions have the signatures and semantics of the C library functions that they override.
+// They write only to the caller's buffer and do not allocate.
 #[allow(unsafe_code)]
-mod libc_front {
+mod libc_overrides {
     use super::{CLOCK, RANDOM, next};
 
     #[unsafe(no_mangle)]

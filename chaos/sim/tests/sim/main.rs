@@ -1,15 +1,17 @@
 //! Seeded simulation of a whole cluster on one thread.
 //!
-//! Real: the masters' state machine, scheduler, leader duties, sessions, API server and consensus glue with openraft; the
-//! workers' sessions, authority, source manager, subtask actors and their retries; the whole target protocol, down to the
-//! text of its packets; gRPC and HTTP/2 of all of them. Simulated: the network (`net.rs`), clocks and randomness
-//! (`machine.rs`, `hosts.rs`), the log's disk (`dm_consensus::MemoryLog` in place of sled), the target server
-//! (`target/`), the source and the sync unit that reads it (`source.rs`). The small files of masters and workers
-//! (snapshots, stamp, authority) are real files: the product syncs them before it goes on, so nothing of them is lost.
+//! These parts are the product's own code: the masters' state machine, scheduler, leader duties, sessions,
+//! API server and openraft integration; the workers' sessions, authority, source manager, subtask actors and
+//! retries; the target protocol, including its SQL; and gRPC and HTTP/2.
 //!
-//! Every seed is a process of its own, so that nothing global makes two runs of it differ. Environment:
-//! `RAFT_DM_SIM_SEEDS` (how many, 200), `RAFT_DM_SIM_FROM` (first seed), and for `replay` `RAFT_DM_SIM_SEED`,
-//! `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
+//! These parts are simulated: the network (`net/`), clocks and randomness (`machine.rs`, `hosts.rs`), the
+//! Raft log's disk (`dm_consensus::MemoryLog` instead of sled), the target server (`target/`), and the source
+//! with the sync unit that reads it (`source.rs`). The members' small files (snapshots, stamp, authority) are
+//! real. The product syncs them before it continues, so a crash cannot lose them.
+//!
+//! Each seed runs in its own process, so that global state cannot make two runs differ. `RAFT_DM_SIM_SEEDS`
+//! sets the number of seeds (200 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
+//! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod hosts;
 mod machine;
 mod net;
@@ -28,7 +30,8 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().unwrap())
 }
 
-/// One seed, in this process: what the other tests run, and what a person runs again.
+/// Runs one seed in this process. The other tests spawn this test, and a developer runs it to reproduce a
+/// failure.
 #[test]
 #[ignore = "runs the seed that RAFT_DM_SIM_SEED names"]
 fn replay() {
@@ -37,7 +40,7 @@ fn replay() {
 }
 
 #[test]
-fn a_cluster_keeps_its_promises_under_every_seed() {
+fn invariants_hold_under_every_seed() {
     let (from, count) = (number("RAFT_DM_SIM_FROM", 1), number("RAFT_DM_SIM_SEEDS", 200));
     let begun = std::time::Instant::now();
     let outcomes = run_all(from..from + count, Switch::None, |_| false);
@@ -47,9 +50,9 @@ fn a_cluster_keeps_its_promises_under_every_seed() {
     }
     println!("{count} seeds in {:.1} s", begun.elapsed().as_secs_f64());
     for what in ["terms", "epochs", "commits", "transactions"] {
-        println!("{what} in all: {}", outcomes.iter().map(|o| o.count(what)).sum::<u64>());
+        println!("total {what}: {}", outcomes.iter().map(|o| o.count(what)).sum::<u64>());
     }
-    // A world in which nothing ever breaks proves nothing.
+    // The runs are meaningful only if the faults cause elections and takeovers.
     let terms: u64 = outcomes.iter().map(|o| o.count("terms")).sum();
     let epochs: u64 = outcomes.iter().map(|o| o.count("epochs")).sum();
     assert!(terms >= 3 * count && epochs >= 5 * count, "{terms} terms and {epochs} epochs in {count} seeds");
@@ -62,26 +65,27 @@ fn a_cluster_keeps_its_promises_under_every_seed() {
 }
 
 #[test]
-fn a_seed_is_the_same_history_every_time() {
+fn a_seed_always_produces_the_same_history() {
     let first: Vec<Outcome> = [3, 4, 5].map(|seed| run_one(seed, Switch::None)).into();
     for outcome in &first {
         let again = run_one(outcome.seed, Switch::None);
         assert_eq!(outcome.text, again.text, "seed {}", outcome.seed);
     }
-    // And when somebody looks on.
+    // Logging must not change the history.
     assert_eq!(runner::run_logged(3, Switch::None).text, first[0].text);
-    assert_ne!(first[0].text, first[2].text, "another seed is another history");
+    assert_ne!(first[0].text, first[2].text, "different seeds produced the same history");
 }
 
-/// A broken promise is noticed within so many seeds, and as what it is.
-fn is_caught(switch: Switch, within: u64, signs: &[&str]) {
-    let is_it =
-        |o: &Outcome| o.violation.as_ref().is_some_and(|text| signs.iter().any(|sign| text.contains(sign)));
-    let outcomes = run_all(1..within + 1, switch, is_it);
+/// Asserts that `switch` causes a violation that contains one of `fragments`, within `max_seeds` seeds.
+fn is_caught(switch: Switch, max_seeds: u64, fragments: &[&str]) {
+    let is_expected = |o: &Outcome| {
+        o.violation.as_ref().is_some_and(|text| fragments.iter().any(|fragment| text.contains(fragment)))
+    };
+    let outcomes = run_all(1..max_seeds + 1, switch, is_expected);
     let others: Vec<&str> = outcomes.iter().filter_map(|o| o.violation.as_deref()).take(5).collect();
-    let caught = outcomes.iter().find(|o| is_it(o));
-    let caught =
-        caught.unwrap_or_else(|| panic!("{} was not noticed in {within} seeds; {others:?}", switch.name()));
+    let caught = outcomes.iter().find(|o| is_expected(o));
+    let caught = caught
+        .unwrap_or_else(|| panic!("{} was not noticed in {max_seeds} seeds; {others:?}", switch.name()));
     println!("{}: {} seeds: {}", switch.name(), outcomes.len(), caught.text);
 }
 
@@ -115,7 +119,7 @@ fn a_position_committed_before_its_rows_is_caught() {
     is_caught(Switch::PositionFirst, 20, &["has no row"]);
 }
 
-/// Correctness must not rest on these: nothing is noticed.
+/// Asserts that `switch` causes no violation in the first `seeds` seeds.
 fn is_harmless(switch: Switch, seeds: u64) {
     let outcomes = run_all(1..seeds + 1, switch, |outcome| outcome.violation.is_some());
     if let Some(failed) = outcomes.iter().find(|o| o.violation.is_some()) {

@@ -1,4 +1,4 @@
-//! What must hold after every step, and at the end.
+//! The invariants that must hold after every step and at the end of a run.
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
@@ -15,17 +15,17 @@ use crate::{
 
 #[derive(Default)]
 pub struct Oracle {
-    /// Who has led in each term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, String>,
-    /// Checksum of the state at each log index, and who had it first.
+    /// The checksum of the state at each log index, and the first master that reached it.
     states: BTreeMap<u64, (u32, String)>,
-    /// What each master has last been seen to be: term, leading, applied.
+    /// Each master's last observed term, leadership and applied index.
     seen: BTreeMap<String, (u64, bool, u64)>,
-    /// Of each entry: checksum, and the term of the entry before it where one is known.
+    /// By (index, term), each log entry's checksum and the term of its predecessor, if known.
     entries: BTreeMap<(u64, u64), (u32, Option<u64>)>,
     /// Term and revision that each worker has obeyed.
     authority: BTreeMap<String, (u64, u64)>,
-    /// Of everything that was looked at, in order: equal runs have equal traces.
+    /// A hash of all observations in order. Identical runs have identical traces.
     trace: crc32fast::Hasher,
     looks: u64,
     commits: u64,
@@ -41,7 +41,7 @@ impl Oracle {
 
     pub fn summary(&self) -> String {
         format!(
-            "trace {:08x}, {} terms, {} epochs, {} log entries, {} commits at the target, {} transactions",
+            "trace {:08x}, {} terms, {} epochs, {} log entries, {} commits on the target, {} transactions",
             self.trace.clone().finalize(),
             self.leaders.len(),
             self.epochs,
@@ -51,22 +51,23 @@ impl Oracle {
         )
     }
 
-    /// After every step.
-    pub fn look(&mut self, now: u64, masters: &[String], windows: &[Window]) -> Result<(), String> {
+    /// Checks after a step that no master has exited, each term has one leader, states match at equal log
+    /// indexes, and the target has recorded no violation.
+    pub fn look(&mut self, now: u64, masters: &[String], handles: &[Window]) -> Result<(), String> {
         self.looks += 1;
-        for (at, (name, window)) in masters.iter().zip(windows).enumerate() {
-            if let Some(ended) = window.ended.lock().take() {
+        for (at, (name, handle)) in masters.iter().zip(handles).enumerate() {
+            if let Some(ended) = handle.ended.lock().take() {
                 return Err(ended);
             }
-            let Some(node) = window.node() else { continue };
+            let Some(node) = handle.node() else { continue };
             let leadership = node.consensus.leadership().borrow().clone();
             let applied = *node.consensus.applied().borrow();
-            let what = (leadership.term, leadership.is_leader, applied);
-            if self.seen.get(name) == Some(&what) {
+            let observed = (leadership.term, leadership.is_leader, applied);
+            if self.seen.get(name) == Some(&observed) {
                 continue;
             }
-            self.seen.insert(name.clone(), what);
-            self.trace(&[now, at as u64, what.0, what.1.into(), what.2]);
+            self.seen.insert(name.clone(), observed);
+            self.trace(&[now, at as u64, observed.0, observed.1.into(), observed.2]);
             if leadership.is_leader {
                 let first = self.leaders.entry(leadership.term).or_insert_with(|| name.clone());
                 if first != name {
@@ -97,7 +98,8 @@ impl Oracle {
         }
     }
 
-    /// No transaction of a source has more than one row in the table without a key, and no set claims one that has none.
+    /// Checks that no transaction was applied twice, and that every transaction in an executed set has its
+    /// row on the target.
     fn rows_and_positions(&self) -> Result<(), String> {
         let database = database();
         let mut applied: BTreeSet<(i128, &[u8])> = BTreeSet::new();
@@ -133,7 +135,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Logs match, and no worker obeys somebody earlier than before.
+    /// Checks that the masters' durable logs match, and that no worker's stored term and revision have
+    /// decreased.
     pub fn look_at_disks(&mut self, logs: &[MemoryLog], dir: &Path) -> Result<(), String> {
         for log in logs {
             let mut before: Option<(u64, u64)> = None;
@@ -164,8 +167,9 @@ impl Oracle {
         Ok(())
     }
 
-    /// After the last fault: everything is there, once and in order, and nothing that was acknowledged is gone.
-    pub fn finish(&self, acknowledged: &[String], windows: &[Window]) -> Result<(), String> {
+    /// Checks that every transaction was applied once and in order, and that the leader knows every
+    /// `acknowledged` source.
+    pub fn finish(&self, acknowledged: &[String], handles: &[Window]) -> Result<(), String> {
         let committed = sources().committed.clone();
         let database = database();
         for (source, keys) in &committed {
@@ -191,8 +195,8 @@ impl Oracle {
                 }
             }
         }
-        let leader = windows.iter().filter_map(Window::node).find(|node| node.leader().is_some());
-        let leader = leader.ok_or("nobody leads at the end")?;
+        let leader = handles.iter().filter_map(Window::node).find(|node| node.leader().is_some());
+        let leader = leader.ok_or("the cluster has no leader at the end")?;
         let lost = leader
             .state(|state, _| acknowledged.iter().find(|name| !state.sources.contains_key(*name)).cloned());
         match lost {

@@ -23,11 +23,11 @@ use crate::net::Listener;
 pub const TASK: &str = "t";
 pub const SOURCES: [&str; 2] = ["s1", "s2"];
 
-/// What the world sees of one master.
+/// The simulation's view of one master process.
 #[derive(Clone, Default)]
 pub struct Window {
     node: Arc<Mutex<Option<Arc<Node>>>>,
-    /// Why a process ended by itself.
+    /// The error with which the process exited, if any.
     pub ended: Arc<Mutex<Option<String>>>,
 }
 
@@ -40,23 +40,23 @@ impl Window {
         *self.node.lock() = node;
     }
 
-    /// The process is gone.
+    /// Releases the node because its process is killed.
     pub fn close(&self) {
         self.set(None);
     }
 
-    fn end(&self, why: String) {
-        *self.ended.lock() = Some(why);
+    fn end(&self, reason: String) {
+        *self.ended.lock() = Some(reason);
     }
 }
 
-/// What operators have been told: shared by all that act for them.
+/// The state that the simulated operators on all masters share.
 #[derive(Default)]
 pub struct Told {
     /// Names of sources whose creation was acknowledged.
     pub acknowledged: Vec<String>,
     next: u64,
-    /// The chaos is over: only resume what stands still.
+    /// Set after the last fault. The operators then only resume the task.
     pub quiet: bool,
 }
 
@@ -113,10 +113,10 @@ impl Master {
                 self.window.set(Some(node.clone()));
                 tokio::spawn(operate(node, self.told));
                 if let Err(fatal) = server.run(std::future::pending()).await {
-                    self.window.end(format!("{} ended: {fatal}", self.name));
+                    self.window.end(format!("{} exited: {fatal}", self.name));
                 }
             }
-            Err(error) => self.window.end(format!("{} does not start: {error}", self.name)),
+            Err(error) => self.window.end(format!("{} failed to start: {error}", self.name)),
         }
     }
 }
@@ -134,9 +134,10 @@ fn task_config() -> String {
     )
 }
 
-/// People and tools: they create, pause and resume through whichever master leads.
-async fn operate(node: Arc<Node>, told: Arc<Mutex<Told>>) {
-    let lock = || told.lock();
+/// Simulates an operator who creates sources and starts, pauses and resumes the task whenever `node` is the
+/// leader.
+async fn operate(node: Arc<Node>, operator_state: Arc<Mutex<Told>>) {
+    let lock = || operator_state.lock();
     loop {
         tokio::time::sleep(Duration::from_millis(300)).await;
         if node.leader().is_none() {
@@ -171,9 +172,9 @@ async fn operate(node: Arc<Node>, told: Arc<Mutex<Told>>) {
         match rand::random_range(0..10) {
             0..3 => {
                 let name = {
-                    let mut told = lock();
-                    told.next += 1;
-                    format!("h{}", told.next)
+                    let mut operator_state = lock();
+                    operator_state.next += 1;
+                    format!("h{}", operator_state.next)
                 };
                 let put =
                     PutSource { source_id: name.clone(), config: source_config(&name), ..Default::default() };
@@ -190,11 +191,11 @@ async fn operate(node: Arc<Node>, told: Arc<Mutex<Told>>) {
 
 async fn set_stage(node: &Node, stage: Stage, sources: Vec<String>) {
     let set = SetStage { task: TASK.to_owned(), sources, stage: stage.into() };
-    // Refused or unknown: the next round sees what the state is.
+    // Ignore a rejection or an unknown outcome, because the next iteration reads the state again.
     drop(node.propose(Body::SetStage(set)).await);
 }
 
-/// One worker; a supervisor starts it again when it ends by itself.
+/// Runs a worker and restarts it whenever it exits, as a supervisor would.
 pub async fn worker(name: String, dir: PathBuf, masters: Vec<String>) {
     let address = format!("{name}:8262");
     loop {

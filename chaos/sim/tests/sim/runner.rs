@@ -1,4 +1,4 @@
-//! Runs seeds, each in a process of its own, as many at once as there are processors.
+//! Runs each seed in its own process, with one concurrent process per core.
 use std::{
     ops::Range,
     process::{Command, Stdio},
@@ -10,27 +10,27 @@ use parking_lot::Mutex;
 
 use crate::{switch::Switch, world};
 
-/// Begins the line by which a run tells its outcome.
+/// The prefix of the output line that reports a run's outcome.
 const MARK: &str = "SIMULATION ";
 
 /// How a seed ended.
 #[derive(Debug, Clone)]
 pub struct Outcome {
     pub seed: u64,
-    /// The whole line.
+    /// The outcome line without its prefix.
     pub text: String,
     pub violation: Option<String>,
 }
 
 impl Outcome {
-    /// The number before a word of its line.
-    pub fn count(&self, what: &str) -> u64 {
+    /// Returns the number before the word `label` in the outcome line, or 0.
+    pub fn count(&self, label: &str) -> u64 {
         let words: Vec<&str> = self.text.split([' ', ',']).filter(|w| !w.is_empty()).collect();
-        words.windows(2).find(|pair| pair[1] == what).and_then(|pair| pair[0].parse().ok()).unwrap_or(0)
+        words.windows(2).find(|pair| pair[1] == label).and_then(|pair| pair[0].parse().ok()).unwrap_or(0)
     }
 }
 
-/// What to type to see it again.
+/// Returns the shell command that reproduces a run.
 pub fn replay_line(seed: u64, switch: Switch) -> String {
     format!(
         "RAFT_DM_SIM_SEED={seed} RAFT_DM_SIM_SWITCH={} RAFT_DM_SIM_LOG=info cargo test -p dm-sim --test sim -- replay \
@@ -39,31 +39,31 @@ pub fn replay_line(seed: u64, switch: Switch) -> String {
     )
 }
 
-/// The seed in this process; panics on a violation.
+/// Runs a seed in this process and prints its outcome. Exits with status 1 on a violation.
 pub fn run_here(seed: u64, switch: Switch) {
     if let Ok(level) = std::env::var("RAFT_DM_SIM_LOG") {
-        // No filter by module: its hash maps would draw from the seed, and the history would be another one.
+        // A per-module filter would change the history, because its hash maps consume seeded randomness.
         let level: tracing::Level = level.parse().expect("a log level");
         tracing_subscriber::fmt().with_max_level(level).with_ansi(false).with_writer(std::io::stderr).init();
     }
-    // A thread of its own, on which nothing has been drawn at random before.
+    // Use a new thread, whose thread-local random state is not yet initialised.
     let outcome = thread::spawn(move || world::run(seed, switch)).join();
     match outcome.expect("the simulation itself is broken") {
         Ok(summary) => println!("\n{MARK}seed {seed}: {summary}"),
         Err(violation) => {
             println!("\n{MARK}VIOLATION seed {seed}: {violation}");
-            // The world is not torn down: what is broken may hang.
+            // Exit without cleaning up, because a broken cluster may hang.
             std::process::exit(1);
         }
     }
 }
 
-/// The seed in another process.
+/// Runs a seed in a child process.
 pub fn run_one(seed: u64, switch: Switch) -> Outcome {
     run_with(seed, switch, None)
 }
 
-/// The same with a log, which nobody reads.
+/// Runs a seed in a child process with logging enabled, and discards the log.
 pub fn run_logged(seed: u64, switch: Switch) -> Outcome {
     run_with(seed, switch, Some("info"))
 }
@@ -78,22 +78,27 @@ fn run_with(seed: u64, switch: Switch, log: Option<&str>) -> Outcome {
         .stderr(Stdio::piped())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&child.stdout).into_owned();
-    let line = said.lines().find_map(|line| line.strip_prefix(MARK)).map(ToOwned::to_owned);
+    let stdout = String::from_utf8_lossy(&child.stdout).into_owned();
+    let line = stdout.lines().find_map(|line| line.strip_prefix(MARK)).map(ToOwned::to_owned);
     match line {
         Some(text) if child.status.success() && !text.starts_with("VIOLATION") => {
             Outcome { seed, text, violation: None }
         }
         Some(text) => Outcome { seed, violation: Some(text.clone()), text },
         None => {
-            let text = format!("seed {seed} broke: {}", String::from_utf8_lossy(&child.stderr));
+            let text = format!("seed {seed} crashed: {}", String::from_utf8_lossy(&child.stderr));
             Outcome { seed, violation: Some(text.clone()), text }
         }
     }
 }
 
-/// All seeds, or those before `enough` says so.
-pub fn run_all(seeds: Range<u64>, switch: Switch, enough: impl Fn(&Outcome) -> bool + Sync) -> Vec<Outcome> {
+/// Runs `seeds` concurrently until `should_stop` returns true for an outcome. Returns the outcomes in seed
+/// order.
+pub fn run_all(
+    seeds: Range<u64>,
+    switch: Switch,
+    should_stop: impl Fn(&Outcome) -> bool + Sync,
+) -> Vec<Outcome> {
     let (next, stop, outcomes) =
         (AtomicU64::new(seeds.start), AtomicBool::new(false), Mutex::new(Vec::new()));
     let workers = thread::available_parallelism().map_or(1, usize::from);
@@ -106,7 +111,7 @@ pub fn run_all(seeds: Range<u64>, switch: Switch, enough: impl Fn(&Outcome) -> b
                         return;
                     }
                     let outcome = run_one(seed, switch);
-                    if enough(&outcome) {
+                    if should_stop(&outcome) {
                         stop.store(true, Ordering::Relaxed);
                     }
                     outcomes.lock().push(outcome);

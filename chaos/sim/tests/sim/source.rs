@@ -1,5 +1,5 @@
-//! The simulated source: transactions in an order that never changes, streamed to whoever asks, and what stands for the
-//! sync unit: it cuts them into batches for the real target protocol.
+//! The simulated source, which streams transactions in a fixed order, and a replacement for the sync unit,
+//! which batches them for the real target protocol.
 use std::{
     collections::BTreeMap,
     io,
@@ -25,20 +25,19 @@ use tokio::{
 use crate::net::{self, Listener, Stream};
 
 pub const ADDRESS: &str = "source:3306";
-/// Transactions of one batch.
 const BATCH: usize = 5;
-/// Keys whose rows change over and over.
+/// The number of rows that are updated repeatedly. As a key, this value means that no such row is changed.
 pub const HOT: u64 = 4;
 const LEDGER: &str = "`db`.`ledger`";
 const HOT_TABLE: &str = "`db`.`hot`";
 
-/// What has been committed at the sources: of each source id the hot key of every transaction, in order. Transaction
-/// number `n` (from 1) inserts `n` into a table without a key; one with a hot key moves that row from the number before
-/// to its own.
+/// The transactions committed on each source, in order, each with its optional hot key. Transaction `n` (from
+/// 1) inserts `n` into a table without a key. If it has a hot key, it also updates that row from its previous
+/// value to `n`.
 #[derive(Default)]
 pub struct Sources {
     pub committed: BTreeMap<String, Vec<Option<u64>>>,
-    /// The name of each.
+    /// The GTID of each transaction, by source.
     pub names: BTreeMap<String, Vec<TxnId>>,
     news: Arc<Notify>,
 }
@@ -57,7 +56,7 @@ impl Sources {
         self.news.notify_waiters();
     }
 
-    /// The number that the hot row had before a transaction.
+    /// Returns the value that transaction `n` finds in its hot row, or 0 if the row does not exist yet.
     fn before(&self, source: &str, n: usize) -> u64 {
         let all = self.committed.get(source).map(Vec::as_slice).unwrap_or_default();
         let key = all[n - 1];
@@ -72,17 +71,18 @@ impl Sources {
     }
 }
 
-/// Serves until the process ends.
+/// Accepts connections and streams transactions until the host is killed.
 pub async fn serve() {
     let listener = Listener::bind(ADDRESS);
     loop {
         let stream = listener.next().await;
-        // Whoever hangs up is no matter of the source's.
+        // An error only means that the client disconnected.
         tokio::spawn(async move { drop(dump(stream).await) });
     }
 }
 
-/// A request is a length, a source id and the first number wanted; then numbers with key and number before.
+/// Streams transactions to one client. The request is a length-prefixed source id and the first transaction
+/// number. Each record has the number, the hot key and that row's previous value.
 async fn dump(mut stream: Stream) -> io::Result<()> {
     let length = stream.read_u32().await?;
     let mut name = vec![0; length as usize];
@@ -94,7 +94,7 @@ async fn dump(mut stream: Stream) -> io::Result<()> {
         let news = news.notified();
         let next = sources().get(&source, n);
         let Some((key, before)) = next else {
-            // A heartbeat, so that a reader without one knows that something is wrong.
+            // Send heartbeats, so that the client can detect a dead connection.
             if tokio::time::timeout(Duration::from_millis(500), news).await.is_err() {
                 write(&mut stream, [0, 0, 0]).await?;
             }
@@ -123,7 +123,7 @@ fn server_uuid(source: &str) -> String {
     format!("3e11fa47-71ca-11e1-9e33-{:012x}", crc32fast::hash(source.as_bytes()))
 }
 
-/// What the product learns of the server by its variables.
+/// Returns the server identity that the product derives from the source's system variables.
 pub fn identity(source: &str) -> SourceIdentity {
     let variables = [
         ("version", "9.7.0"),
@@ -138,7 +138,7 @@ fn txn(source: &str, n: u64) -> TxnId {
     TxnId::parse(Mode::MySqlGtid, &format!("{}:{n}", server_uuid(source))).unwrap()
 }
 
-/// Stands for the sync unit.
+/// Replaces the worker's sync unit.
 pub struct SimulatedSync;
 
 pub fn unit() -> Box<dyn Unit> {
@@ -191,7 +191,8 @@ impl Unit for SimulatedSync {
     }
 }
 
-/// From before the first hole of what is applied; members are skipped.
+/// Streams from the first transaction that is missing from `executed`, skips those in the set, and submits
+/// the others in batches.
 async fn stream(
     source: &str,
     attachment: &Attachment,
@@ -215,7 +216,7 @@ async fn stream(
         if n > 0 && !executed.contains(&txn(source, n)) {
             change(source, [n, key, before], &mut batch);
         }
-        // Cut when it is full, or when a lane has nothing to do.
+        // Submit the batch when it is full or a lane is idle.
         if batch.txns.len() >= BATCH || (!batch.txns.is_empty() && attachment.stats().in_flight < 2) {
             attachment.submit(std::mem::take(&mut batch)).await.map_err(|e| failed(&e))?;
         }
@@ -241,7 +242,7 @@ fn change(source: &str, [n, key, before]: [u64; 3], batch: &mut Batch) {
     batch.rows += 2;
 }
 
-/// The tables that the rows go to.
+/// Creates the data tables on the simulated target.
 pub fn create_tables() {
     let mut database = crate::target::database();
     database.tables.create("db.ledger", Vec::new());

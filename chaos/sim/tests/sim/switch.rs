@@ -1,6 +1,6 @@
-//! What a run breaks on purpose, to prove that it would be noticed.
+//! The negative controls, which show that the simulation detects a missing safeguard.
 
-/// Promises that a run breaks on purpose, or circumstances that it makes worse.
+/// A safeguard that a run disables, or an adverse condition that it adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
     None,
@@ -10,9 +10,9 @@ pub enum Switch {
     StaleLeaderObeyed,
     SnapshotLosesField,
     PositionFirst,
-    /// Not a promise: sources move all the time for no reason.
+    /// A very short lease, so that sources move constantly. This must not cause a violation.
     LeaseIgnored,
-    /// Not a promise: clocks run at half or double speed and jump by hours.
+    /// Clocks run at half to double speed and jump by hours. This must not cause a violation.
     ClocksWrong,
 }
 

@@ -1,4 +1,4 @@
-//! Ports.
+//! Simulated listening sockets.
 use std::{
     io,
     task::{Context, Poll},
@@ -6,7 +6,7 @@ use std::{
 
 use super::{Port, Segment, Stream, net};
 
-/// A port of the host whose turn it is; dropped, it is closed.
+/// A listening port, which is closed when it is dropped.
 pub struct Listener {
     address: String,
 }
@@ -34,7 +34,7 @@ impl Listener {
         std::future::poll_fn(|cx| self.poll_accept(cx)).await
     }
 
-    /// As gRPC's server takes them.
+    /// Returns the accepted connections as a stream, for a gRPC server.
     pub fn incoming(self) -> impl futures::Stream<Item = io::Result<Stream>> + Send + 'static {
         futures::stream::poll_fn(move |cx| self.poll_accept(cx).map(|stream| Some(Ok(stream))))
     }

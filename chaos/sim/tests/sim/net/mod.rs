@@ -1,8 +1,8 @@
-//! The simulated network: connections as TCP has them, over links that can be slow or cut, one way or both.
+//! The simulated network: TCP-like connections over links that can be slow or cut, in one or both directions.
 //!
-//! Bytes arrive in order or not at all. A cut link holds what is sent (TCP sends it again later), so a late message of
-//! somebody who lost his office meanwhile does arrive. A killed process resets its connections; a machine that lost its
-//! power says nothing, and its peers learn it by their own deadlines or when they next send.
+//! Bytes arrive in order or not at all. A cut link holds data back until TCP retransmits it, so a stale
+//! message from a deposed leader does arrive. A killed process resets its connections. A host that loses
+//! power sends nothing, and its peers find out through their timeouts or on their next write.
 mod listener;
 mod stream;
 
@@ -21,12 +21,12 @@ pub use stream::Stream;
 
 use crate::machine::Dice;
 
-/// Bytes under way on one connection in one direction.
+/// The maximum number of bytes in flight in one direction of a connection.
 const WINDOW: usize = 256 << 10;
 
 enum Segment {
     Data(Vec<u8>),
-    /// The sender closed in order, or was killed.
+    /// The sender closed the connection or was killed.
     End {
         reset: bool,
     },
@@ -35,14 +35,14 @@ enum Segment {
 #[derive(Default)]
 struct End {
     host: String,
-    /// A process holds it.
+    /// Whether a process has the socket open.
     open: bool,
     received: VecDeque<u8>,
     eof: bool,
     reset: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    /// On its way to this end, with the time of arrival in milliseconds.
+    /// The segments in flight to this socket, with their arrival times in milliseconds.
     coming: VecDeque<(u64, Segment)>,
     coming_bytes: usize,
 }
@@ -57,16 +57,15 @@ struct Net {
     dice: Dice,
     now: u64,
     current: String,
-    /// While this host's process is being torn down: whether it ends without a word.
+    /// Whether the current host is losing power, so that dropping its sockets sends nothing.
     silent: bool,
     next: u64,
     conns: BTreeMap<u64, [End; 2]>,
     ports: BTreeMap<String, Port>,
-    /// Ways that are cut, and how many faults have cut each.
+    /// The cut links (from, to), and the number of faults that cut each.
     cut: BTreeMap<(String, String), u32>,
-    /// Longest delay in milliseconds.
     slow: u64,
-    /// Milliseconds that every segment to and from the target takes beside that.
+    /// The additional delay of every segment to and from the target.
     target_away: u64,
 }
 
@@ -103,9 +102,9 @@ impl Net {
         let latency = self.latency();
         let now = self.now;
         let Some(ends) = self.conns.get_mut(&conn) else { return };
-        let away = if ends.iter().any(|end| end.host == "target") { self.target_away } else { 0 };
+        let target_delay = if ends.iter().any(|end| end.host == "target") { self.target_away } else { 0 };
         let to = &mut ends[1 - from];
-        let due = (now + away + latency).max(to.coming.back().map_or(0, |(due, _)| *due));
+        let due = (now + target_delay + latency).max(to.coming.back().map_or(0, |(due, _)| *due));
         if let Segment::Data(data) = &segment {
             to.coming_bytes += data.len();
         }
@@ -120,7 +119,7 @@ pub fn seed(seed: u64) {
     net.target_away = if seed.is_multiple_of(3) { 15 } else { 0 };
 }
 
-/// Whose turn it is.
+/// Sets the host whose process runs next. With `silent`, its sockets close without notifying their peers.
 pub fn enter(host: &str, silent: bool) {
     let mut net = net();
     if net.current != host {
@@ -129,36 +128,36 @@ pub fn enter(host: &str, silent: bool) {
     net.silent = silent;
 }
 
-/// Cuts the way from one host to another.
+/// Cuts the link from one host to another, in that direction only.
 pub fn cut(from: &str, to: &str) {
     *net().cut.entry((from.to_owned(), to.to_owned())).or_default() += 1;
 }
 
-/// Takes back one cut.
+/// Reverts one cut of the link from one host to another.
 pub fn mend(from: &str, to: &str) {
     let mut net = net();
-    let way = (from.to_owned(), to.to_owned());
-    if let Some(count) = net.cut.get_mut(&way) {
+    let link = (from.to_owned(), to.to_owned());
+    if let Some(count) = net.cut.get_mut(&link) {
         *count -= 1;
         if *count == 0 {
-            net.cut.remove(&way);
+            net.cut.remove(&link);
         }
     }
 }
 
-/// Heals everything.
+/// Restores all links and the normal delay.
 pub fn heal() {
     let mut net = net();
     net.cut.clear();
     net.slow = 3;
 }
 
-/// Longest delay of a segment, in milliseconds.
-pub fn slow(most: u64) {
-    net().slow = most;
+/// Sets the maximum random delay of a segment.
+pub fn slow(milliseconds: u64) {
+    net().slow = milliseconds;
 }
 
-/// Lets time pass: what is due arrives.
+/// Advances the network's clock to `now`, in milliseconds, and delivers the segments that are due.
 pub fn deliver(now: u64) {
     let mut wakers = Vec::new();
     {
@@ -172,11 +171,11 @@ pub fn deliver(now: u64) {
                     if *due > now {
                         break;
                     }
-                    let way = (ends[1 - to].host.clone(), ends[to].host.clone());
-                    if !cut.is_empty() && cut.contains_key(&way) {
-                        // The next attempt of TCP.
-                        let again = now + dice.between(20, 250);
-                        ends[to].coming.iter_mut().for_each(|(due, _)| *due = (*due).max(again));
+                    let link = (ends[1 - to].host.clone(), ends[to].host.clone());
+                    if !cut.is_empty() && cut.contains_key(&link) {
+                        // Schedule a TCP retransmission.
+                        let retry_at = now + dice.between(20, 250);
+                        ends[to].coming.iter_mut().for_each(|(due, _)| *due = (*due).max(retry_at));
                         break;
                     }
                     let Some((_, segment)) = ends[to].coming.pop_front() else { break };
@@ -186,7 +185,7 @@ pub fn deliver(now: u64) {
                             if ends[to].open {
                                 ends[to].received.extend(data);
                             } else {
-                                // Nobody is there any more.
+                                // The receiving socket is closed, so the sender gets a reset.
                                 ends[1 - to].reset = true;
                             }
                         }
@@ -208,7 +207,7 @@ pub fn deliver(now: u64) {
     wakers.into_iter().for_each(Waker::wake);
 }
 
-/// Connects from the host whose turn it is.
+/// Connects from the current host to `address`, retrying while the link is cut.
 pub async fn connect(address: String) -> io::Result<Stream> {
     let from = net().current.clone();
     let to = address.split(':').next().unwrap_or_default().to_owned();

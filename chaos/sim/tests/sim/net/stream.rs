@@ -1,4 +1,4 @@
-//! One end of a connection, as programs use it.
+//! `AsyncRead` and `AsyncWrite` for simulated connections.
 use std::{
     io,
     pin::Pin,

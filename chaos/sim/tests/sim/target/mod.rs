@@ -10,7 +10,7 @@ pub use sql::{Row, Value};
 pub use tables::number;
 pub use wire::connect;
 
-/// An error that the server answers.
+/// An error that the simulated server returns.
 #[derive(Debug, Clone)]
 pub struct Failed {
     pub code: u16,
@@ -18,7 +18,7 @@ pub struct Failed {
 }
 
 impl Failed {
-    pub fn syntax(what: &str) -> Self {
-        Self { code: 1064, message: format!("the simulated target does not understand {what}") }
+    pub fn syntax(detail: &str) -> Self {
+        Self { code: 1064, message: format!("syntax error on the simulated target: {detail}") }
     }
 }

@@ -1,4 +1,4 @@
-//! The little SQL that the target protocol speaks, as tokens and as conditions.
+//! A tokenizer and parser for the subset of SQL that the target protocol uses.
 use std::collections::BTreeMap;
 
 use super::Failed;
@@ -22,7 +22,7 @@ pub enum Value {
 
 pub type Row = BTreeMap<String, Value>;
 
-/// Splits a packet's text into statements of tokens.
+/// Splits a multi-statement request into statements, and each statement into tokens.
 pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
     let mut all = vec![Vec::new()];
     let mut at = 0;
@@ -38,12 +38,13 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
             b'\'' => {
                 let mut out = Vec::new();
                 loop {
-                    let byte = *text.get(at).ok_or_else(|| Failed::syntax("an open string"))?;
+                    let byte = *text.get(at).ok_or_else(|| Failed::syntax("unterminated string"))?;
                     at += 1;
                     match byte {
                         b'\'' => break,
                         b'\\' => {
-                            let escaped = *text.get(at).ok_or_else(|| Failed::syntax("an open escape"))?;
+                            let escaped =
+                                *text.get(at).ok_or_else(|| Failed::syntax("unterminated escape"))?;
                             at += 1;
                             out.push(match escaped {
                                 b'0' => 0,
@@ -62,7 +63,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
                 let end = text[at..]
                     .iter()
                     .position(|b| *b == b'`')
-                    .ok_or_else(|| Failed::syntax("an open name"))?;
+                    .ok_or_else(|| Failed::syntax("unterminated name"))?;
                 let name = String::from_utf8_lossy(&text[at..at + end]).into_owned();
                 at += end + 1;
                 Token::Word(name)
@@ -73,7 +74,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
                     at += 1;
                 }
                 let digits = String::from_utf8_lossy(&text[begin..at]).into_owned();
-                Token::Number(digits.parse().map_err(|_| Failed::syntax("a number"))?)
+                Token::Number(digits.parse().map_err(|_| Failed::syntax("invalid number"))?)
             }
             b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'@' => {
                 let begin = at - 1;
@@ -81,7 +82,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
                     at += 1;
                 }
                 let word = String::from_utf8_lossy(&text[begin..at]).into_owned();
-                // A character set before a string says nothing here.
+                // Ignore a character set introducer.
                 if word.starts_with('_') && text.get(at) == Some(&b'\'') {
                     continue;
                 }
@@ -97,7 +98,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
     Ok(all)
 }
 
-/// Reads tokens one after the other.
+/// A cursor over the tokens of one statement.
 pub struct Reader<'a> {
     tokens: &'a [Token],
 }
@@ -111,7 +112,7 @@ impl<'a> Reader<'a> {
         matches!(self.tokens.get(at), Some(Token::Word(found)) if found.eq_ignore_ascii_case(word))
     }
 
-    /// Takes the words when all of them come next.
+    /// Consumes the space-separated `words` and returns true if all of them come next.
     pub fn take(&mut self, words: &str) -> bool {
         let words: Vec<&str> = words.split(' ').collect();
         let all = words.iter().enumerate().all(|(at, word)| self.is_word(at, word));
@@ -125,7 +126,7 @@ impl<'a> Reader<'a> {
         if self.take(words) {
             Ok(())
         } else {
-            Err(Failed::syntax(&format!("no {words} before {:?}", self.tokens)))
+            Err(Failed::syntax(&format!("expected {words} before {:?}", self.tokens)))
         }
     }
 
@@ -141,7 +142,7 @@ impl<'a> Reader<'a> {
         if self.sign(sign) {
             Ok(())
         } else {
-            Err(Failed::syntax(&format!("no {} before {:?}", sign as char, self.tokens)))
+            Err(Failed::syntax(&format!("expected {} before {:?}", sign as char, self.tokens)))
         }
     }
 
@@ -151,11 +152,11 @@ impl<'a> Reader<'a> {
                 self.tokens = rest;
                 Ok(name.clone())
             }
-            _ => Err(Failed::syntax(&format!("no name before {:?}", self.tokens))),
+            _ => Err(Failed::syntax(&format!("expected name before {:?}", self.tokens))),
         }
     }
 
-    /// `schema.table`.
+    /// Parses a table name of the form `schema.table`.
     pub fn table(&mut self) -> Result<String, Failed> {
         let schema = self.name()?;
         self.need(b'.')?;
@@ -171,13 +172,13 @@ impl<'a> Reader<'a> {
         let value = match self.tokens.first() {
             Some(Token::Number(n)) => Value::Number(if minus { -n } else { *n }),
             Some(Token::Text(text)) => Value::Text(text.clone()),
-            _ => return Err(Failed::syntax(&format!("no literal before {:?}", self.tokens))),
+            _ => return Err(Failed::syntax(&format!("expected literal before {:?}", self.tokens))),
         };
         self.tokens = &self.tokens[1..];
         Ok(value)
     }
 
-    /// `a, b, c`.
+    /// Parses a comma-separated list of names.
     pub fn names(&mut self) -> Result<Vec<String>, Failed> {
         let mut names = vec![self.name()?];
         while self.sign(b',') {
@@ -186,7 +187,7 @@ impl<'a> Reader<'a> {
         Ok(names)
     }
 
-    /// `WHERE a = 1 AND b >= 2`, or nothing.
+    /// Parses an optional clause of the form `WHERE a = 1 AND b >= 2`.
     pub fn condition(&mut self) -> Result<Condition, Failed> {
         let mut terms = Vec::new();
         if self.take("WHERE") {
@@ -196,7 +197,7 @@ impl<'a> Reader<'a> {
                     (false, false, true) => Compare::Equal,
                     (false, true, true) => Compare::AtLeast,
                     (true, true, false) => Compare::Unequal,
-                    _ => return Err(Failed::syntax("a comparison")),
+                    _ => return Err(Failed::syntax("unsupported comparison operator")),
                 };
                 terms.push((column, compare, self.literal()?));
                 if !self.take("AND") {
@@ -207,7 +208,7 @@ impl<'a> Reader<'a> {
         Ok(Condition(terms))
     }
 
-    /// A literal, `` `c` + 1 `` or `` IF(`c` = 1, 'a', 'b') ``.
+    /// Parses a literal, `` `c` + 1 `` or `` IF(`c` = 1, 'a', 'b') ``.
     pub fn expression(&mut self) -> Result<Expression, Failed> {
         if self.take("IF") {
             self.need(b'(')?;
@@ -236,7 +237,7 @@ pub enum Compare {
     AtLeast,
 }
 
-/// Terms that all have to hold.
+/// Comparisons joined by AND.
 pub struct Condition(Vec<(String, Compare, Value)>);
 
 impl Condition {
@@ -251,7 +252,7 @@ impl Condition {
         })
     }
 
-    /// The literal that a column must equal.
+    /// Returns the literal that the condition compares `column` with.
     pub fn of(&self, column: &str) -> Option<&Value> {
         self.0.iter().find(|(name, _, _)| name == column).map(|(_, _, value)| value)
     }

@@ -6,7 +6,7 @@ use super::sql::{Condition, Expression, Row, Value};
 #[derive(Debug, Clone, Default)]
 struct Slot {
     committed: Option<Row>,
-    /// What the transaction that holds the row has made of it.
+    /// The uncommitted version of the row. `Some(None)` is an uncommitted delete.
     pending: Option<Option<Row>>,
     owner: Option<u64>,
 }
@@ -26,7 +26,7 @@ struct Table {
     slots: Vec<Slot>,
 }
 
-/// Somebody else's transaction holds a row that is needed.
+/// Another session's transaction has locked a required row.
 #[derive(Debug)]
 pub struct Busy;
 
@@ -45,13 +45,13 @@ impl Tables {
         self.tables.entry(table.to_owned()).or_insert(Table { key, slots: Vec::new() });
     }
 
-    /// What a session sees.
+    /// Returns the matching rows that are visible to `session`.
     pub fn select(&self, session: u64, table: &str, condition: &Condition) -> Vec<Row> {
         let slots = self.tables.get(table).map(|t| t.slots.as_slice()).unwrap_or_default();
         slots.iter().filter_map(|s| s.seen_by(session)).filter(|row| condition.holds(row)).cloned().collect()
     }
 
-    /// Locks what matches; an update of nothing else does as much.
+    /// Locks the matching rows, like `SELECT ... FOR UPDATE`, and returns their number.
     pub fn lock(&mut self, session: u64, table: &str, condition: &Condition) -> Result<u64, Busy> {
         self.change(session, table, condition, |row| Some(row.clone()))
     }
@@ -84,7 +84,7 @@ impl Tables {
         change: impl Fn(&Row) -> Option<Row>,
     ) -> Result<u64, Busy> {
         let Some(table) = self.tables.get_mut(table) else { return Ok(0) };
-        // A row that somebody else is changing is waited for: whether it will match is not known yet.
+        // Wait for a row that another session is changing, because its final value is not known yet.
         let touches = |slot: &Slot| {
             let pending = slot.pending.as_ref().and_then(Option::as_ref);
             [slot.committed.as_ref(), pending].into_iter().flatten().any(|row| condition.holds(row))
@@ -103,7 +103,8 @@ impl Tables {
         Ok(matched)
     }
 
-    /// Inserts a row; gives whether there was one with its key. That one stays, or is replaced.
+    /// Inserts a row, and returns true if its key already exists. The existing row is kept unless `replace`
+    /// is set.
     pub fn insert(&mut self, session: u64, table: &str, row: Row, replace: bool) -> Result<bool, Busy> {
         let Some(table) = self.tables.get_mut(table) else { return Ok(false) };
         let key = table.key.clone();
@@ -128,7 +129,7 @@ impl Tables {
         Ok(false)
     }
 
-    /// Ends a transaction.
+    /// Commits or rolls back the session's transaction, and releases its row locks.
     pub fn end(&mut self, session: u64, commit: bool) {
         for table in self.tables.values_mut() {
             for slot in table.slots.iter_mut().filter(|slot| slot.owner == Some(session)) {
@@ -142,17 +143,17 @@ impl Tables {
         }
     }
 
-    /// Committed rows.
+    /// Returns the committed rows of `table`.
     pub fn committed(&self, table: &str) -> impl Iterator<Item = &Row> {
         self.tables.get(table).into_iter().flat_map(|t| t.slots.iter().filter_map(|s| s.committed.as_ref()))
     }
 
-    /// All tables whose names end so.
-    pub fn names_ending(&self, end: &str) -> Vec<String> {
-        self.tables.keys().filter(|name| name.ends_with(end)).cloned().collect()
+    /// Returns the names of the tables that end with `suffix`.
+    pub fn names_ending(&self, suffix: &str) -> Vec<String> {
+        self.tables.keys().filter(|name| name.ends_with(suffix)).cloned().collect()
     }
 
-    /// Nobody's transaction survives.
+    /// Rolls back all open transactions.
     pub fn end_all(&mut self) {
         for table in self.tables.values_mut() {
             for slot in &mut table.slots {
@@ -164,7 +165,7 @@ impl Tables {
     }
 }
 
-/// A number in a row.
+/// Returns the value of a numeric column, or 0 if the column is absent or not numeric.
 pub fn number(row: &Row, column: &str) -> i128 {
     match row.get(column) {
         Some(Value::Number(n)) => *n,

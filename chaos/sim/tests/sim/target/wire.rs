@@ -1,4 +1,4 @@
-//! How a worker's target connections reach the simulated server.
+//! The wire protocol between a worker and the simulated target.
 use std::io;
 
 use dm_target::simulation::{Connecting, Reply, Session};
@@ -37,11 +37,11 @@ impl Session for Client {
     fn query<'a>(&'a mut self, sql: &'a [u8]) -> BoxFuture<'a, io::Result<Reply>> {
         async move {
             send(&mut self.0, sql).await?;
-            let answer: Answer =
+            let reply: Answer =
                 serde_json::from_slice(&receive(&mut self.0).await?).map_err(io::Error::other)?;
             let row = |row: Vec<Value>| row.into_iter().map(value).collect();
-            let rows = answer.rows.into_iter().map(|rows| rows.into_iter().map(row).collect()).collect();
-            Ok(Reply { answers: answer.answers, rows, error: answer.error })
+            let rows = reply.rows.into_iter().map(|rows| rows.into_iter().map(row).collect()).collect();
+            Ok(Reply { answers: reply.answers, rows, error: reply.error })
         }
         .boxed()
     }

@@ -1,9 +1,10 @@
-//! What breaks, drawn from the seed.
+//! Injects seeded random faults into the simulation.
 use super::{Undo, WORKERS, World};
 use crate::{net, switch::Switch, target::database};
 
 impl World {
-    pub(super) fn kill(&mut self, at: usize, power_lost: bool, back: u64) {
+    /// Kills the process on host `at`, and schedules its restart after `downtime_ms`.
+    pub(super) fn kill(&mut self, at: usize, power_lost: bool, downtime_ms: u64) {
         if !self.hosts[at].is_running() {
             return;
         }
@@ -17,15 +18,16 @@ impl World {
                 database().crash(power_lost);
             }
         }
-        self.undo.push((self.now + back, Undo::Start(at)));
+        self.undo.push((self.now + downtime_ms, Undo::Start(at)));
     }
 
-    /// One seed in three is a storm of power failures among the masters, which come back at once.
+    /// Returns whether this run consists mostly of brief power failures of masters, which is true for every
+    /// third seed.
     pub(super) fn storm(&self) -> bool {
         self.seed % 3 == 1
     }
 
-    /// A host that matters: the leader or an owner as often as everybody else.
+    /// Returns the host of the next fault: the leader one time in three, and otherwise a random member.
     fn victim(&mut self) -> usize {
         let leader = self.windows.iter().position(|w| w.node().is_some_and(|n| n.leader().is_some()));
         match (self.dice.once_in(3), leader) {
@@ -34,31 +36,31 @@ impl World {
         }
     }
 
-    /// The next fault.
     pub(super) fn break_something(&mut self) {
         if self.storm() && !self.dice.once_in(4) {
-            let (at, back) = (self.dice.below(self.masters.len() as u64) as usize, self.dice.between(4, 150));
-            return self.kill(at, true, back);
+            let (at, downtime_ms) =
+                (self.dice.below(self.masters.len() as u64) as usize, self.dice.between(4, 150));
+            return self.kill(at, true, downtime_ms);
         }
         let at = self.victim();
-        let (power_lost, back) = (self.dice.once_in(2), self.dice.between(50, 2500));
-        let last = self.now + self.dice.between(100, 4500);
+        let (power_lost, downtime_ms) = (self.dice.once_in(2), self.dice.between(50, 2500));
+        let heal_at = self.now + self.dice.between(100, 4500);
         match self.dice.below(16) {
-            0..4 => self.kill(at, power_lost, back),
+            0..4 => self.kill(at, power_lost, downtime_ms),
             4..6 => {
                 self.hosts[at].frozen = true;
-                self.undo.push((last, Undo::Thaw(at)));
+                self.undo.push((heal_at, Undo::Thaw(at)));
             }
-            6..9 => self.cut_off(at, last),
+            6..9 => self.cut_off(at, heal_at),
             9 => {
-                let most = self.dice.between(20, 300);
-                net::slow(most);
-                self.undo.push((last, Undo::Speed));
+                let max_delay = self.dice.between(20, 300);
+                net::slow(max_delay);
+                self.undo.push((heal_at, Undo::Speed));
             }
             10 => {
-                // The target or the source, at most one time in sixteen each.
+                // Kill the target or the source.
                 let other = self.masters.len() + WORKERS + self.dice.below(2) as usize;
-                self.kill(other, power_lost, back);
+                self.kill(other, power_lost, downtime_ms);
             }
             11 => database().twice = self.dice.below(2) * 10,
             12 => {
@@ -74,7 +76,7 @@ impl World {
         }
     }
 
-    /// Cuts a host off: from all or one, both ways or one way.
+    /// Partitions host `at` from some or all hosts, in one or both directions, until the time `until`.
     fn cut_off(&mut self, at: usize, until: u64) {
         let name = self.hosts[at].name.clone();
         let (into, out) = match self.dice.below(3) {
@@ -84,9 +86,9 @@ impl World {
         };
         let everybody = self.dice.once_in(2);
         let is_worker = !self.masters.contains(&name);
-        let mut ways = Vec::new();
+        let mut links = Vec::new();
         for other in 0..self.hosts.len() {
-            // A worker without masters that still reaches the databases is the one that matters.
+            // The most important case is a worker that loses the masters but still reaches the databases.
             let database = self.hosts[other].name == "target" || self.hosts[other].name == "source";
             if other == at || (is_worker && database && !self.dice.once_in(4)) {
                 continue;
@@ -94,14 +96,14 @@ impl World {
             if everybody || self.dice.once_in(3) {
                 let other = self.hosts[other].name.clone();
                 if into {
-                    ways.push((other.clone(), name.clone()));
+                    links.push((other.clone(), name.clone()));
                 }
                 if out {
-                    ways.push((name.clone(), other));
+                    links.push((name.clone(), other));
                 }
             }
         }
-        ways.iter().for_each(|(from, to)| net::cut(from, to));
-        self.undo.push((until, Undo::Mend(ways)));
+        links.iter().for_each(|(from, to)| net::cut(from, to));
+        self.undo.push((until, Undo::Mend(links)));
     }
 }

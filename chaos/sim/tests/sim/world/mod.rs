@@ -1,4 +1,4 @@
-//! One simulated world: hosts, what breaks, and what is looked at after every step.
+//! One simulation run: starts the hosts, injects faults, and checks the invariants after every step.
 mod faults;
 
 use std::{path::Path, sync::Arc, time::Duration};
@@ -17,16 +17,15 @@ use crate::{
     target::{self, database},
 };
 
-/// The chaos lasts so long.
 const CHAOS: Duration = Duration::from_secs(14);
 /// Everything must be applied within this time after the last fault.
 const CONVERGENCE: Duration = Duration::from_secs(90);
-/// Silence after which a worker is dead.
+/// The time without contact after which the leader considers a worker dead.
 const LEASE: Duration = Duration::from_millis(1200);
 const TARGET: &str = "target:3306";
 const WORKERS: usize = 3;
 
-/// Something that ends by itself at a time.
+/// A scheduled action that heals a fault.
 enum Undo {
     Start(usize),
     Thaw(usize),
@@ -50,7 +49,8 @@ pub struct World {
     dir: tempfile::TempDir,
 }
 
-/// What a run was, in one line: equal for equal seeds.
+/// Simulates one seed, and returns a one-line summary or the first violation. The result depends only on the
+/// arguments.
 pub fn run(seed: u64, switch: Switch) -> Result<String, String> {
     let mut world = World::new(seed, switch);
     let outcome = world.live();
@@ -60,7 +60,7 @@ pub fn run(seed: u64, switch: Switch) -> Result<String, String> {
 
 impl World {
     fn new(seed: u64, switch: Switch) -> Self {
-        // No file here has to survive a power failure: memory will do.
+        // Prefer a RAM disk, because these files need not survive a real power failure.
         let shm = Path::new("/dev/shm");
         let place = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
         let dir = tempfile::Builder::new().prefix("raft-dm-sim").tempdir_in(place).unwrap();
@@ -119,6 +119,7 @@ impl World {
         }
     }
 
+    /// Starts the cluster, injects faults, heals them all, and waits until the target has every transaction.
     fn live(&mut self) -> Result<(), String> {
         for host in 0..self.hosts.len() {
             self.start(host);
@@ -144,7 +145,7 @@ impl World {
         }
         self.heal_all();
         let until = self.now + u64::try_from(CONVERGENCE.as_millis()).unwrap_or(0);
-        // Also what comes now has to be applied.
+        // Transactions committed after the faults must be applied too.
         for _ in 0..500 {
             self.step()?;
             self.write();
@@ -187,11 +188,12 @@ impl World {
         Ok(())
     }
 
-    /// The sources' own work.
+    /// Commits a transaction on a random source in one of twelve calls, on average.
     fn write(&mut self) {
         if self.dice.once_in(12) {
             let source = SOURCES[self.dice.below(2) as usize];
-            // Most touch no hot row: its own value would refuse a second change, whatever the protocol lets pass.
+            // Most transactions avoid hot rows, whose WHERE clause would reject a duplicate even if the
+            // protocol let it through.
             let key = self.dice.once_in(3).then(|| self.dice.below(source::HOT));
             source::sources().commit(source, key);
         }
@@ -226,7 +228,7 @@ impl World {
     fn heal_all(&mut self) {
         net::heal();
         if self.lease != LEASE {
-            // Somebody corrects the setting: sources that never stop moving may never catch up.
+            // Restore the normal lease, because sources that move constantly may never catch up.
             self.lease = LEASE;
             (0..self.masters.len()).for_each(|at| self.kill(at, false, 0));
         }

@@ -1,4 +1,4 @@
-//! The simulated server: what it keeps, and who is connected.
+//! The simulated server's state and connections.
 mod session;
 mod words;
 
@@ -26,20 +26,20 @@ use crate::{
 /// Table, source, stream and lane.
 type LaneKey = (String, Vec<u8>, i128, i128);
 
-/// What the server knows; it outlives the server's process.
+/// The server's state, which outlives its process.
 pub struct Database {
     pub tables: Tables,
-    /// What a crash that loses commits leaves.
+    /// The tables as of the last flush, to which a power failure reverts.
     flushed: Tables,
     next_session: u64,
-    /// Named locks and who holds them.
+    /// The session that holds each named lock.
     locks: BTreeMap<String, u64>,
     sessions: BTreeMap<u64, CancellationToken>,
     changed: Arc<Notify>,
     dice: Dice,
-    /// A packet in so many is carried out twice, as if something between had sent it again; 0 = none.
+    /// One in this many write requests runs twice, as if a proxy had resent it. 0 disables this.
     pub twice: u64,
-    /// What no commit may do, found as it was done.
+    /// The invariant violations found at commit time.
     pub violations: Vec<String>,
     /// Commits so far.
     pub commits: u64,
@@ -72,15 +72,16 @@ impl Database {
         self.dice = Dice::new(seed ^ 0x7461_7267_6574_0000);
     }
 
-    /// Everything committed so far survives a crash.
+    /// Makes all commits so far durable.
     pub fn flush(&mut self) {
         self.flushed = self.tables.clone();
         self.flushed.end_all();
     }
 
-    /// The server's process has ended; `losing` takes the commits since the last flush with it.
-    pub fn crash(&mut self, losing: bool) {
-        if losing {
+    /// Closes all sessions after a crash. With `lose_unflushed`, also discards the commits since the last
+    /// flush.
+    pub fn crash(&mut self, lose_unflushed: bool) {
+        if lose_unflushed {
             self.tables = self.flushed.clone();
             self.seen.clear();
         }
@@ -89,7 +90,7 @@ impl Database {
         self.sessions.clear();
     }
 
-    /// The commit of a session: looks at every lane row as a reader of the target's binlog would.
+    /// Commits a session's transaction, and records a violation if a lane's epoch decreases or its seq skips.
     fn commit(&mut self, session: u64) {
         self.tables.end(session, true);
         self.commits += 1;
@@ -125,7 +126,7 @@ impl Database {
     }
 }
 
-/// Serves on the port until the process ends.
+/// Accepts connections on `address` until the host is killed.
 pub async fn serve(address: &'static str) {
     let listener = Listener::bind(address);
     loop {
@@ -147,19 +148,19 @@ pub async fn serve(address: &'static str) {
 
 async fn talk(mut stream: Stream, id: u64) {
     let mut session = Session::new(id);
-    // `wait_timeout` of the sessions; a client that is gone without a word is gone after it.
+    // This timeout simulates `wait_timeout`, which closes the session of a client that has vanished.
     while let Ok(Ok(text)) = tokio::time::timeout(Duration::from_secs(10), wire::receive(&mut stream)).await {
         let twice = {
             let mut database = database();
             let twice = database.twice;
             text.starts_with(b"ROLLBACK;BEGIN;UPDATE") && twice > 0 && database.dice.once_in(twice)
         };
-        let answer = session.packet(&text).await;
+        let response = session.packet(&text).await;
         if twice {
             let _ = session.packet(&text).await;
             session.rollback();
         }
-        let Ok(bytes) = serde_json::to_vec(&answer) else { return };
+        let Ok(bytes) = serde_json::to_vec(&response) else { return };
         if wire::send(&mut stream, &bytes).await.is_err() {
             return;
         }

@@ -1,4 +1,4 @@
-//! One session: statements, transactions and waits.
+//! Executes the statements of one session, with transactions and lock waits.
 use std::time::Duration;
 
 use super::{
@@ -51,35 +51,35 @@ impl Session {
         database().rollback(self.id);
     }
 
-    /// Carries out a text of statements, up to the first that fails.
+    /// Executes a multi-statement request, and stops at the first error.
     pub async fn packet(&mut self, text: &[u8]) -> Answer {
-        let mut answer = Answer::default();
+        let mut response = Answer::default();
         let all = match statements(text) {
             Ok(all) => all,
             Err(failed) => {
-                answer.error = Some((failed.code, failed.message));
-                return answer;
+                response.error = Some((failed.code, failed.message));
+                return response;
             }
         };
         for statement in all {
             match self.statement(&statement).await {
                 Ok(outcome) => {
                     self.row_count = outcome.affected;
-                    answer.answers.push((outcome.affected, 0));
-                    answer.rows.push(outcome.rows);
+                    response.answers.push((outcome.affected, 0));
+                    response.rows.push(outcome.rows);
                 }
                 Err(failed) => {
-                    answer.error = Some((failed.code, failed.message));
+                    response.error = Some((failed.code, failed.message));
                     break;
                 }
             }
         }
-        answer
+        response
     }
 
-    /// Waits for rows of others as long as `innodb_lock_wait_timeout` says.
+    /// Executes one statement, waiting for row locks up to the simulated `innodb_lock_wait_timeout`.
     async fn statement(&mut self, tokens: &[Token]) -> Result<Outcome, Failed> {
-        let until = tokio::time::Instant::now() + Duration::from_secs(2);
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(2);
         loop {
             let changed = database().changed.clone();
             let changed = changed.notified();
@@ -93,7 +93,7 @@ impl Session {
                 Ok(outcome) => return Ok(outcome),
                 Err(Stop::Failed(failed)) => return Err(failed),
                 Err(Stop::Busy) => {
-                    if tokio::time::timeout_at(until, changed).await.is_err() {
+                    if tokio::time::timeout_at(deadline, changed).await.is_err() {
                         let message = "Lock wait timeout exceeded; try restarting transaction".to_owned();
                         return Err(Failed { code: 1205, message });
                     }
@@ -145,7 +145,7 @@ impl Session {
         if reader.take("CREATE TABLE IF NOT EXISTS") {
             let table = reader.table()?;
             database.tables.create(&table, key_of(tokens));
-            // A DDL makes the servers write their log.
+            // Real servers flush their log after a DDL.
             database.flush();
             return done(0);
         }
@@ -178,7 +178,8 @@ impl Session {
         Err(Failed::syntax(&format!("{tokens:?}")).into())
     }
 
-    /// `= IF(ROW_COUNT() = n, 1, (SELECT 1 UNION ALL SELECT 2))`.
+    /// Evaluates the row-count guard `= IF(ROW_COUNT() = n, 1, (SELECT 1 UNION ALL SELECT 2))`, which fails
+    /// with error 1242 on a mismatch.
     fn guard(&self, reader: &mut Reader<'_>) -> Result<(), Stop> {
         reader.need(b'=')?;
         reader.expect("IF")?;
@@ -267,11 +268,11 @@ impl Session {
                 row.insert(column.clone(), reader.literal()?);
             }
             reader.need(b')')?;
-            let was_there = tables.insert(self.id, &table, row, replace)?;
-            if was_there && !ignore && !replace {
+            let existed = tables.insert(self.id, &table, row, replace)?;
+            if existed && !ignore && !replace {
                 return Err(Failed { code: 1062, message: "Duplicate entry".to_owned() }.into());
             }
-            inserted += u64::from(!was_there || replace);
+            inserted += u64::from(!existed || replace);
             if !reader.sign(b',') {
                 ended(reader)?;
                 return Ok(inserted);

@@ -1,4 +1,4 @@
-//! Parts of statements.
+//! Parsers for individual clauses of a statement.
 use crate::target::{
     Failed,
     sql::{Condition, Reader, Token, Value},
@@ -8,7 +8,7 @@ use crate::target::{
 pub fn lock_name(reader: &mut Reader<'_>) -> Result<String, Failed> {
     match reader.literal()? {
         Value::Text(name) => Ok(String::from_utf8_lossy(&name).into_owned()),
-        _ => Err(Failed::syntax("the name of a lock")),
+        _ => Err(Failed::syntax("expected a lock name")),
     }
 }
 
@@ -25,12 +25,12 @@ pub fn whole(reader: &mut Reader<'_>) -> Result<Condition, Failed> {
     Ok(condition)
 }
 
-/// Nothing may be left that was not understood.
+/// Fails if the statement has unparsed tokens.
 pub fn ended(reader: &Reader<'_>) -> Result<(), Failed> {
-    if reader.is_empty() { Ok(()) } else { Err(Failed::syntax("the end of a statement")) }
+    if reader.is_empty() { Ok(()) } else { Err(Failed::syntax("expected the end of the statement")) }
 }
 
-/// The columns of `PRIMARY KEY (...)`.
+/// Returns the columns in the `PRIMARY KEY (...)` clause of a CREATE TABLE.
 pub fn key_of(tokens: &[Token]) -> Vec<String> {
     for at in 0..tokens.len() {
         let mut reader = Reader::new(&tokens[at..]);
