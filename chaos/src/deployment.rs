@@ -16,27 +16,26 @@ pub const TASK: &str = "migration";
 /// `syncer-thread` of [`Deployment::start_on_lanes`].
 pub const LANES: u64 = 4;
 
-/// How long a server may take for one small query.
 const ANSWER: Duration = Duration::from_secs(60);
 
-/// How long a copied and followed database may take to be equal once nothing is written any more.
+/// How long the target may take to match the source after the last write.
 const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// A source, a target and a cluster of real processes.
 pub struct Deployment {
-    // First: it goes before the databases that it talks to.
+    // Declared first, so that the cluster is dropped before the databases that it uses.
     pub cluster: Cluster,
     pub source: Database,
     pub target: Database,
 }
 
 impl Deployment {
-    /// Starts everything with an empty source.
+    /// Starts an empty source, a target and a cluster.
     pub async fn start(servers: Pair, masters: usize, workers: usize) -> Result<Self> {
         Self::start_with(servers, masters, workers, DatabaseOptions::default()).await
     }
 
-    /// The same with options for both databases.
+    /// Starts a source and a target with `options`, and a cluster.
     pub async fn start_with(
         (source, target): Pair,
         masters: usize,
@@ -47,24 +46,25 @@ impl Deployment {
         Self::start_cluster((source, target), cluster, options).await
     }
 
-    /// The same with options for the cluster.
+    /// Starts a source and a target with `options`, and a cluster with the options in `cluster`.
     pub async fn start_cluster(
         (source, target): Pair,
         cluster: ClusterOptions,
         options: DatabaseOptions,
     ) -> Result<Self> {
-        let source = Database::start(source, options.clone()).await.context("start the source")?;
-        let target = Database::start(target, options).await.context("start the target")?;
-        let cluster = Cluster::start_with(cluster).await.context("start the cluster")?;
+        let source = Database::start(source, options.clone()).await.context("cannot start the source")?;
+        let target = Database::start(target, options).await.context("cannot start the target")?;
+        let cluster = Cluster::start_with(cluster).await.context("cannot start the cluster")?;
         Ok(Self { cluster, source, target })
     }
 
-    /// Creates the source and starts the task over these schemas, with the files left in the cluster's folder.
+    /// Creates the source and starts a task that migrates `schemas`. The files remain in the cluster's
+    /// directory.
     pub async fn start_task(&self, schemas: &[&str]) -> Result<()> {
         self.run_task(&TaskFile::new(TASK, SOURCE, &self.target, schemas)).await
     }
 
-    /// The same with a task of one's own.
+    /// Creates the source and starts `task`.
     pub async fn run_task(&self, task: &TaskFile) -> Result<()> {
         let source = SourceFile::new(SOURCE, &self.source);
         self.cluster.create_source(&source).await.context("operate-source create")?;
@@ -78,7 +78,7 @@ impl Deployment {
         self.start_on_lanes(&TaskFile::new(TASK, SOURCE, &self.target, schemas)).await
     }
 
-    /// Starts a task of the one source whose binlog is applied by four lanes side by side.
+    /// Starts `task` with four concurrent lanes. The source must already exist.
     pub async fn start_on_lanes(&self, task: &TaskFile) -> Result<()> {
         let mut task = task.clone();
         task.instance.push(format!("syncer-thread: {LANES}"));
@@ -86,8 +86,8 @@ impl Deployment {
     }
 
     /// Waits until every lane of the task has committed something.
-    pub async fn wait_lanes(&self, deadline: Duration) -> Result<()> {
-        wait_until(deadline, "every lane at work", || self.all_lanes_have_committed()).await
+    pub async fn wait_lanes(&self, timeout: Duration) -> Result<()> {
+        wait_until(timeout, "every lane to commit", || self.all_lanes_have_committed()).await
     }
 
     /// Returns whether every lane of the task has committed something.
@@ -96,21 +96,21 @@ impl Deployment {
         Ok(self.at_target::<u64>(&sql).await? == Some(LANES))
     }
 
-    /// Runs one query with one value at the target.
+    /// Runs a query on the target and returns its first row.
     pub async fn at_target<T>(&self, sql: &str) -> Result<Option<T>>
     where
         T: mysql_async::prelude::FromRow + Send + 'static,
     {
         let mut conn = self.target.conn().await?;
-        within(ANSWER, format!("at the target: {sql}"), conn.query_first(sql)).await
+        within(ANSWER, format!("on the target: {sql}"), conn.query_first(sql)).await
     }
 
-    /// Waits until the full load is done and the binlog is followed.
-    pub async fn wait_syncing(&self, deadline: Duration) -> Result<()> {
-        self.cluster.wait_subtask(deadline, (TASK, SOURCE), ("Running", "Sync")).await.map(drop)
+    /// Waits until the load has finished and the task replicates the binlog.
+    pub async fn wait_syncing(&self, timeout: Duration) -> Result<()> {
+        self.cluster.wait_subtask(timeout, (TASK, SOURCE), ("Running", "Sync")).await.map(drop)
     }
 
-    /// The worker that serves the source, waited for.
+    /// Waits until the source is bound, and returns the name of its worker.
     pub async fn worker(&self) -> Result<String> {
         wait_until_value(Duration::from_secs(30), "the source to be bound", || {
             self.cluster.bound_worker(SOURCE)
@@ -118,8 +118,8 @@ impl Deployment {
         .await
     }
 
-    /// Waits until every table is equal; nothing may be written meanwhile. Gives the last comparison, also an unequal
-    /// one after the deadline.
+    /// Waits until all tables match, and returns the last comparison, which shows differences after a
+    /// timeout. The writers must be stopped.
     pub async fn wait_equal(&self, schemas: &[&str]) -> Result<Diff> {
         let compare = || compare_databases(&self.source, &self.target, schemas);
         let equal =

@@ -1,5 +1,5 @@
-//! Breaks a real cluster on purpose and proves that nothing was lost; also the demo and the benchmarks, which share the
-//! same real servers, processes and checkers.
+//! Injects faults into a real cluster and checks that no data is lost or duplicated. The demo and the
+//! benchmarks share the same servers, processes and checks.
 pub mod attack;
 pub mod bench;
 pub mod demo;

@@ -1,4 +1,4 @@
-//! `dm-chaos`: the demo and the benchmarks on real servers and processes.
+//! The `dm-chaos` command: fault injection, the demo and the benchmarks, on real servers and processes.
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
@@ -11,7 +11,7 @@ use dm_chaos::{
 #[command(
     name = "dm-chaos",
     version,
-    about = "Breaks a real cluster on purpose and proves that nothing was lost"
+    about = "Injects faults into a real cluster and checks that no data is lost or duplicated"
 )]
 struct Args {
     #[command(subcommand)]
@@ -20,31 +20,35 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Copies and follows a sample database, kills the leader and a worker, and compares every row.
+    /// Migrates a sample database, kills the leader and a worker, and compares every row.
     Demo {
-        /// Leave everything running at the end, also after a failure, until SIGINT or SIGTERM; says how to connect.
+        /// Keep the cluster running until SIGINT or SIGTERM, even after a failure, and print how to connect
+        /// to it.
         #[arg(long)]
         keep: bool,
     },
-    /// Injects faults drawn from a seed, one or two at a time, while writers and operators work; checks afterwards that nothing
-    /// was lost and nothing came twice, and writes a report.
+    /// Injects random faults into a temporary cluster under write load, checks for lost and duplicate rows,
+    /// and writes a report.
     Run {
-        /// `mixed`, a part (`leader`, `masters`, `worker`, `target`, `source`), or one fault by its name.
+        /// The faults to inject: `mixed`, a component (`leader`, `masters`, `worker`, `target`, `source`,
+        /// `disk`, `clock`), or the name of one fault.
         #[arg(long, default_value = "mixed")]
         scenario: Scenario,
-        /// Decides which faults come, whom they meet and how long they last; drawn and printed when absent.
+        /// The seed that selects the faults, their victims and their durations. By default, a random seed is
+        /// used and printed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Time in which faults are injected.
+        /// How long to inject faults.
         #[arg(long, default_value_t = 5.0)]
         minutes: f64,
-        /// Goes on past that time until so many faults were injected.
+        /// Continue past `--minutes` until this many faults have been injected.
         #[arg(long, default_value_t = 0)]
         faults: usize,
-        /// Round trips between the masters in milliseconds, such as `0,30,200`; each holds for an equal share of the run.
+        /// Round-trip times between the masters in milliseconds, such as `0,30,200`. Each applies to an equal
+        /// share of the run.
         #[arg(long, value_delimiter = ',')]
         distances: Vec<u64>,
-        /// The round trip to the target in milliseconds.
+        /// The round-trip time to the target in milliseconds.
         #[arg(long)]
         target_distance: Option<u64>,
         /// The two sources: mariadb, mysql (8.0), mysql-5.7, mysql-8.0, mysql-8.4, mysql-9.7, mariadb-10.5 or mariadb-11.8. One
@@ -54,116 +58,122 @@ enum Command {
         /// The target: a server as for `--sources`, where mysql means 8.4, or tidb-stand-in.
         #[arg(long, default_value = "mariadb")]
         target: Target,
-        /// Folder for `report.json` and `report.html`.
+        /// The directory for `report.json` and `report.html`.
         #[arg(long, default_value = "chaos-report")]
         out: PathBuf,
     },
-    /// Breaks a cluster of your own with commands of your own, and checks a ledger that it writes at the sources and finds at the
-    /// target. `--help` shows what the file holds.
+    /// Injects faults into your own cluster with your own commands, while writing test tables (the ledger) on
+    /// the sources. Then checks the ledger on the target. `--help` shows a sample file.
     #[command(after_help = SAMPLE)]
     Attack {
-        /// Names the masters, the databases and the commands.
+        /// The TOML file that lists the masters, the databases and the commands.
         file: PathBuf,
-        /// Decides which faults come and how long they last; drawn and printed when absent.
+        /// The seed that selects the faults and their durations. By default, a random seed is used and
+        /// printed.
         #[arg(long)]
         seed: Option<u64>,
-        /// Time in which faults are injected.
+        /// How long to inject faults.
         #[arg(long, default_value_t = 5.0)]
         minutes: f64,
-        /// Transactions per second that are written at each source.
+        /// Transactions per second to write on each source.
         #[arg(long, default_value_t = 100)]
         tps: u32,
-        /// Seconds that rows may take to flow again after a fault, and tables to be equal at the end.
+        /// The timeout in seconds for replication to resume after a fault, and for the tables to match at the
+        /// end.
         #[arg(long, default_value_t = 120)]
         patience: u32,
-        /// Folder for `report.json` and `report.html`.
+        /// The directory for `report.json` and `report.html`.
         #[arg(long, default_value = "chaos-report")]
         out: PathBuf,
     },
-    /// Failover times, under write load: leader killed and frozen, worker killed, frozen, and apart from the masters.
+    /// Measures failover times under write load, for a killed or frozen leader and a killed, frozen or
+    /// partitioned worker.
     BenchFailover {
         #[command(flatten)]
         servers: bench::Servers,
-        /// Faults of each kind.
+        /// The number of faults of each kind.
         #[arg(long, default_value_t = 50)]
         kills: u32,
-        /// Transactions per second that the writers try to keep up at the source; fewer than 500 are a failure.
+        /// Transactions per second to write on the source. The benchmark fails if it reaches fewer than 500.
         #[arg(long, default_value_t = 600)]
         tps: u32,
-        /// The round trip to the target.
+        /// The round-trip time to the target.
         #[arg(long, value_name = "MS")]
         distance: Option<u64>,
     },
-    /// Elections without a cause, and the time until a killed leader is replaced: near, on a busy machine with a slow disk, and
-    /// 30 and 200 ms apart.
+    /// Counts spurious elections and measures leader failover: locally, on a busy machine with a slow disk,
+    /// and with round trips of 30 and 200 ms.
     BenchElections {
-        /// Seconds without a fault, in each setting.
+        /// Seconds to run without a fault in each environment.
         #[arg(long, default_value_t = 60)]
         seconds: u64,
-        /// Kills of the leader, in each setting.
+        /// How many times to kill the leader in each environment.
         #[arg(long, default_value_t = 100)]
         kills: u32,
-        /// Only the settings whose name holds this.
+        /// Run only the environments whose name contains this text.
         #[arg(long, default_value = "")]
         only: String,
     },
-    /// The masters with 1,000 sources, 3,000 subtasks and 50 simulated workers: CPU, traffic, memory, disk, rates, failover.
+    /// Measures the masters with 1,000 sources, 3,000 subtasks and 50 simulated workers: CPU, traffic,
+    /// memory, disk, throughput and failover.
     BenchScale {
-        /// Changes that a day brings.
+        /// The number of state changes to commit. The default is one per second for a day.
         #[arg(long, default_value_t = 86_400)]
         changes: u64,
-        /// Kills of the leader.
+        /// How many times to kill the leader.
         #[arg(long, default_value_t = 100)]
         kills: u32,
     },
-    /// Load and sync in rows per second, beside mariadb-dump and MariaDB's own replica on the same data.
+    /// Measures load and sync in rows per second, compared with mariadb-dump and a MariaDB replica.
     BenchSpeed {
-        /// Rows to load, and row changes to follow.
+        /// The number of rows to load, and of row changes to replicate.
         #[arg(long, default_value_t = 200_000)]
         rows: u32,
     },
-    /// Load and sync in the shapes and places that users have, each beside its rival: the table of the manual's benchmarks.
+    /// Runs the load and sync benchmarks of the manual, compared with mydumper and a MariaDB replica.
     Bench {
-        /// In place of that: time and memory with ten times the usual work.
+        /// Instead, measure how time and memory grow with ten times the work.
         #[arg(long)]
         ten_times: bool,
     },
-    /// The full load of one shape, and where its seconds go, beside mydumper and myloader, mariadb-dump, and LOAD DATA of prepared
-    /// files.
+    /// Measures the time and resource usage of one full load, compared with mydumper and myloader,
+    /// mariadb-dump, and LOAD DATA of prepared files.
     BenchLoad(bench::load::Options),
-    /// What each guard statement costs; and rows through the stand-in for TiDB, 1 ms away, beside plain multi-row INSERTs.
+    /// Measures the cost of the guard statements, and the throughput to the TiDB stand-in with a delay of 1
+    /// ms, compared with plain multi-row INSERTs.
     BenchTarget {
-        /// Rows of each of four tables.
+        /// The number of rows in each of the four tables.
         #[arg(long, default_value_t = 250_000)]
         rows: u32,
     },
-    /// What an updated row costs MariaDB in each form of statement.
+    /// Measures MariaDB's CPU time per updated row for several forms of statement.
     BenchUpdates,
-    /// Bytes of the target's binlog for one DDL, and for one checkpoint, by the number of tables.
+    /// Measures how many bytes a DDL and a checkpoint add to the target's binlog, depending on the number of
+    /// tables.
     BenchDdl {
-        /// Numbers of tables, each at least 2.
+        /// The table counts to measure, each at least 2.
         #[arg(long, value_delimiter = ',', default_value = "10,1000,10000", value_parser = clap::value_parser!(u32).range(2..))]
         tables: Vec<u32>,
     },
-    /// Backlogs of several shapes and the lag at a steady rate, beside MariaDB's own replica with 1 and 4 threads; with the
-    /// worker's CPU time and memory.
+    /// Measures catch-up speed, replication lag, and the worker's CPU time and memory, compared with MariaDB
+    /// replicas with 1 and 4 threads.
     BenchSync(bench::sync::Options),
 }
 
-/// What `attack` reads.
-const SAMPLE: &str = r#"The file:
+/// The sample file in the help of `dm-chaos attack`.
+const SAMPLE: &str = r#"Sample file:
 
   masters = "10.0.0.1:8261,10.0.0.2:8261,10.0.0.3:8261"
-  task = "migration"                                # it runs, and migrates the ledgers' schemas under their own names
-  target = "mysql://chaos:PASSWORD@10.0.1.1:4000"   # reads
+  task = "migration"                                # a running task that migrates the schemas below without renaming them
+  target = "mysql://chaos:PASSWORD@10.0.1.1:4000"   # used only to read
   [[sources]]
   id = "mysql-replica-01"
-  url = "mysql://chaos:PASSWORD@10.0.2.1:3306"      # creates and writes the schema
-  schema = "dm_chaos"                               # nothing else may be in it
+  url = "mysql://chaos:PASSWORD@10.0.2.1:3306"      # used to create the schema and write to it
+  schema = "dm_chaos"                               # must contain no other tables
   [faults]
   kill-worker = "ssh w1 systemctl kill -s KILL dm-worker"
   freeze-leader = "ssh m1 systemctl kill -s STOP dm-master"
-  [heal]                                            # for those that do not mend themselves
+  [heal]                                            # for faults that do not end by themselves
   freeze-leader = "ssh m1 systemctl kill -s CONT dm-master""#;
 
 #[tokio::main]
@@ -198,7 +208,7 @@ async fn main() -> ExitCode {
                     })
                     .await
                 }
-                Err(error) => Err(anyhow::anyhow!("--minutes {minutes}: {error}")),
+                Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
         }
         Command::Attack { file, seed, minutes, tps, patience, out } => {
@@ -209,7 +219,7 @@ async fn main() -> ExitCode {
                     dm_chaos::attack::run(dm_chaos::attack::Options { file, seed, time, tps, patience, out })
                         .await
                 }
-                Err(error) => Err(anyhow::anyhow!("--minutes {minutes}: {error}")),
+                Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
         }
         Command::BenchFailover { servers, kills, tps, distance } => {

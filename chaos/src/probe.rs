@@ -1,4 +1,5 @@
-//! Measures failover from outside: when does a row that was committed at the source after a fault show at the target?
+//! Measures failover from outside the cluster, as the time until a row inserted after a fault appears on the
+//! target.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -10,23 +11,24 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-/// Pause between two probe rows, and between two looks at the target: the resolution of every figure.
+/// The pause between inserts and between polls of the target, which limits the resolution of all
+/// measurements.
 const TICK: Duration = Duration::from_millis(5);
-/// How long a server may take for one of the probe's statements.
 const ANSWER: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Observed {
-    /// When the INSERT of row `i + 1` was begun; it is only entered after the source has committed it.
+    /// Element `i` is the time at which the INSERT of row `i + 1` started. It is added after the source
+    /// commits the row.
     began: Vec<Instant>,
-    /// (highest row seen at the target, when), one entry per change.
+    /// The highest row number on the target and when it was seen, with one entry per change.
     seen: Vec<(u64, Instant)>,
-    /// Why the writer or the reader was without its server last, or has ended.
+    /// The last error of the writer or the reader.
     broken: Option<String>,
 }
 
-/// A writer of numbered rows at the source and a reader of the highest number at the target; both connect anew while their
-/// server is away, and end when this is dropped.
+/// Inserts numbered rows on the source and polls the highest number on the target. Both tasks reconnect after
+/// errors, and stop when the probe is dropped.
 pub struct Probe {
     observed: Arc<Mutex<Observed>>,
     stop: CancellationToken,
@@ -43,7 +45,7 @@ pub async fn create_table(source: &mut Conn, schema: &str) -> Result<()> {
 }
 
 impl Probe {
-    /// Starts writing and watching. Row numbers go on after those that are there.
+    /// Starts writing and polling. Row numbers continue after the existing rows.
     pub async fn start(source: Opts, target: Opts, schema: &str) -> Result<Self> {
         let table = format!("{schema}.failover_probe");
         let mut conn = within(ANSWER, "probe: connect to the source", Conn::new(source.clone())).await?;
@@ -60,62 +62,63 @@ impl Probe {
         Ok(Self { observed, stop, writer, reader })
     }
 
-    /// Time from `fault` until the first row whose INSERT was begun after it was seen at the target.
-    pub async fn failover(&self, fault: Instant, deadline: Duration) -> Result<Duration> {
+    /// Waits until a row whose INSERT started after `fault` is on the target, and returns the time from
+    /// `fault` to its arrival.
+    pub async fn failover(&self, fault: Instant, timeout: Duration) -> Result<Duration> {
         loop {
             if let Some(found) = lock(&self.observed).failover(fault) {
                 return Ok(found);
             }
             if self.writer.is_finished() || self.reader.is_finished() {
-                let why = lock(&self.observed).broken.take();
-                bail!("the probe itself has ended: {}", why.unwrap_or_else(|| "nobody knows why".to_owned()));
+                let reason = lock(&self.observed).broken.take();
+                bail!("the failover probe stopped: {}", reason.unwrap_or_else(|| "unknown error".to_owned()));
             }
-            if fault.elapsed() > deadline {
-                let why = lock(&self.observed)
+            if fault.elapsed() > timeout {
+                let reason = lock(&self.observed)
                     .broken
                     .clone()
-                    .map_or_else(String::new, |w| format!(" (the probe: {w})"));
-                bail!("no row committed after the fault reached the target within {deadline:?}{why}");
+                    .map_or_else(String::new, |w| format!(" (last probe error: {w})"));
+                bail!("no row committed after the fault reached the target within {timeout:?}{reason}");
             }
             tokio::time::sleep(TICK).await;
         }
     }
 
-    /// Written, seen and lag, at any time.
+    /// Returns a handle for sampling the probe's row counts and lag.
     pub fn gauge(&self) -> Gauge {
         Gauge(Arc::clone(&self.observed))
     }
 
-    /// The longest time without a new probe row at the target between two moments.
+    /// Returns the longest time between `from` and `to` in which no new probe row reached the target.
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         lock(&self.observed).longest_gap(from, to)
     }
 
-    /// Ends both tasks; returns how many rows were written.
+    /// Stops the probe and returns the number of rows written.
     pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();
-        within(2 * ANSWER, "probe: end the writer", self.writer).await??;
-        within(2 * ANSWER, "probe: end the reader", self.reader).await??;
+        within(2 * ANSWER, "probe: stop the writer", self.writer).await??;
+        within(2 * ANSWER, "probe: stop the reader", self.reader).await??;
         let rows = lock(&self.observed).began.len();
         Ok(rows as u64)
     }
 }
 
-/// What a probe sees, for whoever samples it.
+/// A read-only view of a probe's progress.
 pub struct Gauge(Arc<Mutex<Observed>>);
 
 impl Gauge {
-    /// Rows written so far.
+    /// Returns the number of probe rows written on the source.
     pub fn written(&self) -> u64 {
         lock(&self.0).began.len() as u64
     }
 
-    /// Of them at the target.
+    /// Returns the number of probe rows seen on the target.
     pub fn seen(&self) -> u64 {
         lock(&self.0).seen.last().map_or(0, |(highest, _)| *highest)
     }
 
-    /// Age of the oldest row that the target lacks.
+    /// Returns the age of the oldest row that has not reached the target.
     pub fn lag(&self, now: Instant) -> Duration {
         let observed = lock(&self.0);
         let seen = observed.seen.last().map_or(0, |(highest, _)| *highest);
@@ -126,7 +129,7 @@ impl Gauge {
 
 impl Observed {
     fn failover(&self, fault: Instant) -> Option<Duration> {
-        // Numbers are dense from the first one, so the index tells the row.
+        // Row numbers are consecutive, so the index identifies the row.
         let first_after = self.began.partition_point(|b| *b < fault);
         if first_after == self.began.len() {
             return None;
@@ -147,7 +150,8 @@ impl Observed {
     }
 }
 
-/// Whoever waits for a row learns at once why none will come.
+/// Spawns `task` and records its error in `observed`, so that a caller waiting for a row can report the
+/// cause.
 fn spawn(
     observed: Arc<Mutex<Observed>>,
     task: impl Future<Output = Result<()>> + Send + 'static,
@@ -172,7 +176,7 @@ async fn write(
     let mut number = first;
     let mut begun: Option<Instant> = None;
     while stop.run_until_cancelled(tokio::time::sleep(TICK)).await.is_some() {
-        // Begun when it was tried first: what came of a try that lost its connection is not known.
+        // Keep the time of the first attempt, which may have committed before it lost its connection.
         let began = *begun.get_or_insert_with(Instant::now);
         let insert = format!("INSERT IGNORE INTO {table} VALUES ({})", number + 1);
         let written = async |conn: &mut Conn| conn.query_drop(insert).await;
@@ -182,7 +186,7 @@ async fn write(
                 begun = None;
                 lock(&observed).began.push(began);
             }
-            Err(e) => lock(&observed).broken = Some(format!("at the source: {e:#}")),
+            Err(e) => lock(&observed).broken = Some(format!("on the source: {e:#}")),
         }
     }
     close(conn).await
@@ -210,13 +214,14 @@ async fn read(
                     lock(&observed).seen.push((found, now));
                 }
             }
-            Err(e) => lock(&observed).broken = Some(format!("at the target: {e:#}")),
+            Err(e) => lock(&observed).broken = Some(format!("on the target: {e:#}")),
         }
     }
     close(conn).await
 }
 
-/// One statement, on a connection that is made anew after an error: the server may be away on purpose.
+/// Runs `statement`, connecting first if necessary. An error discards the connection, because a fault may
+/// have stopped the server.
 async fn ask<T>(
     conn: &mut Option<Conn>,
     server: &Opts,
@@ -226,9 +231,9 @@ async fn ask<T>(
         Some(conn) => conn,
         None => within(ANSWER, "probe: connect", Conn::new(server.clone())).await?,
     };
-    let answer = within(ANSWER, "probe: a statement", statement(&mut used)).await?;
+    let result = within(ANSWER, "probe: a statement", statement(&mut used)).await?;
     *conn = Some(used);
-    Ok(answer)
+    Ok(result)
 }
 
 async fn close(conn: Option<Conn>) -> Result<()> {
@@ -252,7 +257,7 @@ mod tests {
         let ms = |n| t + Duration::from_millis(n);
         let observed = Observed {
             began: vec![ms(0), ms(10), ms(30)],
-            // Row 2 was begun before the fault and arrives after it: not a proof of life.
+            // Row 2 arrives after the fault but started before it, so it does not show recovery.
             seen: vec![(1, ms(5)), (2, ms(25)), (3, ms(90))],
             broken: None,
         };

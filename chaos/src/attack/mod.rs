@@ -1,4 +1,5 @@
-//! `dm-chaos attack`: the ledger and its checks at a cluster of the user's own, which is broken by the user's own commands.
+//! `dm-chaos attack` injects faults into the user's cluster with the user's commands, while it writes and
+//! checks a set of test tables (the ledger).
 mod plan;
 
 use std::{
@@ -28,38 +29,37 @@ use crate::{
     },
 };
 
-/// Bound on a command, and on what a database is asked.
+/// The timeout for a shell command or a database query.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// How long a fault lasts, and the rest before the next one, in milliseconds.
 const HOLD: std::ops::Range<u64> = 200..7000;
 const REST: std::ops::Range<u64> = 500..3000;
-/// Tables that the ledger consists of.
 const TABLES: [&str; 5] = ["accounts", "ledger", "items", "heap", "failover_probe"];
 
-/// What to do.
+/// The options of `dm-chaos attack`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The file that names the cluster, its databases and the commands.
     pub file: PathBuf,
     pub seed: u64,
-    /// Time in which faults are injected.
+    /// How long to inject faults.
     pub time: Duration,
-    /// Transactions per second at each source.
+    /// Transactions per second on each source.
     pub tps: u32,
-    /// How long rows may take to flow again after a fault, and tables to be equal at the end.
+    /// The timeout for replication to resume after a fault, and for the tables to match at the end.
     pub patience: Duration,
-    /// Where the report goes.
+    /// The directory for the report.
     pub out: PathBuf,
 }
 
-/// One source's ledger.
+/// The writers and the failover probe of one source.
 struct Ledger<'a> {
     source: &'a Source,
     workload: Workload,
     probe: Probe,
 }
 
-/// Runs it; true when nothing was found. What is broken when it is interrupted is mended first.
+/// Injects faults, checks the ledger and writes the report. Returns true if there are no findings. After
+/// Ctrl-C, the active fault is healed first.
 pub async fn run(options: Options) -> Result<bool> {
     let plan = Plan::read(&options.file)?;
     let command = format!(
@@ -99,7 +99,7 @@ pub async fn run(options: Options) -> Result<bool> {
     let interrupted = stop.clone();
     let _signal = AbortOnDropHandle::new(tokio::spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
-            println!("==> interrupted: what is broken is mended, and the rows are compared");
+            println!("==> interrupted: healing the active fault, then comparing the rows");
             interrupted.cancel();
         }
     }));
@@ -116,16 +116,16 @@ pub async fn run(options: Options) -> Result<bool> {
         findings.push(format!("{error:#}"));
     }
     watched.cancel();
-    let samples = within(PATIENCE, "end the sampling", samples).await?;
-    within(PATIENCE, "end the watch of the members", members).await??;
+    let samples = within(PATIENCE, "stop the sampler", samples).await?;
+    within(PATIENCE, "stop the member monitor", members).await??;
     let mut summary = Summary::default();
-    timeline.note("the writers stop".to_owned());
+    timeline.note("stopping the writers".to_owned());
     let stopped = Instant::now();
     for ledger in ledgers {
         let id = &ledger.source.id;
-        // Also where a server never came back: that is what the report is for.
+        // Write the report even if a server never recovered.
         if let Err(error) = settle(&plan, ledger, options.patience, &mut summary).await {
-            findings.push(format!("{id}: the checks themselves: {error:#}"));
+            findings.push(format!("{id}: cannot complete the checks: {error:#}"));
         }
     }
     summary.converged = stopped.elapsed().as_secs_f64();
@@ -134,11 +134,12 @@ pub async fn run(options: Options) -> Result<bool> {
     let report = Report::new(title, &timeline, injected, samples, summary, findings);
     report.print();
     println!("==> {}", report.write(&options.out, &page(&report))?.display());
-    println!("==> the ledger stays; to remove it, drop its schema at each source");
+    println!("==> the ledger tables were kept; to remove them, drop their schema on each source");
     Ok(report.findings.is_empty())
 }
 
-/// A schema with anything else in it is not ours to write to.
+/// Fails if the source's schema contains a table that is not part of the ledger, to avoid writing into real
+/// data.
 async fn only_ours(source: &Source) -> Result<()> {
     let mut conn = Conn::new(source.opts()?).await?;
     let tables: Vec<String> = conn
@@ -151,33 +152,34 @@ async fn only_ours(source: &Source) -> Result<()> {
     let foreign = tables.iter().find(|table| !TABLES.contains(&table.as_str()));
     if let Some(table) = foreign {
         bail!(
-            "schema `{}` has a table `{table}`, which is none of the ledger: name another schema",
+            "schema `{}` contains table `{table}`, which is not a dm-chaos test table; set `schema` to an \
+             unused schema",
             source.schema
         );
     }
     Ok(())
 }
 
-/// Waits until every subtask runs in sync, as any master says it.
-async fn running(plan: &Plan, patience: Duration) -> Result<()> {
+/// Waits until a master reports the task as running on every source.
+async fn running(plan: &Plan, timeout: Duration) -> Result<()> {
     let masters = masters::clients(&plan.security()?, &plan.masters, Duration::from_secs(10))?;
-    wait_until(patience, &format!("task {} to run on every source", plan.task), async || {
-        let mut last = anyhow::anyhow!("no master is named");
+    wait_until(timeout, &format!("task {} to run on every source", plan.task), async || {
+        let mut last = anyhow::anyhow!("`masters` contains no address");
         for mut master in masters.clone() {
             let request = QueryStatusListRequest { name: plan.task.clone(), ..Default::default() };
             match master.query_status(request).await {
-                Ok(answer) => {
-                    let answer = answer.into_inner();
+                Ok(response) => {
+                    let response = response.into_inner();
                     for source in &plan.sources {
-                        let of = answer.sources.iter().find(|s| {
+                        let source_response = response.sources.iter().find(|s| {
                             s.source_status.as_ref().is_some_and(|status| status.source == source.id)
                         });
-                        let stages: Vec<_> = of
+                        let stages: Vec<_> = source_response
                             .iter()
                             .flat_map(|s| &s.sub_task_status)
                             .map(|s| s.stage().as_str_name())
                             .collect();
-                        ensure!(stages == ["Running"], "{}: {stages:?} {}", source.id, answer.msg);
+                        ensure!(stages == ["Running"], "{}: {stages:?} {}", source.id, response.msg);
                     }
                     return Ok(true);
                 }
@@ -189,7 +191,7 @@ async fn running(plan: &Plan, patience: Duration) -> Result<()> {
     .await
 }
 
-/// Breaks and mends, until the time is over or a person says so.
+/// Injects and heals one fault at a time, until the time is up or `stop` is cancelled.
 async fn attack(
     plan: &Plan,
     ledgers: &[Ledger<'_>],
@@ -199,12 +201,14 @@ async fn attack(
     injected: &mut Vec<Injected>,
 ) -> Result<()> {
     let mut random = StdRng::seed_from_u64(options.seed);
-    flow(ledgers, Instant::now(), options.patience)
-        .await
-        .context("before any fault; does the task migrate the ledger's schema?")?;
+    flow(ledgers, Instant::now(), options.patience).await.context(
+        "no rows reached the target before the first fault; check that the task migrates the schemas \
+         listed in [[sources]]",
+    )?;
     let end = Instant::now() + options.time;
     while Instant::now() < end && !stop.is_cancelled() {
-        let (fault, command) = plan.faults.iter().choose(&mut random).context("no fault")?;
+        let (fault, command) =
+            plan.faults.iter().choose(&mut random).context("the [faults] section is empty")?;
         let hold = Duration::from_millis(random.random_range(HOLD));
         let rest = Duration::from_millis(random.random_range(REST));
         timeline.note(fault.clone());
@@ -213,7 +217,7 @@ async fn attack(
         if broken.is_ok() {
             stop.run_until_cancelled(tokio::time::sleep(hold)).await;
         }
-        // Also when it was broken by half.
+        // Heal even if the command failed, because it may have taken partial effect.
         if let Some(command) = plan.heal.get(fault) {
             shell(&format!("heal {fault}"), command).await?;
         }
@@ -226,41 +230,43 @@ async fn attack(
         injected.push(entry);
         first_row.with_context(|| format!("after {fault}"))?;
         running(plan, options.patience).await.with_context(|| format!("after {fault}"))?;
-        timeline.note("whole again".to_owned());
+        timeline.note("recovered".to_owned());
         stop.run_until_cancelled(tokio::time::sleep(rest)).await;
     }
     Ok(())
 }
 
-/// Time until each source has a row at the target that was begun after `from`.
-async fn flow(ledgers: &[Ledger<'_>], from: Instant, patience: Duration) -> Result<Duration> {
+/// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
+/// delay.
+async fn flow(ledgers: &[Ledger<'_>], from: Instant, timeout: Duration) -> Result<Duration> {
     let mut longest = Duration::ZERO;
     for ledger in ledgers {
-        let time = ledger.probe.failover(from, patience).await;
+        let time = ledger.probe.failover(from, timeout).await;
         longest = longest.max(time.with_context(|| ledger.source.id.clone())?);
     }
     Ok(longest)
 }
 
-/// Runs a command of the user's; its output is the user's to see.
+/// Runs one of the user's commands in `sh`, with its output on the terminal.
 async fn shell(name: &str, command: &str) -> Result<()> {
     let mut shell = tokio::process::Command::new("sh");
-    // In a group of its own: Ctrl-C is for us, and must not end the command that mends.
+    // Use a separate process group, so that Ctrl-C does not kill a command that is healing a fault.
     shell.args(["-c", command]).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
     let status = within(PATIENCE, format!("the command of `{name}`"), shell.status()).await?;
-    ensure!(status.success(), "the command of `{name}` ended with {status}");
+    ensure!(status.success(), "the command for `{name}` failed with {status}");
     Ok(())
 }
 
-/// Ends a source's writers, and looks whether its ledger is whole and the same at both ends.
-async fn settle(plan: &Plan, ledger: Ledger<'_>, patience: Duration, summary: &mut Summary) -> Result<()> {
+/// Stops a source's writers, then checks that its ledger is complete and identical on the source and the
+/// target.
+async fn settle(plan: &Plan, ledger: Ledger<'_>, timeout: Duration, summary: &mut Summary) -> Result<()> {
     ledger.probe.stop().await?;
     summary.transactions += ledger.workload.stop().await?.transactions;
     let source = ledger.source;
-    let ends = (source.opts()?, plan.target()?);
+    let servers = (source.opts()?, plan.target()?);
     let schemas = [source.schema.as_str()];
-    let is_equal = || async { Ok(compare(ends.0.clone(), ends.1.clone(), &schemas).await?.is_equal()) };
+    let is_equal = || async { Ok(compare(servers.0.clone(), servers.1.clone(), &schemas).await?.is_equal()) };
     // After a timeout, the comparison below reports the differences.
-    let _ = wait_until(patience, "the ledger to be equal", is_equal).await;
-    checks::ledger(&source.id, ends, &schemas, summary).await
+    let _ = wait_until(timeout, "the ledger to be equal", is_equal).await;
+    checks::ledger(&source.id, servers, &schemas, summary).await
 }

@@ -1,4 +1,4 @@
-//! What a user says of their own cluster.
+//! The configuration file of `dm-chaos attack`.
 use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -7,13 +7,13 @@ use dm_proto::config::{TlsConfig, TlsKeys};
 use mysql_async::Opts;
 use serde::Deserialize;
 
-/// The file, as it is written.
+/// The user's cluster, and the commands that inject and heal faults in it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Plan {
     /// Client addresses of the masters, comma-separated.
     pub masters: String,
-    /// Where the masters want TLS: as for `dmctl`.
+    /// The TLS files for connections to the masters, as in `dmctl`.
     ssl_ca: Option<String>,
     ssl_cert: Option<String>,
     ssl_key: Option<String>,
@@ -22,27 +22,28 @@ pub struct Plan {
     /// `mysql://user:password@host:port` of the target.
     target: String,
     pub sources: Vec<Source>,
-    /// Commands that break something, by the name of the fault.
+    /// The shell commands that inject faults, by fault name.
     pub faults: BTreeMap<String, String>,
-    /// Commands that mend it again, for those that do not mend themselves.
+    /// The shell commands that heal the faults that do not end by themselves.
     #[serde(default)]
     pub heal: BTreeMap<String, String>,
 }
 
-/// A source that a ledger is written at.
+/// A source on which a ledger is written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Source {
     /// `source-id`.
     pub id: String,
-    /// As the target's.
+    /// `mysql://user:password@host:port` of the source.
     url: String,
-    /// Schema of the ledger: the task migrates it under its own name, and nothing else is in it.
+    /// The ledger's schema. The task must migrate it without renaming it, and it must contain no other
+    /// tables.
     pub schema: String,
 }
 
 impl Plan {
-    /// Reads it, and refuses what can't work.
+    /// Reads and validates the file.
     pub fn read(file: &Path) -> Result<Self> {
         let text =
             std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -50,29 +51,35 @@ impl Plan {
     }
 
     fn parse(text: &str) -> Result<Self> {
-        // The error of the library shows the line or the value, and there may be a password in it.
+        // The parser's error quotes the line or the value, which may contain a password.
         let plan: Self = toml::from_str(text).map_err(|error| {
             let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
             anyhow::anyhow!("line {line}: {}", error.message().split('"').next().unwrap_or_default())
         })?;
-        ensure!(!plan.sources.is_empty(), "no [[sources]]: where shall the ledger be written?");
-        ensure!(!plan.faults.is_empty(), "no [faults]: name at least one command that breaks something");
+        ensure!(
+            !plan.sources.is_empty(),
+            "no [[sources]]: add at least one source on which to write the test tables"
+        );
+        ensure!(!plan.faults.is_empty(), "no [faults]: add at least one command that injects a fault");
         if let Some(name) = plan.heal.keys().find(|name| !plan.faults.contains_key(*name)) {
-            bail!("[heal] has `{name}`, and [faults] has not");
+            bail!("`{name}` is listed in [heal] but not in [faults]");
         }
         for (n, source) in plan.sources.iter().enumerate() {
             let schema = &source.schema;
             let plain = schema.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-            ensure!(plain && !schema.is_empty(), "schema `{schema}`: letters, digits and _ only");
+            ensure!(
+                plain && !schema.is_empty(),
+                "invalid schema name `{schema}`: use only letters, digits and _"
+            );
             let twice = plan.sources[..n].iter().any(|other| other.schema == *schema);
-            ensure!(!twice, "schema `{schema}` is named twice: each source needs its own at the target");
+            ensure!(!twice, "schema `{schema}` is used by two sources: give each source its own schema");
             source.opts()?;
         }
         plan.target()?;
         Ok(plan)
     }
 
-    /// How the masters are spoken to.
+    /// Returns the TLS settings for connections to the masters.
     pub fn security(&self) -> Result<Security> {
         let (ca, cert, key) = (self.ssl_ca.clone(), self.ssl_cert.clone(), self.ssl_key.clone());
         let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
@@ -90,9 +97,11 @@ impl Source {
     }
 }
 
-/// The error does not repeat the address, which holds a password.
-fn opts(url: &str, of: &str) -> Result<Opts> {
-    Opts::from_url(url).ok().with_context(|| format!("{of}: this is no mysql://user:password@host:port"))
+/// Parses a MySQL URL. The error names `server` but omits the URL, which contains a password.
+fn opts(url: &str, server: &str) -> Result<Opts> {
+    Opts::from_url(url)
+        .ok()
+        .with_context(|| format!("invalid URL for {server}: expected mysql://user:password@host:port"))
 }
 
 #[cfg(test)]
@@ -103,7 +112,7 @@ mod tests {
                         url = 'mysql://u:secret@s:3306'\nschema = 'ledger'\n[faults]\nkill = 'ssh w1 reboot'\n";
 
     #[test]
-    fn what_cannot_work_is_refused_without_a_secret() {
+    fn invalid_files_are_rejected_without_showing_passwords() {
         let plan = Plan::parse(GOOD).unwrap();
         assert_eq!((plan.faults["kill"].as_str(), plan.heal.len()), ("ssh w1 reboot", 0));
         let broken = [

@@ -1,4 +1,4 @@
-//! The tables of docs/benchmarks.md.
+//! Runs the benchmarks behind the tables of docs/benchmarks.md.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -10,12 +10,12 @@ use super::{
     sync,
 };
 
-/// Milliseconds to a target in another city.
+/// The round-trip time to a target in another city.
 const DISTANCE: u64 = 30;
 const FAR: Setting = Setting { distance: Some(DISTANCE), default_servers: false };
 const KILLS: u32 = 10;
 
-/// What a figure should be.
+/// The bound that a result should meet.
 #[derive(Clone, Copy)]
 enum Goal {
     None,
@@ -23,23 +23,23 @@ enum Goal {
     AtMost(f64),
 }
 
-/// Lines of Markdown.
+/// The rows of a Markdown table.
 #[derive(Default)]
 struct Table(Vec<String>);
 
 impl Table {
-    /// A figure that misses its goal is bold.
-    fn add(&mut self, what: &str, [ours, beside]: [String; 2], figure: f64, goal: Goal) {
+    /// Adds a row. The figure is bold if it misses its goal.
+    fn add(&mut self, label: &str, [ours, baseline]: [String; 2], figure: f64, goal: Goal) {
         let (missed, goal) = match goal {
             Goal::None => (false, String::new()),
             Goal::AtLeast(goal) => (figure < goal, goal.to_string()),
             Goal::AtMost(goal) => (figure > goal, format!("at most {goal}")),
         };
         let bold = if missed { "**" } else { "" };
-        self.0.push(format!("| {what} | {ours} | {beside} | {bold}{figure:.2}{bold} | {goal} |"));
+        self.0.push(format!("| {label} | {ours} | {baseline} | {bold}{figure:.2}{bold} | {goal} |"));
     }
 
-    /// Our time beside another one; the figure is how much faster we are.
+    /// Adds a row with raft-dm's time, a baseline's time and the speed ratio.
     fn times(&mut self, what: &str, ours: Duration, (name, other): (&str, Duration), goal: Goal) {
         self.add(
             what,
@@ -58,7 +58,7 @@ fn backlog(name: &str, rows: u32, setting: Setting) -> sync::Options {
     sync::Options { rows, only: Some(name.to_owned()), no_rivals: false, setting }
 }
 
-/// Every shape beside its rival.
+/// Measures every load shape and backlog against its baseline, and prints a Markdown table.
 pub async fn shapes() -> Result<()> {
     let mut table = Table::default();
     far(&mut table).await?;
@@ -71,33 +71,38 @@ pub async fn shapes() -> Result<()> {
             Goal::AtLeast(1.3),
         ),
         ("eight tables, 2 million rows", Shape::EightTables, Setting::default(), Goal::AtLeast(1.3)),
-        ("the same, servers with their defaults", Shape::EightTables, default_servers, Goal::AtLeast(1.3)),
+        ("the same with default server settings", Shape::EightTables, default_servers, Goal::AtLeast(1.3)),
         ("1,500 tables of two rows", Shape::ManyTables, Setting::default(), Goal::AtLeast(2.0)),
         ("120,000 rows of 5 KB", Shape::LargeRows, Setting::default(), Goal::AtLeast(1.2)),
-        ("750,000 rows, five secondary keys", Shape::FiveKeys, Setting::default(), Goal::None),
+        ("750,000 rows, five secondary indexes", Shape::FiveKeys, Setting::default(), Goal::None),
     ] {
         let figures = load::run(&load::Options { setting, ..load::Options::of(shape) }).await?;
-        let (ours, rival) = figures.ours.first().zip(figures.rivals.first()).context("mydumper is needed")?;
+        let (ours, rival) = figures
+            .ours
+            .first()
+            .zip(figures.rivals.first())
+            .context("no result from mydumper; check that mydumper and myloader are installed")?;
         table.times(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
     }
     for (name, goal) in [("1 row of", 1.5), ("100 rows", 1.0)] {
         let figures = sync::run(&backlog(name, 1_000_000, Setting::default())).await?;
-        let figures = figures.first().context("no backlog")?;
+        let figures = figures.first().context("the sync benchmark returned no result")?;
         let replica = *figures.native.last().context("no replica")?;
         let what = format!("backlog of a million updates, in transactions of {}", figures.workload.name());
         table.times(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
     }
-    println!("\n| | ours | beside it | figure | goal |\n|---|---|---|---|---|\n{}", table.0.join("\n"));
+    println!("\n| | raft-dm | baseline | result | goal |\n|---|---|---|---|---|\n{}", table.0.join("\n"));
     Ok(())
 }
 
+/// Measures load, sync and failover with a remote target, and adds the results to `table`.
 async fn far(table: &mut Table) -> Result<()> {
-    let away = format!("{DISTANCE} ms away");
+    let away = format!("{DISTANCE} ms round trip");
     let figures = load::run(&load::Options { setting: FAR, ..load::Options::of(Shape::FourTables) }).await?;
     let ([near, far], [rival]) = (figures.ours.as_slice(), figures.rivals.as_slice()) else {
-        anyhow::bail!("mydumper is needed")
+        anyhow::bail!("no result from mydumper; check that mydumper and myloader are installed")
     };
-    let start = [format!("{} round trips", far.start.1), format!("near {}", seconds(near.start.0))];
+    let start = [format!("{} round trips", far.start.1), format!("local {}", seconds(near.start.0))];
     table.add(
         &format!("{away}: seconds from `start-task` to the first rows"),
         start,
@@ -107,24 +112,24 @@ async fn far(table: &mut Table) -> Result<()> {
     let what = format!("{away}: load of 400,000 rows in four tables");
     table.times(&what, far.time, ("mydumper + myloader", *rival), Goal::None);
     let what = format!("{away}: the same from the first rows on");
-    table.times(&what, far.time - far.start.0, ("near", near.time - near.start.0), Goal::AtLeast(0.9));
+    table.times(&what, far.time - far.start.0, ("local", near.time - near.start.0), Goal::AtLeast(0.9));
     for name in ["1 row of", "at random"] {
         let [near, far] = &sync::run(&backlog(name, 1_000_000, FAR)).await?[..] else {
-            anyhow::bail!("no backlog")
+            anyhow::bail!("the sync benchmark returned no result")
         };
         let what = format!(
             "{away}: backlog of a million transactions of {}, from the first rows on",
             far.workload.name()
         );
-        table.times(&what, far.ours - far.start, ("near", near.ours - near.start), Goal::AtLeast(0.9));
+        table.times(&what, far.ours - far.start, ("local", near.ours - near.start), Goal::AtLeast(0.9));
     }
     let worst = failover::successor(KILLS, DISTANCE).await?.as_secs_f64();
-    let what = format!("{away}: seconds until a killed worker's successor writes");
+    let what = format!("{away}: seconds from killing a worker to the next write");
     table.add(&what, [format!("the worst of {KILLS}"), String::new()], worst, Goal::AtMost(3.0));
     Ok(())
 }
 
-/// Time and memory with a usual amount of work, and with ten times as much.
+/// Prints time and memory usage for a typical amount of work and for ten times as much.
 pub async fn ten_times() -> Result<()> {
     let mut lines = Vec::new();
     let mut add = |what: &str, [small, large]: [(Duration, u64); 2]| {
@@ -152,11 +157,14 @@ pub async fn ten_times() -> Result<()> {
         let figures =
             sync::run(&sync::Options { no_rivals: true, ..backlog("100 rows", rows, Setting::default()) })
                 .await?;
-        *found = figures.first().map(|figures| (figures.ours, figures.peak_mib)).context("no backlog")?;
+        *found = figures
+            .first()
+            .map(|figures| (figures.ours, figures.peak_mib))
+            .context("the sync benchmark returned no result")?;
     }
     add("a backlog of 50 million changes", found);
     println!(
-        "\n| | a tenth | all | times as long | worker's peak: a tenth | all |\n|---|---|---|---|---|---|\n{}",
+        "\n| | time at a tenth | at full size | factor | worker's peak memory at a tenth | at full size |\n|---|---|---|---|---|---|\n{}",
         lines.join("\n")
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! Calls to the masters, one after another and many at a time.
+//! Requests to the masters, sent singly or concurrently.
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
@@ -12,51 +12,57 @@ use dm_proto::pb::{
 use futures::future::try_join_all;
 use tonic::transport::{Channel, Endpoint};
 
-/// Longest wait for one answer.
 const ANSWER: Duration = Duration::from_secs(120);
 
-/// A connection to one master.
+/// Connects to the master at `address`.
 pub async fn connect(address: &str) -> Result<MasterClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let channel = endpoint.connect_timeout(Duration::from_secs(1)).timeout(ANSWER).connect().await?;
     Ok(MasterClient::new(channel).max_decoding_message_size(usize::MAX))
 }
 
-/// Creates sources.
+/// Creates a source from each configuration text in `files`.
 pub async fn create(master: &mut MasterClient<Channel>, files: Vec<String>) -> Result<()> {
     let request =
         OperateSourceRequest { op: SourceOp::StartSource.into(), config: files, ..Default::default() };
-    let answer = master.operate_source(request).await?.into_inner();
-    let refused = answer.sources.iter().find(|row| !row.result);
-    ensure!(answer.result && refused.is_none(), "{}: {refused:?}", answer.msg);
+    let response = master.operate_source(request).await?.into_inner();
+    let rejected = response.sources.iter().find(|row| !row.result);
+    ensure!(response.result && rejected.is_none(), "{}: {rejected:?}", response.msg);
     Ok(())
 }
 
-/// Starts a task.
+/// Starts a task from its configuration text.
 pub async fn start(master: &mut MasterClient<Channel>, file: String) -> Result<()> {
-    let answer = master.start_task(StartTaskRequest { task: file, ..Default::default() }).await?.into_inner();
-    let refused = answer.sources.iter().find(|row| !row.result);
-    ensure!(answer.result && refused.is_none(), "{} {}: {refused:?}", answer.msg, answer.check_result);
+    let response =
+        master.start_task(StartTaskRequest { task: file, ..Default::default() }).await?.into_inner();
+    let rejected = response.sources.iter().find(|row| !row.result);
+    ensure!(
+        response.result && rejected.is_none(),
+        "{} {}: {rejected:?}",
+        response.msg,
+        response.check_result
+    );
     Ok(())
 }
 
-/// One small change of one task, committed through Raft; answered when it is.
+/// Commits a small state change through Raft by setting the task's load limit to `n + 1`.
 pub async fn change(master: &mut MasterClient<Channel>, task: &str, n: u64) -> Result<()> {
     let request = LimitLoadRequest { task: task.to_owned(), rows_per_second: n + 1, ..Default::default() };
-    let answer = master.limit_load(request).await?.into_inner();
-    ensure!(answer.result, "{}", answer.msg);
+    let response = master.limit_load(request).await?.into_inner();
+    ensure!(response.result, "{}", response.msg);
     Ok(())
 }
 
-/// How many subtasks `query-status` shows of these sources.
+/// Returns the number of subtasks that `query-status` reports for `sources`.
 pub async fn query(master: &mut MasterClient<Channel>, sources: &[String]) -> Result<usize> {
     let request = QueryStatusListRequest { name: String::new(), sources: sources.to_vec() };
-    let answer = master.query_status(request).await?.into_inner();
-    ensure!(answer.result, "{}", answer.msg);
-    Ok(answer.sources.iter().map(|s| s.sub_task_status.len()).sum())
+    let response = master.query_status(request).await?.into_inner();
+    ensure!(response.result, "{}", response.msg);
+    Ok(response.sources.iter().map(|s| s.sub_task_status.len()).sum())
 }
 
-/// Lets so many clients, spread over the masters, call one after another until `total` calls are answered. Gives their rate per second.
+/// Runs `call` `total` times from concurrent clients that are spread over the masters. Returns the calls per
+/// second.
 pub async fn rate<F>(masters: &[String], clients: usize, total: u64, call: F) -> Result<f64>
 where
     F: AsyncFn(&mut MasterClient<Channel>, u64) -> Result<()>,

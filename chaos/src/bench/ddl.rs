@@ -1,4 +1,4 @@
-//! What one DDL costs the target's binlog, by the number of tables that the task has.
+//! Measures how many bytes a DDL adds to the target's binlog, depending on the number of tables in the task.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -9,9 +9,9 @@ use crate::deployment::{Deployment, SOURCE, TASK};
 
 const SCHEMA: &str = "bench";
 const DEADLINE: Duration = Duration::from_secs(1800);
-/// DDLs, and checkpoints, of which the mean is taken.
+/// The number of DDLs, and of checkpoints, that are averaged.
 const TIMES: u32 = 10;
-/// Longer than the time between two checkpoints.
+/// Must be longer than the checkpoint interval.
 const QUIET: Duration = Duration::from_millis(2500);
 const COLUMNS: &str = "(id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT, customer_id INT NOT NULL, state VARCHAR(20) NOT NULL DEFAULT 'new', \
      name VARCHAR(190) NOT NULL, note TEXT, amount DECIMAL(12,2) NOT NULL DEFAULT 0, created_at DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP, \
@@ -21,7 +21,7 @@ const COLUMNS: &str = "(id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT, customer_id 
 pub async fn run(counts: &[u32]) -> Result<()> {
     println!(
         "{:>8} {:>20} {:>20} {:>22}",
-        "tables", "text of all, bytes", "a DDL, bytes", "a checkpoint, bytes"
+        "tables", "definitions, bytes", "bytes per DDL", "bytes per checkpoint"
     );
     for &tables in counts {
         let options = super::database();
@@ -36,12 +36,13 @@ pub async fn run(counts: &[u32]) -> Result<()> {
     Ok(())
 }
 
-/// Bytes of the text of all definitions, and of the target's binlog for one DDL and for one checkpoint with one row.
+/// Returns three sizes in bytes: all stored table definitions, the target's binlog per DDL, and its binlog
+/// per checkpoint with one row.
 async fn measure(deployment: &Deployment, tables: u32) -> Result<[u64; 3]> {
     let mut source = deployment.source.conn().await?;
     let relaxed = "SET GLOBAL innodb_flush_log_at_trx_commit = 2, GLOBAL sync_binlog = 0";
     deployment.target.run(&[relaxed]).await?;
-    within(DEADLINE, "make the tables", async {
+    within(DEADLINE, "create the tables", async {
         source.query_drop(relaxed).await?;
         source.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
         for table in 0..tables {
@@ -51,7 +52,7 @@ async fn measure(deployment: &Deployment, tables: u32) -> Result<[u64; 3]> {
     })
     .await?;
     let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
-    // Of very many tables the check says that it has not compared them all.
+    // With very many tables, the pre-check warns that it has not compared them all.
     task.extra.push("ignore-checking-items: [all]".to_owned());
     deployment.run_task(&task).await?;
     deployment.wait_syncing(DEADLINE).await?;
@@ -81,9 +82,9 @@ async fn measure(deployment: &Deployment, tables: u32) -> Result<[u64; 3]> {
     Ok([all, costs[0], costs[1]])
 }
 
-/// The size of the target's binlog, once nothing is written any more.
+/// Waits until the target's binlog stops growing, and returns its size.
 async fn quiet(deployment: &Deployment) -> Result<u64> {
-    within(DEADLINE, "wait for the target's binlog to come to rest", async {
+    within(DEADLINE, "wait for the target's binlog to stop growing", async {
         let mut last = size(deployment).await?;
         loop {
             tokio::time::sleep(QUIET).await;
@@ -101,5 +102,5 @@ async fn size(deployment: &Deployment) -> Result<u64> {
     let mut conn = deployment.target.conn().await?;
     let files: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
     conn.disconnect().await?;
-    files.iter().map(|file| file.get::<u64, _>(1).context("a binlog file's size")).sum()
+    files.iter().map(|file| file.get::<u64, _>(1).context("SHOW BINARY LOGS returned no file size")).sum()
 }

@@ -1,4 +1,4 @@
-//! Whether masters with their default timing keep a leader that lives, and how soon they replace one that is killed.
+//! Counts spurious elections and measures leader failover, with the masters' default timing.
 use std::{
     sync::{
         Arc,
@@ -14,18 +14,18 @@ use super::{clients, percentile};
 use crate::deployment::{Deployment, TASK};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Between two changes while nothing is broken.
+/// The pause between state changes in the phase without faults.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Where the masters run.
+/// The network and machine conditions under which the masters run.
 struct Setting {
     name: &'static str,
     round_trip_ms: u64,
-    /// Four threads for each core compete for it, and each sync takes [`SLOW_SYNC`] more.
+    /// Whether four spinning threads compete for each core, and each fsync is delayed by [`SLOW_SYNC`].
     busy: bool,
 }
 
-/// A hard disk that others use too.
+/// The fsync latency of a shared hard disk.
 const SLOW_SYNC: Duration = Duration::from_millis(25);
 const SETTINGS: [Setting; 4] = [
     Setting { name: "near", round_trip_ms: 0, busy: false },
@@ -34,11 +34,11 @@ const SETTINGS: [Setting; 4] = [
     Setting { name: "200 ms apart", round_trip_ms: 200, busy: false },
 ];
 
-/// Prints a line for each setting whose name holds `only`.
-pub async fn run(calm: Duration, kills: u32, only: &str) -> Result<()> {
+/// Prints a line of results for each environment whose name contains `only`.
+pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()> {
     println!(
         "three masters: {} s of changes without a fault, then {kills} kills of the leader",
-        calm.as_secs()
+        fault_free_time.as_secs()
     );
     println!("{:<18} {:>8} {:>8} {:>10}   first change after a kill, ms (goal p99: 2000)", "", "", "", "");
     println!(
@@ -67,17 +67,18 @@ pub async fn run(calm: Duration, kills: u32, only: &str) -> Result<()> {
         }
         let _competitors = setting.busy.then(Competitors::start);
         let cluster = &mut deployment.cluster;
-        let measured = measure(cluster, calm, kills).await;
+        let measured = measure(cluster, fault_free_time, kills).await;
         println!("{:<18} {}", setting.name, measured.with_context(|| cluster.last_words())?);
     }
     Ok(())
 }
 
-async fn measure(cluster: &mut Cluster, calm: Duration, kills: u32) -> Result<String> {
+/// Commits changes for `fault_free_time`, then kills the leader `kills` times. Returns the formatted results.
+async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -> Result<String> {
     let mut master = clients::connect(&cluster.member(&cluster.leader().await?)?.addr()).await?;
     let (begun, before) = (Instant::now(), leaderships(cluster)?);
     let (mut changes, mut failed) = (0, 0);
-    while begun.elapsed() < calm {
+    while begun.elapsed() < fault_free_time {
         changes += 1;
         failed += u32::from(clients::change(&mut master, TASK, changes).await.is_err());
         tokio::time::sleep(PAUSE).await;
@@ -103,15 +104,15 @@ async fn measure(cluster: &mut Cluster, calm: Duration, kills: u32) -> Result<St
     Ok(format!("{changes:>8} {failed:>8} {elections:>10} {:>8} {:>8} {:>8}", ms(50), ms(99), ms(100)))
 }
 
-/// How often a master has begun to lead.
+/// Counts how many times a master has become the leader, according to the logs.
 fn leaderships(cluster: &Cluster) -> Result<usize> {
-    let of = |name: &String| {
+    let count_in_log = |name: &String| {
         Ok(cluster.member(name)?.log_text()?.matches("the duties of the leader begin").count())
     };
-    cluster.names(true).iter().map(of).sum()
+    cluster.names(true).iter().map(count_in_log).sum()
 }
 
-/// Threads that only compute, until this is dropped.
+/// Threads that spin until this value is dropped.
 struct Competitors(Arc<AtomicBool>);
 
 impl Competitors {

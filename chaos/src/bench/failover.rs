@@ -1,4 +1,5 @@
-//! How long until rows flow again, and until the control plane takes changes again, seen from outside.
+//! Measures, from outside the cluster, how soon after a fault replication resumes and the masters accept
+//! changes.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -19,21 +20,21 @@ use crate::{
 const SCHEMA: &str = "work";
 const WORKERS: usize = 2;
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Transactions per second that the figures are meant for.
+/// The results are valid only if the writers reach this many transactions per second.
 const LEAST_RATE: f64 = 500.0;
 
-/// What is done to whom.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     /// SIGKILL of the leader.
     LeaderKilled,
-    /// SIGSTOP of the leader, until another one has taken a change.
+    /// SIGSTOP of the leader, until a new leader has accepted a change.
     LeaderFrozen,
     /// SIGKILL of the worker that serves the source.
     WorkerKilled,
-    /// SIGSTOP of that worker, until rows flow.
+    /// SIGSTOP of that worker, until replication resumes.
     WorkerFrozen,
-    /// Nothing travels between the masters and that worker, until rows flow; it reaches source and target.
+    /// A partition between that worker and the masters, until replication resumes. The worker still reaches
+    /// the source and the target.
     WorkerApart,
 }
 
@@ -56,23 +57,26 @@ impl Line {
     }
 }
 
-/// Breaks leader and worker `times` times in each way, under `tps` transactions per second over four lanes, and prints how long
-/// it took.
+/// Injects each kind of fault `times` times under `tps` transactions per second on four lanes, and prints the
+/// failover times.
 pub async fn run(servers: Servers, times: u32, tps: u32, distance: Option<u64>) -> Result<()> {
     println!(
-        "failover under write load over {LANES} lanes at the target, {times} faults of each kind, a lease of 3 s, milliseconds"
+        "failover times in milliseconds under write load: {LANES} lanes, {times} faults of each kind, a \
+         lease of 3 s"
     );
     println!("{:<62} {:>8} {:>8} {:>8} {:>8}", "", "p50", "p99", "max", "goal p99");
     let direct =
         [Fault::LeaderKilled, Fault::LeaderFrozen, Fault::WorkerKilled, Fault::WorkerFrozen].as_slice();
-    // A dead worker behind a proxy takes connections all the same, which hides that it is dead until its lease ends.
+    // A proxy accepts connections even for a dead worker, which would hide the failure until the lease
+    // expires.
     for (faults, proxies) in [(direct, false), (&[Fault::WorkerApart], true)] {
         Bench::start(servers, proxies, distance).await?.run(faults, times, tps).await?;
     }
     Ok(())
 }
 
-/// The longest of so many times from the kill of a worker to the first later row at a target so many milliseconds away.
+/// Kills the worker `times` times and returns the longest delay until a new row reaches the target.
+/// `distance` is the round-trip time to the target in milliseconds.
 pub(super) async fn successor(times: u32, distance: u64) -> Result<Duration> {
     let lines = Bench::start(Servers::default(), false, Some(distance))
         .await?
@@ -83,7 +87,7 @@ pub(super) async fn successor(times: u32, distance: u64) -> Result<Duration> {
 
 struct Bench {
     deployment: Deployment,
-    /// The masters' way to each worker: w1, w2, ...; none where they dial them directly.
+    /// The proxies from the masters to w1, w2, and so on. Empty if the masters connect directly.
     ways: Vec<Proxy>,
     to_target: Way,
 }
@@ -91,19 +95,19 @@ struct Bench {
 impl Bench {
     async fn start(servers: Servers, proxies: bool, distance: Option<u64>) -> Result<Self> {
         let ports: Vec<u16> = (0..WORKERS).map(|_| free_port()).collect();
-        let mut ways = Vec::new();
+        let mut worker_proxies = Vec::new();
         for port in ports.iter().filter(|_| proxies) {
-            ways.push(Proxy::start(*port).await?);
+            worker_proxies.push(Proxy::start(*port).await?);
         }
         let cluster = ClusterOptions {
             masters: 3,
             workers: WORKERS,
-            worker_ports: ports.into_iter().zip(ways.iter().map(Proxy::port)).collect(),
+            worker_ports: ports.into_iter().zip(worker_proxies.iter().map(Proxy::port)).collect(),
             ..ClusterOptions::default()
         };
         let deployment = Deployment::start_cluster(servers.pair(), cluster, super::database()).await?;
         let to_target = Way::to(&deployment.target, distance).await?;
-        Ok(Self { deployment, ways, to_target })
+        Ok(Self { deployment, ways: worker_proxies, to_target })
     }
 
     async fn run(mut self, faults: &[Fault], times: u32, tps: u32) -> Result<Vec<Line>> {
@@ -121,7 +125,7 @@ impl Bench {
         within(DEADLINE, "create the schema", create).await?;
         probe::create_table(&mut conn, SCHEMA).await?;
         within(DEADLINE, "close the connection", conn.disconnect()).await?;
-        // As in the chaos scenes: changes of the table without a key are rare enough that all lanes are at work.
+        // Keep changes to the table without a key rare enough that all lanes stay busy.
         let options =
             WorkloadOptions { schema: SCHEMA.to_owned(), tps, heap_in: 20, ..WorkloadOptions::default() };
         let workload = Workload::start(deployment.source.opts(), options).await?;
@@ -153,7 +157,7 @@ impl Bench {
         ensure!(diff.is_equal(), "source and target differ");
         ensure!(
             rate >= LEAST_RATE,
-            "{rate:.0} transactions/s are not the load that is asked for, {LEAST_RATE:.0}/s"
+            "the writers reached only {rate:.0} transactions/s; the benchmark needs {LEAST_RATE:.0}/s"
         );
         Ok(lines)
     }
@@ -161,14 +165,14 @@ impl Bench {
     async fn leaders(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<[Line; 3]> {
         let mut lines = match fault {
             Fault::LeaderKilled => [
-                Line::new("leader killed: first later row at the target", "2000"),
+                Line::new("leader killed: first new row on the target", "2000"),
                 Line::new("leader killed: first change accepted by another master", "2000"),
-                Line::new("leader killed: longest gap between commits at the target", "200"),
+                Line::new("leader killed: longest gap between commits on the target", "200"),
             ],
             _ => [
-                Line::new("leader frozen: first later row at the target", "4000"),
+                Line::new("leader frozen: first new row on the target", "4000"),
                 Line::new("leader frozen: first change accepted by another master", "4000"),
-                Line::new("leader frozen: longest gap between commits at the target", "200"),
+                Line::new("leader frozen: longest gap between commits on the target", "200"),
             ],
         };
         let cluster = &mut self.deployment.cluster;
@@ -179,7 +183,7 @@ impl Bench {
                 Fault::LeaderKilled => cluster.kill9(&leader)?,
                 _ => cluster.freeze(&leader)?,
             }
-            // A new source is a change that a leader has to commit; its check runs on a worker.
+            // Creating a source needs both a leader to commit it and a worker to check it.
             let file = SourceFile::new(&format!("after-{n}"), &self.deployment.source);
             wait_until(DEADLINE, "a change to be accepted", || async {
                 Ok(cluster.create_source(&file).await.is_ok())
@@ -193,7 +197,7 @@ impl Bench {
                 Fault::LeaderKilled => cluster.restart(&leader)?,
                 _ => cluster.thaw(&leader)?,
             }
-            within(DEADLINE, "every member to take part", cluster.wait_ready()).await?;
+            within(DEADLINE, "every member to be ready", cluster.wait_ready()).await?;
             cluster.dmctl(&["operate-source", "stop", &file.id]).await?.success()?;
         }
         Ok(lines)
@@ -201,26 +205,27 @@ impl Bench {
 
     async fn workers(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<Line> {
         let mut line = match fault {
-            Fault::WorkerKilled => Line::new("worker killed: first later row at the target", "3000"),
-            Fault::WorkerFrozen => Line::new("worker frozen: first later row at the target", "4000"),
-            _ => Line::new("worker apart from the masters: first row of the next one", "4000"),
+            Fault::WorkerKilled => Line::new("worker killed: first new row on the target", "3000"),
+            Fault::WorkerFrozen => Line::new("worker frozen: first new row on the target", "4000"),
+            _ => Line::new("worker partitioned: first row of the next worker", "4000"),
         };
         for _ in 0..times {
             let worker = self.deployment.worker().await?;
             let names = self.deployment.cluster.names(false);
-            let way = names.iter().position(|name| *name == worker).and_then(|n| self.ways.get(n));
-            let way = || way.with_context(|| format!("no proxy before {worker}"));
+            let proxy = names.iter().position(|name| *name == worker).and_then(|n| self.ways.get(n));
+            let proxy = || proxy.with_context(|| format!("worker {worker} has no proxy"));
             let before = epoch(&self.deployment).await?;
             let cluster = &mut self.deployment.cluster;
             let begun = Instant::now();
             match fault {
                 Fault::WorkerKilled => cluster.kill9(&worker)?,
                 Fault::WorkerFrozen => cluster.freeze(&worker)?,
-                Fault::WorkerApart => way()?.black_hole(),
-                _ => bail!("{fault:?} is none of a worker's"),
+                Fault::WorkerApart => proxy()?.black_hole(),
+                _ => bail!("{fault:?} is not a worker fault"),
             }
             if matches!(fault, Fault::WorkerApart) {
-                // It goes on until its lease ends: what counts is the next owner, from its take-over of the target on.
+                // The partitioned worker keeps writing until its lease expires, so count only rows written
+                // after the takeover.
                 wait_until(DEADLINE, "another worker to take the target over", || async {
                     Ok(epoch(&self.deployment).await? != before)
                 })
@@ -234,15 +239,15 @@ impl Bench {
             match fault {
                 Fault::WorkerKilled => cluster.restart(&worker)?,
                 Fault::WorkerFrozen => cluster.thaw(&worker)?,
-                _ => way()?.heal(),
+                _ => proxy()?.heal(),
             }
-            within(DEADLINE, "every member to take part", cluster.wait_ready()).await?;
+            within(DEADLINE, "every member to be ready", cluster.wait_ready()).await?;
         }
         Ok(line)
     }
 }
 
-/// The epoch that owns the target.
+/// Returns the epoch of the worker that owns the target.
 async fn epoch(deployment: &Deployment) -> Result<Option<u64>> {
     deployment.at_target(&format!("SELECT epoch FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1")).await
 }

@@ -1,4 +1,4 @@
-//! From the answer to a COMMIT at the source until a reader sees the row at the target.
+//! Measures replication lag: the time from a commit on the source until the row is visible on the target.
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
@@ -11,21 +11,20 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::workload::{SCHEMA, WRITERS};
 
-/// How often the reader looks.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Lags in rising order.
+/// Lag samples in ascending order.
 pub struct Lags(Vec<Duration>);
 
 impl Lags {
-    /// The lag below which so many of 100 stay.
+    /// Returns the lag at the given percentile, or zero without samples.
     pub fn percentile(&self, percent: usize) -> Duration {
         let last = self.0.len().saturating_sub(1);
         self.0.get((self.0.len() * percent / 100).min(last)).copied().unwrap_or_default()
     }
 }
 
-/// Writes `tps` transactions of one row each second for `time`, and reads them at the target.
+/// Writes `tps` single-row transactions per second for `time`, and returns the lag of each row.
 pub async fn measure(source: &Database, target: &Database, tps: u32, time: Duration) -> Result<Lags> {
     let mut reader = target.conn().await?;
     let first: i64 = reader
@@ -41,7 +40,7 @@ pub async fn measure(source: &Database, target: &Database, tps: u32, time: Durat
         let mut acknowledged = Vec::new();
         for id in first + 1..=last {
             let due = began + Duration::from_secs_f64((id - first) as f64 / f64::from(each));
-            // A steady rate: what is late is not made up for by being faster than the schedule.
+            // Keep a steady rate by never running ahead of the schedule.
             tokio::time::sleep_until(due.into()).await;
             conn.query_drop(format!("INSERT INTO {SCHEMA}.lag VALUES ({writer}, {id}, REPEAT('x', 60))"))
                 .await?;
@@ -64,20 +63,25 @@ pub async fn measure(source: &Database, target: &Database, tps: u32, time: Durat
     Ok(Lags(lags))
 }
 
-/// When each row was seen first.
+/// Polls the target until every writer's rows after `first` and up to `last` are visible. Returns when each
+/// (writer, id) was first seen.
 async fn watch(
     conn: &mut Conn,
     first: i64,
     last: i64,
-    most: Duration,
+    timeout: Duration,
 ) -> Result<HashMap<(u32, i64), Instant>> {
     let mut seen = HashMap::new();
-    // Up to here every row was seen; a later one may be visible before an earlier one.
-    let mut whole = vec![first; WRITERS as usize];
+    // For each writer, the id up to which every row was seen. Rows may become visible out of order.
+    let mut complete = vec![first; WRITERS as usize];
     let began = Instant::now();
-    while whole.iter().any(|id| *id < last) {
-        ensure!(began.elapsed() < most, "rows up to {last} are not there: {whole:?}");
-        let wanted: Vec<String> = whole
+    while complete.iter().any(|id| *id < last) {
+        ensure!(
+            began.elapsed() < timeout,
+            "timed out waiting for rows up to id {last} on the target; the writers' rows are complete up to \
+         {complete:?}"
+        );
+        let wanted: Vec<String> = complete
             .iter()
             .enumerate()
             .map(|(writer, id)| format!("(writer = {writer} AND id > {id})"))
@@ -88,9 +92,9 @@ async fn watch(
         for (writer, id) in rows {
             seen.entry((writer, id)).or_insert(now);
         }
-        for (writer, whole) in (0..).zip(&mut whole) {
-            while seen.contains_key(&(writer, *whole + 1)) {
-                *whole += 1;
+        for (writer, complete) in (0..).zip(&mut complete) {
+            while seen.contains_key(&(writer, *complete + 1)) {
+                *complete += 1;
             }
         }
         tokio::time::sleep(LOOK).await;

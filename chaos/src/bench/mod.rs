@@ -1,4 +1,4 @@
-//! Benchmarks that print a table, each figure beside its rival where there is one.
+//! Benchmarks that print a table of results, compared with other tools where possible.
 pub mod all;
 mod clients;
 pub mod ddl;
@@ -23,15 +23,15 @@ use dm_tests::DatabaseOptions;
 
 pub use setting::Servers;
 
-/// Servers sized as in production for the data at hand: in the 32 MiB of log of a test's server, both sides would measure
-/// how fast its pages are written out.
+/// Returns server options that are sized for the benchmark data. With a test server's 32 MiB redo log, every
+/// tool would only measure page flushing.
 fn database() -> DatabaseOptions {
     // MySQL 8 sizes its redo log by the last option, which the other servers ignore.
     let options = DatabaseOptions::default().line("innodb-buffer-pool-size=512M");
     options.line("loose-innodb-log-file-size=512M").line("loose-innodb-redo-log-capacity=512M")
 }
 
-/// The value below or at which so many percent of the times are (nearest rank); `None` without a value.
+/// Returns the nearest-rank percentile of `times`, or `None` if there are none.
 fn percentile(times: &[Duration], percent: usize) -> Option<Duration> {
     let mut sorted = times.to_vec();
     sorted.sort();

@@ -1,4 +1,4 @@
-//! The servers of a benchmark, and the way to its target.
+//! The servers of a benchmark, and the network link to its target.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -27,19 +27,22 @@ impl Servers {
     }
 }
 
-/// What `bench-load` and `bench-sync` have in common.
+/// The options shared by `bench-load` and `bench-sync`.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct Setting {
-    /// Also measures with the target so many milliseconds away (round trip), behind a proxy that delays and counts.
+    /// Also measure with this round-trip time to the target, through a proxy that adds the delay and counts
+    /// round trips.
     #[arg(long, value_name = "MS")]
     pub distance: Option<u64>,
-    /// Buffer pool, redo log and flushing as the servers are installed, in place of sizes that hold all data.
+    /// Use the servers' default buffer pool, redo log and flushing settings instead of sizes that fit all
+    /// data.
     #[arg(long)]
     pub default_servers: bool,
 }
 
 impl Setting {
-    /// Options of a server whose buffer pool and redo log have this `size`, unless they are the default ones.
+    /// Returns the options for `server`: a buffer pool and a redo log of `size`, or its defaults with
+    /// `--default-servers`.
     pub(super) fn server(self, server: Server, size: &str) -> DatabaseOptions {
         let options = DatabaseOptions::default().line("max-connections=2000");
         let durable =
@@ -53,7 +56,8 @@ impl Setting {
         }
     }
 
-    /// The round trips that are measured. Where there is a distance, the near figure goes through the proxy too, which takes CPU time.
+    /// Returns the round-trip times to measure; `None` means no proxy. With `--distance`, the local run also
+    /// uses the proxy, so that both runs pay its CPU cost.
     pub(super) fn distances(self) -> Vec<Option<u64>> {
         match self.distance {
             Some(distance) => vec![Some(0), Some(distance)],
@@ -62,20 +66,20 @@ impl Setting {
     }
 }
 
-/// How a server is reached.
+/// The link to a server, either direct or through a delaying proxy.
 pub(super) struct Way {
     port: u16,
     proxy: Option<Proxy>,
 }
 
 impl Way {
-    /// Directly without a distance.
+    /// Creates a link with a round-trip time of `distance` milliseconds, or a direct link for `None`.
     pub async fn to(server: &Database, distance: Option<u64>) -> Result<Self> {
         let Some(distance) = distance else { return Ok(Self { port: server.port(), proxy: None }) };
         let proxy = Proxy::start(server.port()).await?;
-        let way = Self { port: proxy.port(), proxy: Some(proxy) };
-        way.set_distance(distance);
-        Ok(way)
+        let link = Self { port: proxy.port(), proxy: Some(proxy) };
+        link.set_distance(distance);
+        Ok(link)
     }
 
     pub fn port(&self) -> u16 {

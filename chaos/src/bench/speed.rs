@@ -1,4 +1,5 @@
-//! Rows per second of load and sync, beside `mariadb-dump | mariadb` and MariaDB's own replica, on the same data in one run.
+//! Measures load and sync in rows per second, compared with `mariadb-dump | mariadb` and a MariaDB replica on
+//! the same data.
 use std::{
     process::Stdio,
     time::{Duration, Instant},
@@ -26,9 +27,10 @@ struct Figure {
     time: Duration,
 }
 
-/// Loads `rows` rows and follows as many row changes, ours and each rival one after another.
+/// Loads `rows` rows and replicates as many row changes, with raft-dm and with each baseline in turn. Prints
+/// the results.
 pub async fn run(rows: u32) -> Result<()> {
-    // The same settings everywhere: relaxed flush, binlog on at every target.
+    // All servers use the same settings: relaxed flushing, and binary logging on every target.
     let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 3, 2, super::database()).await?;
     let logging = super::database().line("log-slave-updates=ON");
     let dump_target = Database::start(Flavor::MariaDb, logging).await?;
@@ -57,20 +59,20 @@ async fn measure(deployment: &Deployment, replica: &Database, rows: u32) -> Resu
         rows: rows.into(),
         time: began.elapsed(),
     });
-    // The rival's replica starts from this copy.
+    // The MariaDB replica starts from this copy.
     let at = position(&mut conn, DEADLINE).await?;
 
     let began = Instant::now();
     deployment.start_task(&[SCHEMA]).await?;
     deployment.wait_syncing(DEADLINE).await?;
     figures.push(Figure {
-        what: "load: ours, start-task to sync".into(),
+        what: "load: raft-dm, start-task to sync".into(),
         rows: rows.into(),
         time: began.elapsed(),
     });
 
     within(DEADLINE, "start MariaDB's replica", replicate(&deployment.source, replica, &at)).await?;
-    // Each backlog once with us and once with the rival.
+    // raft-dm and the replica each apply every backlog.
     for (name, per_transaction, threads) in [("1 row", 1, 4), ("100 rows", 100, 1), ("100 rows", 100, 4)] {
         deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         let mut replica_conn = replica.conn().await?;
@@ -82,7 +84,7 @@ async fn measure(deployment: &Deployment, replica: &Database, rows: u32) -> Resu
         deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
         applied(&deployment.cluster, &end).await?;
         figures.push(Figure {
-            what: format!("sync, transactions of {name}: ours, 4 lanes"),
+            what: format!("sync, transactions of {name}: raft-dm, 4 lanes"),
             rows: rows.into(),
             time: began.elapsed(),
         });
@@ -98,14 +100,14 @@ async fn measure(deployment: &Deployment, replica: &Database, rows: u32) -> Resu
     for target in [&deployment.target, replica] {
         let compared = compare_databases(&deployment.source, target, &[SCHEMA]);
         let diff = within(DEADLINE, "compare the databases", compared).await?;
-        ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+        ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
     }
     Ok(figures)
 }
 
 async fn fill(conn: &mut Conn, rows: u32) -> Result<()> {
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
-    // The sequence engine's tables are looked for in the default database.
+    // The sequence engine's tables are resolved in the default database.
     conn.query_drop(format!("USE {SCHEMA}")).await?;
     for table in 0..TABLES {
         conn.query_drop(format!("CREATE TABLE {SCHEMA}.t{table} {CREATE}")).await?;
@@ -118,7 +120,7 @@ async fn fill(conn: &mut Conn, rows: u32) -> Result<()> {
     Ok(())
 }
 
-/// Updates by key, over several connections, `rows` row changes in all.
+/// Updates `rows` rows by primary key, over several connections.
 async fn backlog(source: &Database, rows: u32, per_transaction: u32) -> Result<()> {
     let writers = (0..CONNECTIONS).map(|writer| async move {
         let mut conn = source.conn().await?;
@@ -148,7 +150,7 @@ async fn applied(cluster: &Cluster, end: &str) -> Result<()> {
     .await
 }
 
-/// `mariadb-dump | mariadb` of one schema.
+/// Copies one schema with `mariadb-dump | mariadb`.
 pub async fn dump(source: &Database, target: &Database, schema: &str) -> Result<()> {
     let login = |db: &Database| {
         ["--protocol=tcp".into(), "-h127.0.0.1".into(), format!("-P{}", db.port()), "-uroot".into()]
@@ -160,7 +162,7 @@ pub async fn dump(source: &Database, target: &Database, schema: &str) -> Result<
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .context("run mariadb-dump")?;
+        .context("cannot run mariadb-dump")?;
     let out: Stdio = dump.stdout.take().context("no output of mariadb-dump")?.try_into()?;
     let mut load = Command::new("mariadb")
         .args(login(target))
@@ -168,10 +170,10 @@ pub async fn dump(source: &Database, target: &Database, schema: &str) -> Result<
         .stdin(out)
         .kill_on_drop(true)
         .spawn()
-        .context("run mariadb")?;
+        .context("cannot run mariadb")?;
     let ended =
         tokio::time::timeout(DEADLINE, async { anyhow::Ok((dump.wait().await?, load.wait().await?)) });
-    let (dumped, loaded) = ended.await.context("mariadb-dump takes too long")??;
-    ensure!(dumped.success() && loaded.success(), "mariadb-dump ended with {dumped}, mariadb with {loaded}");
+    let (dumped, loaded) = ended.await.context("mariadb-dump timed out")??;
+    ensure!(dumped.success() && loaded.success(), "mariadb-dump exited with {dumped}, mariadb with {loaded}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Where the seconds of a copy go.
+//! The CPU time, I/O and waits of the servers during a copy.
 use std::{fmt, time::Duration};
 
 use anyhow::{Context, Result};
@@ -7,22 +7,24 @@ use mysql_async::prelude::Queryable as _;
 
 use super::usage::{Usage, machine};
 
-/// For a table lock (AUTO-INC), for room in the log buffer, and for a free page.
+/// The InnoDB metrics that count waits for a table lock (AUTO-INC), for log buffer space, and for a free
+/// page.
 const WAITS: [&str; 3] = ["lock_table_lock_waits", "log_waits", "buffer_pool_wait_free"];
 
-/// Counters since the servers' start; a difference of two is what was spent between them.
+/// Resource counters since the servers started.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Spent {
     pub target: Duration,
     pub source: Duration,
-    /// Of all cores: see [`machine`].
+    /// The idle, I/O wait and steal time of all cores.
     unused: [Duration; 3],
-    /// By the target.
+    /// The bytes that the target has written to disk.
     written: u64,
     waits: [u64; 3],
 }
 
 impl Spent {
+    /// Reads the current counters.
     pub async fn now(source: &Database, target: &Database) -> Result<Self> {
         let mut conn = target.conn().await?;
         let mut waits = [0; 3];
@@ -42,6 +44,7 @@ impl Spent {
         })
     }
 
+    /// Returns the usage between `before` and this reading.
     pub fn since(self, before: Self) -> Self {
         Self {
             target: self.target.saturating_sub(before.target),

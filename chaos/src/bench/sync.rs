@@ -1,4 +1,5 @@
-//! Sync beside MariaDB's own replica: backlogs of several shapes, and the lag at a steady rate; all in one run.
+//! Compares sync with MariaDB replicas: catching up on several kinds of backlog, and the lag at a steady
+//! write rate.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -15,29 +16,30 @@ use super::{
 use crate::deployment::{Deployment, SOURCE, TASK};
 
 const DEADLINE: Duration = Duration::from_secs(1800);
-/// Rate and time of the lag's measurement.
+/// The write rate while the lag is measured.
 const TPS: u32 = 500;
 const LAG_TIME: Duration = Duration::from_secs(30);
-/// Of the copies of the source that follow it natively.
+/// The number of parallel threads of each MariaDB replica.
 const THREADS: [u32; 2] = [1, 4];
 
-/// What is measured.
+/// The options of `dm-chaos bench-sync`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
-    /// Row changes of each backlog; a tenth of it with durable flush.
+    /// The number of row changes in each backlog. Runs with durable flushing use a tenth of it.
     #[arg(long, default_value_t = 1_000_000)]
     pub rows: u32,
-    /// Only the backlogs whose name holds this, and no lag.
+    /// Run only the backlogs whose name contains this text, and skip the lag measurement.
     #[arg(long)]
     pub only: Option<String>,
-    /// Leaves MariaDB's replicas out, and the lag. So does a distance, which costs them nothing.
+    /// Skip the MariaDB replicas and the lag measurement. Implied by `--distance`, which would not slow the
+    /// replicas down.
     #[arg(long)]
     pub no_rivals: bool,
     #[command(flatten)]
     pub setting: Setting,
 }
 
-/// What one backlog took.
+/// The measurements for one backlog.
 pub struct Figures {
     pub flush: &'static str,
     pub workload: Workload,
@@ -60,7 +62,7 @@ pub async fn run(options: &Options) -> Result<Vec<Figures>> {
     let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 1, 1, server.clone()).await?;
     let mut replicas = Vec::new();
     for _ in THREADS.iter().filter(|_| !options.no_rivals && options.setting.distance.is_none()) {
-        // A target that others may follow in turn, as ours.
+        // The replicas write a binlog, as raft-dm's target does.
         replicas.push(Database::start(Server::MariaDb, server.clone().line("log-slave-updates=ON")).await?);
     }
     let result = measure(&deployment, &replicas, options).await;
@@ -75,9 +77,9 @@ async fn measure(deployment: &Deployment, replicas: &[Database], options: &Optio
     let mut conn = deployment.source.conn().await?;
     let at = position(&mut conn, DEADLINE).await?;
     within(DEADLINE, "fill the source", workload::create(&deployment.source)).await?;
-    let way = Way::to(&deployment.target, setting.distance.map(|_| 0)).await?;
+    let link = Way::to(&deployment.target, setting.distance.map(|_| 0)).await?;
     let task =
-        TaskFile { target_port: way.port(), ..TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]) };
+        TaskFile { target_port: link.port(), ..TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]) };
     deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
     deployment.start_on_lanes(&task).await?;
     deployment.wait_syncing(DEADLINE).await?;
@@ -95,18 +97,18 @@ async fn measure(deployment: &Deployment, replicas: &[Database], options: &Optio
         "{:<8} {:<32} {:>4} {:>9} {:>6} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
         "flush",
         "transactions of",
-        "away",
+        "RTT",
         "rows",
         "start",
-        "ours",
-        "native 1",
-        "native 4",
+        "raft-dm",
+        "replica 1",
+        "replica 4",
         "worker CPU",
         "target CPU",
-        "native CPU",
+        "replica CPU",
         "peak"
     );
-    println!("{:>46} {:>16} {:>29} {:>35}", "ms", "s", "thousand rows/s", "microseconds of CPU a row");
+    println!("{:>46} {:>16} {:>29} {:>35}", "ms", "s", "thousand rows/s", "microseconds of CPU per row");
     let flushes = match (setting.default_servers, replicas.is_empty()) {
         (true, _) => vec![("default", [1, 0], rows)],
         (false, true) => vec![("relaxed", [2, 0], rows)],
@@ -118,7 +120,7 @@ async fn measure(deployment: &Deployment, replicas: &[Database], options: &Optio
         let wanted = |w: &Workload| options.only.as_ref().is_none_or(|name| w.name().contains(name));
         for workload in Workload::ALL.into_iter().filter(wanted) {
             for distance in setting.distances() {
-                way.set_distance(distance.unwrap_or_default());
+                link.set_distance(distance.unwrap_or_default());
                 let figures =
                     backlog(deployment, (replicas, &mut conns), (flush, workload, rows), distance).await?;
                 figures.print();
@@ -132,7 +134,7 @@ async fn measure(deployment: &Deployment, replicas: &[Database], options: &Optio
     for target in replicas.iter().chain([&deployment.target]) {
         let diff =
             within(DEADLINE, "compare", compare_databases(&deployment.source, target, &[SCHEMA])).await?;
-        ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+        ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
     }
     Ok(all)
 }
@@ -145,16 +147,18 @@ async fn set_flush(deployment: &Deployment, replicas: &[Database], [log, binlog]
     Ok(())
 }
 
+/// Writes a backlog while the task is paused, then measures how long raft-dm and each replica take to apply
+/// it.
 async fn backlog(
     deployment: &Deployment,
     (replicas, conns): (&[Database], &mut [Conn]),
     (flush, workload, rows): (&'static str, Workload, u32),
     distance: Option<u64>,
 ) -> Result<Figures> {
-    // What goes on, for whoever waits or profiles; the figures have standard output for themselves.
-    let doing = |what: &str| eprintln!("{flush}, {}: {what}", workload.name());
+    // Progress goes to stderr, so that stdout contains only the results.
+    let progress = |what: &str| eprintln!("{flush}, {}: {what}", workload.name());
     deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
-    doing("the backlog is written");
+    progress("writing the backlog");
     let rows =
         within(DEADLINE, "write the backlog", workload::write(&deployment.source, workload, rows)).await?;
     let mut conn = deployment.source.conn().await?;
@@ -169,7 +173,7 @@ async fn backlog(
     let packets_before = packets().await?;
     worker.forget_peak()?;
     let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
-    doing("ours applies it");
+    progress("applying with raft-dm");
     let began = Instant::now();
     let starting = async {
         wait_until(DEADLINE, "the first rows", async || Ok(packets().await? > packets_before)).await?;
@@ -187,7 +191,7 @@ async fn backlog(
     for (n, conn) in conns.iter_mut().enumerate() {
         let usage = Usage::of(replicas[n].pid()?);
         let before = usage.cpu()?;
-        doing("MariaDB's replica applies it");
+        progress("applying with the MariaDB replica");
         native
             .push(within(2 * DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?);
         native_cpu = usage.cpu()? - before;
@@ -230,10 +234,10 @@ impl Figures {
     }
 }
 
-/// Ours with the replicas stopped, then each replica with us paused.
+/// Prints the lag of raft-dm with the replicas stopped, then the lag of each replica with the task paused.
 async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]) -> Result<()> {
     println!(
-        "\nlag at {TPS} transactions/s, {} s, milliseconds (a reader every millisecond)",
+        "\nlag at {TPS} transactions/s, {} s, milliseconds (polled every millisecond)",
         LAG_TIME.as_secs()
     );
     println!("{:<36} {:>8} {:>8}", "", "p50", "p99");
@@ -244,7 +248,7 @@ async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]
     for (flush, settings) in [("durable", [1, 1]), ("relaxed", [2, 0])] {
         set_flush(deployment, replicas, settings).await?;
         let measured = lag::measure(&deployment.source, &deployment.target, TPS, LAG_TIME);
-        print(&format!("{flush}: ours, 4 lanes"), &within(DEADLINE, "measure our lag", measured).await?);
+        print(&format!("{flush}: raft-dm, 4 lanes"), &within(DEADLINE, "measure our lag", measured).await?);
         deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         for (n, conn) in conns.iter_mut().enumerate() {
             let mut source = deployment.source.conn().await?;
@@ -267,7 +271,7 @@ async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]
         applied(deployment, binlog_end(&mut source).await?).await?;
         source.disconnect().await?;
     }
-    // All of them have everything before they are compared.
+    // Let every replica catch up before the final comparison.
     let mut source = deployment.source.conn().await?;
     let end = position(&mut source, DEADLINE).await?;
     source.disconnect().await?;
@@ -277,19 +281,23 @@ async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]
     Ok(())
 }
 
-/// Number of the source's last binlog file, and where it ends.
+/// Returns the sequence number and the end offset of the source's last binlog file.
 pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
-    let asked = conn.query_first("SHOW MASTER STATUS");
-    let row: Option<Row> = within(DEADLINE, "read the binlog's end", asked).await?;
+    let query = conn.query_first("SHOW MASTER STATUS");
+    let row: Option<Row> = within(DEADLINE, "read the binlog's end", query).await?;
     let row = row.context("the binlog is off")?;
     let (file, pos): (Option<String>, Option<u64>) = (row.get(0), row.get(1));
-    let (file, pos) = file.zip(pos).context("the binlog's end")?;
-    let number = file.rsplit('.').next().and_then(|n| n.parse().ok()).context("a binlog file's number")?;
+    let (file, pos) = file.zip(pos).context("SHOW MASTER STATUS returned no position")?;
+    let number = file
+        .rsplit('.')
+        .next()
+        .and_then(|n| n.parse().ok())
+        .context("the binlog file name has no sequence number")?;
     Ok((number, pos as f64))
 }
 
-/// Waits until the worker says that everything up to there is applied. Its own page, not `dmctl`, which would start many
-/// processes beside what is measured.
+/// Waits until the worker has applied the binlog up to `end` (file number, offset). Polls its metrics,
+/// because starting `dmctl` repeatedly would distort the measurement.
 pub(super) async fn applied(deployment: &Deployment, end: (f64, f64)) -> Result<()> {
     let name = deployment.worker().await?;
     let worker = deployment.cluster.member(&name)?;

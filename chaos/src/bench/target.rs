@@ -1,4 +1,5 @@
-//! What the target protocol costs: each guard beside the other, and a backlog through the stand-in for TiDB beside plain INSERTs.
+//! Measures the cost of the target protocol: the two forms of the guard statement, and a backlog through the
+//! TiDB stand-in compared with plain INSERTs.
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -15,14 +16,14 @@ use crate::deployment::{Deployment, LANES, SOURCE, TASK};
 
 const DEADLINE: Duration = Duration::from_secs(1800);
 const ROUNDS: usize = 3;
-/// Rows of a plain INSERT: DM's default, and as many as our batches have.
+/// Rows per plain INSERT: DM's default, and raft-dm's batch size.
 const STATEMENT_ROWS: [usize; 2] = [100, 1000];
 const GUARDS: [&str; 2] = [
     "SET @dm = IF(ROW_COUNT() = 1, 1, (SELECT 1 UNION ALL SELECT 2))",
     "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ROW_COUNT() <> 1)",
 ];
 
-/// Prints both tables.
+/// Measures the guard statements and the backlog, and prints a table for each.
 pub async fn run(rows: u32) -> Result<()> {
     let options = DatabaseOptions::default()
         .line("innodb-buffer-pool-size=1G")
@@ -36,7 +37,7 @@ pub async fn run(rows: u32) -> Result<()> {
     within(DEADLINE, "measure the backlogs", backlogs(&deployment, rows)).await
 }
 
-/// The median of packets that take turns.
+/// Returns the median microseconds for an UPDATE with each form of the row-count guard. The forms alternate.
 async fn guards(server: &Database) -> Result<[f64; 2]> {
     const PAIRS: usize = 200;
     server
@@ -56,7 +57,7 @@ async fn guards(server: &Database) -> Result<[f64; 2]> {
     }
     ensure!(
         conn.query_first("SELECT n FROM g.t").await? == Some(200 * PAIRS),
-        "a guard has stopped its packet"
+        "a guard statement aborted its request"
     );
     conn.disconnect().await?;
     Ok(times.map(|times| percentile(&times, 50).unwrap_or_default().as_secs_f64() * 1e6 / PAIRS as f64))
@@ -67,7 +68,7 @@ async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     // The manual requires this privilege on TiDB.
     target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(target.port(), &Switch::tidb_8()).await?;
-    // It has MySQL read statements twice, which TiDB does not.
+    // This switch makes MySQL parse every statement twice, a cost that TiDB does not have.
     tidb.set(Switch::ParseFirst, false);
     tidb.delay(Duration::from_millis(1));
     let distant: Opts = OptsBuilder::from_opts(target.opts()).tcp_port(tidb.port()).into();
@@ -81,9 +82,9 @@ async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
         (Usage::of(cluster.member(&deployment.worker().await?)?.pid()?), Usage::of(target.pid()?));
     let all = f64::from(rows) * LANES as f64;
     println!(
-        "\nthousand rows/s over {LANES} connections, 1 ms away (microseconds of CPU a row: target, worker)"
+        "\nthousand rows/s over {LANES} connections, 1 ms delay (microseconds of CPU per row: target, worker)"
     );
-    println!("{:>22} {:>22} {:>22}", "INSERTs of 100 rows", "INSERTs of 1000 rows", "ours");
+    println!("{:>22} {:>22} {:>22}", "INSERTs of 100 rows", "INSERTs of 1000 rows", "raft-dm");
     let values: Vec<String> = (0..u64::from(rows))
         .map(|id| format!("({id},{},'{id:0>120}','{id:0>60}')", id * 7919 % 100_003))
         .collect();
@@ -109,11 +110,11 @@ async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
         println!();
     }
     let diff = deployment.wait_equal(&["bench"]).await?;
-    ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+    ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
     Ok(())
 }
 
-/// `~` stands for each table.
+/// Runs `sql` for each benchmark table without binary logging, with `~` replaced by the table name.
 async fn for_tables(server: &Database, sql: &str) -> Result<()> {
     for table in 0..LANES {
         server.run(&["SET sql_log_bin = 0", &sql.replace('~', &format!("bench.t{table}"))]).await?;
@@ -121,7 +122,7 @@ async fn for_tables(server: &Database, sql: &str) -> Result<()> {
     Ok(())
 }
 
-/// A connection for each table; each statement is a transaction.
+/// Inserts `values` into every table concurrently, in autocommit statements of `statement_rows` rows.
 async fn insert(server: &Opts, values: &[String], statement_rows: usize) -> Result<()> {
     let writers = (0..LANES).map(async |table| {
         let mut conn = Conn::new(server.clone()).await?;

@@ -1,4 +1,4 @@
-//! What an updated row costs a MariaDB target, by the form in which its new values come.
+//! Measures MariaDB's CPU time per updated row for several forms of statement.
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -14,10 +14,9 @@ use super::{
 };
 
 const DEADLINE: Duration = Duration::from_secs(600);
-/// Of one transaction, and of the table.
 const BATCH: u32 = 1000;
 const ROWS: u32 = 50_000;
-/// The forms take turns, and each has its median.
+/// Each round runs every form once. The median is reported.
 const ROUNDS: u32 = 5;
 const JOIN: &str = "UPDATE n STRAIGHT_JOIN t0 ON t0.id = n.id SET t0.k = n.k, t0.pad = n.pad";
 
@@ -25,9 +24,9 @@ const JOIN: &str = "UPDATE n STRAIGHT_JOIN t0 ON t0.id = n.id SET t0.k = n.k, t0
 enum Form {
     /// `SET c = CASE id WHEN .. WHERE id IN (..)`, 100 rows to a statement.
     Case,
-    /// Ours: the same with a CASE for each ten rows, inside one that chooses among these.
+    /// raft-dm's form: a CASE for every ten rows, nested in a CASE that selects the group.
     CaseOfCases,
-    /// Ours where the ids follow each other: that with `WHERE id BETWEEN`.
+    /// raft-dm's form for consecutive ids: nested CASEs with `WHERE id BETWEEN`.
     CaseOfCasesRange,
     /// A multi-row INSERT into a temporary table, and a join.
     InsertAndJoin,
@@ -37,9 +36,9 @@ enum Form {
     ValuesJoin,
     /// A prepared UPDATE, executed once with arrays.
     PreparedArrays,
-    /// `INSERT .. ON DUPLICATE KEY UPDATE` of whole rows, which does not notice a missing one.
+    /// `INSERT .. ON DUPLICATE KEY UPDATE` of full rows, which does not detect a missing row.
     Upsert,
-    /// One UPDATE of a range, without a value to parse: what the rows themselves cost.
+    /// One UPDATE of a range without values to parse, which shows the cost of the row changes alone.
     NoValues,
 }
 
@@ -117,11 +116,11 @@ impl Form {
     }
 }
 
-fn list(changes: &[Change], between: &str, text: fn(&Change) -> String) -> String {
-    changes.iter().map(text).collect::<Vec<_>>().join(between)
+fn list(changes: &[Change], separator: &str, text: fn(&Change) -> String) -> String {
+    changes.iter().map(text).collect::<Vec<_>>().join(separator)
 }
 
-/// As the table is filled.
+/// Returns the value of column `k` with which row `id` is created.
 fn usual_k(id: u32) -> u32 {
     id * 7 % 100_003
 }
@@ -149,7 +148,7 @@ pub async fn run() -> Result<()> {
             ensure!(conn.query_first(count).await? == Some(ROWS), "{form:?} has not changed every row");
         }
     }
-    println!("microseconds of the server's CPU time a row");
+    println!("microseconds of the server's CPU time per row");
     for (form, times) in Form::ALL.into_iter().zip(times) {
         let median = percentile(&times, 50).unwrap_or_default();
         println!("{:<16} {:>5.1}", format!("{form:?}"), median.as_secs_f64() * 1e6 / f64::from(ROWS));

@@ -1,9 +1,9 @@
-//! What a process has used, as Linux tells.
+//! Reads resource usage from /proc.
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result};
 
-/// A running process.
+/// The /proc directory of a running process.
 pub struct Usage(PathBuf);
 
 impl Usage {
@@ -16,28 +16,33 @@ impl Usage {
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 
-    /// CPU time of all its threads so far.
+    /// Returns the CPU time that all threads of the process have used.
     pub fn cpu(&self) -> Result<Duration> {
         let stat = self.read("stat")?;
-        // The name may hold blanks; it ends with the last bracket.
+        // The command name may contain spaces. It ends at the last parenthesis.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks = |n: usize| fields.get(n).and_then(|f| f.parse::<u64>().ok()).context("a time in `stat`");
+        let ticks = |n: usize| {
+            fields
+                .get(n)
+                .and_then(|f| f.parse::<u64>().ok())
+                .context("cannot parse the CPU time in /proc/PID/stat")
+        };
         Ok(time_of(ticks(11)? + ticks(12)?))
     }
 
-    /// Bytes that it has sent to the disk so far.
+    /// Returns the bytes that the process has written to disk.
     pub fn written(&self) -> Result<u64> {
         let io = self.read("io")?;
         Ok(io.lines().find_map(|l| l.strip_prefix("write_bytes: ")).context("no write_bytes")?.parse()?)
     }
 
-    /// Forgets the peak of its memory.
+    /// Resets the kernel's record of the peak resident memory.
     pub fn forget_peak(&self) -> Result<()> {
         let path = self.0.join("clear_refs");
         std::fs::write(&path, "5").with_context(|| path.display().to_string())
     }
 
-    /// The most resident memory since the peak was forgotten, in MiB.
+    /// Returns the peak resident memory since the last reset, in MiB.
     pub fn peak_mib(&self) -> Result<u64> {
         let status = self.read("status")?;
         let line = status.lines().find_map(|l| l.strip_prefix("VmHWM:")).context("no VmHWM")?;
@@ -46,11 +51,11 @@ impl Usage {
     }
 }
 
-/// For how long the cores were idle so far, only waited for a disk, and were withheld by the host of a virtual machine.
+/// Returns the idle, I/O wait and steal time of all cores since boot.
 pub fn machine() -> Result<[Duration; 3]> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let time = |n: usize| {
-        anyhow::Ok(time_of(stat.split_whitespace().nth(n).context("a time in /proc/stat")?.parse()?))
+        anyhow::Ok(time_of(stat.split_whitespace().nth(n).context("/proc/stat has too few fields")?.parse()?))
     };
     Ok([time(4)?, time(5)?, time(8)?])
 }

@@ -1,4 +1,4 @@
-//! Shapes of backlogs.
+//! The write workloads that produce the backlogs of the sync benchmark.
 use anyhow::Result;
 use dm_tests::Database;
 use futures::future::try_join_all;
@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 
 /// Schema of the benchmark's tables.
 pub const SCHEMA: &str = "bench";
-/// Connections that write, and tables of the small rows.
+/// The number of writing connections, each with its own tables.
 pub const WRITERS: u32 = 4;
 /// Rows of each table.
 const ROWS: u32 = 50_000;
@@ -17,7 +17,7 @@ const WIDE_COLUMNS: u32 = 40;
 pub enum Workload {
     /// One row of a table is updated.
     Small,
-    /// The same at random, so that every batch shares rows with the one before.
+    /// One random row is updated, so that every batch shares rows with the previous one.
     Random,
     /// Two updates, a delete and an insert, as sysbench's write-only transactions.
     Mixed,
@@ -44,7 +44,8 @@ impl Workload {
         }
     }
 
-    /// Row changes of a backlog, where the small ones have `rows`.
+    /// Returns the number of row changes in this workload's backlog: `rows`, or a quarter of it for wide
+    /// rows.
     pub fn rows(self, rows: u32) -> u32 {
         match self {
             Self::Wide => rows / 4,
@@ -52,6 +53,7 @@ impl Workload {
         }
     }
 
+    /// Returns the name and the loop body of the stored procedure that runs this workload.
     fn procedure(self) -> (&'static str, &'static str) {
         match self {
             Self::Small => {
@@ -87,7 +89,7 @@ impl Workload {
 pub async fn create(source: &Database) -> Result<()> {
     let mut conn = source.conn().await?;
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
-    // The sequence engine's tables are looked for in the default database.
+    // The sequence engine's tables are resolved in the default database.
     conn.query_drop(format!("USE {SCHEMA}")).await?;
     let small = "(id INT NOT NULL PRIMARY KEY, k INT NOT NULL, c CHAR(120) NOT NULL, pad CHAR(60) NOT NULL, KEY k (k)) \
                  ENGINE=InnoDB DEFAULT CHARSET=latin1";
@@ -121,13 +123,14 @@ pub async fn create(source: &Database) -> Result<()> {
     Ok(())
 }
 
-/// Writes a backlog of about so many row changes, over several connections, and gives the exact number.
+/// Writes a backlog of about `rows` row changes over several connections, and returns the exact number.
 pub async fn write(source: &Database, workload: Workload, rows: u32) -> Result<u64> {
     let (name, body) = workload.procedure();
     let each = workload.rows(rows) / WRITERS;
     let writers = (0..WRITERS).map(|writer| async move {
         let mut conn = source.conn().await?;
-        // Its own schema is not replicated; one for each table, since a name can't be a parameter.
+        // The `tools` schema is not replicated. Each table needs its own procedure, because a table name
+        // cannot be a parameter.
         let text = body.replace("UPDATE t ", "UPDATE bench.t# ").replace("FROM t ", "FROM bench.t# ");
         let text = text.replace("INTO t ", "INTO bench.t# ").replace("UPDATE wide ", "UPDATE bench.wide# ");
         let text = text.replace("UPDATE hot ", "UPDATE bench.hot ").replace('#', &writer.to_string());

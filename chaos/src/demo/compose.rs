@@ -1,17 +1,18 @@
-//! What the demo's screen says, from dmctl's own answers.
+//! Formats dmctl's JSON output for the demo's screen.
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
 const BAR: usize = 30;
 
-/// The lines of one screen: members, the subtask's unit, and the load per table or the sync's lag.
+/// Returns the lines of one screen: the members, the subtask's unit, and the load progress per table or the
+/// replication lag.
 pub fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
     let mut lines = vec![members_line(members)];
     let source = &status["sources"][0];
     let subtask = &source["subTaskStatus"][0];
     lines.push(format!(
-        "task     {} on {}: {} {}   ({written} transactions written at the source)",
+        "task     {} on {}: {} {}   ({written} transactions written on the source)",
         text(&subtask["name"]),
         text(&source["sourceStatus"]["worker"]),
         text(&subtask["unit"]),
@@ -37,7 +38,7 @@ pub fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
     lines
 }
 
-/// Whether this status shows a load that moves: with a rate and a time left.
+/// Returns whether the `query-status` output shows a load with a non-zero rate.
 pub fn load_moves(status: &Value) -> bool {
     let subtask = &status["sources"][0]["subTaskStatus"][0];
     subtask["unit"] == "Load" && number(&subtask["load"]["rowsPerSecond"]) > 0
@@ -64,7 +65,7 @@ fn members_line(members: &Value) -> String {
     line.trim_end_matches([',', ';']).to_owned()
 }
 
-/// The load unit reports DM's fields and, beside them, rows, rates and times left, in total and per table.
+/// Formats the load's rows, rate and remaining time, in total and per table.
 fn load_lines(load: &Value) -> Vec<String> {
     let tables = load["tables"].as_array().map(Vec::as_slice).unwrap_or_default();
     let sum = |field: &str| tables.iter().map(|t| number(&t[field])).sum::<u64>();
@@ -81,7 +82,7 @@ fn load_lines(load: &Value) -> Vec<String> {
     for table in tables {
         let (done, total) = (number(&table["rowsDone"]), number(&table["rowsTotal"]).max(1));
         let part = usize::try_from(done.saturating_mul(BAR as u64) / total).map_or(BAR, |n| n.min(BAR));
-        // Also a table that was empty is done.
+        // A finished table gets a full bar even if it is empty.
         let (filled, pace) = match table["finished"] == Value::Bool(true) {
             true => (BAR, format!("{} rows/s, done", number(&table["rowsPerSecond"]))),
             false => (part, pace(table)),
@@ -97,9 +98,9 @@ fn load_lines(load: &Value) -> Vec<String> {
     lines
 }
 
-/// Rate and time left. A table that waits for others has no rate of its own yet, but a time.
-fn pace(of: &Value) -> String {
-    let (rate, left) = (number(&of["rowsPerSecond"]), number(&of["etaSeconds"]));
+/// Formats the rate and the remaining time. A table that is still queued has a remaining time but no rate.
+fn pace(progress: &Value) -> String {
+    let (rate, left) = (number(&progress["rowsPerSecond"]), number(&progress["etaSeconds"]));
     let rate = if rate > 0 { rate.to_string() } else { "-".to_owned() };
     let left = if rate == "-" && left == 0 { "-".to_owned() } else { format!("{left} s") };
     format!("{rate} rows/s, ETA {left}")
@@ -109,7 +110,7 @@ fn text(v: &Value) -> String {
     v.as_str().unwrap_or("-").to_owned()
 }
 
-/// protobuf's JSON has 64-bit numbers as strings.
+/// Reads a number, or 0 if it is absent. Protobuf JSON encodes 64-bit numbers as strings.
 fn number(v: &Value) -> u64 {
     v.as_str().and_then(|s| s.parse().ok()).or_else(|| v.as_u64()).unwrap_or(0)
 }
@@ -141,7 +142,7 @@ mod tests {
         let lines = compose(&json!({}), &loading(), 7);
         assert_eq!(
             lines[1],
-            "task     migration on w2: Load Running   (7 transactions written at the source)"
+            "task     migration on w2: Load Running   (7 transactions written on the source)"
         );
         assert_eq!(lines[2], "load     30.00 %, 30000/100000 rows, 125000 rows/s, ETA 2 s");
         assert_eq!(lines[3], "snapshot lock: (b.1, 4)");
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_that_has_not_begun_promises_nothing() {
+    fn a_load_that_has_not_started_shows_no_eta() {
         let mut status = loading();
         status["sources"][0]["subTaskStatus"][0]["load"] = json!({"progress": "0.00 %"});
         let lines = compose(&json!({}), &status, 0);

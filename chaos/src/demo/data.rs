@@ -29,7 +29,8 @@ const TABLES: [&str; 5] = [
         at DATETIME(6) NOT NULL,
         PRIMARY KEY (customer, line), KEY by_state (state)
      ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4",
-    // No key, repeated identical rows, and values that only their bytes tell apart.
+    // This table has no unique key, identical rows, and values that are equal under the collation but differ
+    // in their bytes.
     "CREATE TABLE shop.click (
         who VARCHAR(20) NULL,
         page VARCHAR(40) NOT NULL,

@@ -1,12 +1,14 @@
-//! How the demo ends: by itself, by a signal, or not before one (`--keep`).
+//! Signal handling, the instructions for `--keep`, and clean-up at the end of the demo.
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use dm_proto::error::shell_word;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::deployment::{Deployment, TASK};
 
-/// SIGINT and SIGTERM: the demo ends what it started itself, and removes what it does not leave on purpose.
+/// Handlers for SIGINT and SIGTERM, so that the demo can stop its processes and delete their data before it
+/// exits.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -14,12 +16,12 @@ pub struct Signals {
 
 impl Signals {
     pub fn listen() -> Result<Self> {
-        let interrupt = signal(SignalKind::interrupt()).context("listen to SIGINT")?;
-        let terminate = signal(SignalKind::terminate()).context("listen to SIGTERM")?;
+        let interrupt = signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?;
+        let terminate = signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?;
         Ok(Self { interrupt, terminate })
     }
 
-    /// Waits for the next one; gives its name.
+    /// Waits for the next signal and returns its name.
     pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",
@@ -28,15 +30,16 @@ impl Signals {
     }
 }
 
-/// Says how long everything runs and how to look around.
+/// Prints how to connect to the running cluster and how to stop it.
 pub fn explain(deployment: &Deployment) -> Result<()> {
     let path = dmctl()?.display().to_string();
-    let dmctl = format!("{} --master-addr={}", as_typed(&path), deployment.cluster.master_addrs());
+    let dmctl = format!("{} --master-addr={}", shell_word(&path), deployment.cluster.master_addrs());
     println!(
-        "==> everything goes on running until you press Ctrl-C here (or: kill {}); then this program ends all that it",
+        "==> the cluster keeps running until you press Ctrl-C here (or run: kill {}). The demo then stops \
+         all its",
         std::process::id()
     );
-    println!("    started and removes the databases. To look around, from another terminal:");
+    println!("    processes and deletes the databases. To explore the cluster from another terminal:");
     println!("    {dmctl} list-member");
     println!("    {dmctl} query-status {TASK}");
     println!("    {dmctl} top");
@@ -49,15 +52,16 @@ pub fn explain(deployment: &Deployment) -> Result<()> {
     }
     for (what, database) in [("source", &deployment.source), ("target", &deployment.target)] {
         println!(
-            "    mariadb -h 127.0.0.1 -P {} -u root -p'{}'    # the {what}",
+            "    mariadb -h 127.0.0.1 -P {} -u root -p{}    # the {what}",
             database.port(),
-            database.password()
+            shell_word(database.password())
         );
     }
     Ok(())
 }
 
-/// Ends everything. What a user may want to read stays: configuration files and logs; after a failure all of it.
+/// Stops all processes. Keeps the configuration files and logs, and also the members' data directories if the
+/// demo `failed`.
 pub fn close(deployment: Deployment, failed: bool) -> Result<()> {
     let dir = deployment.cluster.dir().to_owned();
     let members = [deployment.cluster.names(true), deployment.cluster.names(false)].concat();
@@ -65,30 +69,22 @@ pub fn close(deployment: Deployment, failed: bool) -> Result<()> {
     drop(deployment);
     let data = members.iter().map(|name| dir.join(name)).filter(|data| data.is_dir());
     for data in data.filter(|_| !failed) {
-        std::fs::remove_dir_all(&data).with_context(|| format!("remove {}", data.display()))?;
+        std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    println!("==> the configuration files and the logs stay in {}", dir.display());
+    println!("==> the configuration files and logs are kept in {}", dir.display());
     Ok(())
 }
 
-/// The full path of `dmctl`, in the same place where the cluster's programs were found.
+/// Returns the absolute path of `dmctl`, in the directory of the cluster's other programs.
 fn dmctl() -> Result<PathBuf> {
     let dir = match std::env::var_os("DM_BIN_DIR") {
         Some(dir) => PathBuf::from(dir),
         None => {
-            let exe = std::env::current_exe().context("find the running program")?;
-            exe.parent().context("the running program lies in no folder")?.to_owned()
+            let exe = std::env::current_exe().context("cannot determine the path of dm-chaos")?;
+            exe.parent().context("the path of dm-chaos has no parent directory")?.to_owned()
         }
     };
-    std::path::absolute(dir.join("dmctl")).context("make the path of dmctl absolute")
-}
-
-/// A word for a shell, quoted where it has to be.
-fn as_typed(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
+    std::path::absolute(dir.join("dmctl")).context("cannot determine the absolute path of dmctl")
 }
 
 #[cfg(test)]
@@ -97,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_path_is_quoted_only_where_a_shell_would_split_it() {
-        assert_eq!(as_typed("/opt/raft-dm/bin/dmctl"), "/opt/raft-dm/bin/dmctl");
-        assert_eq!(as_typed("/home/Zoë's data/dmctl"), r"'/home/Zoë'\''s data/dmctl'");
+        assert_eq!(shell_word("/opt/raft-dm/bin/dmctl"), "/opt/raft-dm/bin/dmctl");
+        assert_eq!(shell_word("/home/Zoë's data/dmctl"), r#""/home/Zoë's data/dmctl""#);
     }
 }

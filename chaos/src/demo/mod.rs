@@ -1,4 +1,4 @@
-//! The demo: a real database is copied and followed while things are killed.
+//! The demo migrates a real database while the leader and a worker are killed.
 mod compose;
 mod data;
 mod ending;
@@ -21,33 +21,33 @@ const WRITES_PER_SECOND: u32 = 200;
 const FILL_DEADLINE: Duration = Duration::from_secs(300);
 const LOAD_DEADLINE: Duration = Duration::from_secs(300);
 const FAILOVER_DEADLINE: Duration = Duration::from_secs(60);
-/// How long sync is watched before and after each kill, so that there is something to see.
+/// How long the sync status is shown before and after each kill.
 const WATCH: Duration = Duration::from_secs(3);
 const REFRESH: Duration = Duration::from_millis(300);
-/// Rows per second of the load, which copies about 200,000.
+/// The load of about 200,000 rows is throttled so that its progress is visible.
 const SHOWN_RATE: u32 = 60_000;
-/// A few frames have to show the load.
+/// Short enough that several frames show the load.
 const LOAD_REFRESH: Duration = Duration::from_millis(50);
 
-/// Runs the demo; true when every table is equal at the end. With `keep` everything goes on running, also after a
-/// failure, until a signal comes.
+/// Runs the demo, and returns true if all tables match at the end. With `keep`, the cluster runs until SIGINT
+/// or SIGTERM, even after a failure.
 pub async fn run(keep: bool) -> Result<bool> {
     let mut signals = Signals::listen()?;
     say("starting two MariaDB servers, three masters and two workers");
     let mut deployment = tokio::select! {
         started = Deployment::start(pairs::MARIADB_TO_MARIADB, 3, 2) => started?,
-        signal = signals.next() => bail!("ended by {signal}"),
+        signal = signals.next() => bail!("interrupted by {signal}"),
     };
-    let (outcome, ended) = tokio::select! {
+    let (outcome, interrupted) = tokio::select! {
         outcome = play(&mut deployment) => (outcome, false),
-        signal = signals.next() => (Err(anyhow!("ended by {signal}")), true),
+        signal = signals.next() => (Err(anyhow!("interrupted by {signal}")), true),
     };
-    let failed = !ended && !outcome.as_ref().is_ok_and(|equal| *equal);
-    let outcome = outcome.map_err(|e| match ended {
+    let failed = !interrupted && !outcome.as_ref().is_ok_and(|equal| *equal);
+    let outcome = outcome.map_err(|e| match interrupted {
         true => e,
         false => anyhow!("{e:#}\nlast log lines:\n{}", deployment.cluster.last_words()),
     });
-    if keep && !ended {
+    if keep && !interrupted {
         match &outcome {
             Ok(true) => {}
             Ok(false) => say("FAILED: source and target differ"),
@@ -55,12 +55,13 @@ pub async fn run(keep: bool) -> Result<bool> {
         }
         ending::explain(&deployment)?;
         let signal = signals.next().await;
-        say(&format!("{signal}: ending everything"));
+        say(&format!("{signal}: shutting down"));
     }
     ending::close(deployment, failed)?;
     outcome
 }
 
+/// Migrates the sample databases, kills the leader and the worker, and returns whether all tables match.
 async fn play(deployment: &mut Deployment) -> Result<bool> {
     say("creating the sample databases shop and audit, about 200,000 rows");
     let mut conn = deployment.source.conn().await?;
@@ -72,11 +73,11 @@ async fn play(deployment: &mut Deployment) -> Result<bool> {
     .await?;
 
     let writers = Writers::start(&deployment.source.opts(), WRITES_PER_SECOND).await?;
-    say("creating the source and starting the task; the files are yours to read, also afterwards:");
+    say("creating the source and starting the task from these files, which are kept after the demo:");
     let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &data::SCHEMAS);
     task.instance.push("loader-config-name: \"shown\"".to_owned());
     task.extra.push(format!(
-        "# Without this bound the load takes a second, and there is nothing to see.\nloaders:\n  shown:\n    \
+        "# Throttle the load so that its progress is visible.\nloaders:\n  shown:\n    \
          max-rows-per-second: {SHOWN_RATE}"
     ));
     deployment.run_task(&task).await?;
@@ -100,7 +101,7 @@ async fn play(deployment: &mut Deployment) -> Result<bool> {
     let flowed = probe.failover(fault, FAILOVER_DEADLINE).await?;
     let next = deployment.cluster.leader().await?;
     say(&format!(
-        "{next} leads and answers after {}; a row written after the kill was at the target after {}",
+        "{next} is the new leader after {}; a row written after the kill reached the target after {}",
         ms(fault.elapsed()),
         ms(flowed)
     ));
@@ -114,7 +115,7 @@ async fn play(deployment: &mut Deployment) -> Result<bool> {
     let flowed = probe.failover(fault, FAILOVER_DEADLINE).await?;
     let next = deployment.worker().await?;
     say(&format!(
-        "{next} has taken over; a row written after the kill was at the target after {}",
+        "{next} has taken over; a row written after the kill reached the target after {}",
         ms(flowed)
     ));
     watch(deployment, &mut screen, &writers, WATCH).await?;
@@ -128,7 +129,7 @@ async fn play(deployment: &mut Deployment) -> Result<bool> {
     Ok(diff.is_equal())
 }
 
-/// Shows the load until the binlog is followed.
+/// Shows the load's progress until the task starts replicating the binlog.
 async fn watch_load(deployment: &Deployment, screen: &mut Screen, writers: &Writers) -> Result<()> {
     let began = Instant::now();
     loop {
@@ -138,7 +139,7 @@ async fn watch_load(deployment: &Deployment, screen: &mut Screen, writers: &Writ
         }
         anyhow::ensure!(
             began.elapsed() < LOAD_DEADLINE,
-            "the load takes longer than {LOAD_DEADLINE:?}: {status:#}"
+            "the load did not finish within {LOAD_DEADLINE:?}: {status:#}"
         );
         tokio::time::sleep(LOAD_REFRESH).await;
     }
@@ -158,6 +159,7 @@ async fn watch(
     Ok(())
 }
 
+/// Queries the cluster, redraws the screen and returns the `query-status` output.
 async fn refresh(deployment: &Deployment, screen: &mut Screen, writers: &Writers) -> Result<Value> {
     let members = deployment.cluster.list_member().await?;
     let status = deployment.cluster.dmctl(&["query-status", TASK]).await?.json()?;

@@ -9,16 +9,16 @@ use serde_json::Value;
 
 use super::compose::{compose, load_moves};
 
-/// How often a screen that is not a terminal gets a line, and how often while a load moves.
+/// How often a status line is printed when stdout is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
 const LOAD_LINE_EVERY: Duration = Duration::from_millis(500);
 
-/// Draws over itself on a terminal; elsewhere prints a line now and then.
+/// A status display that redraws in place on a terminal, and otherwise prints a line periodically.
 pub struct Screen {
     terminal: bool,
     drawn: usize,
     last_line: Option<Instant>,
-    /// A line with a load's rate was printed.
+    /// Whether a line with the load's rate has been printed.
     load_seen: bool,
 }
 
@@ -27,11 +27,11 @@ impl Screen {
         Self { terminal: std::io::stdout().is_terminal(), drawn: 0, last_line: None, load_seen: false }
     }
 
-    /// Shows what dmctl's answers say.
+    /// Displays the output of `list-member` and `query-status`, and the number of transactions `written`.
     pub fn show(&mut self, members: &Value, status: &Value, written: u64) {
         let lines = compose(members, status, written);
         if self.terminal {
-            // Without wrapping: a line that is too long would be two lines to go up over.
+            // Disable line wrapping, which would break the count of lines to move the cursor up by.
             let mut text = String::from("\x1b[?7l");
             if self.drawn > 0 {
                 let _ = write!(text, "\x1b[{}A", self.drawn);
@@ -39,7 +39,7 @@ impl Screen {
             for line in &lines {
                 let _ = writeln!(text, "\x1b[2K{line}");
             }
-            // Lines of a longer screen before this one.
+            // Clear the remaining lines of a longer previous frame.
             for _ in lines.len()..self.drawn {
                 let _ = writeln!(text, "\x1b[2K");
             }
@@ -54,15 +54,16 @@ impl Screen {
         }
     }
 
-    /// A short load must not pass between two lines: its first rate is due at once.
-    fn line_is_due(&mut self, load_moves: bool) -> bool {
-        let first_rate = load_moves && !self.load_seen;
-        self.load_seen |= load_moves;
-        let every = if load_moves { LOAD_LINE_EVERY } else { LINE_EVERY };
-        first_rate || self.last_line.is_none_or(|at| at.elapsed() >= every)
+    /// Returns whether to print a status line. The load's first rate is printed immediately, so that a short
+    /// load is not missed.
+    fn line_is_due(&mut self, loading: bool) -> bool {
+        let first_rate = loading && !self.load_seen;
+        self.load_seen |= loading;
+        let interval = if loading { LOAD_LINE_EVERY } else { LINE_EVERY };
+        first_rate || self.last_line.is_none_or(|at| at.elapsed() >= interval)
     }
 
-    /// Goes on below what is shown.
+    /// Keeps the current frame on the screen, so that further output appears below it.
     pub fn leave(&mut self) {
         self.drawn = 0;
         self.last_line = None;

@@ -1,4 +1,4 @@
-//! Applications of the demo: they go on inserting, updating and deleting in transactions.
+//! The demo's application, which continuously inserts, updates and deletes rows on the source.
 use std::{
     sync::{
         Arc,
@@ -15,10 +15,10 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 const WRITERS: i32 = 4;
-/// How long the source may take for one transaction; its own bound on waiting for a lock is 50 s.
+/// Longer than the source's lock wait timeout of 50 s.
 const ANSWER: Duration = Duration::from_secs(120);
 
-/// Writers over four connections; they end when this is dropped.
+/// Four concurrent writers, which stop when this value is dropped.
 pub struct Writers {
     stop: CancellationToken,
     committed: Arc<AtomicU64>,
@@ -26,7 +26,7 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Starts them; together they commit at most `per_second` transactions per second.
+    /// Starts the writers, which together commit at most `per_second` transactions per second.
     pub async fn start(source: &Opts, per_second: u32) -> Result<Self> {
         let stop = CancellationToken::new();
         let committed = Arc::new(AtomicU64::new(0));
@@ -40,16 +40,16 @@ impl Writers {
         Ok(Self { stop, committed, tasks })
     }
 
-    /// Transactions committed so far.
+    /// Returns the number of transactions committed so far.
     pub fn committed(&self) -> u64 {
         self.committed.load(Ordering::Relaxed)
     }
 
-    /// Ends them after their current transaction; returns how many were committed.
+    /// Stops the writers after their current transactions, and returns the total number committed.
     pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();
         for task in self.tasks {
-            within(2 * ANSWER, "end a writer", task).await??;
+            within(2 * ANSWER, "stop a writer", task).await??;
         }
         Ok(self.committed.load(Ordering::Relaxed))
     }
@@ -74,12 +74,12 @@ async fn write(
     within(ANSWER, "close a writer's connection", conn.disconnect()).await
 }
 
-/// One transaction: an entry with a serial in the ledger, and something else.
+/// Commits a random change together with a numbered row in `audit.entry`.
 async fn transaction(conn: &mut Conn, rng: &mut StdRng, writer: i32, serial: u64) -> Result<()> {
     let customer = rng.random_range(1..=50_000);
     let statements: Vec<String> = match rng.random_range(0..6) {
         0 => {
-            // In the order of their keys, so that two transfers never lock each other out.
+            // Update the accounts in key order, so that two transfers cannot deadlock.
             let a = rng.random_range(1..=99);
             let b = rng.random_range(a + 1..=100);
             let amount = rng.random_range(-50..=50);
@@ -109,7 +109,7 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, writer: i32, serial: u64
             serial % 50
         )],
     };
-    // An application retries what the source's own lock detection has rolled back.
+    // Retry after a deadlock or a lock wait timeout, as an application would.
     loop {
         match run(conn, &statements, writer, serial).await {
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1213 | 1205) => {

@@ -1,4 +1,4 @@
-//! What the target's own binlog says of the lanes: the order in which they were written is the order of its commits.
+//! Audits the lane rows in the target's binlog, which records their changes in commit order.
 use std::{
     collections::{HashMap, HashSet},
     process::Stdio,
@@ -11,9 +11,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::system::TASK;
 
-/// Bound on reading all of it.
 const READ: Duration = Duration::from_secs(600);
-/// Columns of the lane table, from 1, as its definition has them.
+/// The column numbers in the lane table, counted from 1.
 const SOURCE: usize = 1;
 const STREAM: usize = 2;
 const LANE: usize = 3;
@@ -21,15 +20,16 @@ const EPOCH: usize = 5;
 const ATTEMPT: usize = 6;
 const SEQ: usize = 7;
 
-/// What was read.
+/// The result of an audit.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Audit {
-    /// Swaps and take-overs of lanes.
+    /// The number of lane row changes, from batches and takeovers.
     pub writes: u64,
     pub findings: Vec<String>,
 }
 
-/// Reads every binlog file of the target with the server's own program, which shares no code with us.
+/// Audits all binlog files of the target. They are decoded by the server's `mysqlbinlog`, which shares no
+/// code with raft-dm.
 pub async fn read(target: &Database) -> Result<Audit> {
     let words = target.binlog_reader()?;
     let (program, args) = words.split_first().context("no program")?;
@@ -50,7 +50,7 @@ pub async fn read(target: &Database) -> Result<Audit> {
         }
         lanes.end_row();
         let status = child.wait().await?;
-        ensure!(status.success(), "the target's binlog can't be read: {status}");
+        ensure!(status.success(), "cannot read the target's binlog: {status}");
         anyhow::Ok(())
     };
     within(READ, "read the target's binlog", reading).await?;
@@ -69,7 +69,7 @@ enum Part {
     Set,
 }
 
-/// Follows the lane rows through the text.
+/// Tracks the lane rows through the output of `mysqlbinlog`.
 #[derive(Debug)]
 struct Lanes {
     audit: Audit,
@@ -132,7 +132,8 @@ impl Lanes {
         }
     }
 
-    /// One row's change is complete.
+    /// Checks the row change that was just parsed against the lane's previous state, and records any
+    /// violation.
     fn end_row(&mut self) {
         let verb = std::mem::take(&mut self.verb);
         let (before, after) = (std::mem::take(&mut self.before), std::mem::take(&mut self.after));
@@ -141,35 +142,41 @@ impl Lanes {
             return;
         }
         self.audit.writes += 1;
-        // An image that is there has to be read: a row that is skipped would hide what happened to its lane.
+        // An unreadable row image is a finding, because skipping it could hide a violation.
         let images = (verb != "INSERT INTO", verb != "DELETE FROM");
-        let read = |there: bool, image| if there { owner(image).map(Some) } else { Some(None) };
+        let read = |present: bool, image| if present { owner(image).map(Some) } else { Some(None) };
         let image = if images.1 { &after } else { &before };
         let (Some(key), Some(old), Some(new)) = (key(image), read(images.0, &before), read(images.1, &after))
         else {
-            self.audit.findings.push(format!("a lane row that can't be read: {verb} {before:?} {after:?}"));
+            self.audit
+                .findings
+                .push(format!("cannot parse a lane row in the target's binlog: {verb} {before:?} {after:?}"));
             return;
         };
         let known = self.known.get(&key).copied();
         let name = format!("lane {} of {} (stream {})", key.2, key.0, key.1);
         let findings = &mut self.audit.findings;
-        let mut wrong = |what: String| findings.push(format!("{name}: {what}"));
+        let mut report = |what: String| findings.push(format!("{name}: {what}"));
         if known.is_some() && old.is_some() && known != old {
-            wrong(format!("was {known:?} as it was written last, and {old:?} when it was changed"));
+            report(format!(
+                "the last write left (epoch, attempt, seq) at {known:?}, but the next change started from \
+             {old:?}"
+            ));
         }
         match (known.or(old), new) {
             (Some(old), Some(new)) => {
                 if new.0 < old.0 {
-                    wrong(format!("epoch went back from {} to {}", old.0, new.0));
+                    report(format!("epoch went back from {} to {}", old.0, new.0));
                 }
-                // Attempts are drawn by chance, and each take-over has its own.
+                // Each takeover has its own random attempt id.
                 if new.1 != old.1 && !self.former.insert((key.clone(), new.1)) {
-                    wrong(format!("attempt {} of epoch {} is back", new.1, new.0));
+                    report(format!("attempt {} of epoch {} reappeared", new.1, new.0));
                 }
-                // A take-over moves epoch and attempt only; whoever clears low and done moves nothing.
+                // A takeover changes only the epoch and the attempt. Clearing `low` and `done` changes none
+                // of the three.
                 let steps = if (new.0, new.1) == (old.0, old.1) { old.2..=old.2 + 1 } else { old.2..=old.2 };
                 if verb == "UPDATE" && !steps.contains(&new.2) {
-                    wrong(format!("seq went from {} to {}", old.2, new.2));
+                    report(format!("seq went from {} to {}", old.2, new.2));
                 }
                 self.known.insert(key, new);
             }
@@ -189,8 +196,8 @@ fn owner(image: &HashMap<usize, String>) -> Option<Owner> {
     Some((number(EPOCH)?, number(ATTEMPT)?, number(SEQ)?))
 }
 
-/// The text does not say which columns are unsigned: a number whose first bit is set is there as a negative one, with its
-/// unsigned reading in brackets behind it.
+/// Parses an unsigned column value. `mysqlbinlog` prints a number whose highest bit is set as negative,
+/// followed by the unsigned value in parentheses.
 fn unsigned(value: &str) -> Option<u64> {
     let value = match value.split_once(' ') {
         Some((_, reading)) => reading.strip_prefix('(')?.strip_suffix(')')?,
@@ -205,7 +212,7 @@ mod tests {
 
     fn row(lane: i32, owner: Owner) -> String {
         let (epoch, attempt, seq) = owner;
-        // As both programs print a BIGINT.
+        // This is how the MySQL and MariaDB tools print a BIGINT.
         let attempt = match attempt.cast_signed() {
             signed @ ..0 => format!("{signed} ({attempt})"),
             _ => attempt.to_string(),
@@ -233,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_healthy_target_logs_is_fine() {
+    fn a_healthy_binlog_has_no_findings() {
         let text = format!(
             "### INSERT INTO `dm_meta`.`{TASK}_lane`\n### SET\n{}# at 1\n{}{}{}### UPDATE `work1`.`ledger`\n### WHERE\n###   @1=1\n",
             row(-1, (0, 0, 0)),
@@ -244,7 +251,7 @@ mod tests {
         assert_eq!(audit(&text), Audit { writes: 4, findings: Vec::new() });
     }
 
-    /// Attempts are drawn from all 64 bits.
+    /// Attempt ids use all 64 bits.
     #[test]
     fn attempts_with_their_first_bit_set_are_read() {
         let (high, higher) = (1 << 63, u64::MAX);
@@ -263,27 +270,27 @@ mod tests {
             [("@6=1", "@6=-1"), ("@7=5", "@7=NULL"), ("###   @5=1\n", ""), ("@7=4", "@7=4 (x)")]
         {
             let audit = audit(&good.replacen(what, other, 1));
-            assert!(audit.findings.join("").contains("can't be read"), "{what}: {audit:?}");
+            assert!(audit.findings.join("").contains("cannot parse a lane row"), "{what}: {audit:?}");
         }
     }
 
     #[test]
-    fn each_broken_promise_is_found() {
+    fn each_violation_is_found() {
         let found = |text: String| audit(&text).findings.join("\n");
         let first = update(0, (1, 1, 4), (1, 1, 5));
         assert!(found(first.clone() + &update(0, (1, 1, 5), (1, 1, 7))).contains("seq went from 5 to 7"));
-        assert!(found(first.clone() + &update(0, (1, 1, 4), (1, 1, 5))).contains("as it was written last"));
+        assert!(found(first.clone() + &update(0, (1, 1, 4), (1, 1, 5))).contains("the last write left"));
         assert!(
             found(first.clone() + &update(0, (1, 1, 5), (0, 9, 5))).contains("epoch went back from 1 to 0")
         );
         let back = update(0, (1, 1, 5), (1, 2, 5))
             + &update(0, (1, 2, 5), (1, 3, 5))
             + &update(0, (1, 3, 5), (1, 2, 5));
-        assert!(found(first.clone() + &back).contains("attempt 2 of epoch 1 is back"));
+        assert!(found(first.clone() + &back).contains("attempt 2 of epoch 1 reappeared"));
         assert!(found(first.clone() + &update(0, (1, 1, 5), (1, 2, 6))).contains("seq went from 5 to 6"));
         assert!(
             found(first + "### UPDATE `dm_meta`.`migration_lane`\n### WHERE\n###   @1='x'\n")
-                .contains("can't be read")
+                .contains("cannot parse a lane row")
         );
     }
 }

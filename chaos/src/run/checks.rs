@@ -1,4 +1,4 @@
-//! What has to hold once everything is healed.
+//! The checks that run after all faults are healed.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -19,17 +19,17 @@ use super::{
 /// What the checks counted and found.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
-    /// Transactions that the sources answered as committed.
+    /// Transactions that the sources acknowledged.
     pub transactions: u64,
-    /// DDLs that the sources answered as done.
+    /// DDL statements that the sources acknowledged.
     pub ddls: u64,
-    /// Rows compared at both ends.
+    /// Rows compared between the sources and the target.
     pub rows: u64,
-    /// Operations of the control plane's clients that were answered, and those that were not.
+    /// Requests to the masters with a response, and without one.
     pub operations: (usize, usize),
-    /// How often a task that was said to be paused or stopped was listened to.
+    /// How many times a paused or stopped task was checked for writes.
     pub silences: u64,
-    /// How many sources an operator has handed over to another worker.
+    /// How many times a source was transferred to another worker.
     pub transfers: u64,
     /// Writes of lane rows in the target's binlog.
     pub lane_writes: u64,
@@ -39,14 +39,15 @@ pub struct Summary {
 }
 
 pub struct Checks<'a> {
-    /// How long everything may take to run again, and then to be equal.
+    /// The timeout for the cluster to recover, and again for the tables to match.
     pub patience: Duration,
     pub system: &'a mut System,
     pub timeline: &'a Timeline,
 }
 
 impl Checks<'_> {
-    /// All of them; what is wrong is in the summary, an error means that a check itself could not be made.
+    /// Stops the writers and runs all checks. Findings go into `summary`; an error means that a check could
+    /// not run.
     pub async fn run(
         mut self,
         load: Load,
@@ -54,7 +55,7 @@ impl Checks<'_> {
         tasks: Tasks,
         summary: &mut Summary,
     ) -> Result<()> {
-        self.timeline.note("the writers stop".to_owned());
+        self.timeline.note("stopping the writers".to_owned());
         for probe in load.probes {
             probe.stop().await?;
         }
@@ -67,9 +68,9 @@ impl Checks<'_> {
         for writers in load.writers {
             summary.transactions += writers.stop().await?.transactions;
         }
-        let told = tasks.stop().await?;
-        (summary.silences, summary.transfers) = (told.silences, told.transfers);
-        summary.findings.extend(told.findings);
+        let results = tasks.stop().await?;
+        (summary.silences, summary.transfers) = (results.silences, results.transfers);
+        summary.findings.extend(results.findings);
         let stopped = Instant::now();
         if let Err(error) = self.system.whole(self.patience).await {
             summary.findings.push(format!("stuck: {error:#}"));
@@ -93,7 +94,8 @@ impl Checks<'_> {
         self.nothing_left(summary).await
     }
 
-    /// Every table equal, every writer's serials whole, every sum kept, every shard's rows in the merged table.
+    /// Checks that all tables match, that the writers' serials and sums are intact, and that the merged table
+    /// has every shard's rows.
     async fn equal(&self, summary: &mut Summary) -> Result<()> {
         let sources = || self.system.origins.iter().map(|origin| origin.database.opts()).collect();
         let differences = || shards::differences(sources(), self.system.target.opts());
@@ -115,8 +117,8 @@ impl Checks<'_> {
                     summary.findings.push(format!("stuck: {error:#}"));
                 }
             }
-            let ends = (origin.database.opts(), self.system.target.opts());
-            ledger(&origin.id, ends, schemas, summary).await?;
+            let servers = (origin.database.opts(), self.system.target.opts());
+            ledger(&origin.id, servers, schemas, summary).await?;
         }
         Ok(())
     }
@@ -131,7 +133,7 @@ impl Checks<'_> {
         .await
     }
 
-    /// After stop-task nothing is left that only a task needs.
+    /// Stops the tasks and checks that they have released their resources.
     async fn nothing_left(&mut self, summary: &mut Summary) -> Result<()> {
         for task in [TASK, ASIDE] {
             self.system.cluster.dmctl(&["stop-task", task]).await?.success().context("stop-task")?;
@@ -142,16 +144,22 @@ impl Checks<'_> {
 }
 
 /// Compares these schemas of a source with the target, and checks that the ledger in the first schema is complete.
-pub async fn ledger(source: &str, ends: (Opts, Opts), schemas: &[&str], summary: &mut Summary) -> Result<()> {
-    let diff = within(CALM, "the last comparison", compare(ends.0.clone(), ends.1.clone(), schemas)).await?;
+pub async fn ledger(
+    source: &str,
+    servers: (Opts, Opts),
+    schemas: &[&str],
+    summary: &mut Summary,
+) -> Result<()> {
+    let diff =
+        within(CALM, "the last comparison", compare(servers.0.clone(), servers.1.clone(), schemas)).await?;
     summary.rows += diff.rows_compared;
     if !diff.is_equal() {
         summary.findings.push(format!("{source}: {diff}"));
     }
     let schema = schemas.first().context("no schema")?;
-    for (whose, opts) in [("source", &ends.0), ("target", &ends.1)] {
-        let wrong = check_workload(opts.clone(), schema).await?;
-        summary.findings.extend(wrong.into_iter().map(|w| format!("{source} at the {whose}: {w}")));
+    for (side, opts) in [("source", &servers.0), ("target", &servers.1)] {
+        let violations = check_workload(opts.clone(), schema).await?;
+        summary.findings.extend(violations.into_iter().map(|w| format!("{source} on the {side}: {w}")));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A writer that changes definitions between its rows.
+//! A writer that mixes DDL statements with row changes.
 use std::{
     sync::{
         Arc,
@@ -14,33 +14,30 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 const TABLES: u32 = 3;
-/// Between two statements, in milliseconds.
 const REST: std::ops::Range<u64> = 5..60;
-/// One of so many statements is a DDL.
+/// On average, one in this many statements is a DDL.
 const DDL_IN: u32 = 20;
-/// How long the source may take for a statement.
 const ANSWER: Duration = Duration::from_secs(60);
 
-/// One writer; it ends when this is dropped.
+/// The handle of the DDL writer, which stops when it is dropped.
 pub struct Definer {
     stop: CancellationToken,
     task: AbortOnDropHandle<Result<u64>>,
 }
 
 impl Definer {
-    /// Starts to make, change, empty and drop tables of a schema, and to write rows into them; not while it is `held`.
-    pub fn start(source: Opts, schema: &str, seed: u64, held: Arc<AtomicBool>) -> Self {
+    /// Starts creating, altering, truncating, dropping and writing to tables in `schema`. The writer waits
+    /// while `paused` is set.
+    pub fn start(source: Opts, schema: &str, seed: u64, paused: Arc<AtomicBool>) -> Self {
         let stop = CancellationToken::new();
-        let task = define(source, schema.to_owned(), StdRng::seed_from_u64(seed), held, stop.clone());
+        let task = define(source, schema.to_owned(), StdRng::seed_from_u64(seed), paused, stop.clone());
         Self { stop, task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
-    /// Ends it; gives the number of DDLs that the source answered as done.
+    /// Stops the writer and returns the number of DDL statements that the source acknowledged.
     pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();
-        within(2 * ANSWER, "end the writer of definitions", self.task)
-            .await?
-            .context("the writer of definitions")
+        within(2 * ANSWER, "stop the DDL writer", self.task).await?.context("the DDL writer failed")
     }
 }
 
@@ -48,23 +45,23 @@ async fn define(
     source: Opts,
     schema: String,
     mut random: StdRng,
-    held: Arc<AtomicBool>,
+    paused: Arc<AtomicBool>,
     stop: CancellationToken,
 ) -> Result<u64> {
     let mut conn: Option<Conn> = None;
     let mut ddls = 0;
     let mut serial = 0u64;
     loop {
-        let rest = Duration::from_millis(random.random_range(REST));
-        if stop.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
+        let delay = Duration::from_millis(random.random_range(REST));
+        if stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
             break;
         }
-        if held.load(Ordering::Relaxed) {
+        if paused.load(Ordering::Relaxed) {
             continue;
         }
         serial += 1;
-        // The source may be away on purpose, and what came of a statement that lost its connection is not known: the next
-        // one looks at what is there.
+        // A fault may interrupt a statement and leave its outcome unknown, so every step reads the current
+        // table definition.
         let mut used = match conn.take() {
             Some(conn) => conn,
             None => match within(ANSWER, "connect to the source", Conn::new(source.clone())).await {
@@ -73,13 +70,13 @@ async fn define(
             },
         };
         let step = step(&mut used, &schema, &mut random, serial);
-        match tokio::time::timeout(ANSWER, step).await.context("the source does not answer a statement")? {
+        match tokio::time::timeout(ANSWER, step).await.context("a statement timed out on the source")? {
             Ok(ddl) => {
                 ddls += u64::from(ddl);
                 conn = Some(used);
             }
             Err(mysql_async::Error::Server(error)) if !is_ending(&error) => {
-                bail!("the source refuses: {error}")
+                bail!("the source rejected a statement: {error}")
             }
             Err(_) => {}
         }
@@ -90,7 +87,7 @@ async fn define(
     Ok(ddls)
 }
 
-/// One statement; true for a DDL.
+/// Runs one random statement, and returns true if it was a DDL.
 async fn step(conn: &mut Conn, schema: &str, random: &mut StdRng, serial: u64) -> mysql_async::Result<bool> {
     let name = format!("changing_{}", random.random_range(0..TABLES));
     let table = format!("{schema}.{name}");
@@ -101,7 +98,7 @@ async fn step(conn: &mut Conn, schema: &str, random: &mut StdRng, serial: u64) -
             (schema, &name),
         )
         .await?;
-    // Numbers; texts are called `t_...`.
+    // Added numeric columns are named `c_...`, and text columns `t_...`.
     let added: Vec<&String> = columns.iter().filter(|c| c.starts_with("c_")).collect();
     let sql = if columns.is_empty() {
         format!("CREATE TABLE {table} (id BIGINT UNSIGNED PRIMARY KEY, note VARCHAR(64), KEY by_note (note))")

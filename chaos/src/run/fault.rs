@@ -1,11 +1,11 @@
-//! What can be broken.
+//! The kinds of fault, and the scenarios that select them.
 use std::str::FromStr;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// One kind of fault. How long it stays is drawn when it is injected.
+/// A kind of fault. Its duration is chosen at random when it is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
@@ -15,27 +15,27 @@ pub enum Fault {
     LeaderStop,
     /// SIGSTOP of the leader, SIGCONT when healed.
     LeaderFreeze,
-    /// SIGKILL of a master that does not lead.
+    /// SIGKILL of a follower.
     FollowerKill,
-    /// SIGTERM of a master that does not lead.
+    /// SIGTERM of a follower.
     FollowerStop,
-    /// SIGSTOP of a master that does not lead.
+    /// SIGSTOP of a follower.
     FollowerFreeze,
-    /// A master that does not lead loses its disk: it is removed, and taken in as a new one.
+    /// A follower loses its disk, is removed, and joins as a new member.
     FollowerReplaced,
-    /// Nothing travels between the leader and anybody else.
+    /// The leader is partitioned from all other hosts.
     MastersLeaderAlone,
-    /// Nobody hears the leader, which hears everybody.
+    /// The leader's outgoing traffic is dropped.
     MastersLeaderMute,
-    /// The leader hears nobody, and is heard.
+    /// The leader's incoming traffic is dropped.
     MastersLeaderDeaf,
-    /// Nothing travels between a master that does not lead and anybody else.
+    /// A follower is partitioned from all other hosts.
     MastersFollowerAlone,
-    /// No master hears another one; workers and clients hear all of them.
+    /// All masters are partitioned from each other, but not from workers and clients.
     MastersApart,
-    /// Two masters do not hear each other, and both hear the third.
+    /// Two masters are partitioned from each other, and both reach the third.
     MastersPairApart,
-    /// Every packet between masters takes longer.
+    /// Traffic between masters is delayed.
     MastersSlow,
     /// A share of the packets between masters is lost.
     MastersLossy,
@@ -45,22 +45,22 @@ pub enum Fault {
     WorkerKill,
     /// SIGTERM of a worker that serves a source.
     WorkerStop,
-    /// SIGSTOP of a worker that serves a source: thawed, its late packets have to be refused.
+    /// SIGSTOP of a worker that serves a source. The target must reject its stale requests after SIGCONT.
     WorkerFreeze,
-    /// SIGSTOP of a worker that serves a source, for longer than its lease, with its way to the masters held: thawed first,
-    /// it goes on as if it still owned the source, and only the target can tell it otherwise.
+    /// SIGSTOP of a worker that serves a source, for longer than its lease. It resumes while still
+    /// partitioned from the masters, so only the target's fence can stop its writes.
     WorkerAsleep,
-    /// Nothing travels between the masters and a worker that serves a source.
+    /// A worker that serves a source is partitioned from the masters.
     WorkerAlone,
-    /// The masters hear nothing of a worker that hears them.
+    /// Traffic from a worker to the masters is dropped.
     WorkerMute,
-    /// The masters are not heard by a worker that they hear.
+    /// Traffic from the masters to a worker is dropped.
     WorkerDeaf,
     /// SIGKILL of the target's server.
     TargetKill,
     /// SIGTERM of the target's server.
     TargetStop,
-    /// The target is put back to how it was when the fault began: what was committed since is gone.
+    /// The target is restored to its state at the start of the fault, and loses all later commits.
     TargetPutBack,
     /// SIGSTOP of the target's server.
     TargetFreeze,
@@ -68,11 +68,11 @@ pub enum Fault {
     TargetCut,
     /// Connections to the target are half-open: silent, and not closed.
     TargetSilent,
-    /// What the target answers does not arrive; what it is sent does.
+    /// The target receives requests, but its responses are dropped.
     TargetMute,
-    /// Every byte to and from the target takes longer.
+    /// Traffic to and from the target is delayed.
     TargetSlow,
-    /// Every connection of ours is ended by the target once (`KILL`).
+    /// Every client connection on the target is killed once (`KILL`).
     ConnectionsKilled,
     /// SIGKILL of a source's server.
     SourceKill,
@@ -80,9 +80,9 @@ pub enum Fault {
     SourceStop,
     /// SIGSTOP of a source's server.
     SourceFreeze,
-    /// Every byte to and from a source takes longer.
+    /// Traffic to and from a source is delayed.
     SourceSlow,
-    /// A source's address leads to a replica of it, and the former server is gone.
+    /// A source fails over to a replica at the same address.
     SourceSwitched,
     /// A source purges the binlogs whose transactions are all applied, and its connections are reset.
     SourcePurged,
@@ -90,13 +90,13 @@ pub enum Fault {
     SourceCut,
     /// Connections to a source are half-open.
     SourceSilent,
-    /// No room is left on a master's disk: it has to end, and is started again when there is room.
+    /// A master's disk is full. The master must exit, and is restarted after space is freed.
     DiskFullMaster,
-    /// No room is left on the disk of a worker that serves a source.
+    /// The disk of a worker that serves a source is full.
     DiskFullWorker,
-    /// A master's disk takes no write: it has to give up its part before others wait for it.
+    /// Writes to a master's disk hang. The master must give up its role before it blocks the others.
     DiskHungMaster,
-    /// The disk of a worker that serves a source takes no write.
+    /// Writes hang on the disk of a worker that serves a source.
     DiskHungWorker,
     /// The wall clock of a master jumps.
     ClockMaster,
@@ -107,20 +107,20 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// As it is typed.
+    /// Returns the name that `--scenario` accepts.
     pub fn name(self) -> String {
         self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// Rows are expected at the target while it lasts; otherwise only once it is healed. What happens to masters disturbs no
-    /// row: a worker needs none of them to go on.
+    /// Returns whether rows should reach the target while the fault lasts. This includes all faults of
+    /// masters, because workers replicate without them.
     pub fn rows_go_on(self) -> bool {
         use Fault::{ConnectionsKilled, RollingRestart, TargetSlow};
         matches!(self.part().as_str(), "leader" | "masters" | "worker" | "disk" | "clock")
             || matches!(self, TargetSlow | ConnectionsKilled | RollingRestart)
     }
 
-    /// Whether it meets the leader, and another one is to follow if it lasts.
+    /// Returns whether the fault disables the leader, so that a new one is elected if it lasts.
     pub fn meets_leader(self) -> bool {
         use Fault::{
             LeaderFreeze, LeaderKill, LeaderStop, MastersLeaderAlone, MastersLeaderDeaf, MastersLeaderMute,
@@ -136,7 +136,8 @@ impl Fault {
         )
     }
 
-    /// What it breaks: the part of its name before the first hyphen. A scenario may be called so.
+    /// Returns the affected component, which is also a scenario name: the first word of the fault's name,
+    /// with `follower` counted as `leader`.
     pub fn part(self) -> String {
         let name = self.name();
         match name.split_once('-') {
@@ -146,11 +147,12 @@ impl Fault {
         }
     }
 
-    /// Whether both may be there at once: they break different things, and neither has to wait for what the other broke.
+    /// Returns whether both faults may be active at once: they affect different components, and neither needs
+    /// what the other breaks.
     pub fn goes_with(self, other: Self) -> bool {
         use Fault::{DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker};
         let part = |fault: Self| match fault {
-            // Two of three masters away would be no fault of the product.
+            // The cluster is not expected to survive the loss of two of three masters.
             DiskFullMaster | DiskHungMaster => "masters".to_owned(),
             DiskFullWorker | DiskHungWorker => "worker".to_owned(),
             fault => match fault.part() {
@@ -160,7 +162,7 @@ impl Fault {
         };
         let members = |fault: Self| matches!(part(fault).as_str(), "masters" | "worker" | "rolling");
         let both = |one, two| (self, other) == (one, two) || (self, other) == (two, one);
-        // A target that forgets needs what was purged because it had been applied.
+        // A restored target needs binlogs that the source would have purged as already applied.
         if both(Self::TargetPutBack, Self::SourcePurged) {
             return false;
         }
@@ -169,8 +171,8 @@ impl Fault {
     }
 }
 
-/// From which faults is drawn: all (`mixed`), those of one part (`leader`, `masters`, `worker`, `target`, `source`, `disk`,
-/// `clock`), or one by name.
+/// The faults that a run chooses from: all (`mixed`), those of one component (`leader`, `masters`, `worker`,
+/// `target`, `source`, `disk`, `clock`), or one by name.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     pub name: String,
@@ -178,23 +180,28 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Whether anything in it needs a network between the masters that can break.
+    /// Returns whether any fault needs a virtual network between the masters.
     pub fn needs_network(&self) -> bool {
         self.faults.iter().any(|f| f.part() == "masters")
     }
 
-    /// Leaves out what ends a DDL inside the MySQL: the stand-in could not say what became of its job.
+    /// Removes the faults that can interrupt a DDL in the MySQL server behind the TiDB stand-in, which could
+    /// then not report the job's outcome. Fails if none remain.
     pub fn behind_stand_in(mut self) -> Result<Self> {
         use Fault::{ConnectionsKilled, TargetKill, TargetPutBack, TargetStop};
         self.faults.retain(|f| !matches!(f, TargetKill | TargetStop | TargetPutBack | ConnectionsKilled));
-        self.faults.first().with_context(|| format!("`{}` can't be done to the stand-in", self.name))?;
+        self.faults.first().with_context(|| {
+            format!("scenario `{}` is not supported with `--target tidb-stand-in`", self.name)
+        })?;
         Ok(self)
     }
 
-    /// Leaves out what needs such a network; an error when nothing is left.
+    /// Removes the faults that need a virtual network between the masters. Fails if none remain.
     pub fn without_network(mut self) -> Result<Self> {
         self.faults.retain(|f| f.part() != "masters");
-        self.faults.first().with_context(|| format!("nothing of `{}` can be done without it", self.name))?;
+        self.faults
+            .first()
+            .with_context(|| format!("scenario `{}` needs network namespaces for the masters", self.name))?;
         Ok(self)
     }
 }
@@ -211,7 +218,8 @@ impl FromStr for Scenario {
         let known = || {
             let names: Vec<String> = Fault::value_variants().iter().map(|f| f.name()).collect();
             format!(
-                "no scenario `{name}`: mixed, leader, masters, worker, target, source, disk, clock, {}",
+                "unknown scenario `{name}`; use one of: mixed, leader, masters, worker, target, source, \
+                 disk, clock, {}",
                 names.join(", ")
             )
         };
@@ -225,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_without_a_network() {
+    fn network_faults_are_removed_without_a_network() {
         let scenario = |name: &str| name.parse::<Scenario>().unwrap();
         assert!(scenario("mixed").needs_network() && !scenario("leader").needs_network());
         let left = scenario("mixed").without_network().unwrap();
@@ -235,11 +243,11 @@ mod tests {
 
     #[test]
     fn scenarios_by_name() {
-        let of = |name: &str| name.parse::<Scenario>().map(|s| s.faults);
-        assert_eq!(of("mixed").unwrap().len(), Fault::value_variants().len());
-        assert_eq!(of("worker-freeze").unwrap(), [Fault::WorkerFreeze]);
-        assert!(of("leader").unwrap().contains(&Fault::FollowerKill));
-        assert!(of("worker").unwrap().iter().all(|f| f.name().starts_with("worker-")));
+        let faults = |name: &str| name.parse::<Scenario>().map(|s| s.faults);
+        assert_eq!(faults("mixed").unwrap().len(), Fault::value_variants().len());
+        assert_eq!(faults("worker-freeze").unwrap(), [Fault::WorkerFreeze]);
+        assert!(faults("leader").unwrap().contains(&Fault::FollowerKill));
+        assert!(faults("worker").unwrap().iter().all(|f| f.name().starts_with("worker-")));
         assert!(
             Fault::WorkerKill.goes_with(Fault::LeaderKill)
                 && Fault::RollingRestart.goes_with(Fault::TargetKill)
@@ -248,7 +256,7 @@ mod tests {
             !Fault::WorkerKill.goes_with(Fault::WorkerMute)
                 && !Fault::WorkerStop.goes_with(Fault::RollingRestart)
         );
-        assert_eq!(of("masters").unwrap().len(), 9);
+        assert_eq!(faults("masters").unwrap().len(), 9);
         assert!(Fault::MastersApart.rows_go_on() && !Fault::TargetCut.rows_go_on());
         assert!(
             !Fault::MastersApart.goes_with(Fault::LeaderKill)
@@ -260,6 +268,6 @@ mod tests {
                 && !Fault::SourcePurged.goes_with(Fault::TargetPutBack)
                 && Fault::TargetPutBack.goes_with(Fault::SourceKill)
         );
-        assert!(of("nothing").unwrap_err().to_string().contains("rolling-restart"));
+        assert!(faults("nothing").unwrap_err().to_string().contains("rolling-restart"));
     }
 }

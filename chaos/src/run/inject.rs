@@ -1,4 +1,4 @@
-//! How each fault is made and unmade.
+//! Injects and heals each kind of fault.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,20 +8,20 @@ use rand::{RngExt as _, rngs::StdRng};
 
 use super::{fault::Fault, patience::CALM, switch, system::System};
 
-/// How long a worker that slept does not hear the masters yet.
+/// How long a worker stays partitioned from the masters after it resumes from `worker-asleep`.
 const UNAWARE: Duration = Duration::from_secs(1);
-/// What `target-slow` and `masters-slow` add to each direction, in milliseconds.
+/// The delay that the `*-slow` faults add in each direction.
 const DELAY: std::ops::Range<u64> = 5..80;
-/// By how much a clock jumps, in seconds: from less than a lease to days.
+/// Ranges from less than a lease to days.
 const JUMP: std::ops::Range<i64> = 1..200_000;
 /// Share of packets that `masters-lossy` loses.
 const LOSS: std::ops::Range<f64> = 0.02..0.3;
 
-/// What makes a fault end.
+/// The action that heals a fault.
 pub enum Cure {
     Restart(String),
     Thaw(String),
-    /// The master's disk is lost: it becomes a new member.
+    /// Replaces a master that lost its disk with a new member.
     Replace(String),
     StartTarget,
     PutBack(DataCopy),
@@ -32,22 +32,19 @@ pub enum Cure {
     HealSource(usize),
     HealSession(usize),
     HealNetwork,
-    /// Thawed, and only then within the masters' reach.
+    /// Resumes the worker, and only later reconnects it to the masters.
     Wake(usize),
-    /// There is room again.
     FreeDisk(String),
-    /// Writes go on.
     ThawDisk(String),
-    /// It tells the right time again.
     SetClock(String),
     Nothing,
 }
 
-/// Whom a fault meets.
+/// The process, server or link that a fault affects.
 #[derive(Debug)]
 pub enum Victim {
     Member(String),
-    /// The masters' way to a worker.
+    /// The connection from the masters to a worker.
     Session(usize),
     Target,
     Source(usize),
@@ -59,7 +56,7 @@ pub enum Victim {
 }
 
 impl Victim {
-    /// For messages.
+    /// Returns the victim's name for the timeline and the report.
     pub fn name(&self, system: &System) -> String {
         match self {
             Self::Member(name) => name.clone(),
@@ -72,7 +69,7 @@ impl Victim {
     }
 }
 
-/// Injects a fault; gives what heals it.
+/// Injects a fault and returns the action that heals it.
 pub async fn inject(system: &mut System, fault: Fault, victim: Victim, random: &mut StdRng) -> Result<Cure> {
     match victim {
         Victim::Member(name) if matches!(fault, Fault::ClockMaster | Fault::ClockWorker) => {
@@ -82,16 +79,16 @@ pub async fn inject(system: &mut System, fault: Fault, victim: Victim, random: &
         }
         Victim::Member(name) => member(system, name, fault).await,
         Victim::Session(n) => {
-            let way = &system.sessions[n].1;
+            let proxy = &system.sessions[n].1;
             match fault {
                 Fault::WorkerAsleep => {
-                    way.black_hole();
+                    proxy.black_hole();
                     system.cluster.freeze(&system.sessions[n].0)?;
                     return Ok(Cure::Wake(n));
                 }
-                Fault::WorkerMute => way.black_hole_to_client(),
-                Fault::WorkerDeaf => way.black_hole_to_server(),
-                _ => way.black_hole(),
+                Fault::WorkerMute => proxy.black_hole_to_client(),
+                Fault::WorkerDeaf => proxy.black_hole_to_server(),
+                _ => proxy.black_hole(),
             }
             Ok(Cure::HealSession(n))
         }
@@ -127,7 +124,7 @@ pub async fn inject(system: &mut System, fault: Fault, victim: Victim, random: &
             Ok(Cure::Nothing)
         }
         Victim::Target => {
-            let way = &system.to_target;
+            let proxy = &system.to_target;
             match fault {
                 Fault::TargetKill => {
                     system.target.kill9()?;
@@ -149,10 +146,10 @@ pub async fn inject(system: &mut System, fault: Fault, victim: Victim, random: &
                     kill_connections(system).await?;
                     return Ok(Cure::Nothing);
                 }
-                Fault::TargetCut => way.cut(),
-                Fault::TargetMute => way.black_hole_to_client(),
-                Fault::TargetSlow => way.delay(Duration::from_millis(random.random_range(DELAY))),
-                _ => way.black_hole(),
+                Fault::TargetCut => proxy.cut(),
+                Fault::TargetMute => proxy.black_hole_to_client(),
+                Fault::TargetSlow => proxy.delay(Duration::from_millis(random.random_range(DELAY))),
+                _ => proxy.black_hole(),
             }
             Ok(Cure::HealTarget)
         }
@@ -199,7 +196,7 @@ fn links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRn
     Ok(())
 }
 
-/// Kills, stops or freezes a process of ours.
+/// Kills, stops or freezes a master or a worker, or breaks its disk.
 async fn member(system: &mut System, name: String, fault: Fault) -> Result<Cure> {
     use Fault::{
         DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker, FollowerFreeze, FollowerKill,
@@ -231,8 +228,8 @@ async fn member(system: &mut System, name: String, fault: Fault) -> Result<Cure>
 }
 
 /// Ends a fault.
-pub async fn heal(system: &mut System, cure: Cure) -> Result<()> {
-    match cure {
+pub async fn heal(system: &mut System, action: Cure) -> Result<()> {
+    match action {
         Cure::Restart(name) => system.cluster.restart(&name),
         Cure::Replace(name) => system.cluster.replace_master(&name).await,
         Cure::Thaw(name) => system.cluster.thaw(&name),
@@ -262,11 +259,11 @@ pub async fn heal(system: &mut System, cure: Cure) -> Result<()> {
             Ok(())
         }
         Cure::Wake(n) => {
-            let (name, way) = &system.sessions[n];
+            let (name, proxy) = &system.sessions[n];
             system.cluster.thaw(name)?;
-            // A part of the fault: the time in which it knows nothing.
+            // During this time, the worker does not know that it has lost its source.
             tokio::time::sleep(UNAWARE).await;
-            way.heal();
+            proxy.heal();
             Ok(())
         }
         Cure::SetClock(name) => system.cluster.move_clock(&name, 0),
@@ -276,10 +273,11 @@ pub async fn heal(system: &mut System, cure: Cure) -> Result<()> {
     }
 }
 
-/// Ends every connection of the workers at the target: those that hold a lock of ours.
+/// Kills every other client connection on the target, including those that hold the workers' named locks.
 async fn kill_connections(system: &System) -> Result<()> {
     let mut conn = system.target.conn().await?;
-    let ours: Option<u64> = within(CALM, "my connection", conn.query_first("SELECT CONNECTION_ID()")).await?;
+    let own_id: Option<u64> =
+        within(CALM, "read the connection id", conn.query_first("SELECT CONNECTION_ID()")).await?;
     let all: Vec<(u64, String)> = within(
         CALM,
         "the target's connections",
@@ -287,12 +285,12 @@ async fn kill_connections(system: &System) -> Result<()> {
     )
     .await?;
     for (id, command) in all {
-        if Some(id) == ours || command == "Daemon" {
+        if Some(id) == own_id || command == "Daemon" {
             continue;
         }
         match within(CALM, "KILL", conn.query_drop(format!("KILL CONNECTION {id}"))).await {
             Ok(()) => {}
-            // It has ended meanwhile.
+            // The connection has already closed.
             Err(e) if format!("{e:#}").contains("1094") => {}
             Err(e) => return Err(e),
         }

@@ -1,4 +1,4 @@
-//! Who leads, as the masters' own logs say it: those can be read also while nobody hears a master.
+//! Tracks leader changes in the masters' logs, which stay readable during a network partition.
 use std::{
     io::{Read, Seek, SeekFrom},
     path::PathBuf,
@@ -10,20 +10,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::timeline::Timeline;
 
-/// Pause between two looks at the logs.
 const LOOK: Duration = Duration::from_millis(20);
-/// What a master logs when it begins and ends to lead.
+/// The messages that a master logs when it gains and loses leadership.
 const BEGINS: &str = "the duties of the leader begin";
 const ENDS: &str = "the duties of the leader have ended";
 
-/// A master's log, read up to some line.
+/// A master's log file, and the offset up to which it has been read.
 struct Log {
     master: String,
     path: PathBuf,
     read: u64,
 }
 
-/// A master that has begun to lead.
+/// A master that became the leader.
 #[derive(Debug, Clone)]
 pub struct NewLeader {
     /// Seconds from the run's beginning.
@@ -31,7 +30,7 @@ pub struct NewLeader {
     pub master: String,
 }
 
-/// Notes who begins and who ends to lead, from now on; ends when told to.
+/// Records leader changes in the timeline until `stop` is cancelled, and returns the new leaders.
 pub fn watch(
     cluster: &Cluster,
     timeline: Timeline,
@@ -47,15 +46,15 @@ pub fn watch(
         let mut leaders = Vec::new();
         while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
             for log in &mut logs {
-                // Not there yet, or being turned over: looked at again.
+                // The file may not exist yet or may be rotating. The next poll retries.
                 let text = log.new_lines().unwrap_or_default();
                 for line in text.lines() {
                     if line.contains(BEGINS) {
-                        timeline.note(format!("{} leads", log.master));
+                        timeline.note(format!("{} became the leader", log.master));
                         let at = timeline.seconds(Instant::now());
                         leaders.push(NewLeader { at, master: log.master.clone() });
                     } else if line.contains(ENDS) {
-                        timeline.note(format!("{} has stopped leading", log.master));
+                        timeline.note(format!("{} is no longer the leader", log.master));
                     }
                 }
             }
@@ -65,21 +64,21 @@ pub fn watch(
 }
 
 impl Log {
-    /// Whole lines that were not read before.
+    /// Returns the complete lines that were appended since the last call.
     fn new_lines(&mut self) -> std::io::Result<String> {
         let mut file = std::fs::File::open(&self.path)?;
         let length = file.metadata()?.len();
         if length == self.read {
             return Ok(String::new());
         }
-        // A shorter one is a new one.
+        // A shorter file means that the log was rotated.
         self.read = if length < self.read { 0 } else { self.read };
         file.seek(SeekFrom::Start(self.read))?;
         let mut bytes = Vec::new();
         file.take(length - self.read).read_to_end(&mut bytes)?;
-        let whole = bytes.iter().rposition(|b| *b == b'\n').map_or(0, |end| end + 1);
-        bytes.truncate(whole);
-        self.read += u64::try_from(whole).unwrap_or_default();
+        let complete = bytes.iter().rposition(|b| *b == b'\n').map_or(0, |end| end + 1);
+        bytes.truncate(complete);
+        self.read += u64::try_from(complete).unwrap_or_default();
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 }
@@ -89,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_read_line_by_line_and_anew_when_it_is_shorter() {
+    fn a_log_is_read_by_complete_lines_and_reread_after_rotation() {
         let scratch = dm_tests::Scratch::new("leaders").unwrap();
         let path = scratch.path().join("log");
         std::fs::write(&path, "one\ntw").unwrap();

@@ -1,5 +1,5 @@
-//! What must not be left: connections and transactions at the databases, descriptors, threads and deleted files that members
-//! hold, and, once everything has ended, processes and mounts.
+//! Checks for leaks: connections and transactions on the databases; file descriptors, threads and deleted
+//! files in the members; and processes and mounts after shutdown.
 use std::{fs, io, path::Path, time::Duration};
 
 use anyhow::{Context, Result, ensure};
@@ -8,18 +8,18 @@ use mysql_async::prelude::Queryable;
 
 use super::{patience::CALM, system::System};
 
-/// Descriptors, and threads, that a member may have above one that has just been started: one leads or serves a source,
-/// another doesn't.
+/// How many more file descriptors and threads a member may have than a newly started one, because it may be
+/// the leader or serve a source.
 const MORE: usize = 24;
 /// How long the kernel may take to reap processes.
 const REAPED: Duration = Duration::from_secs(30);
 
-/// What a process holds.
+/// The resources that a process holds.
 #[derive(Debug, Default, Clone, Copy)]
 struct Held {
     descriptors: usize,
     threads: usize,
-    /// Files without a name: their room comes back only when the process ends.
+    /// Deleted files that are still open, and so still use disk space.
     deleted: usize,
 }
 
@@ -29,7 +29,7 @@ impl Held {
             Self { threads: fs::read_dir(format!("/proc/{pid}/task"))?.count(), ..Self::default() };
         for entry in fs::read_dir(format!("/proc/{pid}/fd"))? {
             held.descriptors += 1;
-            // It may be closed meanwhile.
+            // The descriptor may have been closed since the listing.
             let file = fs::read_link(entry?.path()).unwrap_or_default();
             held.deleted += usize::from(file.to_string_lossy().ends_with(" (deleted)"));
         }
@@ -37,7 +37,8 @@ impl Held {
     }
 }
 
-/// Looks for what is left after all tasks were stopped.
+/// Returns the leaks in the databases and the members. All tasks must be stopped. Restarts one master and one
+/// worker as a baseline.
 pub async fn after_the_tasks(system: &mut System) -> Result<Vec<String>> {
     let mut found = Vec::new();
     // A relay log follows its source with or without tasks.
@@ -53,14 +54,14 @@ pub async fn after_the_tasks(system: &mut System) -> Result<Vec<String>> {
     for masters in [true, false] {
         let names = system.cluster.names(masters);
         let (new, others) = names.split_last().context("no members")?;
-        // It is started anew to be the measure of the others, and would hide what it held itself.
+        // Check this member before restarting it as the baseline, which would hide its own leaks.
         let pid = system.cluster.member(new)?.pid()?;
         let other = others.first().context("no other member")?;
         let held = Held::by(system.cluster.member(other)?.pid()?)?;
         found.extend(settled(new, pid, (other, held)).await.err().map(|error| format!("{error:#}")));
         system.cluster.stop(new).await?;
         system.cluster.restart(new)?;
-        within(CALM, "every member to take part", system.cluster.wait_ready()).await?;
+        within(CALM, "every member to be ready", system.cluster.wait_ready()).await?;
         let fresh = Held::by(system.cluster.member(new)?.pid()?)?;
         for name in others {
             let pid = system.cluster.member(name)?.pid()?;
@@ -70,22 +71,22 @@ pub async fn after_the_tasks(system: &mut System) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// Waits until a member holds about as much as another one.
-async fn settled(name: &str, pid: u32, (other, most): (&str, Held)) -> Result<()> {
+/// Waits until a member holds no more resources than `baseline`, within the tolerance.
+async fn settled(name: &str, pid: u32, (other, baseline): (&str, Held)) -> Result<()> {
     wait_until(CALM, &format!("{name} to hold no more than it needs"), async || {
         let held = Held::by(pid)?;
-        let fine = held.descriptors <= most.descriptors + MORE
-            && held.threads <= most.threads + MORE
-            && held.deleted <= most.deleted;
-        ensure!(fine, "it holds {held:?}, and {other} {most:?}");
+        let fine = held.descriptors <= baseline.descriptors + MORE
+            && held.threads <= baseline.threads + MORE
+            && held.deleted <= baseline.deleted;
+        ensure!(fine, "{name} holds {held:?}, while {other} holds {baseline:?}");
         Ok(true)
     })
     .await
 }
 
-/// Nobody is connected any more, and no transaction is open.
+/// Waits until the database has no other client connection and no open transaction.
 async fn unused(name: &str, database: &Database) -> Result<()> {
-    // Without the statements' texts, which may be no text.
+    // Do not select the statement texts, which may contain binary data.
     const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE id <> CONNECTION_ID() \
                           AND command <> 'Daemon' AND user NOT IN ('system user', 'event_scheduler')";
     const OPEN: &str =
@@ -102,11 +103,11 @@ async fn unused(name: &str, database: &Database) -> Result<()> {
     within(CALM, "close a connection", conn.into_inner().disconnect()).await
 }
 
-/// Looks for what is left after everything has ended: children of this process, and what is mounted below a folder.
-pub async fn after_the_end(folder: &Path) -> Vec<String> {
+/// Returns a finding if child processes, or mounts below `dir`, remain after shutdown.
+pub async fn after_the_end(dir: &Path) -> Vec<String> {
     let none = wait_until(REAPED, "every process and mount to be gone", async || {
-        let left = [children()?, mounts(folder)?].concat();
-        ensure!(left.is_empty(), "left are: {}", left.join(", "));
+        let left = [children()?, mounts(dir)?].concat();
+        ensure!(left.is_empty(), "still present: {}", left.join(", "));
         Ok(true)
     });
     none.await.err().map(|error| format!("{error:#}")).into_iter().collect()
@@ -115,7 +116,7 @@ pub async fn after_the_end(folder: &Path) -> Vec<String> {
 fn children() -> io::Result<Vec<String>> {
     let mut children = Vec::new();
     for entry in fs::read_dir("/proc")? {
-        // `pid (name) state parent ...`; others end all the time.
+        // The format is `pid (name) state parent ...`. A process may exit during the scan.
         let Ok(stat) = fs::read_to_string(entry?.path().join("stat")) else { continue };
         let parent = stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(1));
         if parent == Some(std::process::id().to_string().as_str()) {
@@ -125,11 +126,10 @@ fn children() -> io::Result<Vec<String>> {
     Ok(children)
 }
 
-fn mounts(folder: &Path) -> io::Result<Vec<String>> {
-    let folder = folder.to_string_lossy();
+fn mounts(dir: &Path) -> io::Result<Vec<String>> {
+    let dir = dir.to_string_lossy();
     let mounts = fs::read_to_string("/proc/self/mounts")?;
-    let below =
-        mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|at| at.starts_with(&*folder));
+    let below = mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|at| at.starts_with(&*dir));
     Ok(below.map(str::to_owned).collect())
 }
 
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_left_is_seen() {
+    async fn leaks_are_detected() {
         let scratch = dm_tests::Scratch::new("leaks").unwrap();
         let path = scratch.path().join("file");
         let before = Held::by(std::process::id()).unwrap();

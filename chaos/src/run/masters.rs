@@ -6,15 +6,15 @@ use dm_net::Security;
 use dm_proto::pb::master_client::MasterClient;
 use tonic::transport::{Channel, Endpoint};
 
-/// Clients of all masters, by their addresses, comma-separated; they connect when they are used.
+/// Returns a client for each of the comma-separated master `addresses`. The clients connect on first use.
 pub fn clients(
     security: &Security,
     addresses: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<MasterClient<Channel>>> {
     let client = |address: &str| {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        let endpoint = endpoint.connect_timeout(Duration::from_secs(1)).timeout(patience);
+        let endpoint = endpoint.connect_timeout(Duration::from_secs(1)).timeout(timeout);
         let channel = security.connect_lazy(endpoint);
         anyhow::Ok(MasterClient::new(channel))
     };

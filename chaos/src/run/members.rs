@@ -1,4 +1,4 @@
-//! What the cluster itself says of its members, from moment to moment.
+//! Tracks the members and the source bindings by polling `list-member`.
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -6,7 +6,10 @@ use std::{
 
 use anyhow::Result;
 use dm_net::Security;
-use dm_proto::pb::{ListMemberRequest, ListMemberResponse, members::Member};
+use dm_proto::{
+    WorkerStage,
+    pb::{ListMemberRequest, ListMemberResponse, members::Member},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -15,12 +18,11 @@ use super::{
     timeline::{Kind, Timeline},
 };
 
-/// Pause between two looks.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long a master may take to answer one.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// Notes when another master leads, when a worker is missed or is back, and when a source is given to another worker.
+/// Records in the timeline when the leader changes, a worker goes offline or online, or a source is
+/// reassigned, until `stop` is cancelled.
 pub async fn watch(
     security: Security,
     addresses: String,
@@ -32,13 +34,13 @@ pub async fn watch(
     while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
         let Some(master) = masters.first_mut() else { return Ok(()) };
         let request = ListMemberRequest { leader: true, worker: true, ..ListMemberRequest::default() };
-        let asked = tokio::time::timeout(ANSWER, master.list_member(request)).await;
-        let Ok(Ok(answer)) = asked else {
-            // It may be away on purpose: ask another one.
+        let result = tokio::time::timeout(ANSWER, master.list_member(request)).await;
+        let Ok(Ok(response)) = result else {
+            // A fault may have disabled this master, so try the next one.
             masters.rotate_left(1);
             continue;
         };
-        let now = Known::of(answer.get_ref());
+        let now = Known::of(response.get_ref());
         if let Some(before) = &before {
             before.note_changes(&now, &timeline);
         }
@@ -50,25 +52,27 @@ pub async fn watch(
 #[derive(Debug, Default, PartialEq)]
 struct Known {
     leader: String,
-    /// By worker, whether it is missed.
+    /// Whether each worker is offline.
     missed: BTreeMap<String, bool>,
-    /// By source, its worker.
+    /// The worker of each source.
     owners: BTreeMap<String, String>,
 }
 
 impl Known {
-    fn of(answer: &ListMemberResponse) -> Self {
+    fn of(response: &ListMemberResponse) -> Self {
         let mut known = Self::default();
-        for member in answer.members.iter().filter_map(|m| m.member.as_ref()) {
+        for member in response.members.iter().filter_map(|m| m.member.as_ref()) {
             match member {
                 Member::Leader(leader) => known.leader.clone_from(&leader.name),
                 Member::Worker(list) => {
                     for worker in &list.workers {
-                        known.missed.insert(worker.name.clone(), worker.stage == "offline");
+                        known
+                            .missed
+                            .insert(worker.name.clone(), worker.stage() == Some(WorkerStage::Offline));
                         let sources: BTreeSet<&str> =
                             worker.source.split(", ").filter(|s| !s.is_empty()).collect();
                         for source in sources.into_iter().filter(|s| !is_operators(s)) {
-                            if worker.stage == "bound" {
+                            if worker.stage() == Some(WorkerStage::Bound) {
                                 known.owners.insert(source.to_owned(), worker.name.clone());
                             }
                         }
@@ -82,18 +86,18 @@ impl Known {
 
     fn note_changes(&self, now: &Self, timeline: &Timeline) {
         if now.leader != self.leader && !now.leader.is_empty() {
-            timeline.note_as(Kind::Detected, format!("{} is said to lead", now.leader));
+            timeline.note_as(Kind::Detected, format!("{} is reported as the leader", now.leader));
         }
         for (worker, missed) in &now.missed {
             if self.missed.get(worker).is_some_and(|before| before != missed) {
                 let (kind, what) =
-                    if *missed { (Kind::Detected, "is missed") } else { (Kind::Other, "is back") };
+                    if *missed { (Kind::Detected, "is offline") } else { (Kind::Other, "is online") };
                 timeline.note_as(kind, format!("{worker} {what}"));
             }
         }
         for (source, owner) in &now.owners {
             if self.owners.get(source) != Some(owner) {
-                timeline.note_as(Kind::Reassigned, format!("{source} is given to {owner}"));
+                timeline.note_as(Kind::Reassigned, format!("{source} is assigned to {owner}"));
             }
         }
     }
@@ -124,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_is_noted_as_what_it_is() {
+    fn changes_are_recorded_with_their_kind() {
         let timeline = Timeline::start();
         let before =
             Known::of(&answer("m1", &[("w1", "bound", "source-1, operators-3"), ("w2", "free", "")]));
@@ -133,9 +137,9 @@ mod tests {
         now.note_changes(&now, &timeline);
         let noted: Vec<_> = timeline.events().into_iter().map(|e| (e.kind, e.what)).collect();
         let expected = [
-            (Kind::Detected, "m2 is said to lead"),
-            (Kind::Detected, "w1 is missed"),
-            (Kind::Reassigned, "source-1 is given to w2"),
+            (Kind::Detected, "m2 is reported as the leader"),
+            (Kind::Detected, "w1 is offline"),
+            (Kind::Reassigned, "source-1 is assigned to w2"),
         ];
         assert_eq!(noted, expected.map(|(kind, what)| (kind, what.to_owned())));
     }

@@ -1,4 +1,4 @@
-//! `dm-chaos run`: faults drawn from a seed, under write load, with checkers and a report.
+//! `dm-chaos run` injects seeded random faults under write load, checks the data and writes a report.
 mod audit;
 pub(crate) mod checks;
 mod definer;
@@ -42,16 +42,16 @@ use self::{
 pub use fault::{Fault, Scenario};
 pub use options::{Options, Sources, Target};
 
-/// Bound on starting everything, and on all checks together.
 const SETUP: Duration = Duration::from_secs(300);
 const CHECKS: Duration = Duration::from_secs(900);
-/// How long is waited for what did not come back after a fault: that has been waited for already.
+/// The checks' shorter timeout when the cluster has already failed to recover from a fault.
 const STUCK: Duration = Duration::from_secs(10);
 
-/// Runs it; true when nothing was found.
+/// Starts a cluster, injects faults, runs the checks and writes the report. Returns true if there are no
+/// findings.
 pub async fn run(mut options: Options) -> Result<bool> {
     println!("==> {}", options.command());
-    let (mut network, mut left_out) = (None, None);
+    let (mut network, mut skip_notice) = (None, None);
     if options.target == Target::TidbStandIn {
         options.scenario = options.scenario.behind_stand_in()?;
     }
@@ -59,35 +59,36 @@ pub async fn run(mut options: Options) -> Result<bool> {
         match within(SETUP, "start a network", System::network(options.seed)).await {
             Ok(made) => network = Some(made),
             Err(error) if !options.distances.is_empty() => {
-                return Err(error.context("--distances needs a network between the masters"));
+                return Err(error.context("--distances needs network namespaces for the masters"));
             }
             Err(error) => {
                 options.scenario =
                     options.scenario.without_network().with_context(|| format!("{error:#}"))?;
-                left_out =
-                    Some(format!("no faults between masters: this machine does not allow it: {error:#}"));
+                skip_notice = Some(format!(
+                    "skipping faults between masters: cannot create network namespaces: {error:#}"
+                ));
             }
         }
     }
     let mut system = within(SETUP, "start everything", System::start(network, &options)).await?;
-    let outcome = Box::pin(chaos(&options, &mut system, left_out)).await;
+    let outcome = Box::pin(chaos(&options, &mut system, skip_notice)).await;
     if !matches!(outcome, Ok(true)) {
         system.cluster.keep();
-        println!("==> logs stay in {}", system.cluster.dir().display());
+        println!("==> the logs are kept in {}", system.cluster.dir().display());
     }
-    let folder = system.cluster.dir().to_owned();
+    let dir = system.cluster.dir().to_owned();
     drop(system);
-    let left = leaks::after_the_end(&folder).await;
-    for left in &left {
-        println!("FOUND: {left}");
+    let leaked = leaks::after_the_end(&dir).await;
+    for leaked in &leaked {
+        println!("FOUND: {leaked}");
     }
-    outcome.map(|fine| fine && left.is_empty())
+    outcome.map(|fine| fine && leaked.is_empty())
 }
 
-async fn chaos(options: &Options, system: &mut System, left_out: Option<String>) -> Result<bool> {
+async fn chaos(options: &Options, system: &mut System, skip_notice: Option<String>) -> Result<bool> {
     let timeline = Timeline::start();
-    if let Some(left_out) = left_out {
-        timeline.note(left_out);
+    if let Some(skip_notice) = skip_notice {
+        timeline.note(skip_notice);
     }
     let load = within(SETUP, "start the writers", system.write()).await?;
     let watch = Watch::start(system, &load, timeline.clone());
@@ -106,7 +107,7 @@ async fn chaos(options: &Options, system: &mut System, left_out: Option<String>)
     };
     let faults: Vec<Fault> = faults.filter(possible).collect();
     let begun = tokio::time::Instant::now();
-    let (mut findings, mut patience, mut distance) = (Vec::new(), CALM, None);
+    let (mut findings, mut timeout, mut distance) = (Vec::new(), CALM, None);
     while begun.elapsed() < options.time || nemesis.injected.len() < options.faults {
         if let Some(now) =
             options.distance_at(begun.elapsed(), nemesis.injected.len()).filter(|now| distance != Some(*now))
@@ -115,20 +116,20 @@ async fn chaos(options: &Options, system: &mut System, left_out: Option<String>)
             system.cluster.network()?.set_round_trip(Duration::from_millis(now));
             timeline.note(format!("the masters are {now} ms apart"));
         }
-        // What does not come back is found here; more faults would hide it.
+        // Stop at the first failure to recover, because further faults would hide it.
         if let Err(error) = nemesis.strike(system, &load, &faults).await {
             findings.push(format!("after {}: {error:#}", nemesis.last()));
-            patience = STUCK;
+            timeout = STUCK;
             break;
         }
     }
     let (series, leaders) = watch.stop().await?;
     nemesis.successors(&leaders);
-    let checks = Checks { system, timeline: &timeline, patience };
+    let checks = Checks { system, timeline: &timeline, patience: timeout };
     let mut summary = checks::Summary::default();
     let checking = checks.run(load, operators, tasks, &mut summary);
     if let Err(error) = Box::pin(within(CHECKS, "the checks", checking)).await {
-        findings.push(format!("the checks themselves: {error:#}"));
+        findings.push(format!("cannot complete the checks: {error:#}"));
     }
     findings.append(&mut summary.findings);
     let title =
@@ -137,7 +138,7 @@ async fn chaos(options: &Options, system: &mut System, left_out: Option<String>)
     report.print();
     let written = report
         .write(&options.out, &page::page(&report))
-        .with_context(|| format!("write into {}", options.out.display()))?;
+        .with_context(|| format!("cannot write the report to {}", options.out.display()))?;
     println!("==> {}", written.display());
     Ok(report.findings.is_empty())
 }

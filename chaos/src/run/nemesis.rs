@@ -1,4 +1,4 @@
-//! Injects faults, heals them, and measures when rows flow again.
+//! Injects faults, heals them, and measures how soon replication resumes.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -17,44 +17,43 @@ use super::{
     timeline::{Kind, Timeline},
 };
 
-/// Bound on the time until rows flow again.
 const BACK: Duration = Duration::from_secs(120);
-/// How long a fault lasts, in milliseconds: shorter and longer than the lease of 3 s.
+/// Covers durations both shorter and longer than the lease of 3 s.
 const HOLD: std::ops::Range<u64> = 200..7000;
-/// Least time of `worker-asleep`.
+/// The minimum duration of `worker-asleep`.
 const ASLEEP: Duration = Duration::from_secs(4);
-/// Rest between two faults, in milliseconds.
 const REST: std::ops::Range<u64> = 100..2500;
 
-/// One fault that was injected, and what came of it.
+/// An injected fault and its recovery times.
 #[derive(Debug, Clone, Serialize)]
 pub struct Injected {
     pub fault: String,
-    /// Another master is to lead if it lasts.
+    /// Whether a new leader is expected if the fault lasts.
     #[serde(skip)]
     pub meets_leader: bool,
-    /// The member or the server.
+    /// The affected member or server.
     pub whom: String,
-    /// Another fault was there at the same time.
+    /// Whether another fault was active at the same time.
     pub mixed: bool,
     /// Seconds from the run's beginning.
     pub injected: f64,
     pub healed: f64,
-    /// Seconds until the first row whose INSERT was begun later was at the target, of the slowest source.
+    /// Seconds until the first newly inserted row reached the target, for the slowest source.
     pub first_row: Option<f64>,
-    /// Seconds from the injection until the cluster noticed, until a source had another worker, and until that one owned the
-    /// target; where it came to that.
+    /// Seconds from the injection until the cluster detected the fault, reassigned a source, and fenced the
+    /// target. Each is `None` if it did not happen.
     pub detected: Option<f64>,
     pub reassigned: Option<f64>,
     pub fence: Option<f64>,
-    /// Seconds until another master led, where the leader was met and another one did.
+    /// Seconds until another master became the leader, if the fault affected the leader.
     pub successor: Option<f64>,
-    /// From when the first row is counted: rows may flow while the fault lasts, or only once it is healed.
+    /// The start of `first_row`: "injection" if replication can continue during the fault, otherwise
+    /// "healing".
     pub counted_from: &'static str,
 }
 
 impl Injected {
-    /// A fault that a command of the user's made, and another one has mended.
+    /// Creates the record of a fault that the user's commands injected and healed.
     pub fn of_command(name: &str, injected: f64, healed: f64) -> Self {
         Self {
             fault: name.to_owned(),
@@ -73,6 +72,7 @@ impl Injected {
     }
 }
 
+/// Chooses and injects random faults, and records their effects.
 pub struct Nemesis {
     pub random: StdRng,
     pub timeline: Timeline,
@@ -80,32 +80,38 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// The last fault, for a message.
+    /// Describes the most recent fault and its victim.
     pub fn last(&self) -> String {
         self.injected.last().map_or_else(|| "no fault".to_owned(), |i| format!("{} of {}", i.fault, i.whom))
     }
 
-    /// Says of each fault that met the leader when another master led, before the next fault.
+    /// Records, for each fault of the leader, how soon another master became the leader, if one did before
+    /// the next fault.
     pub fn successors(&mut self, leaders: &[NewLeader]) {
         let begun: Vec<f64> = self.injected.iter().map(|i| i.injected).collect();
         for entry in self.injected.iter_mut().filter(|i| i.meets_leader) {
             let end = begun.iter().copied().find(|at| *at > entry.healed).unwrap_or(f64::INFINITY);
             let next = leaders.iter().find(|o| o.at > entry.injected && o.at < end && o.master != entry.whom);
-            entry.successor = next.map(|office| office.at - entry.injected);
+            entry.successor = next.map(|leader| leader.at - entry.injected);
         }
     }
 
-    /// One fault, or two at once of different parts; returns when everything is whole again.
+    /// Injects one random fault, or two in different components, heals them, and waits until the cluster has
+    /// recovered.
     pub async fn strike(&mut self, system: &mut System, load: &Load, faults: &[Fault]) -> Result<()> {
-        let first = *faults.choose(&mut self.random).context("none of the faults can be had here")?;
+        let first = *faults
+            .choose(&mut self.random)
+            .context("this machine supports none of the scenario's faults")?;
         let second = faults.choose(&mut self.random).copied();
         let two = self.random.random_ratio(1, 4);
         let hold = Duration::from_millis(self.random.random_range(HOLD));
-        let rest = Duration::from_millis(self.random.random_range(REST));
-        // Below the lease it would be a freeze like any other; above ten seconds the target closes its connections.
+        let pause = Duration::from_millis(self.random.random_range(REST));
+        // The freeze must outlast the lease, but after ten seconds the target would close the worker's
+        // connections.
         let hold = if first == Fault::WorkerAsleep { hold.max(ASLEEP) } else { hold };
         let second = second.filter(|s| two && first.goes_with(*s));
-        // Both are chosen first: who leads and who serves is not known while the masters are apart.
+        // Choose both victims first, because the leader and the bindings cannot be queried during a
+        // partition.
         let mut chosen = vec![(first, self.choose(system, first).await?)];
         if let Some(second) = second {
             chosen.push((second, self.choose(system, second).await?));
@@ -115,7 +121,7 @@ impl Nemesis {
             let whom = victim.name(system);
             self.timeline.note(format!("{} of {whom}", fault.name()));
             let at = Instant::now();
-            let cure = inject(system, fault, victim, &mut self.random).await?;
+            let action = inject(system, fault, victim, &mut self.random).await?;
             self.injected.push(Injected {
                 fault: fault.name(),
                 meets_leader: fault.meets_leader(),
@@ -130,7 +136,7 @@ impl Nemesis {
                 successor: None,
                 counted_from: if fault.rows_go_on() && second.is_none() { "injection" } else { "healing" },
             });
-            open.push((self.injected.len() - 1, at, cure));
+            open.push((self.injected.len() - 1, at, action));
         }
         let alone = second.is_none() && first.rows_go_on();
         let begun = open.first().map_or_else(Instant::now, |(_, at, _)| *at);
@@ -138,8 +144,8 @@ impl Nemesis {
         let injected = &mut self.injected;
         let healing = async {
             tokio::time::sleep(hold).await;
-            for (n, _, cure) in open {
-                heal(system, cure).await?;
+            for (n, _, action) in open {
+                heal(system, action).await?;
                 if let Some(entry) = injected.get_mut(n) {
                     entry.healed = timeline.seconds(Instant::now());
                     timeline.note(format!("healed: {} of {}", entry.fault, entry.whom));
@@ -169,12 +175,12 @@ impl Nemesis {
             (entry.detected, entry.reassigned, entry.fence) =
                 (first(Kind::Detected), first(Kind::Reassigned), first(Kind::Fence));
         }
-        self.timeline.note(format!("whole again; rows flowed after {} ms", first_row.as_millis()));
-        tokio::time::sleep(rest).await;
+        self.timeline.note(format!("recovered; replication resumed after {} ms", first_row.as_millis()));
+        tokio::time::sleep(pause).await;
         Ok(())
     }
 
-    /// Whom a fault meets.
+    /// Chooses the process, server or link that `fault` affects.
     async fn choose(&mut self, system: &System, fault: Fault) -> Result<Victim> {
         use Fault::{
             ClockMaster, ClockWorker, DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker,
@@ -212,7 +218,7 @@ impl Nemesis {
             | SourceSilent => Victim::Source(self.random.random_range(0..system.origins.len())),
             SourcePurged => {
                 let n = self.random.random_range(0..system.origins.len());
-                // Names of files sort as they were written, and a place that is applied never goes back.
+                // Binlog file names sort in write order, and the applied position never moves back.
                 let mut applied = applied_binlog(system, TASK, n).await?;
                 if n == 0 {
                     applied = applied.min(applied_binlog(system, ASIDE, n).await?);
@@ -229,7 +235,7 @@ impl Nemesis {
         })
     }
 
-    /// A master that does not lead.
+    /// Returns the name of a random master that is not the leader.
     async fn follower(&mut self, system: &System) -> Result<String> {
         let leader = system.cluster.leader().await?;
         let followers: Vec<String> =
@@ -237,7 +243,7 @@ impl Nemesis {
         followers.choose(&mut self.random).context("no follower").cloned()
     }
 
-    /// A worker that serves a source.
+    /// Returns the name of the worker that serves a random source.
     async fn serving(&mut self, system: &System) -> Result<String> {
         let n = self.random.random_range(0..system.origins.len());
         let source = &system.origins[n].id;
@@ -245,19 +251,22 @@ impl Nemesis {
     }
 }
 
-/// The binlog file up to which a task has applied everything of a source, as the cluster says it.
+/// Returns the binlog file of the task's applied position on a source, according to `query-status`.
 async fn applied_binlog(system: &System, task: &str, source: usize) -> Result<String> {
     let id = &system.origins[source].id;
     wait_until_value(CALM, format!("the applied position of {id}"), async || {
-        let status = system.cluster.subtask(task, id).await?.context("nobody runs it")?;
+        let status = system.cluster.subtask(task, id).await?.context("no worker runs the task")?;
         let position = status["sync"]["syncerBinlog"].as_str().unwrap_or_default();
         let file = position.trim_start_matches('(').split_once(',').map(|(file, _)| file.to_owned());
-        file.filter(|f| !f.is_empty()).with_context(|| format!("it is: {status}")).map(Some)
+        file.filter(|f| !f.is_empty())
+            .with_context(|| format!("the status has no binlog position: {status}"))
+            .map(Some)
     })
     .await
 }
 
-/// Time until every source has a row at the target that was begun after `from`.
+/// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
+/// delay.
 async fn first_rows(load: &Load, from: Instant) -> Result<Duration> {
     let times = try_join_all(load.probes.iter().map(|probe| probe.failover(from, BACK))).await?;
     Ok(times.into_iter().max().unwrap_or_default())

@@ -1,4 +1,4 @@
-//! Which run it is.
+//! The options of `dm-chaos run`.
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
 use anyhow::{Error, Result};
@@ -42,7 +42,7 @@ pub enum Target {
 impl Target {
     const STAND_IN: &str = "tidb-stand-in";
 
-    /// The server that stores the rows.
+    /// Returns the server that stores the rows.
     pub fn server(self) -> Server {
         match self {
             Self::Server(server) => server,
@@ -73,7 +73,7 @@ impl fmt::Display for Target {
     }
 }
 
-/// What to do.
+/// The options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub scenario: Scenario,
@@ -81,20 +81,20 @@ pub struct Options {
     pub sources: Sources,
     /// The target's server.
     pub target: Target,
-    /// Time in which faults are injected.
+    /// How long to inject faults.
     pub time: Duration,
-    /// The run goes on past its time until so many faults were injected.
+    /// The run continues past `time` until this many faults have been injected.
     pub faults: usize,
     /// Round trips between the masters in milliseconds, each for an equal share of the run.
     pub distances: Vec<u64>,
     /// The round trip to the target in milliseconds.
     pub target_distance: Option<u64>,
-    /// Where the report goes.
+    /// The directory for the report.
     pub out: PathBuf,
 }
 
 impl Options {
-    /// The command that repeats a run.
+    /// Returns the command line that repeats the run.
     pub fn command(&self) -> String {
         let minutes = self.time.as_secs_f64() / 60.0;
         let mut command = format!(
@@ -114,8 +114,8 @@ impl Options {
         command
     }
 
-    /// The round trip between the masters after so much time and so many faults. A run ends when it has reached both its time
-    /// and its number of faults, so the one that is further from its end decides.
+    /// Returns the round-trip time between the masters at this point of the run. A run ends when it has
+    /// reached both its duration and its fault count, so the lesser progress decides.
     pub fn distance_at(&self, elapsed: Duration, injected: usize) -> Option<u64> {
         let shares = self.distances.len() as u128;
         let by_time = (elapsed.as_millis() * shares).checked_div(self.time.as_millis());

@@ -1,5 +1,5 @@
-//! Holds the writers back while the target is far behind. A machine that can't apply what they write would never recover from a fault,
-//! and the run would find its own load.
+//! Throttles the writers while the target is far behind. Otherwise, a machine that is too slow for the write
+//! load would never catch up after a fault, and the run would report a false finding.
 use std::{
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -9,12 +9,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{system::Load, timeline::Timeline};
 
-/// More lag than one fault leaves.
+/// More lag than a single fault causes.
 const FAR_BEHIND: Duration = Duration::from_secs(8);
 const CAUGHT_UP: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Does so until told to stop. The probes write on, so a source that stands still is found as before.
+/// Pauses and resumes each source's writers according to its lag, until `stop` is cancelled. The probes keep
+/// writing, so stalled replication is still detected.
 pub fn keep(load: &Load, timeline: Timeline, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
     let sources: Vec<_> = load
         .probes
@@ -29,7 +30,7 @@ pub fn keep(load: &Load, timeline: Timeline, stop: CancellationToken) -> impl Fu
                 let behind = gauge.lag(Instant::now()) > if was_held { CAUGHT_UP } else { FAR_BEHIND };
                 if behind != was_held {
                     held.store(behind, Ordering::Relaxed);
-                    let what = if behind { "wait for the target" } else { "go on" };
+                    let what = if behind { "wait for the target" } else { "resume" };
                     timeline.note(format!("the writers of source-{n} {what}"));
                 }
             }

@@ -1,4 +1,4 @@
-//! The report as one page without scripts and without anything from elsewhere.
+//! Renders the report as a self-contained HTML page without scripts.
 use std::fmt::Write as _;
 
 use super::{
@@ -15,11 +15,11 @@ const STYLE: &str = "body{font:14px/1.45 system-ui,sans-serif;margin:2em auto;ma
     .bad{color:#b42318}.good{color:#1a7f37}svg{display:block;width:100%;height:auto;border:1px solid #d0d7de;margin:4px 0 14px}\
     @media(prefers-color-scheme:dark){body{color:#e6edf3;background:#0d1117}code{background:#21262d}svg{border-color:#30363d}}";
 
-/// The page's text.
+/// Returns the report as an HTML document.
 pub fn page(report: &Report) -> String {
     let mut out = String::new();
     let verdict = match report.findings.len() {
-        0 => "<span class=good>nothing found</span>".to_owned(),
+        0 => "<span class=good>no findings</span>".to_owned(),
         n => format!("<span class=bad>{n} findings</span>"),
     };
     let summary = &report.summary;
@@ -29,7 +29,7 @@ pub fn page(report: &Report) -> String {
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
          <title>chaos: {} seed {}</title><style>{STYLE}</style>\
          <h1>{} · seed {} · {verdict}</h1><p><code>{}</code> · {}</p>\
-         <p>{} transactions, {} DDLs, {} rows compared, {} lane writes audited, {} operations of operators ({} without an answer), {} faults; equal {:.1} s after the last write.</p>",
+         <p>{} transactions, {} DDLs, {} rows compared, {} lane writes audited, {} requests to masters ({} without a response), {} faults; compared {:.1} s after the last write.</p>",
         text(&report.scenario),
         report.seed,
         text(&report.scenario),
@@ -52,11 +52,11 @@ pub fn page(report: &Report) -> String {
         }
         out.push_str("</ul>");
     }
-    out.push_str("<h2>Failover</h2><p>Milliseconds; faults that came alone.</p>");
-    figures(&mut out, "First later row at the target", &report.figures);
-    figures(&mut out, "Another master leads", &report.successors);
+    out.push_str("<h2>Failover</h2><p>Times are in milliseconds. Overlapping faults are excluded.</p>");
+    figures(&mut out, "First new row on the target", &report.figures);
+    figures(&mut out, "New leader elected", &report.successors);
     charts(&mut out, report);
-    out.push_str("<h2>Faults</h2><table><tr><th class=n>injected<th class=n>healed<th>fault<th>whom<th class=n>detected, ms<th class=n>reassigned, ms<th class=n>fence taken, ms<th class=n>first row, ms<th>counted from");
+    out.push_str("<h2>Faults</h2><table><tr><th class=n>injected<th class=n>healed<th>fault<th>affected<th class=n>detected, ms<th class=n>reassigned, ms<th class=n>fence taken, ms<th class=n>first row, ms<th>counted from");
     for i in &report.injected {
         let ms = |time: Option<f64>| time.map_or_else(String::new, |s| format!("{:.0}", s * 1000.0));
         let first = i.first_row.map_or_else(|| "never".to_owned(), |s| format!("{:.0}", s * 1000.0));
@@ -66,7 +66,7 @@ pub fn page(report: &Report) -> String {
             i.injected,
             i.healed,
             text(&i.fault),
-            if i.mixed { " (of two)" } else { "" },
+            if i.mixed { " (overlapping)" } else { "" },
             text(&i.whom),
             ms(i.detected),
             ms(i.reassigned),
@@ -97,20 +97,20 @@ fn figures(out: &mut String, what: &str, figures: &[Figures]) {
     out.push_str("</table>");
 }
 
-/// Lag and throughput over time, with the faults behind them.
+/// Appends charts of lag and throughput over time, with the faults shaded.
 fn charts(out: &mut String, report: &Report) {
     let end = report.samples.iter().flatten().map(|s| s.at).fold(1.0, f64::max);
     type Value = fn(&Sample) -> f64;
     let charts: [(&str, &str, Value); 3] = [
         ("Lag", "s", |s| s.lag),
-        ("Written at the source (probe)", "rows/s", |s| s.written),
+        ("Written on the source (probe)", "rows/s", |s| s.written),
         ("Arrived at the target (probe)", "rows/s", |s| s.arrived),
     ];
     for (title, unit, value) in charts {
         let most = report.samples.iter().flatten().map(value).fold(0.001, f64::max);
         let _ = write!(
             out,
-            "<h2>{title}</h2><p>at most {most:.1} {unit}, {end:.0} s; grey: a fault lasts</p>\
+            "<h2>{title}</h2><p>Maximum {most:.1} {unit} over {end:.0} s. Grey areas mark faults.</p>\
              <svg viewBox='0 0 {WIDTH} {HEIGHT}' role=img aria-label='{title}'>"
         );
         for fault in &report.injected {

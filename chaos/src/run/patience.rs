@@ -1,5 +1,5 @@
-//! How long is waited.
+//! The timeout that the modules of a run share.
 use std::time::Duration;
 
-/// Bound on whatever is waited for while nothing is broken.
+/// The timeout for any wait while no fault is active.
 pub const CALM: Duration = Duration::from_secs(120);

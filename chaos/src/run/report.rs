@@ -1,4 +1,4 @@
-//! What a run leaves behind: figures on the screen, JSON, and a page.
+//! The report of a run, as terminal output, JSON and HTML.
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -14,7 +14,7 @@ use super::{
     timeline::{Event, Timeline},
 };
 
-/// Failover of one kind of fault, alone, in milliseconds.
+/// The failover times in milliseconds for one kind of fault, excluding overlapping faults.
 #[derive(Debug, Clone, Serialize)]
 pub struct Figures {
     pub fault: String,
@@ -25,16 +25,16 @@ pub struct Figures {
     pub max: u64,
 }
 
-/// Which run it was.
+/// The parameters that identify a run.
 #[derive(Debug)]
 pub struct Title {
-    /// What repeats it.
+    /// The command line that repeats the run.
     pub command: String,
     pub scenario: String,
     pub seed: u64,
 }
 
-/// Everything.
+/// The content of `report.json`.
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub command: String,
@@ -43,9 +43,9 @@ pub struct Report {
     pub seed: u64,
     pub findings: Vec<String>,
     pub summary: Summary,
-    /// Until the first later row.
+    /// The times until the first new row reached the target.
     pub figures: Vec<Figures>,
-    /// Until another master led.
+    /// The times until a new leader was elected.
     pub successors: Vec<Figures>,
     pub injected: Vec<Injected>,
     pub events: Vec<Event>,
@@ -77,11 +77,12 @@ impl Report {
         }
     }
 
-    /// Figures and findings, for a person.
+    /// Prints the totals, the failover times and the findings.
     pub fn print(&self) {
         println!(
-            "\n{} transactions, {} DDLs, {} rows compared, {} lane writes audited, {} operations of operators ({} without an \
-             answer), {} silences of a paused or stopped task, {} hand-overs of sources, {} faults; equal {:.1} s after the last write",
+            "\n{} transactions, {} DDLs, {} rows compared, {} lane writes audited, {} requests to masters \
+             ({} without a response), {} checks of a paused or stopped task, {} source transfers, {} \
+             faults; compared {:.1} s after the last write",
             self.summary.transactions,
             self.summary.ddls,
             self.summary.rows,
@@ -94,7 +95,7 @@ impl Report {
             self.summary.converged
         );
         for (what, figures) in
-            [("first later row at the target", &self.figures), ("another master leads", &self.successors)]
+            [("first new row on the target", &self.figures), ("new leader elected", &self.successors)]
         {
             println!("{:<24} {:>6} {:>8} {:>8} {:>8}   {what}, ms", "", "", "p50", "p99", "max");
             for f in figures {
@@ -109,7 +110,8 @@ impl Report {
         }
     }
 
-    /// Writes `report.json`, and the page as `report.html`, into a folder; returns the page's path.
+    /// Writes `report.json` and `report.html` into the directory `out`, and returns the path of the HTML
+    /// file.
     pub fn write(&self, out: &Path, page: &str) -> Result<PathBuf> {
         std::fs::create_dir_all(out)?;
         std::fs::write(out.join("report.json"), serde_json::to_vec_pretty(self)?)?;
@@ -119,10 +121,10 @@ impl Report {
     }
 }
 
-/// The tree that this was built from, where git can tell.
+/// Returns the package version, with the working directory's git commit if there is one.
 fn version() -> String {
-    let asked = std::process::Command::new("git").args(["describe", "--always", "--dirty"]).output();
-    let commit = asked
+    let output = std::process::Command::new("git").args(["describe", "--always", "--dirty"]).output();
+    let commit = output
         .ok()
         .filter(|o| o.status.success())
         .map(|o| String::from_utf8_lossy(&o.stdout).trim().to_owned());
@@ -133,18 +135,22 @@ fn version() -> String {
     )
 }
 
-/// Faults that came alone, and what is given of each in seconds, with what it is counted from.
-fn figures(injected: &[Injected], of: impl Fn(&Injected) -> Option<(f64, &'static str)>) -> Vec<Figures> {
+/// Computes percentiles for each kind of fault, excluding overlapping faults. `measure` returns a fault's
+/// time in seconds and the event that it is counted from.
+fn figures(
+    injected: &[Injected],
+    measure: impl Fn(&Injected) -> Option<(f64, &'static str)>,
+) -> Vec<Figures> {
     let mut times: BTreeMap<_, (&'static str, Vec<u64>)> = BTreeMap::new();
     for entry in injected.iter().filter(|i| !i.mixed) {
-        if let Some((seconds, counted_from)) = of(entry) {
+        if let Some((seconds, counted_from)) = measure(entry) {
             let (_, of_kind) = times.entry(entry.fault.as_str()).or_insert((counted_from, Vec::new()));
             of_kind.push((seconds * 1000.0).round() as u64);
         }
     }
     let figures = times.into_iter().map(|(fault, (counted_from, mut times))| {
         times.sort_unstable();
-        // The least value that so many percent do not exceed.
+        // Use the nearest-rank percentile.
         let percentile = |p: usize| times[(times.len() * p).div_ceil(100).max(1) - 1];
         Figures {
             fault: fault.to_owned(),
@@ -163,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_of_faults_that_came_alone() {
+    fn overlapping_faults_are_excluded_from_percentiles() {
         let one = |ms: u64, mixed| Injected {
             fault: "worker-kill".to_owned(),
             meets_leader: false,

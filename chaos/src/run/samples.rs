@@ -1,4 +1,4 @@
-//! How far behind each source the target is, from moment to moment.
+//! Samples the replication lag and throughput of each source.
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -7,7 +7,6 @@ use tokio_util::sync::CancellationToken;
 use super::timeline::Timeline;
 use crate::probe::Gauge;
 
-/// Pause between two samples of lag and throughput.
 const SAMPLE: Duration = Duration::from_millis(250);
 
 /// Lag and throughput of one source at one moment.
@@ -16,13 +15,13 @@ pub struct Sample {
     pub at: f64,
     /// Age of the oldest row of the probe that the target lacks, in seconds.
     pub lag: f64,
-    /// Transactions per second at the source.
+    /// Probe rows written per second on the source.
     pub written: f64,
     /// Rows of the probe that arrived per second.
     pub arrived: f64,
 }
 
-/// Samples the probes until told to stop.
+/// Samples the probes until `stop` is cancelled, and returns one series per probe.
 pub async fn samples(gauges: Vec<Gauge>, timeline: Timeline, stop: CancellationToken) -> Vec<Vec<Sample>> {
     let mut samples = vec![Vec::new(); gauges.len()];
     let mut before: Vec<(u64, u64, Instant)> =

@@ -1,4 +1,4 @@
-//! Tables of several sources that become one at the target.
+//! Shard tables on several sources that are merged into one table on the target.
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result, bail};
@@ -7,21 +7,20 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-/// Schema of the shards at each source, and what they become.
+/// The schema of the shards on each source.
 pub const SCHEMA: &str = "shards";
 pub const MERGED: &str = "merged.orders";
 /// Shards of each source.
 const SHARDS: u64 = 2;
-/// Room of ids of one shard.
 const IDS: u64 = 1_000_000;
 const REST: std::ops::Range<u64> = 5..40;
 const ANSWER: Duration = Duration::from_secs(60);
 
-/// Lines of the task file: the rule, to be used by every source.
+/// The section of the task file that routes every source's shards to the merged table.
 pub const ROUTES: &str = "routes:\n  shards:\n    schema-pattern: \"shards\"\n    table-pattern: \"orders_*\"\n    \
                           target-schema: \"merged\"\n    target-table: \"orders\"\n";
 
-/// Makes the shards of a source.
+/// Creates the shard tables on a source.
 pub async fn create(conn: &mut Conn) -> Result<()> {
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
     for shard in 0..SHARDS {
@@ -34,14 +33,14 @@ pub async fn create(conn: &mut Conn) -> Result<()> {
     Ok(())
 }
 
-/// A writer of one source's shards; it ends when this is dropped.
+/// The writer of one source's shards, which stops when it is dropped.
 pub struct Shards {
     stop: CancellationToken,
     task: AbortOnDropHandle<Result<()>>,
 }
 
 impl Shards {
-    /// `number` tells the sources apart: their ids and codes do not overlap.
+    /// Starts the writer. `number` must be unique per source, so that ids and codes do not overlap.
     pub fn start(source: Opts, number: u64) -> Self {
         let stop = CancellationToken::new();
         let task = write(source, number, StdRng::seed_from_u64(number), stop.clone());
@@ -50,7 +49,7 @@ impl Shards {
 
     pub async fn stop(self) -> Result<()> {
         self.stop.cancel();
-        within(2 * ANSWER, "end the writer of shards", self.task).await?.context("the writer of shards")
+        within(2 * ANSWER, "stop the shard writer", self.task).await?.context("the shard writer failed")
     }
 }
 
@@ -66,7 +65,7 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
             Some(conn) => conn,
             None => match within(ANSWER, "connect to the source", Conn::new(source.clone())).await {
                 Ok(conn) => conn,
-                // The source may be away on purpose.
+                // A fault may have stopped the source.
                 Err(_) => continue,
             },
         };
@@ -82,10 +81,10 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
             _ => format!("INSERT INTO {table} VALUES ({id}, 'o-{id}', {serial}.25)"),
         };
         let written = tokio::time::timeout(ANSWER, used.query_drop(sql));
-        match written.await.context("the source does not answer a statement")? {
+        match written.await.context("a statement timed out on the source")? {
             Ok(()) => conn = Some(used),
             Err(mysql_async::Error::Server(error)) if !is_ending(&error) => {
-                bail!("the source refuses: {error}")
+                bail!("the source rejected a statement: {error}")
             }
             Err(_) => {}
         }
@@ -106,7 +105,7 @@ async fn orders(server: Opts, tables: &[String]) -> Result<Orders> {
         let rows: Vec<(u64, String, String)> = within(ANSWER, "read the orders", rows).await?;
         for (id, code, amount) in rows {
             if all.insert(id, (code, amount)).is_some() {
-                bail!("order {id} is there twice");
+                bail!("duplicate order {id} in {table}");
             }
         }
     }
@@ -114,7 +113,7 @@ async fn orders(server: Opts, tables: &[String]) -> Result<Orders> {
     Ok(all)
 }
 
-/// What differs between the shards of all sources and the merged table; nothing may be written meanwhile.
+/// Returns the rows that differ between all shards and the merged table. The writers must be stopped.
 pub async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>> {
     let tables: Vec<String> = (0..SHARDS).map(|shard| format!("{SCHEMA}.orders_{shard}")).collect();
     let mut wanted = Orders::new();
@@ -126,7 +125,7 @@ pub async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>
     let wrong = ids.into_iter().filter(|id| wanted.get(id) != found.get(id));
     Ok(wrong
         .map(|id| {
-            format!("order {id}: {:?} at its source, {:?} at the target", wanted.get(&id), found.get(&id))
+            format!("order {id}: {:?} on its source, {:?} on the target", wanted.get(&id), found.get(&id))
         })
         .collect())
 }

@@ -1,17 +1,18 @@
-//! A source whose address leads to another server: a replica that has all of its transactions.
+//! Fails a source over to a replica that has all its transactions, at the same address.
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Database, Flavor, Server, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::patience::CALM;
 
-/// Makes a replica of the source, lets it catch up, and puts it in the place of the source, which ends.
+/// Starts a replica of the source and lets it catch up, then kills the source and moves the replica to its
+/// port.
 pub async fn to_replica(source: &mut Database) -> Result<()> {
     let copy = tokio::task::block_in_place(|| source.copy_datadir())?;
     let mut replica = within(CALM, "start a replica", source.start_copy(copy)).await?;
     let mut at_replica = replica.conn().await?;
-    within(CALM, "make it a replica", follow(&mut at_replica, source)).await?;
-    // No commit passes any more: what the source has answered, the replica gets.
+    within(CALM, "start replication", follow(&mut at_replica, source)).await?;
+    // Block commits, so that the replica receives every acknowledged transaction.
     let mut last = source.conn().await?;
     within(CALM, "lock the source", last.query_drop("FLUSH TABLES WITH READ LOCK")).await?;
     within(2 * CALM, "the replica to catch up", caught_up(&mut at_replica, &mut last, source.flavor()))
@@ -33,7 +34,7 @@ pub async fn to_replica(source: &mut Database) -> Result<()> {
     Ok(())
 }
 
-/// Replicates from where the copy was made.
+/// Starts replication from `source` at the position where the replica's data was copied.
 async fn follow(replica: &mut Conn, source: &Database) -> Result<()> {
     let (port, password) = (source.port(), source.password());
     let statements = match source.flavor() {
@@ -74,6 +75,6 @@ async fn caught_up(replica: &mut Conn, source: &mut Conn, flavor: Flavor) -> Res
     let end: String = source.query_first(end).await?.context("no GTIDs")?;
     let waited: Option<i64> =
         replica.exec_first(format!("SELECT {wait}(?, ?)"), (&end, CALM.as_secs())).await?;
-    ensure!(waited == Some(0), "it did not reach {end}");
+    ensure!(waited == Some(0), "the replica did not reach {end}");
     Ok(())
 }

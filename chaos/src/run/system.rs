@@ -1,4 +1,4 @@
-//! Everything that a run breaks, and the ways between.
+//! The system under test: the cluster, the databases and the proxies between them.
 use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
@@ -27,7 +27,7 @@ const WORKERS: usize = 3;
 const LANES: u32 = 4;
 /// Size of each member's disk.
 const DISK_MIB: u64 = 256;
-/// What each source's writers try to keep up.
+/// The transactions per second that each source's writers aim for.
 const TPS: u32 = 200;
 
 /// One source.
@@ -35,31 +35,31 @@ pub struct Origin {
     pub id: String,
     pub schema: String,
     pub database: Database,
-    /// Workers reach it through this.
+    /// The proxy through which workers reach the source.
     pub way: Proxy,
 }
 
-/// Two sources (the second one's ledger has no unique key), one target, three masters and
-/// three workers, with a proxy in each way that can break.
+/// Two sources, one target, three masters and three workers, with a proxy on every link that can fail. The
+/// second source's ledger has no unique key.
 pub struct System {
-    // First: it goes before the databases that it talks to.
+    // Declared first, so that the cluster is dropped before the databases that it uses.
     pub cluster: Cluster,
     pub origins: Vec<Origin>,
     pub target: Database,
     pub to_target: Proxy,
-    /// Between that proxy and the target.
+    /// The TiDB stand-in between `to_target` and the target.
     _stand_in: Option<StandIn>,
-    /// The masters' way to each worker.
+    /// Each worker's name, and the proxy through which the masters reach it.
     pub sessions: Vec<(String, Proxy)>,
-    /// Each member's folder is a file system of its own.
+    /// Whether each member's data directory is a separate file system.
     pub disks: bool,
-    /// Each member's clock can be moved.
+    /// Whether each member's clock can be changed.
     pub clocks: bool,
-    /// Members that may end by themselves, since their disk failed; [`System::whole`] starts them again.
+    /// The members that may exit because their disk failed. `wait_healthy` restarts them.
     pub may_end: BTreeSet<String>,
 }
 
-/// Who writes, per source.
+/// The writers and probes, with one element per source.
 pub struct Load {
     pub writers: Vec<Workload>,
     pub probes: Vec<Probe>,
@@ -68,12 +68,13 @@ pub struct Load {
 }
 
 impl System {
-    /// A network for the masters of a system; an error where the machine does not allow it.
+    /// Creates the virtual network for the masters. Fails if the machine does not allow network namespaces.
     pub async fn network(seed: u64) -> Result<Network> {
         Network::start(MASTERS, seed).await
     }
 
-    /// Starts everything, with an empty task that is in sync. Without a network the masters talk to each other directly.
+    /// Starts the databases, the cluster and the tasks, and waits until they replicate. Without `network`,
+    /// the masters connect directly.
     pub async fn start(network: Option<Network>, options: &Options) -> Result<Self> {
         let kind = options.target;
         let network = network.map(Arc::new);
@@ -81,21 +82,22 @@ impl System {
         let disks = match Disk::check() {
             Ok(()) => true,
             Err(error) => {
-                println!("==> NOT TESTED: faults of disks, because {error:#}");
+                println!("==> NOT TESTED: disk faults, because {error:#}");
                 false
             }
         };
         let clocks = clocks_can_move();
         if !clocks {
-            println!("==> NOT TESTED: clocks that jump, because libfaketime is not installed");
+            println!("==> NOT TESTED: clock faults, because libfaketime is not installed");
         }
         let ports: Vec<u16> = (0..WORKERS).map(|_| free_port()).collect();
         let mut sessions = Vec::new();
         for (n, port) in ports.iter().enumerate() {
             sessions.push((format!("w{}", n + 1), Proxy::start_on(host, *port).await?));
         }
-        let target =
-            Database::start(kind.server(), DatabaseOptions::default()).await.context("the target")?;
+        let target = Database::start(kind.server(), DatabaseOptions::default())
+            .await
+            .context("cannot start the target")?;
         let switches = [Switch::tidb_8(), vec![Switch::CommitConflicts]].concat();
         let stand_in = if kind == Target::TidbStandIn {
             // The manual requires this privilege on TiDB.
@@ -108,16 +110,16 @@ impl System {
         if let Some(distance) = options.target_distance {
             to_target.set_distance(Duration::from_millis(distance));
         }
-        let mut origins = Vec::new();
+        let mut sources = Vec::new();
         for (n, server) in options.sources.0.into_iter().enumerate() {
-            // Small files: some are always there that may be purged.
+            // Small binlog files ensure that there is always one to purge.
             let options = DatabaseOptions::default().line("max-binlog-size=1M");
             let options = match server {
                 Server::MySql80 | Server::MySql84 | Server::MySql97 => options,
                 // A replica can take the source's place only if it logs what it applies. MySQL does so by default since 8.0.
                 _ => options.line("log-slave-updates=1"),
             };
-            let database = Database::start(server, options).await.context("a source")?;
+            let database = Database::start(server, options).await.context("cannot start a source")?;
             let (id, schema) = (format!("source-{}", n + 1), format!("work{}", n + 1));
             let mut conn = database.conn().await?;
             conn.query_drop(format!("CREATE DATABASE {schema}")).await?;
@@ -127,8 +129,8 @@ impl System {
                 history::create_table(&mut conn).await?;
             }
             conn.disconnect().await?;
-            let way = Proxy::start(database.port()).await?;
-            origins.push(Origin { id, schema, database, way });
+            let proxy = Proxy::start(database.port()).await?;
+            sources.push(Origin { id, schema, database, way: proxy });
         }
         let options = ClusterOptions {
             masters: MASTERS,
@@ -139,10 +141,10 @@ impl System {
             network,
             ..ClusterOptions::default()
         };
-        let cluster = Cluster::start_with(options).await.context("the cluster")?;
+        let cluster = Cluster::start_with(options).await.context("cannot start the cluster")?;
         let system = Self {
             cluster,
-            origins,
+            origins: sources,
             target,
             to_target,
             _stand_in: stand_in,
@@ -156,55 +158,55 @@ impl System {
     }
 
     async fn start_task(&self) -> Result<()> {
-        // What it names is replaced below: a list for each source, or a DROP at one would be refused for the sake of tables that
-        // the others might have.
+        // The shared block-allow list is replaced below by one per source. Otherwise, a DROP on one source
+        // would be rejected because other sources might feed the same table.
         let mut task = TaskFile::new(TASK, "", &self.target, &[]);
         task.extra.push(shards::ROUTES.to_owned());
         task.sources = self.origins.iter().map(|o| o.id.clone()).collect();
         task.target_port = self.to_target.port();
-        for (n, origin) in self.origins.iter().enumerate() {
-            let mut file = SourceFile::new(&origin.id, &origin.database);
-            file.port = origin.way.port();
-            // One is read through a relay log, the other at the source.
+        for (n, source) in self.origins.iter().enumerate() {
+            let mut file = SourceFile::new(&source.id, &source.database);
+            file.port = source.way.port();
+            // Read one source through a relay log and the other directly.
             file.extra.push(format!("enable-relay: {}", n == 1));
             self.cluster.create_source(&file).await?;
         }
         let mut yaml = task.yaml();
-        for origin in &self.origins {
+        for source in &self.origins {
             let list = "    block-allow-list: \"ours\"\n";
             let own = format!(
                 "    block-allow-list: \"{}\"\n    route-rules: [\"shards\"]\n    syncer-thread: {LANES}\n",
-                origin.id
+                source.id
             );
             yaml = yaml.replacen(list, &own, 1);
             let lists = "block-allow-list:\n";
             let own =
-                format!("{lists}  {}:\n    do-dbs: [{}, {}]\n", origin.id, origin.schema, shards::SCHEMA);
+                format!("{lists}  {}:\n    do-dbs: [{}, {}]\n", source.id, source.schema, shards::SCHEMA);
             yaml = yaml.replacen(&format!("\n{lists}"), &format!("\n{own}"), 1);
         }
         let yaml = yaml.replace("  ours:\n    do-dbs: []\n", "");
         let file = self.cluster.write(&format!("{TASK}.yaml"), &yaml)?;
         self.cluster.dmctl(&["start-task", &file.display().to_string()]).await?.success()?;
-        for origin in &self.origins {
-            self.cluster.wait_subtask(CALM, (TASK, &origin.id), ("Running", "Sync")).await?;
+        for source in &self.origins {
+            self.cluster.wait_subtask(CALM, (TASK, &source.id), ("Running", "Sync")).await?;
         }
         self.cluster.start_task(&self.aside()).await?;
         self.cluster.wait_subtask(CALM, (ASIDE, &self.origins[0].id), ("Running", "Sync")).await?;
         Ok(())
     }
 
-    /// A task of the first source that operators stop and start.
+    /// Returns the configuration of the side task on the first source, which an operator stops and starts.
     fn aside(&self) -> TaskFile {
         let mut task = TaskFile::new(ASIDE, &self.origins[0].id, &self.target, &[ASIDE]);
         task.target_port = self.to_target.port();
         task
     }
 
-    /// Starts the operator of that task, and one who hands sources over.
+    /// Starts the simulated operators who control the side task and transfer sources.
     pub fn operate(&self, random: &mut StdRng) -> Result<Tasks> {
         let databases = (self.origins[0].database.opts(), self.target.opts());
         let random = StdRng::seed_from_u64(random.random());
-        let sources = self.origins.iter().map(|origin| origin.id.clone()).collect();
+        let sources = self.origins.iter().map(|source| source.id.clone()).collect();
         let members = (sources, self.cluster.names(false));
         Tasks::start(&self.cluster.master_addrs(), self.aside().yaml(), databases, members, random)
     }
@@ -213,32 +215,35 @@ impl System {
     pub async fn write(&self) -> Result<Load> {
         let mut load =
             Load { writers: Vec::new(), probes: Vec::new(), definers: Vec::new(), shards: Vec::new() };
-        for (seed, origin) in (1..).zip(&self.origins) {
+        for (seed, source) in (1..).zip(&self.origins) {
             let options = WorkloadOptions {
-                schema: origin.schema.clone(),
+                schema: source.schema.clone(),
                 tps: TPS,
                 connections: 4,
                 seed,
-                // Rare enough that the others keep all lanes busy side by side.
+                // Keep changes to the table without a key rare enough that all lanes stay busy.
                 heap_in: 10,
                 keyless: seed % 2 == 0,
             };
-            let writers = Workload::start(origin.database.opts(), options).await?;
-            load.probes.push(Probe::start(origin.database.opts(), self.target.opts(), &origin.schema).await?);
-            load.definers.push(Definer::start(origin.database.opts(), &origin.schema, seed, writers.held()));
+            let writers = Workload::start(source.database.opts(), options).await?;
+            load.probes.push(Probe::start(source.database.opts(), self.target.opts(), &source.schema).await?);
+            load.definers.push(Definer::start(source.database.opts(), &source.schema, seed, writers.held()));
             load.writers.push(writers);
-            load.shards.push(Shards::start(origin.database.opts(), seed));
+            load.shards.push(Shards::start(source.database.opts(), seed));
         }
         Ok(load)
     }
 
-    /// Those that have ended by themselves, and may.
+    /// Returns the members that have exited after a disk fault. Fails if one of them crashed.
     fn ended(&mut self) -> Result<Vec<String>> {
         let mut ended = Vec::new();
         for name in &self.may_end {
             if let Some(status) = self.cluster.member_mut(name)?.ended()? {
-                // A panic or a signal is a fault of its own.
-                ensure!(status.code().is_some_and(|code| code < 100), "{name} ended: {status}");
+                // A panic or a signal is a bug, even after a disk fault.
+                ensure!(
+                    status.code().is_some_and(|code| code < 100),
+                    "{name} crashed after a disk fault: {status}"
+                );
                 ended.push(name.clone());
             }
         }
@@ -252,21 +257,25 @@ impl System {
             }
             match self.cluster.wait_ready().await {
                 Ok(()) => return Ok(()),
-                // One of those has ended meanwhile.
+                // Retry only if another member has exited after a disk fault.
                 Err(error) if self.ended()?.is_empty() => return Err(error),
                 Err(_) => {}
             }
         }
     }
 
-    /// Waits until all masters and workers take part, and every subtask runs in sync; so long for each.
-    pub async fn whole(&mut self, patience: Duration) -> Result<()> {
-        within(patience, "every member to take part", self.ready()).await?;
-        for origin in &self.origins {
-            let what = format!("the subtask of {} to run", origin.id);
-            wait_until(patience, &what, || async {
-                let status = self.cluster.subtask(TASK, &origin.id).await?.context("nobody runs it")?;
-                ensure!(status["stage"] == "Running" && status["unit"] == "Sync", "it is: {status}");
+    /// Waits until all members are ready and every subtask is replicating. `timeout` applies to each wait.
+    pub async fn whole(&mut self, timeout: Duration) -> Result<()> {
+        within(timeout, "every member to be ready", self.ready()).await?;
+        for source in &self.origins {
+            let what = format!("the subtask of {} to run", source.id);
+            wait_until(timeout, &what, || async {
+                let status =
+                    self.cluster.subtask(TASK, &source.id).await?.context("no worker runs the task")?;
+                ensure!(
+                    status["stage"] == "Running" && status["unit"] == "Sync",
+                    "the subtask's status is {status}"
+                );
                 Ok(true)
             })
             .await?;

@@ -1,18 +1,18 @@
-//! What happened when, from the run's beginning.
+//! The timestamped events of a run.
 use std::{sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// What an event means for the fault before it.
+/// The step of a failover that an event represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// The cluster has noticed it.
+    /// The cluster detected the fault.
     Detected,
-    /// A source has another worker.
+    /// A source was assigned to another worker.
     Reassigned,
-    /// The target has another owner.
+    /// A worker took over the target.
     Fence,
     Other,
 }
@@ -38,24 +38,24 @@ impl Timeline {
         Self { began: Instant::now(), events: Arc::default() }
     }
 
-    /// Seconds from the beginning.
+    /// Returns the seconds from the start of the run to `at`.
     pub fn seconds(&self, at: Instant) -> f64 {
         at.saturating_duration_since(self.began).as_secs_f64()
     }
 
-    /// Notes and prints an event of now.
+    /// Records and prints an event at the current time.
     pub fn note(&self, what: String) {
         self.note_as(Kind::Other, what);
     }
 
-    /// The same for one that says how far the failover is.
+    /// Records and prints an event of the given kind at the current time.
     pub fn note_as(&self, kind: Kind, what: String) {
         let at = self.seconds(Instant::now());
         println!("{at:>8.3} s  {what}");
         self.events.lock().push(Event { at, kind, what });
     }
 
-    /// Everything so far.
+    /// Returns all events recorded so far.
     pub fn events(&self) -> Vec<Event> {
         self.events.lock().clone()
     }

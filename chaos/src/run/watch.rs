@@ -1,4 +1,4 @@
-//! Looks at a run from outside while it lasts.
+//! Monitors the cluster from outside during a run.
 use std::{collections::HashMap, time::Duration};
 
 use anyhow::Result;
@@ -15,13 +15,12 @@ use super::{
     timeline::{Kind, Timeline},
 };
 
-/// Pause between two looks at the target's owner rows.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// How long the target may take to answer a look before the connection is made anew.
+/// After this timeout, the monitor reconnects to the target.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Looks at a run from outside: who leads, who owns each lane of the target, how far behind it is.
+/// The background tasks that track leaders, members, takeovers and lag, and throttle the writers.
 pub struct Watch {
     stop: CancellationToken,
     owners: AbortOnDropHandle<()>,
@@ -51,27 +50,27 @@ impl Watch {
         }
     }
 
-    /// Ends it; gives the samples of each source, and who began to lead.
+    /// Stops the monitors, and returns each source's samples and the leader changes.
     pub async fn stop(self) -> Result<(Vec<Vec<Sample>>, Vec<NewLeader>)> {
         self.stop.cancel();
-        within(2 * ANSWER, "end the pacing of the writers", self.pace).await?;
-        within(2 * ANSWER, "end the watch of the owners", self.owners).await?;
-        within(2 * ANSWER, "end the watch of the members", self.members).await??;
-        let leaders = within(2 * ANSWER, "end the watch of the leaders", self.leaders).await?;
-        Ok((within(2 * ANSWER, "end the sampling", self.samples).await?, leaders))
+        within(2 * ANSWER, "stop the write throttle", self.pace).await?;
+        within(2 * ANSWER, "stop the takeover monitor", self.owners).await?;
+        within(2 * ANSWER, "stop the member monitor", self.members).await??;
+        let leaders = within(2 * ANSWER, "stop the leader monitor", self.leaders).await?;
+        Ok((within(2 * ANSWER, "stop the sampler", self.samples).await?, leaders))
     }
 }
 
 type Owner = (String, u64, u64);
 
-/// Notes every take-over, as the target's own row says it.
+/// Polls the target's lane table and records every takeover in the timeline, until `stop` is cancelled.
 async fn owners(target: Opts, timeline: Timeline, stop: CancellationToken) {
     let sql = format!("SELECT source_id, epoch, attempt FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1");
     let mut conn: Option<Conn> = None;
     let mut known: HashMap<String, (u64, u64)> = HashMap::new();
     while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
-        // The target may be away on purpose: then there is nothing to see.
-        let looked = within(ANSWER, "look", async {
+        // Ignore errors, because a fault may have stopped the target.
+        let polled = within(ANSWER, "read the lane table", async {
             let mut used = match conn.take() {
                 Some(conn) => conn,
                 None => Conn::new(target.clone()).await?,
@@ -81,7 +80,7 @@ async fn owners(target: Opts, timeline: Timeline, stop: CancellationToken) {
             anyhow::Ok(rows)
         })
         .await;
-        for (source, epoch, attempt) in looked.unwrap_or_default() {
+        for (source, epoch, attempt) in polled.unwrap_or_default() {
             if known.insert(source.clone(), (epoch, attempt)) != Some((epoch, attempt)) {
                 timeline
                     .note_as(Kind::Fence, format!("fence taken: {source}, epoch {epoch}, attempt {attempt}"));

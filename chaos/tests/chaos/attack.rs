@@ -1,4 +1,4 @@
-//! `dm-chaos attack` as a user runs it, against a cluster that this test made.
+//! Runs the `dm-chaos attack` command against a test cluster.
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -13,7 +13,8 @@ use crate::fixture::{LONG, dm_chaos};
 const SCHEMA: &str = "dm_chaos";
 const FAULTS: Duration = Duration::from_secs(20);
 
-/// Runs it with these commands; gives the exit code and what was printed.
+/// Runs `dm-chaos attack` with `commands` as the fault sections of its file. Returns the exit code and the
+/// output.
 async fn attack(
     deployment: &Deployment,
     name: &str,
@@ -49,7 +50,7 @@ async fn attack(
     Ok((ended.code(), text))
 }
 
-/// Also where its masters want certificates.
+/// The masters in this test require client certificates.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_users_own_cluster_is_attacked() -> Result<()> {
     let (authority, certificates) = (Authority::new("ours")?, Scratch::new("certificates")?);
@@ -78,9 +79,12 @@ async fn a_users_own_cluster_is_attacked() -> Result<()> {
     let (code, text) = attack(&deployment, "healthy", &format!("{faults}{heal}"), "120").await?;
     ensure!(code == Some(0) && text.contains("freeze-"), "{text}");
     let report = std::fs::read_to_string(deployment.cluster.dir().join("healthy-report/report.json"))?;
-    ensure!(report.contains("is said to lead") || report.contains("is missed"), "the masters told nothing");
+    ensure!(
+        report.contains("is reported as the leader") || report.contains("is offline"),
+        "the report has no member event"
+    );
 
-    // A command that takes a row away from the target: what a ledger is for.
+    // The ledger check must detect a row that is deleted from the target.
     let lose = format!(
         "[faults]\nlose-a-row = '''mariadb --no-defaults --protocol=tcp -h127.0.0.1 -P{} -uroot -p{} -e 'DELETE FROM \
          {SCHEMA}.ledger ORDER BY writer, serial LIMIT 1' '''\n",
@@ -88,6 +92,6 @@ async fn a_users_own_cluster_is_attacked() -> Result<()> {
         deployment.target.password()
     );
     let (code, text) = attack(&deployment, "broken", &lose, "10").await?;
-    ensure!(code == Some(1) && text.contains("at the target: writer"), "{text}");
+    ensure!(code == Some(1) && text.contains("on the target: writer"), "{text}");
     Ok(())
 }

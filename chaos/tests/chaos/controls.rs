@@ -1,21 +1,21 @@
-//! The table of negative controls in README.md is whole.
+//! Checks that the table of negative controls in README.md is complete.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-/// A path of this package's, for instance `README.md`.
+/// Resolves `path` relative to this package's directory.
 fn here(path: &str) -> Result<PathBuf> {
     Ok(Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join(path))
 }
 
-/// What stands between back quotes.
+/// Returns the texts between backticks in a table cell.
 fn quoted(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
 
-/// What stands between double quotes in one part of a file.
+/// Returns the string literals between the markers `from` and `to` in a source file.
 fn names(file: &str, from: &str, to: &str) -> Result<BTreeSet<String>> {
     let text = std::fs::read_to_string(here(file)?).context(file.to_owned())?;
     let part = text.split_once(from).with_context(|| format!("no `{from}` in {file}"))?.1;
@@ -23,9 +23,9 @@ fn names(file: &str, from: &str, to: &str) -> Result<BTreeSet<String>> {
     Ok(part.split('"').skip(1).step_by(2).map(str::to_owned).collect())
 }
 
-/// The text of all tests below a folder.
-fn sources(folder: &Path, out: &mut String) -> Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+/// Appends the text of all Rust files below `dir` to `out`.
+fn sources(dir: &Path, out: &mut String) -> Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             sources(&path, out)?;
@@ -39,28 +39,28 @@ fn sources(folder: &Path, out: &mut String) -> Result<()> {
 #[test]
 fn every_switch_is_in_the_table_with_a_test_that_exists() -> Result<()> {
     let readme = std::fs::read_to_string(here("README.md")?)?;
-    let table = readme.split_once("| promise that is broken |").context("no table")?.1;
+    let table = readme.split_once("| defect |").context("no table")?.1;
     let rows = table.lines().skip(2).take_while(|l| l.starts_with('|'));
     let mut tests = String::new();
-    for folder in ["tests", "sim/tests", "../worker/tests", "../worker/target/tests"] {
-        sources(&here(folder)?, &mut tests)?;
+    for dir in ["tests", "sim/tests", "../worker/tests", "../worker/target/tests"] {
+        sources(&here(dir)?, &mut tests)?;
     }
-    let mut told = BTreeSet::new();
+    let mut documented = BTreeSet::new();
     for row in rows {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         ensure!(cells.len() == 5, "{row}");
-        told.extend(quoted(cells[2]).flat_map(|s| s.split(',')).map(str::to_owned));
+        documented.extend(quoted(cells[2]).flat_map(|s| s.split(',')).map(str::to_owned));
         let mut names = quoted(cells[3]).filter(|n| *n != "sim" && !n.ends_with(".rs")).peekable();
         ensure!(names.peek().is_some(), "no test: {row}");
         for name in names {
             ensure!(tests.contains(&format!("fn {name}(")), "there is no test {name}");
         }
     }
-    // As a worker and as the simulation read them.
+    // Collect the switch names that the worker and the simulation accept.
     let mut known = names("../worker/src/test_switches.rs", "let switch = match name {", "other => bail!")?;
     known.extend(names("sim/tests/sim/switch.rs", "pub const ALL", "];")?);
     known.remove("none");
     ensure!(known.len() > 15, "{known:?}");
-    ensure!(told == known, "in the table {told:?}, in the code {known:?}");
+    ensure!(documented == known, "in the table {documented:?}, in the code {known:?}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The demo as a user runs it: the real program, and what it prints and leaves.
+//! Runs the `dm-chaos demo` command, and checks its output and the files that it leaves.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,12 +8,12 @@ use dm_tests::{Program, Running, Scratch, wait_until_value};
 
 use crate::fixture::dm_chaos;
 
-/// It takes half a minute; the machine may be slow.
+/// The demo normally takes half a minute.
 const DEADLINE: Duration = Duration::from_secs(8 * 60);
-/// For whatever follows the last line.
+/// The timeout for a dmctl command, and for the demo's shutdown.
 const SOON: Duration = Duration::from_secs(60);
 
-/// A running demo whose temporary files are in a folder of its own; killed when dropped, with all that it started.
+/// A running demo with its own temporary directory. Dropping it kills the demo and its child processes.
 struct Demo {
     process: Running,
     output: PathBuf,
@@ -39,19 +39,19 @@ impl Demo {
         Ok(String::from_utf8_lossy(&std::fs::read(&self.output)?).into_owned())
     }
 
-    /// Keeps nothing but what the demo left; a failure says what it printed.
+    /// Adds the demo's output to an error.
     fn explained<T>(&self, outcome: Result<T>) -> Result<T> {
         outcome.with_context(|| self.printed().unwrap_or_else(|e| format!("no output: {e:#}")))
     }
 
-    /// What everybody is to see, whichever way it ends.
+    /// Checks that the output shows the load's progress, the replication lag and both failover times.
     fn shows_everything(&self) -> Result<()> {
         let text = self.printed()?;
         let line = |words: &[&str]| {
             let found = text.lines().find(|line| words.iter().all(|w| line.contains(w)));
             found.with_context(|| format!("no line with {words:?}"))
         };
-        // Of the whole load, and of a table that is being copied; the first lines may be too early for a rate.
+        // Expect a rate for the whole load and for one table. The first lines may not have one yet.
         for what in ["load ", "  shop."] {
             let shown =
                 text.lines().filter(|line| line.contains("Load Running")).flat_map(|l| l.split(" | "));
@@ -63,19 +63,22 @@ impl Demo {
             println!("{}", shown.with_context(|| format!("no rate and ETA in any line of: {what}"))?);
         }
         line(&["members  leader m", "Sync Running", "| sync ", " s behind"])?;
-        for after in [" leads and answers after ", " has taken over; "] {
-            let failover = line(&[after, "a row written after the kill was at the target after "])?;
+        for after in [" is the new leader after ", " has taken over; "] {
+            let failover = line(&[after, "a row written after the kill reached the target after "])?;
             ensure!(number_before(failover, " ms")? > 0, "no time: {failover}");
         }
         Ok(())
     }
 
-    /// Only configuration files and logs are left, and nobody runs.
+    /// Checks that the demo has left only its configuration files and logs, and has printed their directory.
     fn leaves_files(&self) -> Result<()> {
         let left: Vec<PathBuf> = entries(&self.temp)?;
-        let [cluster] = left.as_slice() else { anyhow::bail!("it leaves {left:?}") };
+        let [cluster] = left.as_slice() else { anyhow::bail!("the demo left {left:?}") };
         let text = self.printed()?;
-        ensure!(text.contains(&format!("stay in {}", cluster.display())), "it doesn't name {cluster:?}");
+        ensure!(
+            text.contains(&format!("are kept in {}", cluster.display())),
+            "the output does not name {cluster:?}"
+        );
         let source = std::fs::read_to_string(cluster.join("mysql-replica-01.yaml"))?;
         let task = std::fs::read_to_string(cluster.join("migration.yaml"))?;
         ensure!(source.contains("source-id") && task.contains("task-mode: \"all\""), "{source}{task}");
@@ -90,7 +93,7 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// The last whole number before the first of these words.
+/// Returns the integer directly before the first occurrence of `words` in `text`.
 fn number_before(text: &str, words: &str) -> Result<u64> {
     let before = text.split_once(words).with_context(|| format!("no {words:?} in: {text}"))?.0;
     let digits = before.rsplit(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
@@ -98,14 +101,14 @@ fn number_before(text: &str, words: &str) -> Result<u64> {
 }
 
 #[tokio::test]
-async fn demo_copies_follows_survives_and_compares() -> Result<()> {
+async fn demo_migrates_survives_kills_and_compares() -> Result<()> {
     let mut demo = Demo::start(&[])?;
     let outcome = async {
         let status = demo.process.wait_ended(DEADLINE).await?;
-        ensure!(status.success(), "it ended with {status}");
+        ensure!(status.success(), "the demo exited with {status}");
         let text = demo.printed()?;
-        // Its errors go to the same file, but none may come after this.
-        ensure!(text.trim_end().ends_with("\nOK"), "it doesn't end with OK");
+        // Stderr goes to the same file, so this also rules out later errors.
+        ensure!(text.trim_end().ends_with("\nOK"), "the output does not end with OK");
         demo.shows_everything()?;
         demo.leaves_files()
     }
@@ -123,9 +126,9 @@ async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
             let ended = process.try_ended();
             let printed = std::fs::read_to_string(&output);
             async move {
-                // Not waited for any longer: a sentence instead of a command.
+                // Stop waiting. The check below fails on this text, because it is not a command.
                 if let Some(status) = ended? {
-                    return Ok(Some(format!("it ended by itself with {status}")));
+                    return Ok(Some(format!("the demo exited by itself with {status}")));
                 }
                 let text = printed?;
                 let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
@@ -135,20 +138,23 @@ async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
         .await?;
         ensure!(typed.starts_with('/') && typed.ends_with(" list-member"), "not a command: {typed}");
         println!("after {:?}: {typed}", began.elapsed());
-        // As a user would, from anywhere and without our environment.
+        // Run the command as a user would, from another directory and with an empty environment.
         let shell = tokio::process::Command::new("sh")
             .args(["-c", &typed])
             .env_clear()
             .current_dir("/")
             .kill_on_drop(true)
             .output();
-        let answer = tokio::time::timeout(SOON, shell).await.context("dmctl takes too long")??;
+        let answer = tokio::time::timeout(SOON, shell).await.context("dmctl timed out")??;
         let members = String::from_utf8_lossy(&answer.stdout);
         ensure!(answer.status.success() && members.contains("\"m3\""), "{typed}: {answer:?}");
-        ensure!(demo.printed()?.contains("until you press Ctrl-C"), "it doesn't say for how long it runs");
+        ensure!(
+            demo.printed()?.contains("until you press Ctrl-C"),
+            "the output does not say for how long it runs"
+        );
         let status = demo.process.stop(SOON).await?;
-        ensure!(status.success(), "it ended with {status} after SIGTERM");
-        ensure!(demo.printed()?.trim_end().ends_with("\nOK"), "it doesn't end with OK");
+        ensure!(status.success(), "the demo exited with {status} after SIGTERM");
+        ensure!(demo.printed()?.trim_end().ends_with("\nOK"), "the output does not end with OK");
         demo.shows_everything()?;
         demo.leaves_files()
     }

@@ -1,4 +1,4 @@
-//! Processes that are killed at a failpoint of the list (`dm_failpoints`).
+//! Helpers that kill a process at a failpoint from `dm_failpoints`.
 
 use std::collections::BTreeSet;
 
@@ -9,40 +9,41 @@ use dm_tests::wait_until_value;
 
 use crate::fixture::{ChaosFixture, LONG};
 
-/// Where a process was killed so far.
+/// The failpoints at which a process has been killed.
 #[derive(Default)]
 pub struct Killed(BTreeSet<Failpoint>);
 
 impl Killed {
-    /// One more.
+    /// Records that a process was killed at `failpoint`.
     pub fn at(&mut self, failpoint: Failpoint) {
         self.0.insert(failpoint);
     }
 
-    /// Nothing of the list may be left out.
+    /// Fails unless a process was killed at every failpoint of `components`.
     pub fn are_all(&self, components: &[&str]) -> Result<()> {
         let all = Failpoint::ALL.iter().filter(|f| components.contains(&f.component()));
         let left: Vec<_> = all.filter(|f| !self.0.contains(f)).collect();
-        ensure!(left.is_empty(), "nobody was killed at {left:?}");
+        ensure!(left.is_empty(), "no process was killed at {left:?}");
         println!("killed at {} failpoints of {components:?}", self.0.len());
         Ok(())
     }
 }
 
-/// Lets things go on as they do.
+/// Does nothing. This is the trigger for failpoints that normal operation reaches.
 pub async fn nothing(_: &ChaosFixture) -> Result<()> {
     Ok(())
 }
 
 impl ChaosFixture {
-    /// Arms a failpoint for several members, lets `cause` run until one of them stays there, and kills it there. It is down
-    /// then; the others go on, and may come to `next` at once: it is armed before.
+    /// Arms failpoint `at` in `members`, runs `trigger` until one of them blocks there, then kills that
+    /// member and returns its name. `next` is armed before the kill, because the others may reach it
+    /// immediately.
     pub async fn killed_at(
         &mut self,
         members: &[&str],
         at: Failpoint,
         next: Option<Failpoint>,
-        cause: impl AsyncFnOnce(&Self) -> Result<()>,
+        trigger: impl AsyncFnOnce(&Self) -> Result<()>,
     ) -> Result<String> {
         for member in members {
             self.arm(member, at.place())?;
@@ -53,8 +54,9 @@ impl ChaosFixture {
             tokio::select! {
                 biased;
                 held = &mut held => held?,
-                // A command fails where whoever carries it out is held: only in vain if nobody is.
-                caused = cause(self) => held.await.with_context(|| format!("what was done for it: {caused:?}"))?,
+                // The trigger may fail because its member is blocked. That matters only if no member reaches
+                // the failpoint.
+                caused = trigger(self) => held.await.with_context(|| format!("the trigger returned {caused:?}"))?,
             }
         };
         for (member, next) in members.iter().flat_map(|m| next.map(|next| (m, next))) {
@@ -68,19 +70,19 @@ impl ChaosFixture {
         Ok(dead)
     }
 
-    /// Waits until one of them stays at the failpoint.
+    /// Waits until one of `members` blocks at the failpoint, and returns its name.
     async fn held_one(&self, members: &[&str], at: Failpoint) -> Result<String> {
-        wait_until_value(LONG, format!("one of {members:?} to come to {}", at.name()), async || {
+        wait_until_value(LONG, format!("one of {members:?} to reach {}", at.name()), async || {
             let held = members.iter().find(|m| self.hold_files(m, at.place()).1.exists());
             Ok(held.map(|m| (*m).to_owned()))
         })
         .await
     }
 
-    /// Nobody stays at the failpoint any more.
+    /// Disarms a member's failpoint, and releases the member if it is blocked there.
     pub fn disarm(&self, member: &str, place: &str) -> Result<()> {
         let (armed, held) = self.hold_files(member, place);
-        // In this order: who has not renamed the first one by now never will.
+        // Remove the arming file first, so that no process can rename it to the `.held` file afterwards.
         for file in [armed, held] {
             match std::fs::remove_file(file) {
                 Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e.into()),
@@ -90,8 +92,8 @@ impl ChaosFixture {
         Ok(())
     }
 
-    /// `dmctl binlog VERB TASK MORE --binlog-pos mysql-bin.999990:POS`: what a person says of an event far away changes the
-    /// masters' state, and nothing else. Whether it was refused is told.
+    /// Runs `dmctl binlog VERB` for offset `pos` of a binlog file that is never reached, which changes only
+    /// the masters' state. Returns true if the command succeeded.
     pub async fn far_operator(&self, verb: &str, pos: u64) -> Result<bool> {
         let place = format!("--binlog-pos=mysql-bin.999990:{pos}");
         Ok(self.deployment.cluster.dmctl(&["binlog", verb, TASK, &place]).await?.success().is_ok())

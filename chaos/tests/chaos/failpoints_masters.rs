@@ -1,4 +1,4 @@
-//! A master killed at each failpoint, under write load and while its state changes.
+//! Kills a master at each failpoint, under write load and while the cluster state changes.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::deployment::TASK;
@@ -18,14 +18,14 @@ struct Masters {
 }
 
 impl Masters {
-    /// Kills whoever comes there first.
+    /// Kills the first of `masters` to reach failpoint `at`, and returns its name.
     async fn kill(
         &mut self,
         masters: &[&str],
         at: Failpoint,
-        cause: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
+        trigger: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
     ) -> Result<String> {
-        let dead = self.fixture.killed_at(masters, at, None, cause).await?;
+        let dead = self.fixture.killed_at(masters, at, None, trigger).await?;
         self.killed.at(at);
         Ok(dead)
     }
@@ -37,8 +37,8 @@ impl Masters {
         self.whole().await
     }
 
-    /// All masters serve, a leader is there, what was acknowledged is known, the next change is acknowledged, and the
-    /// target has what is committed now.
+    /// Checks that all masters serve requests, the last acknowledged change survives, a new change commits,
+    /// and the target catches up.
     async fn whole(&mut self) -> Result<()> {
         self.fixture.deployment.cluster.wait_ready().await?;
         for master in self.fixture.deployment.cluster.names(true) {
@@ -58,7 +58,7 @@ impl Masters {
         self.acknowledged = next;
         ensure!(self.lists(next).await?, "the acknowledged change {next} is not there");
         if before > 0 {
-            wait_until(LONG, "the former change to be undone", async || {
+            wait_until(LONG, "the previous change to be undone", async || {
                 self.fixture.far_operator("revert", before).await?;
                 Ok(!self.lists(before).await?)
             })
@@ -82,7 +82,7 @@ impl Masters {
         self.killed.are_all(&["master"])
     }
 
-    /// The leader at each step, and then one of those that follow it.
+    /// Kills the leader, and then a follower, at each step of appending, applying, snapshotting and purging.
     async fn writes(&mut self) -> Result<()> {
         let steps = [
             BeforeAppend,
@@ -112,7 +112,7 @@ impl Masters {
         Ok(())
     }
 
-    /// The leader dies, and one of the others while it votes: for itself or for the third one.
+    /// Kills the leader, and then another master while it votes for itself or for the third.
     async fn votes(&mut self) -> Result<()> {
         for at in [BeforeVote, HalfVote, AfterVote] {
             for voter in 0..2 {
@@ -126,17 +126,17 @@ impl Masters {
         Ok(())
     }
 
-    /// A follower comes back when the others' logs begin later.
+    /// Kills a follower while it installs a snapshot, after the others have purged the log entries that it
+    /// needs.
     async fn installs(&mut self) -> Result<()> {
         let leader = self.fixture.deployment.cluster.leader().await?;
         let late = others(&leader)[0];
         self.fixture.deployment.cluster.kill9(late)?;
-        // More than a snapshot's worth, and what is kept of the log.
+        // Commit more entries than the snapshot interval plus the retained log.
         for _ in 0..12 {
             change(&self.fixture).await?;
         }
         for at in [BeforeInstall, HalfInstall, AfterInstall] {
-            // Armed before it starts.
             self.fixture.arm(late, at.place())?;
             self.fixture.deployment.cluster.restart(late)?;
             self.kill(&[late], at, nothing).await?;
@@ -144,7 +144,7 @@ impl Masters {
         self.restart(&[late]).await
     }
 
-    /// A leader has entries that nobody else has got; the others go on with other ones.
+    /// Kills a previous leader while it truncates log entries that no other master received.
     async fn truncates(&mut self) -> Result<()> {
         let leader = self.fixture.deployment.cluster.leader().await?;
         let others = others(&leader);
@@ -163,7 +163,7 @@ impl Masters {
             };
             tokio::select! {
                 held = held => held?,
-                caused = changes(fixture) => caused.context("nobody was held")?,
+                caused = changes(fixture) => caused.context("no master reached its failpoint")?,
             }
         }
         for master in MASTERS {
@@ -183,7 +183,7 @@ impl Masters {
         self.restart(&[&leader]).await
     }
 
-    /// A new member, killed at every step of making its folder and of becoming a voter.
+    /// Kills a new master at every step of initialising its data directory and becoming a voter.
     async fn joins(&mut self) -> Result<()> {
         let new = "m4";
         self.fixture.arm(new, BeforeMemberFile.place())?;
@@ -194,8 +194,8 @@ impl Masters {
             self.fixture.deployment.cluster.restart(new)?;
             self.kill(&[new], at, nothing).await?;
         }
-        // The folder gets ready, and then: the cluster is about to be noted; it is noted in one file of two; the member is
-        // a voter and does not know it.
+        // Let the data directory be completed. Then kill the master before it records the cluster, after it
+        // has recorded it in one of two files, and when it is a voter but has not recorded that.
         self.fixture.arm(new, HalfMade.place())?;
         self.fixture.deployment.cluster.restart(new)?;
         self.fixture.held(new, HalfMade.place()).await?;
@@ -225,7 +225,7 @@ fn others(leader: &str) -> Vec<&'static str> {
     MASTERS.iter().copied().filter(|m| *m != leader).collect()
 }
 
-/// One change of the masters' state and back, acknowledged or not.
+/// Requests a change of the masters' state and its reversal, whether or not they succeed.
 async fn change(fixture: &ChaosFixture) -> Result<()> {
     for verb in ["skip", "revert"] {
         fixture.far_operator(verb, 1 << 30).await?;
@@ -233,7 +233,7 @@ async fn change(fixture: &ChaosFixture) -> Result<()> {
     Ok(())
 }
 
-/// Changes without end.
+/// Changes the masters' state in an endless loop.
 async fn changes(fixture: &ChaosFixture) -> Result<()> {
     loop {
         change(fixture).await?;

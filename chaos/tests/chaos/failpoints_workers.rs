@@ -1,4 +1,4 @@
-//! A worker killed at each failpoint, under write load.
+//! Kills a worker at each failpoint, under write load.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::deployment::{SOURCE, TASK};
@@ -8,40 +8,40 @@ use dm_tests::{TaskFile, wait_until};
 use crate::failpoints::{Killed, nothing};
 use crate::fixture::{ChaosFixture, LONG, Setup, bounded};
 
-/// Name of a second task, which is loaded while the first one goes on.
+/// The name of a second task, which loads while the first one replicates.
 const COPY: &str = "copy";
 const WORKERS: &[&str] = &["w1", "w2"];
 
-/// Four statements of 4 MiB: as one transaction, several parts.
+/// Inserts 4 MiB. A transaction of several such statements is applied in parts.
 const LARGE: &str = "INSERT INTO work.large (v) WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE \
                      i < 512) SELECT REPEAT(SHA2(i, 512), 64) FROM n";
 
 struct Workers {
     fixture: ChaosFixture,
     killed: Killed,
-    /// The last source went to the other worker.
+    /// Whether the source moved to the other worker after the last kill.
     other: bool,
 }
 
 impl Workers {
-    /// Kills whoever comes there first, and starts it again: by turns at once, when it goes on itself, and when the other one
-    /// has its source.
+    /// Kills the first worker to reach failpoint `at`. Calls alternate between restarting it immediately and
+    /// restarting it after its source has moved.
     async fn kill(
         &mut self,
         at: Failpoint,
-        cause: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
+        trigger: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
     ) -> Result<()> {
-        self.kill_before(at, None, cause).await
+        self.kill_before(at, None, trigger).await
     }
 
-    /// The same at one after the other, for one cause.
+    /// Runs `trigger` once, and kills a worker at each failpoint of `steps` in turn.
     async fn kill_along(
         &mut self,
         steps: &[Failpoint],
-        cause: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
+        trigger: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
     ) -> Result<()> {
         let [first, rest @ ..] = steps else { return Ok(()) };
-        self.kill_before(*first, rest.first().copied(), cause).await?;
+        self.kill_before(*first, rest.first().copied(), trigger).await?;
         for (n, at) in rest.iter().enumerate() {
             self.kill_before(*at, rest.get(n + 1).copied(), nothing).await?;
         }
@@ -52,9 +52,9 @@ impl Workers {
         &mut self,
         at: Failpoint,
         next: Option<Failpoint>,
-        cause: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
+        trigger: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
     ) -> Result<()> {
-        let dead = self.fixture.killed_at(WORKERS, at, next, cause).await?;
+        let dead = self.fixture.killed_at(WORKERS, at, next, trigger).await?;
         self.killed.at(at);
         self.other = !self.other;
         if self.other {
@@ -63,7 +63,7 @@ impl Workers {
         self.fixture.deployment.cluster.restart(&dead)
     }
 
-    /// Both workers are there, and the target has what is committed now.
+    /// Waits until both workers are ready and the target has caught up.
     async fn whole(&mut self) -> Result<()> {
         self.fixture.deployment.cluster.wait_ready().await?;
         self.fixture.flow(50).await
@@ -105,7 +105,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Whoever has the source keeps a relay log of it from now on.
+    /// Enables the relay log for the rest of the test, and kills a worker at each step of writing it.
     async fn relay(&mut self) -> Result<()> {
         self.fixture.deployment.cluster.dmctl(&["start-relay", "-s", SOURCE]).await?.success()?;
         for at in [BeforeRelay, HalfRelay, AfterRelay] {
@@ -115,9 +115,11 @@ impl Workers {
         Ok(())
     }
 
-    /// An ALTER can't be repeated: whether it has run is found out.
+    /// Kills a worker at each step of an ALTER TABLE. The statement is not idempotent, so the next owner must
+    /// determine whether it ran.
     async fn ddl(&mut self) -> Result<()> {
-        // After the second one nobody knows whether it has run; it has not, and is met again.
+        // After `AfterIntent`, the DDL is in doubt. It has not run, so the next owner discards the intent and
+        // reads it again.
         for (n, steps) in [
             (0, &[BeforeIntent][..]),
             (1, &[AfterIntent, BeforeForget, AfterForget]),
@@ -147,7 +149,8 @@ impl Workers {
         self.whole().await
     }
 
-    /// A change in statement format stops the task; a person skips it, and makes it at the target.
+    /// Stops the task with a statement-format event, and kills a worker while it skips the event. The change
+    /// is then applied to the target manually.
     async fn skips(&mut self) -> Result<()> {
         self.fixture.deployment.source.run(&["CREATE TABLE work.skipped (id INT PRIMARY KEY)"]).await?;
         self.fixture.flow(0).await?;
@@ -155,8 +158,8 @@ impl Workers {
             let insert = format!("INSERT INTO work.skipped VALUES ({n})");
             self.fixture.deployment.source.run(&["SET SESSION binlog_format = STATEMENT", &insert]).await?;
             let cluster = &self.fixture.deployment.cluster;
-            wait_until(LONG, "the task to stand still", async || {
-                let status = cluster.subtask(TASK, SOURCE).await?.context("nobody runs it")?;
+            wait_until(LONG, "the task to pause with an error", async || {
+                let status = cluster.subtask(TASK, SOURCE).await?.context("no worker runs the task")?;
                 Ok(status["stage"] == "Paused" && status["result"]["errors"][0].is_object())
             })
             .await?;
@@ -184,7 +187,7 @@ impl Workers {
         self.whole().await
     }
 
-    /// One task is killed at every step of its load, which goes on each time.
+    /// Kills a worker at every step of one load, which must resume each time.
     async fn load(&mut self) -> Result<()> {
         let rows = "INSERT INTO more.t SELECT seq, SHA2(seq, 256) FROM more.seq_1_to_5000";
         let source = &self.fixture.deployment.source;

@@ -1,4 +1,4 @@
-//! One source, one target, a cluster between them, and writers that never pause.
+//! The fixture of the fault tests: a source, a target, a cluster and continuous writers.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -16,13 +16,14 @@ use mysql_async::prelude::Queryable as _;
 
 /// The migrated schema.
 pub const SCHEMA: &str = "work";
-/// Bound on everything that is waited for.
 pub const LONG: Duration = Duration::from_secs(90);
-/// Bound on a whole test, which takes less than a minute: a test that hangs says what its processes said last.
+/// A test normally takes less than a minute. After this timeout, it fails with the last log lines of its
+/// processes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(8 * 60);
 /// The writers' full rate, over four connections.
 const TPS: u32 = 600;
-/// The transactions that are written at the full rate when a step of a test ends, so that the next fault meets them.
+/// The number of transactions written at the full rate after each step of a test, so that the next fault
+/// happens under load.
 const BURST: u64 = 100;
 /// Newest serial of each writer.
 const SERIALS: &str = "SELECT writer, MAX(serial) FROM work.ledger GROUP BY writer ORDER BY writer";
@@ -31,13 +32,13 @@ pub fn dm_chaos() -> PathBuf {
     dm_tests::program_path!("dm-chaos")
 }
 
-/// What a test consists of.
+/// The options of a [`ChaosFixture`].
 pub struct Setup {
     pub servers: Pair,
     pub masters: usize,
     /// The masters are in a network whose links can be cut.
     pub network: bool,
-    /// What the target's commits survive.
+    /// The durability of the target's commits.
     pub flush: Flush,
     /// Switches of every worker (`RAFT_DM_BROKEN`).
     pub broken: &'static str,
@@ -61,29 +62,29 @@ impl Default for Setup {
     }
 }
 
-/// What happens in a test, for no longer than it may still take ([`ChaosFixture::left`]).
-pub async fn bounded<T>(left: Duration, happens: impl Future<Output = Result<T>>) -> Result<T> {
-    within(left, "the test", happens).await
+/// Runs the body of a test, and fails if it takes longer than `timeout`.
+pub async fn bounded<T>(timeout: Duration, body: impl Future<Output = Result<T>>) -> Result<T> {
+    within(timeout, "the test", body).await
 }
 
-/// Everything that runs. Two workers, `w1` and `w2`; one of them serves the source. The worker talks to the target
-/// through a proxy, everybody else directly.
+/// A running migration with two workers, `w1` and `w2`, of which one serves the source. Workers reach the
+/// target through `proxy`, and the test connects directly.
 pub struct ChaosFixture {
     pub deployment: Deployment,
     pub proxy: Proxy,
-    /// The way from the masters to `w1` and to `w2`.
+    /// The proxies from the masters to `w1` and `w2`.
     sessions: [Proxy; 2],
     pub load: Option<Workload>,
     /// Transactions of earlier writers, and how long they took.
     written: (u64, Duration),
     writing_since: Instant,
-    /// When it has to be over.
     end: Instant,
     holds: Scratch,
 }
 
 impl ChaosFixture {
-    /// Starts everything, and returns when the load is done, the binlog is followed and all four lanes are at work.
+    /// Starts the servers, the cluster and the writers, and waits until the task replicates on all four
+    /// lanes.
     pub async fn start(setup: Setup) -> Result<Self> {
         let end = Instant::now() + TEST_TIMEOUT;
         let holds = Scratch::new("holds")?;
@@ -163,24 +164,23 @@ impl ChaosFixture {
         .await
     }
 
-    /// How long the test may still take.
+    /// Returns the time until the test's deadline.
     pub fn left(&self) -> Duration {
         self.end.saturating_duration_since(Instant::now())
     }
 
-    /// The way from the masters to a worker.
+    /// Returns the proxy through which the masters reach `worker`.
     pub fn session(&self, worker: &str) -> &Proxy {
         &self.sessions[usize::from(worker == "w2")]
     }
 
-    /// Starts the writers.
     pub async fn write(&mut self) -> Result<()> {
         let options = WorkloadOptions {
             schema: SCHEMA.to_owned(),
             tps: TPS,
             connections: 4,
             seed: self.written.0,
-            // Rare enough that the other transactions keep all lanes busy side by side.
+            // Keep changes to the table without a key rare enough that all lanes stay busy.
             heap_in: 20,
             ..WorkloadOptions::default()
         };
@@ -191,31 +191,31 @@ impl ChaosFixture {
         Ok(())
     }
 
-    /// Stops the writers.
     pub async fn rest(&mut self) -> Result<()> {
-        let load = self.load.take().context("nobody writes")?;
+        let load = self.load.take().context("the writers are not running")?;
         let counts = load.stop().await?;
         self.written.0 += counts.transactions;
         self.written.1 += self.writing_since.elapsed();
         Ok(())
     }
 
-    /// Lets the writers commit so many transactions more, and waits until the target has everything that was
-    /// committed by then.
+    /// Waits until the writers have committed `transactions` more transactions and the target has caught up
+    /// with them.
     pub async fn flow(&self, transactions: u64) -> Result<()> {
         if let Some(load) = &self.load {
             let until = load.committed() + transactions;
             load.slow_down_after(transactions);
-            wait_until(LONG, "the writers to go on", async || Ok(load.committed() >= until)).await?;
+            wait_until(LONG, "the writers to commit", async || Ok(load.committed() >= until)).await?;
         }
         let mut source = self.deployment.source.conn().await?;
-        let now: Vec<(u32, u64)> = within(LONG, "the source's serials", source.query(SERIALS)).await?;
+        let on_source: Vec<(u32, u64)> = within(LONG, "the source's serials", source.query(SERIALS)).await?;
         let target = tokio::sync::Mutex::new(self.deployment.target.conn().await?);
-        wait_until(LONG, "the target to follow", async || {
-            let there: Vec<(u32, u64)> = target.lock().await.query(SERIALS).await?;
+        wait_until(LONG, "the target to catch up", async || {
+            let on_target: Vec<(u32, u64)> = target.lock().await.query(SERIALS).await?;
             ensure!(
-                there.len() == now.len() && there.iter().zip(&now).all(|(t, n)| t.1 >= n.1),
-                "serials at the source {now:?}, at the target {there:?}"
+                on_target.len() == on_source.len()
+                    && on_target.iter().zip(&on_source).all(|(t, n)| t.1 >= n.1),
+                "serials on the source {on_source:?}, on the target {on_target:?}"
             );
             Ok(true)
         })
@@ -224,7 +224,7 @@ impl ChaosFixture {
         Ok(())
     }
 
-    /// Runs one query with one value at the target.
+    /// Runs a query on the target and returns its first row.
     pub async fn at_target<T>(&self, sql: &str) -> Result<Option<T>>
     where
         T: mysql_async::prelude::FromRow + Send + 'static,
@@ -232,27 +232,31 @@ impl ChaosFixture {
         self.deployment.at_target(sql).await
     }
 
-    /// (epoch, attempt) of lane -1 at the target: who owns it.
+    /// Returns the (epoch, attempt) that owns the target, from the row of lane -1.
     pub async fn owner(&self) -> Result<(u64, u64)> {
         let sql = format!("SELECT epoch, attempt FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1");
         self.at_target(&sql).await?.context("no row of lane -1")
     }
 
-    /// Waits until the target is owned by another attempt than this one.
-    pub async fn taken_over(&self, from: (u64, u64)) -> Result<(u64, u64)> {
-        wait_until_value(LONG, "a take-over", async || Ok(Some(self.owner().await?).filter(|o| *o != from)))
-            .await
+    /// Waits until the target's owner differs from `previous`, and returns the new (epoch, attempt).
+    pub async fn taken_over(&self, previous: (u64, u64)) -> Result<(u64, u64)> {
+        wait_until_value(
+            LONG,
+            "a takeover",
+            async || Ok(Some(self.owner().await?).filter(|o| *o != previous)),
+        )
+        .await
     }
 
-    /// Waits until the source is bound to another worker than this one.
-    pub async fn bound_elsewhere(&self, from: &str) -> Result<String> {
+    /// Waits until the source is bound to a worker other than `previous`, and returns its name.
+    pub async fn bound_elsewhere(&self, previous: &str) -> Result<String> {
         wait_until_value(LONG, "the source to be bound elsewhere", async || {
-            Ok(self.deployment.cluster.bound_worker(SOURCE).await?.filter(|w| w != from))
+            Ok(self.deployment.cluster.bound_worker(SOURCE).await?.filter(|w| w != previous))
         })
         .await
     }
 
-    /// Waits for a text in a worker's log, behind byte `from`.
+    /// Waits for a line that contains all `texts` after byte offset `from` of a worker's log, and returns it.
     pub async fn logged(&self, worker: &str, from: usize, texts: &[&str]) -> Result<String> {
         wait_until_value(LONG, format!("{texts:?} in the log of {worker}"), async || {
             let log = self.deployment.cluster.member(worker)?.log_text()?;
@@ -263,24 +267,25 @@ impl ChaosFixture {
         .await
     }
 
-    /// Length of a worker's log.
+    /// Returns the length of a worker's log in bytes.
     pub fn log_length(&self, worker: &str) -> Result<usize> {
         Ok(self.deployment.cluster.member(worker)?.log_text()?.len())
     }
 
-    /// Files that arm a failpoint of a worker or a master and tell that it holds.
+    /// Returns the paths of the file that arms a member's failpoint, and of the file that shows that the
+    /// member is blocked there.
     pub fn hold_files(&self, member: &str, failpoint: &str) -> (PathBuf, PathBuf) {
         let dir = self.holds.path().join(member);
         (dir.join(failpoint), dir.join(format!("{failpoint}.held")))
     }
 
-    /// Stops the writers, waits until every table is equal and checks what the writers promise.
-    pub async fn finish(mut self, what: &str) -> Result<()> {
-        let checked = within(self.left(), "the end of the test", self.check(what)).await;
+    /// Stops the writers, waits until all tables match, and checks the workload's invariants on the target.
+    pub async fn finish(mut self, label: &str) -> Result<()> {
+        let checked = within(self.left(), "the end of the test", self.check(label)).await;
         self.explained(checked)
     }
 
-    async fn check(&mut self, what: &str) -> Result<()> {
+    async fn check(&mut self, label: &str) -> Result<()> {
         self.rest().await?;
         let began = Instant::now();
         self.flow(0).await?;
@@ -293,14 +298,14 @@ impl ChaosFixture {
         let (transactions, time) = self.written;
         let rate = transactions as f64 / time.as_secs_f64();
         println!(
-            "{what}: {transactions} transactions, {rate:.0}/s; equal {} ms after the last one: {} rows, {heap:?} without a key",
+            "{label}: {transactions} transactions, {rate:.0}/s; equal {} ms after the last one: {} rows, {heap:?} without a key",
             caught_up.as_millis(),
             diff.rows_compared,
         );
         Ok(())
     }
 
-    /// Keeps the folders and adds the last log lines to an error.
+    /// On an error, keeps the cluster's directories and adds the last log lines to the error.
     pub fn explained<T>(&self, outcome: Result<T>) -> Result<T> {
         self.deployment.cluster.attach_logs(outcome)
     }

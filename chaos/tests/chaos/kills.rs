@@ -1,4 +1,4 @@
-//! Members killed and frozen.
+//! Kills and freezes masters and workers.
 
 use anyhow::{Result, ensure};
 use dm_tests::{Pair, pairs};
@@ -18,7 +18,7 @@ async fn leader_killed(servers: Pair) -> Result<()> {
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by the leader's death");
         fixture.deployment.cluster.restart(&old)?;
         fixture.deployment.cluster.wait_ready().await?;
-        // The second leader, too: the first one has to have caught up again.
+        // Kill the second leader too. The next election needs the restarted master to have caught up.
         fixture.deployment.cluster.kill9(&new)?;
         fixture.flow(600).await?;
         fixture.deployment.cluster.leader().await.map(drop)
@@ -62,7 +62,8 @@ async fn worker_killed_from_mysql_80_to_84() -> Result<()> {
     worker_killed(pairs::MYSQL_80_TO_84).await
 }
 
-/// Frozen for longer than the lease, thawed when another one has long been at work; then needed again.
+/// A worker is frozen past its lease and thawed after the takeover. It must be fenced, and must later be able
+/// to serve the source again.
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_frozen_and_thawed_from_mysql_80_to_57() -> Result<()> {
     let mut fixture =
@@ -76,12 +77,13 @@ async fn worker_frozen_and_thawed_from_mysql_80_to_57() -> Result<()> {
         fixture.flow(600).await?;
         let from = fixture.log_length(&old)?;
         fixture.deployment.cluster.thaw(&old)?;
-        // Its connections are closed; it tries anew with the epoch that it knows, and learns who owns the target.
+        // The worker's connections are closed. It reconnects with its stale epoch and finds that the target
+        // has a new owner.
         fixture.refused(&old, from, FENCED).await?;
         fixture.flow(600).await?;
         fixture.deployment.cluster.wait_ready().await?;
         ensure!(fixture.owner().await?.0 == epoch, "the thawed worker has taken the target back");
-        // It has rejoined for good: it can serve again.
+        // The worker has rejoined, so it can take the source back.
         fixture.deployment.cluster.kill9(&new)?;
         ensure!(fixture.bound_elsewhere(&new).await? == old, "{old} doesn't serve again");
         fixture.flow(600).await
@@ -91,9 +93,10 @@ async fn worker_frozen_and_thawed_from_mysql_80_to_57() -> Result<()> {
     fixture.finish("worker frozen and thawed").await
 }
 
-/// A worker that is heard but hears nothing can't be told anything: its source moves, and the target refuses it.
+/// A worker that can send to the masters but receives nothing from them loses its source, and the target
+/// fences it.
 #[tokio::test(flavor = "multi_thread")]
-async fn worker_that_hears_nothing() -> Result<()> {
+async fn worker_that_receives_nothing_loses_its_source() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { lease: "2s", ..Setup::default() }).await?;
     let outcome = bounded(fixture.left(), async {
         let (old, owner) = (fixture.deployment.worker().await?, fixture.owner().await?);
@@ -107,5 +110,5 @@ async fn worker_that_hears_nothing() -> Result<()> {
     })
     .await;
     fixture.explained(outcome)?;
-    fixture.finish("a worker that hears nothing").await
+    fixture.finish("a worker that receives nothing").await
 }

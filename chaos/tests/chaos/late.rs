@@ -1,4 +1,4 @@
-//! A worker that stops after a packet is built and before it is sent, and sends it when another one owns the target.
+//! Freezes a worker between building a request and sending it, and lets it send the request after a takeover.
 
 use std::time::{Duration, Instant};
 
@@ -9,25 +9,26 @@ use dm_tests::{Database, Flavor, Pair, compare_databases, pairs};
 use crate::fixture::{ChaosFixture, SCHEMA, Setup, bounded};
 use crate::pause::{FENCED, REFUSED};
 
-/// Nobody kills the former owner's connections, as where the privilege is missing: the fence stands alone.
+/// Switches that leave the previous owner's connections open, as when the privilege to kill them is missing.
+/// Only the fence protects the target.
 pub const FENCE_ALONE: &str = "no_kill,no_ddl_wait";
-/// Nothing keeps a late writer off.
+/// Switches that disable both the fence and the killing of connections.
 pub const NOTHING: &str = "no_epoch,no_seq,no_kill,no_ddl_wait";
 
-/// The former owner, thawed.
+/// The previous owner of the target, after it was thawed.
 pub struct Thawed {
     pub worker: String,
-    /// Length of its log before.
+    /// The length of the worker's log before the thaw.
     pub log_from: usize,
-    /// Its attempt, which its packets carry.
+    /// The attempt id in the worker's requests.
     pub attempt: u64,
-    /// How long it was held.
+    /// How long the worker was frozen.
     held: Duration,
 }
 
 impl Thawed {
-    /// Its idle connections may have ended at the target by themselves (`wait_timeout`, ten seconds, with a ping every
-    /// three): what it sends comes to nothing then, and nothing is proven.
+    /// Returns whether the worker was frozen so long that the target may have closed its connections, which
+    /// makes the test inconclusive. `wait_timeout` is ten seconds, with a ping every three.
     pub fn too_late(&self) -> bool {
         let late = self.held > Duration::from_secs(6);
         if late {
@@ -37,25 +38,28 @@ impl Thawed {
     }
 }
 
-/// Runs a scenario anew, up to three times, when this machine was too slow for it (false).
+/// Runs `scenario` up to three times, until it returns true. False means that the machine was too slow for a
+/// conclusive result.
 pub async fn in_time(mut scenario: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
     for _ in 0..3 {
         if scenario().await? {
             return Ok(());
         }
     }
-    bail!("this machine is too slow: a take-over took more than six seconds, three times")
+    bail!("this machine is too slow: a takeover took more than six seconds, three times")
 }
 
-/// Short, because an idle connection of the frozen worker lives for ten seconds only.
+/// Returns a setup with the `broken` switches and a short lease, because a frozen worker's connections last
+/// only ten seconds.
 pub fn setup(broken: &'static str) -> Setup {
     Setup { broken, lease: "1500ms", ..Setup::default() }
 }
 
 impl ChaosFixture {
-    /// Holds the packet with three rows for `work.proof` until another owner has applied them, then lets it go.
+    /// Holds back a request that inserts three rows into `work.proof` until a new owner has applied them, and
+    /// then releases it.
     async fn late_packet(&mut self) -> Result<Thawed> {
-        // The writers rest for a moment, so that this very packet is the one that is held.
+        // Stop the writers, so that the failpoint catches this request and no other.
         self.rest().await?;
         self.flow(0).await?;
         let (worker, owner) = (self.deployment.worker().await?, self.owner().await?);
@@ -64,7 +68,7 @@ impl ChaosFixture {
         self.held(&worker, "before_send").await?;
         let since = Instant::now();
         self.freeze_unaware(&worker)?;
-        ensure!(self.proofs().await? == 0, "the held packet has been sent");
+        ensure!(self.proofs().await? == 0, "the held request has been sent");
         self.deployment.target.run(&["SET GLOBAL log_output='TABLE'", "SET GLOBAL general_log=ON"]).await?;
         self.write().await?;
         self.bound_elsewhere(&worker).await?;
@@ -73,7 +77,7 @@ impl ChaosFixture {
         self.thawed(worker, owner.1, "before_send", since)
     }
 
-    /// Lets the frozen worker go on.
+    /// Releases the worker from `failpoint` and thaws it. `since` is when it was frozen.
     pub fn thawed(&self, worker: String, attempt: u64, failpoint: &str, since: Instant) -> Result<Thawed> {
         let log_from = self.log_length(&worker)?;
         self.release(&worker, failpoint)?;
@@ -81,13 +85,13 @@ impl ChaosFixture {
         Ok(Thawed { worker, log_from, attempt, held: since.elapsed() })
     }
 
-    /// How many packets of the thawed worker the target has received since its log was turned on.
+    /// Counts the thawed worker's requests in the target's general log.
     async fn arrived(&self, thawed: &Thawed) -> Result<u64> {
         let sql = format!(
             "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE '%{TASK}_lane%`attempt` = {}%' \
              AND argument NOT LIKE '%`lane` = -1 %' AND argument NOT LIKE '%general_log%'{}",
             thawed.attempt,
-            // MySQL logs each statement of a packet, MariaDB the packet.
+            // MySQL logs each statement of a request, while MariaDB logs the whole request.
             if self.deployment.target.flavor() == Flavor::MariaDb {
                 " AND argument LIKE '%INSERT%`proof`%'"
             } else {
@@ -97,12 +101,12 @@ impl ChaosFixture {
         Ok(self.at_target(&sql).await?.unwrap_or_default())
     }
 
-    /// Stops the writers and compares: the checker has to find `work.proof`.
-    pub async fn must_differ(mut self, what: &str) -> Result<()> {
+    /// Stops the writers, and checks that the comparison finds a difference in `work.proof`.
+    pub async fn must_differ(mut self, label: &str) -> Result<()> {
         self.rest().await?;
         let comparing = compare_databases(&self.deployment.source, &self.deployment.target, &[SCHEMA]);
         let compared = bounded(self.left(), comparing).await;
-        // A lost connection here is no verdict; the servers' own logs tell why.
+        // A failed comparison is not a difference. Attach the server logs to explain it.
         let diff = compared.with_context(|| {
             let log = |db: &Database| std::fs::read_to_string(db.log()).unwrap_or_default();
             let tail =
@@ -114,11 +118,13 @@ impl ChaosFixture {
             )
         })?;
         let found = !diff.is_equal() && diff.to_string().contains("proof");
-        println!("{what}: {diff}");
+        println!("{label}: {diff}");
         self.explained(if found { Ok(()) } else { Err(anyhow::anyhow!("not noticed: {diff}")) })
     }
 }
 
+/// Checks that the fence alone rejects a stale request. Returns false if the machine was too slow for a
+/// conclusive result.
 async fn refused(servers: Pair) -> Result<bool> {
     let mut fixture = ChaosFixture::start(Setup { servers, ..setup(FENCE_ALONE) }).await?;
     let outcome = bounded(fixture.left(), async {
@@ -127,50 +133,50 @@ async fn refused(servers: Pair) -> Result<bool> {
             return Ok(false);
         }
         fixture.refused(&thawed.worker, thawed.log_from, REFUSED).await?;
-        ensure!(fixture.arrived(&thawed).await? > 0, "the late packet never came to the target");
+        ensure!(fixture.arrived(&thawed).await? > 0, "the stale request never reached the target");
         fixture.flow(600).await?;
         let found = fixture.proofs().await?;
-        ensure!(found == 3, "{found} rows of the packet that was sent late");
+        ensure!(found == 3, "{found} rows of the stale request");
         Ok(true)
     })
     .await;
     if !fixture.explained(outcome)? {
         return Ok(false);
     }
-    fixture.finish("late packet, the fence alone").await?;
+    fixture.finish("stale request, the fence alone").await?;
     Ok(true)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_packet_is_refused_by_mariadb() -> Result<()> {
+async fn stale_request_is_rejected_by_mariadb() -> Result<()> {
     in_time(async || refused(pairs::MARIADB_TO_MARIADB).await).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_packet_is_refused_from_mysql_84_to_80() -> Result<()> {
+async fn stale_request_is_rejected_from_mysql_84_to_80() -> Result<()> {
     in_time(async || refused(pairs::MYSQL_84_TO_80).await).await
 }
 
-/// The product as it is: the packet meets a connection that the new owner has killed.
+/// With all safeguards enabled, the new owner has already killed the stale request's connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn late_packet_meets_a_killed_connection() -> Result<()> {
+async fn stale_request_fails_on_a_killed_connection() -> Result<()> {
     let mut fixture = ChaosFixture::start(setup("")).await?;
     let outcome = bounded(fixture.left(), async {
         let thawed = fixture.late_packet().await?;
         fixture.refused(&thawed.worker, thawed.log_from, FENCED).await?;
         fixture.flow(600).await?;
         let found = fixture.proofs().await?;
-        ensure!(found == 3, "{found} rows of the packet that was sent late");
+        ensure!(found == 3, "{found} rows of the stale request");
         Ok(())
     })
     .await;
     fixture.explained(outcome)?;
-    fixture.finish("late packet, killed connection").await
+    fixture.finish("stale request, killed connection").await
 }
 
 /// Negative control.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_fence_a_late_packet_is_noticed() -> Result<()> {
+async fn without_the_fence_a_stale_request_is_detected() -> Result<()> {
     in_time(async || {
         let mut fixture = ChaosFixture::start(setup(NOTHING)).await?;
         let outcome = bounded(fixture.left(), async {
@@ -184,7 +190,7 @@ async fn without_the_fence_a_late_packet_is_noticed() -> Result<()> {
         if !fixture.explained(outcome)? {
             return Ok(false);
         }
-        fixture.must_differ("fence off, late packet").await?;
+        fixture.must_differ("fence off, stale request").await?;
         Ok(true)
     })
     .await

@@ -1,4 +1,5 @@
-//! A worker that stops before a TRUNCATE, and goes on when another one has run it and the table has new rows.
+//! Freezes a worker before a TRUNCATE, and thaws it after a new owner has run the statement and inserted new
+//! rows.
 
 use std::time::Instant;
 
@@ -13,7 +14,8 @@ use crate::pause::{FENCED, REFUSED};
 impl ChaosFixture {
     async fn late_truncate(&mut self, failpoint: &str) -> Result<Thawed> {
         self.prove(3).await?;
-        // The writers rest for a moment: the former owner must be thawed before its idle connections end.
+        // Stop the writers to speed up the takeover, because the previous owner must be thawed before its
+        // idle connections time out.
         self.rest().await?;
         self.flow(0).await?;
         self.proofs_are(3).await?;
@@ -30,7 +32,8 @@ impl ChaosFixture {
         self.proofs_are(0).await?;
         self.prove(5).await?;
         self.proofs_are(5).await?;
-        // Its record goes with the next checkpoint; a late intent would stumble over it otherwise.
+        // Wait until a checkpoint deletes the DDL's record, which would otherwise conflict with the stale
+        // intent.
         let records = format!("SELECT COUNT(*) FROM dm_meta.{TASK}_ddl");
         wait_until(LONG, "no DDL record", async || Ok(self.at_target::<u64>(&records).await? == Some(0)))
             .await?;
@@ -40,14 +43,15 @@ impl ChaosFixture {
     async fn new_rows_stand(&self) -> Result<()> {
         self.flow(600).await?;
         let found = self.proofs().await?;
-        ensure!(found == 5, "{found} of 5 rows are left after the late TRUNCATE");
+        ensure!(found == 5, "{found} of 5 rows are left after the stale TRUNCATE");
         Ok(())
     }
 }
 
-/// Held before its first packet: the fence refuses the intent, and the statement is never sent.
+/// The worker is frozen before it records the intent. The fence rejects the intent, so the TRUNCATE is never
+/// sent.
 #[tokio::test(flavor = "multi_thread")]
-async fn late_truncate_is_refused() -> Result<()> {
+async fn stale_truncate_is_rejected() -> Result<()> {
     in_time(async || {
         let mut fixture = ChaosFixture::start(setup(FENCE_ALONE)).await?;
         let outcome = bounded(fixture.left(), async {
@@ -63,15 +67,16 @@ async fn late_truncate_is_refused() -> Result<()> {
         if !fixture.explained(outcome)? {
             return Ok(false);
         }
-        fixture.finish("late TRUNCATE, the fence alone").await?;
+        fixture.finish("stale TRUNCATE, the fence alone").await?;
         Ok(true)
     })
     .await
 }
 
-/// Held between the intent and the statement: its connection is gone before the new owner looks.
+/// The worker is frozen between the intent and the TRUNCATE. The new owner kills its connection before
+/// inspecting the table.
 #[tokio::test(flavor = "multi_thread")]
-async fn late_truncate_meets_a_killed_connection() -> Result<()> {
+async fn stale_truncate_fails_on_a_killed_connection() -> Result<()> {
     let mut fixture = ChaosFixture::start(setup("")).await?;
     let outcome = bounded(fixture.left(), async {
         let thawed = fixture.late_truncate("before_ddl").await?;
@@ -80,10 +85,10 @@ async fn late_truncate_meets_a_killed_connection() -> Result<()> {
     })
     .await;
     fixture.explained(outcome)?;
-    fixture.finish("late TRUNCATE, killed connection").await
+    fixture.finish("stale TRUNCATE, killed connection").await
 }
 
-async fn noticed(failpoint: &str, broken: &'static str, what: &str) -> Result<()> {
+async fn noticed(failpoint: &str, broken: &'static str, label: &str) -> Result<()> {
     in_time(async || {
         let mut fixture = ChaosFixture::start(setup(broken)).await?;
         let outcome = bounded(fixture.left(), async {
@@ -97,7 +102,7 @@ async fn noticed(failpoint: &str, broken: &'static str, what: &str) -> Result<()
         if !fixture.explained(outcome)? {
             return Ok(false);
         }
-        fixture.must_differ(what).await?;
+        fixture.must_differ(label).await?;
         Ok(true)
     })
     .await
@@ -105,12 +110,12 @@ async fn noticed(failpoint: &str, broken: &'static str, what: &str) -> Result<()
 
 /// Negative control.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_fence_a_late_truncate_is_noticed() -> Result<()> {
-    noticed("before_intent", NOTHING, "fence off, late TRUNCATE").await
+async fn without_the_fence_a_stale_truncate_is_detected() -> Result<()> {
+    noticed("before_intent", NOTHING, "fence off, stale TRUNCATE").await
 }
 
-/// Negative control: the fence alone can't hold a statement that commits by itself.
+/// Negative control: the fence alone cannot stop a statement that commits implicitly.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_kill_a_late_truncate_is_noticed() -> Result<()> {
-    noticed("before_ddl", FENCE_ALONE, "kill off, late TRUNCATE").await
+async fn without_the_kill_a_stale_truncate_is_detected() -> Result<()> {
+    noticed("before_ddl", FENCE_ALONE, "kill off, stale TRUNCATE").await
 }

@@ -1,4 +1,4 @@
-//! Members die while tables are copied.
+//! Kills the leader and the worker during the full load.
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -6,9 +6,9 @@ use dm_chaos::deployment::{Deployment, SOURCE, TASK};
 use dm_tests::{SourceFile, TaskFile, Workload, WorkloadOptions, pairs, wait_until};
 
 const LONG: Duration = Duration::from_secs(120);
-/// Slow enough that everybody dies in the middle of it.
+/// Throttles the load, so that both kills happen before it finishes.
 const BOUND: &str = "loaders: {slow: {max-rows-per-second: 4000}}";
-/// Each doubles the tables.
+/// How many times the rows of each table are doubled.
 const DOUBLINGS: u32 = 16;
 
 async fn fill(deployment: &Deployment) -> Result<()> {
@@ -26,11 +26,11 @@ async fn fill(deployment: &Deployment) -> Result<()> {
     deployment.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
-/// Waits until more is copied than so many bytes; gives how much.
+/// Waits until the load has copied more than `more_than` bytes, and returns the bytes copied.
 async fn copied(deployment: &Deployment, more_than: u64) -> Result<u64> {
     dm_tests::wait_until_value(LONG, "rows to be copied", || async {
         let Some(status) = deployment.cluster.subtask(TASK, SOURCE).await? else { return Ok(None) };
-        ensure!(status["unit"] != "Sync", "the load was over before everybody had died");
+        ensure!(status["unit"] != "Sync", "the load finished before both members were killed");
         let done = status["load"]["finishedBytes"].as_str().and_then(|bytes| bytes.parse::<u64>().ok());
         Ok(done.filter(|done| *done > more_than))
     })
@@ -59,7 +59,7 @@ async fn everybody_dies_once(deployment: &mut Deployment) -> Result<()> {
     })
     .await?;
     copied(deployment, 0).await?;
-    // At the bound it would take minutes.
+    // Remove the throttle, with which the load would take minutes.
     deployment.cluster.dmctl(&["limit-load", TASK]).await?.success()?;
     deployment.wait_syncing(LONG).await?;
     writers.stop().await?;

@@ -1,12 +1,13 @@
-//! A packet that waits for a row lock at the target while the other end of its connection goes away.
+//! A worker disconnects while its request waits for a row lock on the target.
 
 use anyhow::{Result, ensure};
 
 use crate::fixture::{ChaosFixture, Setup, bounded};
 
-/// The worker's half is reset; the server still believes in its own and goes on waiting.
+/// The connection is reset first only on the worker's side, so that the server keeps waiting, and then on
+/// both sides.
 #[tokio::test(flavor = "multi_thread")]
-async fn connection_cut_while_a_packet_waits() -> Result<()> {
+async fn connection_cut_while_a_request_waits() -> Result<()> {
     let fixture = ChaosFixture::start(Setup::default()).await?;
     let outcome = bounded(fixture.left(), async {
         for both_sides in [false, true] {
@@ -27,12 +28,12 @@ async fn connection_cut_while_a_packet_waits() -> Result<()> {
     })
     .await;
     fixture.explained(outcome)?;
-    fixture.finish("connection cut while a packet waits for a lock").await
+    fixture.finish("connection cut while a request waits for a lock").await
 }
 
-/// A supervisor starts the killed worker again at once; what it sent before is still waiting at the target.
+/// The killed worker restarts immediately, while its previous request still waits on the target.
 #[tokio::test(flavor = "multi_thread")]
-async fn worker_restarted_while_its_packet_waits() -> Result<()> {
+async fn worker_restarted_while_its_request_waits() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup::default()).await?;
     let outcome = bounded(fixture.left(), async {
         let mut waited = 0;
@@ -41,7 +42,7 @@ async fn worker_restarted_while_its_packet_waits() -> Result<()> {
             let lock = fixture.lock_rows().await?;
             fixture.deployment.cluster.kill9(&worker)?;
             let waiting = fixture.waiting().await?;
-            println!("{waiting} packets of the dead worker wait");
+            println!("{waiting} requests of the dead worker wait");
             waited += waiting;
             fixture.deployment.cluster.restart(&worker)?;
             let (epoch, _) = fixture.taken_over(owner).await?;
@@ -50,11 +51,11 @@ async fn worker_restarted_while_its_packet_waits() -> Result<()> {
             fixture.flow(600).await?;
             fixture.deployment.cluster.wait_ready().await?;
         }
-        // The server itself ends a wait after two seconds, so that a slow machine may miss one or two of them.
-        ensure!(waited > 0, "no packet of a dead worker was ever seen waiting");
+        // The lock wait times out after two seconds, so a slow machine may miss it in some rounds.
+        ensure!(waited > 0, "no request of a dead worker was ever seen waiting");
         Ok(())
     })
     .await;
     fixture.explained(outcome)?;
-    fixture.finish("worker restarted while its packet waits for a lock").await
+    fixture.finish("worker restarted while its request waits for a lock").await
 }

@@ -1,8 +1,8 @@
-//! Faults on real servers and processes under continuous writes; afterwards every table is equal, the one without a key
-//! included, and the negative controls show that the checkers would notice otherwise.
+//! Injects faults into real servers and processes under continuous writes. Afterwards all tables must match,
+//! including one without a key. Negative controls show that the checks detect damage.
 //!
-//! The programs have to be built with their test switches: `cargo build --bins --workspace --features
-//! dm-worker/test-switches,dm-master/test-switches`, as `tests/run.sh` does.
+//! The programs must be built with their test switches, as `tests/run.sh` does: `cargo build --bins
+//! --workspace --features dm-worker/test-switches,dm-master/test-switches`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod attack;

@@ -1,4 +1,4 @@
-//! Masters that do not hear each other.
+//! Network partitions between masters.
 
 use std::time::{Duration, Instant};
 
@@ -8,13 +8,14 @@ use dm_tests::{Link, wait_until_value};
 
 use crate::fixture::{ChaosFixture, LONG, Setup, bounded};
 
-/// The masters' lease: nobody else may be given a source before it is over, and a new leader has to be there by then.
+/// The masters' `lease-ttl`. A source cannot be reassigned before it expires, and a new leader must be
+/// elected by then.
 const LEASE: Duration = Duration::from_secs(3);
 
-/// Cut off from everybody, a leader answers and orders nothing more; another one leads before the lease is over, and no row
-/// notices.
+/// An isolated leader rejects reads and commands. A new leader is elected within the lease, and replication
+/// is not interrupted.
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_alone() -> Result<()> {
+async fn isolated_leader_is_replaced() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
     let outcome = bounded(fixture.left(), async {
         let (old, owner) = (fixture.deployment.cluster.leader().await?, fixture.owner().await?);
@@ -30,7 +31,7 @@ async fn leader_alone() -> Result<()> {
         let took = began.elapsed();
         println!("{old} alone: {new} leads after {} ms", took.as_millis());
         ensure!(took < LEASE, "{new} leads only after {took:?}");
-        // Asked where it is: no client outside hears it.
+        // Run dmctl in the old leader's network namespace, because it is unreachable from outside.
         let read = fixture.deployment.cluster.dmctl_at(&old, &["list-member"]).await?;
         ensure!(read.success().is_err(), "{old} answers as if it still led: {}", read.stdout);
         let order = fixture.deployment.cluster.dmctl_at(&old, &["pause-task", TASK]).await?;
@@ -46,7 +47,7 @@ async fn leader_alone() -> Result<()> {
         })
         .await?;
         println!("healed: {old} follows {known}");
-        // What it was ordered meanwhile was never done, and is not done now.
+        // The rejected `pause-task` must not take effect after the partition heals.
         fixture.deployment.wait_syncing(LONG).await?;
         fixture.flow(600).await?;
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by the healing");
@@ -57,9 +58,9 @@ async fn leader_alone() -> Result<()> {
     fixture.finish("leader alone").await
 }
 
-/// No master hears another one for longer than the lease: nobody leads, and the rows go on.
+/// All masters are partitioned from each other for longer than the lease.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_master_alone() -> Result<()> {
+async fn replication_continues_without_a_leader() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
     let outcome = bounded(fixture.left(), async {
         let owner = fixture.owner().await?;
@@ -90,10 +91,10 @@ async fn every_master_alone() -> Result<()> {
     fixture.finish("every master alone").await
 }
 
-/// A follower and the leader do not hear each other, and the third master hears both: nobody else leads, and a client that
-/// asks the follower first is answered by way of another one.
+/// One follower is partitioned from the leader, and the third master reaches both. The leader stays, and a
+/// client that tries the follower first gets its response from another master.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_masters_apart() -> Result<()> {
+async fn partial_partition_keeps_the_leader() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
     let outcome = bounded(fixture.left(), async {
         let (leader, owner) = (fixture.deployment.cluster.leader().await?, fixture.owner().await?);

@@ -1,45 +1,45 @@
-//! Workers that get no time at a chosen moment.
+//! Helpers that block or freeze a worker at a chosen moment.
 
 use anyhow::Result;
 use dm_tests::wait_until;
 
 use crate::fixture::{ChaosFixture, LONG};
 
-/// What a worker logs when the target refuses a packet.
+/// Fragments of the line that a worker logs when the target's fence rejects a request.
 pub const REFUSED: &[&str] = &["packet refused by the target's fence (error 1242)", "of lane "];
-/// What a worker logs when it finds another owner at the target.
+/// Fragments of the line that a worker logs when the target has another owner.
 pub const FENCED: &[&str] = &["another owner has taken over"];
 
 impl ChaosFixture {
-    /// From now on the first one of this worker to reach the failpoint stays there.
+    /// Arms a failpoint, so that the member's first task to reach it blocks there.
     pub fn arm(&self, worker: &str, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_files(worker, failpoint).0, b"")?)
     }
 
-    /// Freezes a worker and holds whatever the masters send it from now on: thawed, it goes on as if it still owned the
-    /// source, and only the target can tell it otherwise.
+    /// Freezes a worker and partitions it from the masters. After a thaw, it acts as the source's owner until
+    /// the target fences it.
     pub fn freeze_unaware(&self, worker: &str) -> Result<()> {
         self.session(worker).black_hole();
         self.deployment.cluster.freeze(worker)
     }
 
-    /// Waits until somebody stays at the failpoint.
+    /// Waits until the member blocks at the failpoint.
     pub async fn held(&self, worker: &str, failpoint: &str) -> Result<()> {
         let held = self.hold_files(worker, failpoint).1;
-        wait_until(LONG, &format!("{worker} to come to {failpoint}"), async || Ok(held.exists())).await
+        wait_until(LONG, &format!("{worker} to reach {failpoint}"), async || Ok(held.exists())).await
     }
 
-    /// Lets whoever stays at the failpoint go on.
+    /// Releases the member that is blocked at the failpoint.
     pub fn release(&self, worker: &str, failpoint: &str) -> Result<()> {
         Ok(std::fs::remove_file(self.hold_files(worker, failpoint).1)?)
     }
 
-    /// The target has refused a worker: these words are in its log behind byte `from`, and its metric counts. The
-    /// masters reach it again then.
+    /// Waits until the target's rejection shows in the worker's metrics, and as `words` in its log after byte
+    /// `from`. Then heals its partition from the masters.
     pub async fn refused(&self, worker: &str, from: usize, words: &[&str]) -> Result<()> {
         let line = self.logged(worker, from, words).await?;
         println!("the thawed worker: {line}");
-        wait_until(LONG, "the refusal in the metric", async || {
+        wait_until(LONG, "the rejection in the metric", async || {
             Ok(self.deployment.cluster.member(worker)?.metric("dm_target_refused_packets_total", "").await?
                 >= 1.0)
         })

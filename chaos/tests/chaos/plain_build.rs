@@ -1,10 +1,10 @@
-//! What is shipped has no test switches.
+//! Checks that release builds contain no test switches.
 
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// The features of a plain build of the programs, as cargo resolves them.
+/// Inspects the features that cargo resolves for a default build of the programs.
 #[test]
 fn plain_programs_have_no_switches() -> Result<()> {
     let programs = ["dm-master", "dm-worker", "dmctl"].map(|program| ["--package", program]);

@@ -1,5 +1,5 @@
-//! `dm-chaos run` as a user runs it: the real program with mixed faults finds nothing in the product, and finds what a
-//! broken promise does.
+//! Runs the `dm-chaos run` command. It must report no findings for the product, and must detect the damage
+//! when safeguards are disabled.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ async fn run(
     scenario: &str,
     seed: u64,
     faults: usize,
-    more: &[&str],
+    extra_args: &[&str],
     broken: &str,
 ) -> Result<(Option<i32>, String, Json)> {
     let scratch = Scratch::new("chaos-run")?;
@@ -34,7 +34,7 @@ async fn run(
             "--out",
         ])
         .arg(&out)
-        .args(more)
+        .args(extra_args)
         .env("RAFT_DM_BROKEN", broken)
         .output_to(&printed)
         .start()?;
@@ -48,14 +48,14 @@ async fn run(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn faults_of_workers_find_nothing_at_the_stand_in_for_tidb() -> Result<()> {
+async fn worker_faults_find_nothing_on_the_tidb_stand_in() -> Result<()> {
     let (code, text, report) = run("worker", 4000, 4, &["--target=tidb-stand-in"], "").await?;
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
     Ok(())
 }
 
-/// Faults of every part. For a longer run: `dm-chaos run --minutes 30`.
+/// Injects faults into every component. For a longer run, use `dm-chaos run --minutes 30`.
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_faults_find_nothing() -> Result<()> {
     let (code, text, report) = run("mixed", 20_261_125, 15, &[], "").await?;
@@ -104,10 +104,11 @@ async fn faults_between_masters_find_nothing() -> Result<()> {
     Ok(())
 }
 
-/// Nothing but the target's own refusal is between a thawed worker and the rows of its successor: without it a run has to
-/// find rows that came twice. A freeze may meet a moment in which nothing is on its way, hence several runs.
+/// Only the target's fence stops a thawed worker from repeating its successor's writes, so a run without the
+/// fence must find duplicates. Several seeds are tried, because a freeze may happen when no request is in
+/// flight.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_come_twice_are_found() -> Result<()> {
+async fn duplicate_rows_are_found_without_the_fence() -> Result<()> {
     let broken = "no_epoch,no_seq,no_kill,no_ddl_kill,no_ddl_wait";
     for seed in 6..9 {
         let (code, text, report) = run("worker-asleep", seed, 4, &[], broken).await?;

@@ -1,4 +1,4 @@
-//! Targets that forget.
+//! The target loses committed transactions.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::deployment::TASK;
@@ -7,26 +7,27 @@ use dm_tests::Flush;
 use crate::fixture::{ChaosFixture, Setup, bounded};
 
 impl ChaosFixture {
-    /// Packets that the lane rows know of.
+    /// Returns the number of batches that the target's lane rows record as committed.
     async fn packets(&self) -> Result<u64> {
         let sql = format!("SELECT CAST(SUM(seq) AS UNSIGNED) FROM dm_meta.{TASK}_lane WHERE lane>=0");
         self.at_target(&sql).await?.context("no lane row")
     }
 }
 
-/// Killed while its commits are not even written to the kernel: the last ones are gone, although they were answered.
+/// The target is killed before it writes its latest commits to the kernel, so it loses acknowledged
+/// transactions.
 #[tokio::test(flavor = "multi_thread")]
 async fn target_killed_with_relaxed_flush() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { flush: Flush::Lossy, ..Setup::default() }).await?;
     let outcome = bounded(fixture.left(), async {
         let mut lost = 0;
-        // Now and then the kill comes right after a flush, and nothing is lost.
+        // A kill directly after a flush loses nothing, so retry.
         for round in 1.. {
             ensure!(round <= 8, "the target lost nothing in 8 kills");
             fixture.flow(600).await?;
             let before = fixture.packets().await?;
             fixture.deployment.target.kill9()?;
-            // The worker comes back only when the loss has been seen.
+            // Keep the worker disconnected until the loss has been measured.
             fixture.proxy.cut();
             fixture.deployment.target.restart().await?;
             let after = fixture.packets().await?;
@@ -36,7 +37,7 @@ async fn target_killed_with_relaxed_flush() -> Result<()> {
                 break;
             }
         }
-        println!("the target lost at least {lost} packets");
+        println!("the target lost at least {lost} batches");
         fixture.flow(600).await
     })
     .await;
@@ -44,7 +45,7 @@ async fn target_killed_with_relaxed_flush() -> Result<()> {
     fixture.finish("target killed with relaxed flush").await
 }
 
-/// Put back to a copy of itself, as a failover to a replica that lagged does it.
+/// The target is restored from an older copy, as in a failover to a lagging replica.
 #[tokio::test(flavor = "multi_thread")]
 async fn target_put_back_to_a_copy() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup::default()).await?;
@@ -57,8 +58,8 @@ async fn target_put_back_to_a_copy() -> Result<()> {
         fixture.deployment.target.restore_datadir(&copy)?;
         fixture.deployment.target.restart().await?;
         let after = fixture.packets().await?;
-        ensure!(after < before, "the copy is not older: {after} packets, before {before}");
-        println!("the copy is {} packets old", before - after);
+        ensure!(after < before, "the copy is not older: {after} batches, before {before}");
+        println!("the copy is {} batches old", before - after);
         fixture.proxy.heal();
         fixture.flow(600).await
     })

@@ -1,4 +1,4 @@
-//! Rows of the target that a test holds or counts.
+//! Helpers that lock and count rows on the target.
 
 use anyhow::{Result, bail, ensure};
 use dm_tests::{wait_until, within};
@@ -21,18 +21,18 @@ impl RowLock {
 }
 
 impl ChaosFixture {
-    /// Locks all rows of `accounts` at the target, and waits until a packet waits for one of them.
+    /// Locks all rows of `accounts` on the target, and waits until a worker's request blocks on one of them.
     pub async fn lock_rows(&self) -> Result<RowLock> {
         let mut conn = self.deployment.target.conn().await?;
         for _ in 0..50 {
             conn.query_drop("BEGIN").await?;
             match conn.query_drop("SELECT COUNT(*) FROM work.accounts FOR UPDATE").await {
                 Ok(()) => {
-                    wait_until(LONG, "a packet to wait for a lock", async || Ok(self.waiting().await? > 0))
+                    wait_until(LONG, "a request to wait for a lock", async || Ok(self.waiting().await? > 0))
                         .await?;
                     return Ok(RowLock { conn });
                 }
-                // The lanes take the same rows in another order.
+                // The lanes lock the same rows in a different order, so retry after a deadlock.
                 Err(mysql_async::Error::Server(e)) if matches!(e.code, 1205 | 1213) => {}
                 Err(e) => return Err(e.into()),
             }
@@ -40,19 +40,19 @@ impl ChaosFixture {
         bail!("50 deadlocks in a row")
     }
 
-    /// Statements at the target that wait for a row lock. (`innodb_trx` would show an old picture: it is not renewed for
-    /// who asks more often than ten times a second.)
+    /// Returns the number of statements that wait for a row lock on the target. `innodb_trx` is unsuitable,
+    /// because it is not refreshed while it is polled more than ten times a second.
     pub async fn waiting(&self) -> Result<u64> {
         let sql = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
         Ok(self.at_target::<(String, u64)>(sql).await?.unwrap_or_default().1)
     }
 
-    /// Rows of `work.proof` at the target.
+    /// Returns the number of rows in `work.proof` on the target.
     pub async fn proofs(&self) -> Result<u64> {
         Ok(self.at_target("SELECT COUNT(*) FROM work.proof").await?.unwrap_or_default())
     }
 
-    /// Waits until `work.proof` has so many rows at the target.
+    /// Waits until `work.proof` has exactly `count` rows on the target.
     pub async fn proofs_are(&self, count: u64) -> Result<()> {
         wait_until(LONG, &format!("{count} rows in work.proof"), async || {
             let found = self.proofs().await?;
@@ -62,7 +62,7 @@ impl ChaosFixture {
         .await
     }
 
-    /// One transaction with so many equal rows in `work.proof`, which has no key.
+    /// Inserts `count` identical rows into the source's `work.proof`, which has no key, in one transaction.
     pub async fn prove(&self, count: usize) -> Result<()> {
         let rows = vec!["(1, 'proof')"; count].join(", ");
         self.deployment.source.run(&[&format!("INSERT INTO work.proof VALUES {rows}")]).await

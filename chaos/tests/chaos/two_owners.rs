@@ -1,12 +1,13 @@
-//! Two take-overs at once.
+//! Two workers take over the target concurrently.
 
 use anyhow::{Result, ensure};
 
 use crate::fixture::{ChaosFixture, Setup, bounded};
 
-/// The former owner is thawed while its successor is in the middle of taking over; then the successor dies there.
+/// The previous owner is thawed in the middle of its successor's takeover. In the last round, the successor
+/// is also killed there.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_take_overs_at_once() -> Result<()> {
+async fn two_concurrent_takeovers() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { lease: "2s", ..Setup::default() }).await?;
     let outcome = bounded(fixture.left(), async {
         for (failpoint, kill) in
@@ -35,5 +36,5 @@ async fn two_take_overs_at_once() -> Result<()> {
     })
     .await;
     fixture.explained(outcome)?;
-    fixture.finish("two take-overs at once").await
+    fixture.finish("two concurrent takeovers").await
 }

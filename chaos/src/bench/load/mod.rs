@@ -1,4 +1,4 @@
-//! The full load beside its rivals, on the same data in one run. Every copy goes into a new server.
+//! Compares the full load with other tools on the same data. Every copy goes into a new server.
 mod rivals;
 mod shape;
 
@@ -22,23 +22,23 @@ use super::{
 const DEADLINE: Duration = Duration::from_secs(1800);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// What is measured.
+/// The options of `dm-chaos bench-load`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Options {
     #[arg(long, default_value = "eight-tables")]
     pub shape: Shape,
-    /// Rows of each table, in place of the shape's.
+    /// Override the shape's number of rows per table.
     #[arg(long)]
     pub rows: Option<u32>,
-    /// Tables, or sources, in place of the shape's number.
+    /// Override the shape's number of tables or sources.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub tables: Option<u32>,
     #[command(flatten)]
     pub servers: Servers,
-    /// Of every tool, for reading and for writing; each number is measured.
+    /// The number of read and of write connections for every tool. Each listed number is measured.
     #[arg(long, value_delimiter = ',', default_value = "4", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub connections: Vec<u32>,
-    /// Who copies the same; none without a value.
+    /// The tools to compare with. Pass the flag without a value to compare with none.
     #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "mydumper,mariadb-dump,prepared-files")]
     pub rivals: Vec<Rival>,
     #[command(flatten)]
@@ -46,7 +46,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// A shape as it is, between two MariaDB servers, beside mydumper.
+    /// Returns options that copy `shape` at its default size between two MariaDB servers, and compare with
+    /// mydumper.
     pub fn of(shape: Shape) -> Self {
         Self {
             shape,
@@ -60,25 +61,26 @@ impl Options {
     }
 }
 
-/// One copy by us.
+/// The measurements of one load by raft-dm.
 #[derive(Debug, Clone, Copy)]
 pub struct Ours {
     /// From `start-task` until the first rows are committed, and the round trips to the target in that time.
     pub start: (Duration, u64),
     /// From `start-task` until the load is recorded as finished.
     pub time: Duration,
-    /// The worker's most resident memory.
+    /// The worker's peak resident memory.
     pub peak_mib: u64,
 }
 
-/// In the order of the options: ours for each number of connections and each distance, then the rivals that could copy it.
+/// The results in the order of the options: raft-dm's for each connection count and distance, and the times
+/// of the other tools that succeeded.
 #[derive(Default)]
 pub struct Figures {
     pub ours: Vec<Ours>,
     pub rivals: Vec<Duration>,
 }
 
-/// Prints each figure when it is there.
+/// Runs the benchmark, and prints each result as soon as it is measured.
 pub async fn run(options: &Options) -> Result<Figures> {
     let tables = options.shape.tables(options.tables, options.rows);
     let rows: u64 = tables.iter().map(|table| u64::from(table.rows)).sum();
@@ -106,7 +108,7 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    /// A new one, once the disk has what earlier copies have written.
+    /// Starts an empty target, and flushes the writes of earlier copies to disk.
     async fn target(&self) -> Result<Database> {
         let server = self.options.servers.target;
         let target = Database::start(server, self.options.setting.server(server, "2G")).await?;
@@ -126,7 +128,7 @@ impl Bench<'_> {
         Ok(ours)
     }
 
-    /// Each database has a source and a task of its name.
+    /// Loads every database through a source and a task of the same name, and prints the measurements.
     async fn copy(
         &self,
         cluster: &Cluster,
@@ -173,7 +175,7 @@ impl Bench<'_> {
             .map(|_| format!(" and {} round trips", start.1))
             .unwrap_or_default();
         println!(
-            "  ours, {}: {:.1} s, first rows after {:.2} s{trips}; worker: {:.1} s of CPU, {} MiB\n    {spent}",
+            "  raft-dm, {}: {:.1} s, first rows after {:.2} s{trips}; worker: {:.1} s of CPU, {} MiB\n    {spent}",
             place(connections, distance),
             ours.time.as_secs_f64(),
             start.0.as_secs_f64(),
@@ -186,7 +188,8 @@ impl Bench<'_> {
         Ok(ours)
     }
 
-    /// `None`: not every tool knows every server.
+    /// Times a copy by another tool. Returns `None` if the tool fails, because not every tool supports every
+    /// server.
     async fn rival(&self, rival: Rival, connections: u32) -> Result<Option<Duration>> {
         let (target, scratch) = (self.target().await?, Scratch::new("bench-load")?);
         let distance = self.options.setting.distance.filter(|_| rival != Rival::MariadbDump);
@@ -198,16 +201,16 @@ impl Bench<'_> {
         let before = Spent::now(source, &target).await?;
         let began = Instant::now();
         if let Err(error) = copy.run(rival).await {
-            println!("  {rival:?} can't copy this: {error:#}");
+            println!("  {rival:?} cannot copy the tables: {error:#}");
             return Ok(None);
         }
         let (time, spent) = (began.elapsed(), Spent::now(source, &target).await?.since(before));
         let last = tables.last().context("no table")?;
-        let there: Option<u32> =
+        let copied_rows: Option<u32> =
             target.conn().await?.query_first(format!("SELECT COUNT(*) FROM {}", last.quoted())).await?;
         ensure!(
-            there == Some(last.rows),
-            "{rival:?} has copied {there:?} of {} rows of {}",
+            copied_rows == Some(last.rows),
+            "{rival:?} has copied {copied_rows:?} of {} rows of {}",
             last.rows,
             last.name
         );
@@ -215,11 +218,12 @@ impl Bench<'_> {
         Ok(Some(time))
     }
 
-    /// Servers of one kind have the same checksums, which is quicker than reading every row.
+    /// Fails if the target differs from the source. Servers of the same version are compared by checksum,
+    /// which is faster than reading every row.
     async fn compare(&self, target: &Database) -> Result<()> {
         if self.options.servers.source != self.options.servers.target {
             let diff = compare_databases(&self.source, target, &schemas(&self.tables)).await?;
-            ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+            ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
             return Ok(());
         }
         let names: Vec<String> = self.tables.iter().map(Table::quoted).collect();
@@ -229,16 +233,20 @@ impl Bench<'_> {
         };
         let (ours, theirs) = tokio::try_join!(sums(&self.source), sums(target))?;
         let other = ours.iter().zip(&theirs).find(|(ours, theirs)| ours.1.is_none() || ours != theirs);
-        ensure!(other.is_none(), "not equal after the benchmark: {other:?}");
+        ensure!(other.is_none(), "source and target differ after the benchmark: {other:?}");
         Ok(())
     }
 }
 
 fn place(connections: u32, distance: Option<u64>) -> String {
-    format!("{connections} connections{}", distance.map(|ms| format!(", {ms} ms away")).unwrap_or_default())
+    format!(
+        "{connections} connections{}",
+        distance.map(|ms| format!(", {ms} ms round trip")).unwrap_or_default()
+    )
 }
 
-/// Waits until the task's load has such a record. At the target: `dmctl` would start many processes beside what is measured.
+/// Waits until the task's load table has a row that matches `condition`. Polls the target directly, because
+/// starting `dmctl` repeatedly would distort the measurement.
 async fn recorded(conn: &mut Conn, task: &str, condition: &str) -> Result<()> {
     let sql = format!("SELECT 1 FROM dm_meta.{task}_load WHERE source_id = '{task}' AND {condition} LIMIT 1");
     loop {

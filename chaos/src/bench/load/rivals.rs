@@ -1,4 +1,4 @@
-//! Other ways to copy the same tables.
+//! Copies the same tables with other tools, for comparison.
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -16,22 +16,22 @@ const DEADLINE: Duration = Duration::from_secs(1800);
 /// Rows of one prepared file.
 const FILE_ROWS: u32 = 25_000;
 
-/// Who copies.
+/// A tool that raft-dm's load is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Rival {
     /// mydumper, then myloader.
     Mydumper,
-    /// mariadb-dump | mariadb, always without the distance.
+    /// mariadb-dump | mariadb. Ignores `--distance`.
     MariadbDump,
-    /// LOAD DATA of files that are there already.
+    /// LOAD DATA of files that were exported beforehand.
     PreparedFiles,
 }
 
-/// One copy by a rival.
+/// The inputs of one copy by another tool.
 pub struct Copy<'a> {
     pub source: &'a Database,
     pub target: &'a Database,
-    /// At which the target is reached.
+    /// The port of the target, or of the proxy in front of it.
     pub port: u16,
     pub tables: &'a [Table],
     pub connections: u32,
@@ -39,7 +39,7 @@ pub struct Copy<'a> {
 }
 
 impl Copy<'_> {
-    /// What is not measured.
+    /// Exports the input files if `rival` needs them. This step is not timed.
     pub async fn prepare(&self, rival: Rival) -> Result<()> {
         for (table, from, file) in self.files().filter(|_| rival == Rival::PreparedFiles) {
             let sql =
@@ -53,6 +53,7 @@ impl Copy<'_> {
         Ok(())
     }
 
+    /// Copies all tables with `rival`.
     pub async fn run(&self, rival: Rival) -> Result<()> {
         if rival == Rival::PreparedFiles {
             return self.load_files().await;
@@ -66,7 +67,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Each with its table, and the id before its first row.
+    /// Returns the table, the id before the first row, and the path of each prepared file.
     fn files(&self) -> impl Iterator<Item = (&Table, u32, PathBuf)> {
         self.tables.iter().flat_map(move |table| {
             let file = move |from| (table, from, self.dir.join(format!("{}.{from}", table.quoted())));
@@ -121,12 +122,12 @@ impl Copy<'_> {
         let mut dumper = login("mydumper", self.source, self.source.port());
         dumper.args(["-B", schema, "-o"]).arg(&out);
         if self.tables.len() < self.connections as usize {
-            // Else a table has one connection.
+            // Without `--rows`, mydumper reads each table on one connection.
             dumper.args(["--rows", "50000"]);
         }
         ended(dumper, "mydumper").await?;
         let mut loader = login("myloader", self.target, self.port);
-        // Without the flag it leaves the binlog out.
+        // By default, myloader disables binary logging.
         loader.args(["--enable-binlog", "-d"]).arg(&out);
         ended(loader, "myloader").await
     }
@@ -139,18 +140,19 @@ fn client(database: &Database, port: u16) -> Command {
     command
 }
 
-async fn ended(mut command: Command, what: &str) -> Result<()> {
+/// Runs `command` to completion. A failure includes `description` and the command's stderr.
+async fn ended(mut command: Command, description: &str) -> Result<()> {
     let running = command
         .kill_on_drop(true)
         .stderr(std::process::Stdio::piped())
         .spawn()
-        .with_context(|| what.to_owned())?;
-    let ended = within(DEADLINE, what.to_owned(), running.wait_with_output()).await?;
+        .with_context(|| description.to_owned())?;
+    let output = within(DEADLINE, description.to_owned(), running.wait_with_output()).await?;
     ensure!(
-        ended.status.success(),
-        "{what} ended with {}: {}",
-        ended.status,
-        String::from_utf8_lossy(&ended.stderr)
+        output.status.success(),
+        "{description} failed with {}: {}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr)
     );
     Ok(())
 }

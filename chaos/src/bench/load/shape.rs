@@ -1,32 +1,31 @@
-//! What is copied.
+//! The data sets of the load benchmark.
 use anyhow::Result;
 use dm_tests::Database;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mysql_async::{Conn, prelude::Queryable};
 
-/// Rows of one statement that fills a table.
 const AT_ONCE: u32 = 250_000;
 
 /// How the data are laid out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Shape {
-    /// Eight tables of 250,000 rows as sysbench makes them, and one of many types with a quarter of that.
+    /// Eight sysbench tables of 250,000 rows, and a table with many column types and a quarter as many rows.
     EightTables,
-    /// Four tables of 100,000 such rows.
+    /// Four sysbench tables of 100,000 rows.
     FourTables,
-    /// One table of 1,500,000 such rows, with AUTO_INCREMENT.
+    /// One sysbench table of 1,500,000 rows, with AUTO_INCREMENT.
     OneTable,
     /// 1,500 tables of two rows.
     ManyTables,
     /// Four tables of 30,000 rows of 5 KB.
     LargeRows,
-    /// One table of 750,000 rows with five secondary keys.
+    /// One table of 750,000 rows with five secondary indexes.
     FiveKeys,
     /// Ten sources on one worker, each with a task and a table of 10,000 rows.
     ManySources,
 }
 
-/// Columns and keys, and the values of row `i`.
+/// The SQL for a table's columns and indexes, and for the values of row `i`.
 type Kind = (&'static str, &'static str);
 
 const NARROW: Kind = (
@@ -73,10 +72,10 @@ impl Table {
 
     async fn fill(&self, source: &Database) -> Result<()> {
         let mut conn = source.conn().await?;
-        // Nobody reads these rows from the binlog. Each server has one of the limits.
+        // These rows are not needed in the binlog. MariaDB and MySQL name the recursion limit differently.
         conn.query_drop("SET sql_log_bin = 0 /*M! , max_recursive_iterations = 1000000 */ /*!80000 , cte_max_recursion_depth = 1000000 */").await?;
         self.create(&mut conn).await?;
-        // MySQL wants one for the temporary table of the numbers.
+        // MySQL needs a default database for the temporary table of the CTE.
         conn.query_drop(format!("USE {}", self.schema)).await?;
         for before in (0..self.rows).step_by(AT_ONCE as usize) {
             let (first, last) = (before + 1, self.rows.min(before + AT_ONCE));
@@ -92,7 +91,7 @@ impl Table {
 }
 
 impl Shape {
-    /// Its tables, perhaps with another number of them, or of the rows of each.
+    /// Returns the shape's tables. `count` and `rows` override the number of tables and of rows per table.
     pub(super) fn tables(self, count: Option<u32>, rows: Option<u32>) -> Vec<Table> {
         let (usual_count, usual_rows, kind) = match self {
             Self::EightTables => (8, 250_000, NARROW),
@@ -114,14 +113,14 @@ impl Shape {
     }
 }
 
-/// The databases of the tables, each once.
+/// Returns the distinct databases of `tables`.
 pub fn schemas(tables: &[Table]) -> Vec<&str> {
     let mut schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
     schemas.dedup();
     schemas
 }
 
-/// Makes them at the source, two at a time.
+/// Creates and fills the tables on the source, two at a time.
 pub async fn fill(source: &Database, tables: &[Table]) -> Result<()> {
     stream::iter(tables).map(Ok).try_for_each_concurrent(2, |table| table.fill(source)).await
 }

@@ -18,17 +18,17 @@ const TASKS_PER_SOURCE: usize = 3;
 /// Sources of one task.
 const TASK_SOURCES: usize = 50;
 const WORKERS: usize = 50;
-/// Workers that die at once.
+/// The number of workers that are killed at once.
 const DYING: usize = 10;
 const QUIET: Duration = Duration::from_secs(30);
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// What is asked of a run.
+/// The options of `dm-chaos bench-scale`.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// Changes committed through Raft: a day's.
+    /// The number of state changes to commit through Raft.
     pub changes: u64,
-    /// Kills of the leader.
+    /// How many times to kill the leader.
     pub kills: u32,
 }
 
@@ -39,7 +39,7 @@ struct Bench {
     started: u64,
 }
 
-/// Builds it up, measures, and prints a table.
+/// Starts the cluster, runs all measurements and prints a Markdown table.
 pub async fn run(options: Options) -> Result<()> {
     let cluster = Cluster::start(3, 0).await?;
     let mut bench = Bench { cluster, workers: Vec::new(), traffic: Arc::default(), started: 0 };
@@ -69,7 +69,8 @@ fn task_name(n: usize) -> String {
     format!("migration-{n:02}")
 }
 
-/// Task `n` has sources beside each other; every source is in [`TASKS_PER_SOURCE`] tasks.
+/// Returns the configuration of task `n`, which has consecutive sources. Every source is in
+/// [`TASKS_PER_SOURCE`] tasks.
 fn task_file(n: usize) -> String {
     let first = n * TASK_SOURCES % SOURCES;
     let instances: String = (first..first + TASK_SOURCES)
@@ -82,12 +83,12 @@ fn task_file(n: usize) -> String {
     )
 }
 
-/// Bytes of all files below a folder.
-fn size(folder: &Path) -> Result<u64> {
+/// Returns the total size in bytes of the files below a directory.
+fn size(dir: &Path) -> Result<u64> {
     let mut bytes = 0;
-    for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+    for entry in std::fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let entry = entry?;
-        // Files come and go while the master works.
+        // The master may delete a file during the scan.
         let Ok(meta) = entry.metadata() else { continue };
         bytes += if meta.is_dir() { size(&entry.path())? } else { meta.len() };
     }
@@ -128,9 +129,9 @@ impl Bench {
         Ok((name, usage))
     }
 
-    /// Waits until the living workers own all sources.
+    /// Waits until every source is bound to a live worker.
     async fn all_bound(&self) -> Result<()> {
-        wait_until(DEADLINE, "every source to be bound to a living worker", || async {
+        wait_until(DEADLINE, "every source to be bound to a live worker", || async {
             Ok(self.workers.iter().map(Worker::sources).sum::<usize>() == SOURCES)
         })
         .await
@@ -156,7 +157,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Nobody asks for anything.
+    /// Prints the leader's CPU usage, traffic and memory while no client sends requests.
     async fn rest(&self) -> Result<()> {
         let (_, usage) = self.leader().await?;
         let read = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
@@ -165,7 +166,7 @@ impl Bench {
         tokio::time::sleep(QUIET).await;
         let seconds = begun.elapsed().as_secs_f64();
         let share = (usage.cpu()? - cpu).as_secs_f64() / seconds * 100.0;
-        line("leader's CPU at rest", format!("{share:.1} % of a core"));
+        line("leader's CPU when idle", format!("{share:.1} % of a core"));
         let kib = (read(&self.traffic.bytes) - bytes) as f64 / 1024.0 / seconds;
         let rate = (read(&self.traffic.messages) - messages) as f64 / seconds;
         line("sessions with all workers", format!("{kib:.0} KiB/s in {rate:.0} messages/s"));
@@ -176,7 +177,7 @@ impl Bench {
     async fn deaths(&mut self) -> Result<()> {
         let mut times = Vec::new();
         for _ in 0..5 {
-            // Those that have the most.
+            // Kill the workers that have the most sources.
             self.workers.sort_by_key(|worker| std::cmp::Reverse(worker.sources()));
             let names: Vec<String> =
                 (0..DYING).map(|n| format!("worker-again-{}-{n}", self.started)).collect();
@@ -187,15 +188,15 @@ impl Bench {
             self.start_workers(&names).await?;
         }
         let worst = percentile(&times, 100).unwrap_or_default().as_millis();
-        let middle = percentile(&times, 50).unwrap_or_default().as_millis();
+        let median = percentile(&times, 50).unwrap_or_default().as_millis();
         line(
-            &format!("{DYING} workers die at once: every source has another"),
-            format!("{middle} ms, the worst of 5 {worst} ms"),
+            &format!("{DYING} workers killed at once: every source reassigned"),
+            format!("{median} ms, the worst of 5 {worst} ms"),
         );
         Ok(())
     }
 
-    /// `query-status` of 500 subtasks while a worker is frozen, from every master.
+    /// Times `query-status` of 500 subtasks on every master while a worker is frozen.
     async fn status(&self) -> Result<()> {
         let sources: Vec<String> = (0..500_usize.div_ceil(TASKS_PER_SOURCE)).map(source_id).collect();
         let frozen = self.workers.first().context("no worker")?;
@@ -207,7 +208,7 @@ impl Bench {
                 let begun = Instant::now();
                 let shown = clients::query(&mut master, &sources).await?;
                 times.push(begun.elapsed());
-                ensure!(shown >= 500, "{shown} subtasks are shown");
+                ensure!(shown >= 500, "query-status returned only {shown} subtasks");
             }
         }
         frozen.freeze(false);
@@ -239,10 +240,11 @@ impl Bench {
         Ok(())
     }
 
+    /// Commits `changes` state changes, and prints the leader's disk and memory usage after each quarter.
     async fn day(&self, changes: u64) -> Result<()> {
         let masters = self.masters();
         let (name, usage) = self.leader().await?;
-        let folder = self.cluster.dir().join(&name);
+        let dir = self.cluster.dir().join(&name);
         for quarter in 0..=4 {
             if quarter > 0 {
                 clients::rate(&masters, 64, changes / 4, async |c, n| {
@@ -251,7 +253,7 @@ impl Bench {
                 .await?;
             }
             usage.forget_peak()?;
-            let mib = |part: &str| anyhow::Ok(size(&folder.join(part))? as f64 / f64::from(1 << 20));
+            let mib = |part: &str| anyhow::Ok(size(&dir.join(part))? as f64 / f64::from(1 << 20));
             line(
                 &format!("after {} changes: log, snapshots, resident memory", changes / 4 * quarter),
                 format!("{:.1} MiB, {:.1} MiB, {} MiB", mib("log")?, mib("snapshots")?, usage.peak_mib()?),

@@ -1,4 +1,4 @@
-//! A worker without databases: takes whatever it is assigned and reports it as running.
+//! A simulated worker without databases, which accepts every assignment and reports it as running.
 use std::{
     pin::Pin,
     sync::{
@@ -24,10 +24,10 @@ use tokio::{net::TcpListener, runtime::Runtime, sync::mpsc, time::MissedTickBeha
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 
-/// Real workers report at least so often.
+/// Real workers report at least this often.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// What all workers and the leader have said to each other.
+/// The total traffic between all workers and the leader.
 #[derive(Default)]
 pub struct Traffic {
     pub bytes: AtomicU64,
@@ -45,7 +45,7 @@ impl Traffic {
 struct Taken {
     authority: Authority,
     assignment: Assignment,
-    /// The last question about the ends of sources.
+    /// The id of the leader's last request for the sources' binlog end positions.
     question: u64,
 }
 
@@ -66,7 +66,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Listens on a free port.
+    /// Starts a simulated worker on a free port.
     pub fn start(name: &str, incarnation: u64, traffic: Arc<Traffic>) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let service = Service {
@@ -88,30 +88,30 @@ impl Worker {
         Ok(Self { service, address, runtime: Some(runtime) })
     }
 
-    /// Tells the masters about it.
+    /// Registers the worker with the masters.
     pub async fn register(&self, master: &mut MasterClient<Channel>) -> Result<()> {
         let name = self.service.name.clone();
         let mut request = Request::new(RegisterWorkerRequest { name, address: self.address.clone() });
         let incarnation = self.service.incarnation.to_string().parse()?;
         request.metadata_mut().insert("raftdm-incarnation", incarnation);
-        let answer = master.register_worker(request).await?.into_inner();
-        ensure!(answer.result, "{}: {}", self.service.name, answer.msg);
+        let response = master.register_worker(request).await?.into_inner();
+        ensure!(response.result, "{}: {}", self.service.name, response.msg);
         Ok(())
     }
 
-    /// Its sources.
+    /// Returns the number of sources assigned to the worker.
     pub fn sources(&self) -> usize {
         self.service.taken().assignment.sources.len()
     }
 
-    /// As under SIGSTOP, or not any more.
+    /// Freezes or resumes the worker, like SIGSTOP and SIGCONT.
     pub fn freeze(&self, frozen: bool) {
         self.service.frozen.store(frozen, Ordering::Relaxed);
     }
 }
 
 impl Drop for Worker {
-    /// As by SIGKILL: its port refuses, its connections are cut.
+    /// Closes the worker's port and connections, like SIGKILL.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -125,25 +125,25 @@ impl Service {
     }
 
     fn report(&self) -> Report {
-        let taken = self.taken();
-        let sources = taken.assignment.sources.iter().map(|source| SourceReport {
+        let state = self.taken();
+        let sources = state.assignment.sources.iter().map(|source| SourceReport {
             source_id: source.source_id.clone(),
             epoch: source.epoch,
             subtasks: source.subtasks.iter().map(subtask).collect(),
-            end: Some(SourceEnd { question: taken.question, known: true, ..SourceEnd::default() }),
+            end: Some(SourceEnd { question: state.question, known: true, ..SourceEnd::default() }),
             ..SourceReport::default()
         });
-        Report { obeyed: Some(taken.authority.clone()), sources: sources.collect(), ..Report::default() }
+        Report { obeyed: Some(state.authority.clone()), sources: sources.collect(), ..Report::default() }
     }
 
     async fn talk(self, mut down: Streaming<Down>, up: mpsc::Sender<Result<Up, Status>>) -> Result<()> {
-        let say = async |body| {
+        let send = async |body| {
             let message = Up { incarnation: self.incarnation, body: Some(body) };
             self.traffic.count(&message);
-            up.send(Ok(message)).await.context("the leader has gone")
+            up.send(Ok(message)).await.context("the leader disconnected")
         };
         let seen = Some(self.taken().authority.clone());
-        say(up::Body::Hello(Hello {
+        send(up::Body::Hello(Hello {
             worker: self.name.clone(),
             seen,
             keeps_configs: true,
@@ -167,17 +167,17 @@ impl Service {
             }
             match message.map(|m| (m.authority.unwrap_or_default(), m.body)) {
                 Some((_, Some(down::Body::Ping(ping)))) => {
-                    say(up::Body::Pong(Pong { id: ping.id })).await?;
+                    send(up::Body::Pong(Pong { id: ping.id })).await?;
                     continue;
                 }
                 Some((authority, Some(down::Body::Assignment(assignment)))) => {
-                    let mut taken = self.taken();
-                    (taken.authority, taken.assignment) = (authority, assignment);
+                    let mut state = self.taken();
+                    (state.authority, state.assignment) = (authority, assignment);
                 }
                 Some((_, Some(down::Body::Question(question)))) => self.taken().question = question.id,
                 _ => {}
             }
-            say(up::Body::Report(self.report())).await?;
+            send(up::Body::Report(self.report())).await?;
         }
     }
 }
@@ -188,7 +188,7 @@ fn subtask(wanted: &dm_proto::worker::Subtask) -> SubtaskReport {
         MetaStage::MetaCreating => (dm_proto::worker::Stage::New, MetaStage::MetaCreated),
         MetaStage::MetaCreated => (wanted.desired(), MetaStage::MetaCreated),
     };
-    // As long as those of a real one.
+    // Use positions of realistic length, because traffic is measured.
     let gtid = "6f6a0e5c-95c0-11ee-b9d1-0242ac120002:1-123456789";
     let sync = SyncProgress {
         source_binlog: "(mysql-bin.000123, 123456789)".into(),
@@ -207,7 +207,7 @@ fn subtask(wanted: &dm_proto::worker::Subtask) -> SubtaskReport {
         task_revision: wanted.task_revision,
         resume_serial: wanted.resume_serial,
         stage: stage.into(),
-        unit: "Sync".into(),
+        unit: dm_proto::UnitKind::Sync.into(),
         meta_wanted: meta.into(),
         sync: Some(sync),
         ..Default::default()
@@ -225,7 +225,7 @@ impl WorkerSession for Service {
         let (up, outgoing) = mpsc::channel(16);
         let this = self.clone();
         tokio::spawn(async move {
-            // However it ended: the leader opens another session.
+            // The error does not matter, because the leader opens a new session.
             let _ = this.talk(request.into_inner(), up).await;
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))

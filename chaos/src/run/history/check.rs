@@ -1,37 +1,36 @@
-//! Is what clients saw of one register explainable by one order of their operations? (Wing & Gong 1993, with Lowe's memory of
-//! what was tried.)
+//! A linearizability checker for one boolean register (Wing & Gong 1993, with Lowe's memoisation).
 use std::collections::HashSet;
 
-/// What a client did to a register that is there or not, and what it was told.
+/// A write to the register, or a read with its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Set(bool),
     Saw(bool),
 }
 
-/// One operation; times are of one clock.
+/// One operation of a client. All times come from the same clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation {
     pub action: Action,
     pub begun: u64,
-    /// `None`: no answer came; it may have had its effect at any time later, or never.
+    /// `None` if no response arrived. The operation may then take effect at any later time, or never.
     pub ended: Option<u64>,
 }
 
-/// Whether some order explains it, in which each operation has its effect between its beginning and its end. The register is
-/// absent at first.
+/// Returns whether the operations have a valid order in which each takes effect between its start and its
+/// end. The register is initially false.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     let mut tried = HashSet::new();
     let mut open = vec![(vec![false; operations.len()], false)];
-    while let Some((done, there)) = open.pop() {
+    while let Some((done, register)) = open.pop() {
         let waiting = || operations.iter().zip(&done).enumerate().filter(|(_, (_, done))| !**done);
-        // Nothing may be put before what had ended before it began.
+        // An operation cannot precede one that ended before it started.
         let first_end = waiting().filter_map(|(_, (op, _))| op.ended).min();
         let Some(first_end) = first_end else { return true };
         for (n, (op, _)) in waiting().filter(|(_, (op, _))| op.begun <= first_end) {
             let after = match op.action {
                 Action::Set(value) => value,
-                Action::Saw(value) if value == there => there,
+                Action::Saw(value) if value == register => register,
                 Action::Saw(_) => continue,
             };
             let mut next = done.clone();
@@ -44,11 +43,12 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     false
 }
 
-/// The last operations before the first answer that nothing explains, in the order of their answers.
-pub fn last_before_contradiction(operations: &[Operation], most: usize) -> Vec<Operation> {
+/// Returns the last `limit` operations of the shortest prefix of the history that is not linearizable,
+/// ordered by response time.
+pub fn last_before_contradiction(operations: &[Operation], limit: usize) -> Vec<Operation> {
     let mut answers: Vec<u64> = operations.iter().filter_map(|o| o.ended).collect();
     answers.sort_unstable();
-    // As it stood at that moment: later answers were still out.
+    // Reconstruct the history at `moment`, when later responses were still pending.
     let until = |moment: u64| {
         let begun = operations.iter().filter(move |o| o.begun <= moment);
         let open = |o: &Operation| Operation { ended: o.ended.filter(|end| *end <= moment), ..*o };
@@ -56,9 +56,9 @@ pub fn last_before_contradiction(operations: &[Operation], most: usize) -> Vec<O
         seen.collect::<Vec<_>>()
     };
     let contradiction = answers.partition_point(|moment| is_linearizable(&until(*moment)));
-    let mut story = answers.get(contradiction).map(|moment| until(*moment)).unwrap_or_default();
-    story.sort_by_key(|o| o.ended.unwrap_or(u64::MAX));
-    story.split_off(story.len().saturating_sub(most))
+    let mut history = answers.get(contradiction).map(|moment| until(*moment)).unwrap_or_default();
+    history.sort_by_key(|o| o.ended.unwrap_or(u64::MAX));
+    history.split_off(history.len().saturating_sub(limit))
 }
 
 #[cfg(test)]
@@ -78,20 +78,20 @@ mod tests {
             (true, &[]),
             (true, &[op(Set(true), 0, 1), op(Saw(true), 2, 3)]),
             (false, &[op(Set(true), 0, 1), op(Saw(false), 2, 3)]),
-            // At the same time: either.
+            // A read concurrent with a write may return either value.
             (true, &[op(Set(true), 0, 5), op(Saw(false), 2, 3)]),
             (true, &[op(Set(true), 0, 5), op(Saw(true), 2, 3), op(Saw(true), 4, 6)]),
-            // Seen and unseen again, and nobody removed it.
+            // The value reverts without a write.
             (false, &[op(Set(true), 0, 9), op(Saw(true), 2, 3), op(Saw(false), 4, 6)]),
-            // Without an answer: it may have happened late, or not at all.
+            // A write without a response may take effect late, or never.
             (true, &[op(Set(true), 0, None), op(Saw(false), 2, 3), op(Saw(true), 4, 6)]),
             (true, &[op(Set(true), 0, None), op(Saw(false), 2, 3)]),
-            // Once only.
+            // A write takes effect at most once.
             (
                 false,
                 &[op(Set(true), 0, None), op(Saw(true), 2, 3), op(Set(false), 4, 5), op(Saw(true), 6, 7)],
             ),
-            // Seen before anybody made it.
+            // The value is read before it is written.
             (false, &[op(Set(true), 5, 6), op(Saw(true), 0, 1)]),
         ];
         for (expected, operations) in cases {
@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    /// Clients of a real register, on a drawn timeline; each effect is at a drawn moment between beginning and end.
+    /// Generates a random linearizable history. `answered` is the probability that a write gets a response.
     fn drawn(random: &mut StdRng, answered: f64) -> Vec<Operation> {
         let mut effects = Vec::new();
         for _client in 0..4 {
@@ -115,29 +115,29 @@ mod tests {
             }
         }
         effects.sort_by_key(|(at, ..)| *at);
-        let mut there = false;
+        let mut register = false;
         let operations = effects.into_iter().map(|(_, set, begun, ended)| {
-            there = set.unwrap_or(there);
-            Operation { action: set.map_or(Action::Saw(there), Action::Set), begun, ended }
+            register = set.unwrap_or(register);
+            Operation { action: set.map_or(Action::Saw(register), Action::Set), begun, ended }
         });
         operations.collect()
     }
 
     #[test]
-    fn what_a_register_does_is_accepted_and_a_stale_read_is_not() {
+    fn valid_histories_are_accepted_and_stale_reads_rejected() {
         let mut random = StdRng::seed_from_u64(7);
         for _ in 0..300 {
             assert!(is_linearizable(&drawn(&mut random, 0.9)));
             let mut operations = drawn(&mut random, 1.0);
             assert!(is_linearizable(&operations), "{operations:?}");
-            // One reader is told what was there before the last change.
+            // Add a stale read.
             let end = operations.iter().filter_map(|o| o.ended).max().unwrap_or(0);
             operations.push(op(Action::Set(true), end + 1, end + 2));
             operations.push(op(Action::Saw(false), end + 3, end + 4));
             operations.rotate_right(1);
             assert!(!is_linearizable(&operations), "{operations:?}");
-            let story = last_before_contradiction(&operations, 2);
-            assert_eq!(story.last().map(|o| o.begun), Some(end + 3), "{story:?}");
+            let history = last_before_contradiction(&operations, 2);
+            assert_eq!(history.last().map(|o| o.begun), Some(end + 3), "{history:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One client.
+//! A client that creates, removes and reads sources, and records each operation.
 use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
 
 use anyhow::Result;
@@ -16,20 +16,19 @@ use super::{
 };
 use crate::run::{masters, patience::CALM};
 
-/// How long a client waits for an answer. A master gives up earlier, unless it is frozen.
+/// A master times out earlier than this, unless it is frozen.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// Between two operations of a client, in milliseconds.
 const REST: std::ops::Range<u64> = 10..200;
 
-/// What the names of these sources begin with.
+/// The prefix of the ids of the sources that these clients create.
 pub const PREFIX: &str = "operators-";
 
-/// Name of the source with this number.
+/// Returns the id of the source with this number.
 pub fn name(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
-/// It asks any master, whichever leads.
+/// A client that sends each request to a random master.
 pub struct Client {
     masters: Vec<MasterClient<Channel>>,
     file: SourceFile,
@@ -37,14 +36,12 @@ pub struct Client {
     shared: Arc<Shared>,
 }
 
-/// What an answer says.
 enum Told {
     Done,
-    /// It was there already, or is; or it was not.
+    /// The response shows whether the source exists.
     There(bool),
-    /// Refused for another reason; nothing has changed.
+    /// The request was rejected for another reason and changed nothing.
     Refused,
-    /// No answer.
     Nothing,
 }
 
@@ -58,7 +55,7 @@ impl Client {
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
-    /// One drawn operation on the source that is used now.
+    /// Creates, removes or reads the current source, at random.
     pub async fn act(&mut self) {
         let number = self.shared.current.load(Ordering::Acquire);
         let op = match self.random.random_range(0..10) {
@@ -69,7 +66,7 @@ impl Client {
         self.ask(number, op).await;
     }
 
-    /// Looks once more, and removes it.
+    /// Reads the source a last time, and removes it if it exists.
     pub async fn finish(&mut self, number: u64) -> Result<()> {
         let client = tokio::sync::Mutex::new(self);
         wait_until(CALM, &format!("{} to be removed", name(number)), async || {
@@ -97,14 +94,14 @@ impl Client {
         };
         let Some(mut master) = self.masters.choose(&mut self.random).cloned() else { return Told::Nothing };
         let begun = self.shared.now();
-        let answer = tokio::time::timeout(PATIENCE, master.operate_source(request)).await;
+        let response = tokio::time::timeout(PATIENCE, master.operate_source(request)).await;
         let ended = self.shared.now();
-        let told = match answer {
-            Ok(Ok(answer)) => told(op, answer.get_ref()),
+        let outcome = match response {
+            Ok(Ok(response)) => told(op, response.get_ref()),
             Ok(Err(_)) | Err(_) => Told::Nothing,
         };
-        let action = match (op, &told) {
-            (_, Told::There(there)) => Some((Action::Saw(*there), Some(ended))),
+        let action = match (op, &outcome) {
+            (_, Told::There(exists)) => Some((Action::Saw(*exists), Some(ended))),
             (SourceOp::StartSource, Told::Done) => Some((Action::Set(true), Some(ended))),
             (SourceOp::StopSource, Told::Done) => Some((Action::Set(false), Some(ended))),
             (SourceOp::StartSource, Told::Nothing) => Some((Action::Set(true), None)),
@@ -114,20 +111,20 @@ impl Client {
         if let Some((action, ended)) = action {
             self.shared.note(number, Operation { action, begun, ended });
         }
-        told
+        outcome
     }
 }
 
-fn told(op: SourceOp, answer: &OperateSourceResponse) -> Told {
-    let says = |text: &str| answer.msg.contains(text);
-    match (op, answer.result) {
-        (SourceOp::StartSource, false) if says("already exists") => Told::There(true),
-        (SourceOp::StopSource, false) if says("not exists") => Told::There(false),
+fn told(op: SourceOp, response: &OperateSourceResponse) -> Told {
+    let mentions = |text: &str| response.msg.contains(text);
+    match (op, response.result) {
+        (SourceOp::StartSource, false) if mentions("already exists") => Told::There(true),
+        (SourceOp::StopSource, false) if mentions("not exists") => Told::There(false),
         (_, false) => Told::Refused,
         (SourceOp::ShowSource, true) => {
             let unknown = |source: &CommonWorkerResponse| source.msg.contains("not exists");
-            // It was asked for one source.
-            answer.sources.first().map_or(Told::Refused, |source| Told::There(!unknown(source)))
+            // The request named a single source.
+            response.sources.first().map_or(Told::Refused, |source| Told::There(!unknown(source)))
         }
         (_, true) => Told::Done,
     }

@@ -1,4 +1,4 @@
-//! Clients of the control plane, at every master at once, and whether what they were told is one history.
+//! Sends concurrent requests to all masters, and checks that the responses are linearizable.
 mod check;
 mod client;
 mod shared;
@@ -31,22 +31,21 @@ use super::{patience::CALM, system::System};
 pub use tasks::{ASIDE, Tasks, create_table};
 
 const CLIENTS: usize = 3;
-/// Operations that a finding shows.
 const STORY: usize = 12;
 
-/// A source of the operators, which no task uses.
+/// Returns whether `source` was created by the simulated operators. No task uses such a source.
 pub fn is_operators(source: &str) -> bool {
     source.starts_with(client::PREFIX)
 }
 
-/// Clients that create, remove and look for sources which no task uses.
+/// Clients that create, remove and read sources that no task uses.
 pub struct Operators {
     stop: CancellationToken,
     clients: Vec<AbortOnDropHandle<Client>>,
     shared: Arc<Shared>,
 }
 
-/// What the clients did.
+/// The clients' operations, by source number.
 pub struct History {
     operations: BTreeMap<u64, Vec<Operation>>,
 }
@@ -75,10 +74,10 @@ impl Operators {
         Ok(Self { stop, clients, shared })
     }
 
-    /// Ends them, looks once more at every source that they used, and removes it.
+    /// Stops the clients, removes every source that they used, and returns their history.
     pub async fn stop(self) -> Result<History> {
         self.stop.cancel();
-        let clients = within(CALM, "end the operators", try_join_all(self.clients)).await?;
+        let clients = within(CALM, "stop the operators", try_join_all(self.clients)).await?;
         if let Some(mut client) = clients.into_iter().next() {
             let last = self.shared.current.load(Ordering::Acquire);
             for number in 0..=last {
@@ -91,21 +90,21 @@ impl Operators {
 }
 
 impl History {
-    /// How many operations were answered, and how many not.
+    /// Returns the numbers of operations with and without a response.
     pub fn counts(&self) -> (usize, usize) {
         let all = self.operations.values().flatten();
         let answered = all.clone().filter(|o| o.ended.is_some()).count();
         (answered, all.count() - answered)
     }
 
-    /// The sources whose operations no order explains.
+    /// Returns a finding for each source whose history is not linearizable.
     pub fn findings(&self) -> Vec<String> {
         let wrong = self.operations.iter().filter(|(_, operations)| !is_linearizable(operations));
         wrong
             .map(|(number, operations)| {
-                let story = last_before_contradiction(operations, STORY);
+                let recent = last_before_contradiction(operations, STORY);
                 format!(
-                    "the control plane's history is not linearizable: the last operations on {} (nanoseconds): {story:?}",
+                    "the control plane's history is not linearizable: the last operations on {} (nanoseconds): {recent:?}",
                     client::name(*number)
                 )
             })

@@ -1,4 +1,4 @@
-//! What the clients share.
+//! The history that all clients record into.
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
@@ -9,20 +9,21 @@ use parking_lot::Mutex;
 
 use super::check::Operation;
 
-/// What all clients share.
 pub struct Shared {
     pub began: Instant,
-    /// The source that they create, remove and look for; another one after an operation without an answer, since nobody knows
-    /// when that has its effect.
+    /// The number of the source in use. The clients switch to a new source after a request without a
+    /// response, which may take effect at any time.
     pub current: AtomicU64,
     pub operations: Mutex<BTreeMap<u64, Vec<Operation>>>,
 }
 
 impl Shared {
+    /// Returns the nanoseconds since the clients started.
     pub fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
+    /// Records an operation on source `number`, and switches to the next source if it had no response.
     pub fn note(&self, number: u64, operation: Operation) {
         if operation.ended.is_none() {
             self.current.fetch_max(number + 1, Ordering::AcqRel);

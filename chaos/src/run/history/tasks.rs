@@ -1,5 +1,4 @@
-//! An operator who pauses, resumes, stops and starts a task all the time, which nothing else depends on; beside one who
-//! hands sources over.
+//! A simulated operator who repeatedly pauses, resumes, stops and starts a separate task.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -16,37 +15,37 @@ use tonic::transport::Channel;
 use super::transfers::Transfers;
 use crate::run::{masters, patience::CALM};
 
-/// The task, and the schema that it migrates.
+/// The name of that task, and of the schema that it migrates.
 pub const ASIDE: &str = "aside";
-/// How long the operator waits for an answer; a start checks the databases first.
+/// Allows for the pre-check that `start-task` runs.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A request without an answer may be carried out by a master that was frozen meanwhile; each gives up long before this.
+/// How long a request without a response may still take effect, because a master was frozen. Masters time out
+/// long before this.
 const SETTLED: Duration = Duration::from_secs(60);
-/// Between two operations, and how long a silence is listened to, in milliseconds.
+/// The pause between operations, and the time for which an inactive task is checked for writes.
 const REST: std::ops::Range<u64> = 100..2000;
-/// Between two rows of the source.
 const ROW: Duration = Duration::from_millis(25);
-/// How long a database may take for a statement; one that is away is not waited for.
+/// Short, so that the operator does not wait for a database that is down.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Makes the table at the source.
+/// Creates the side task's schema and table on the source.
 pub async fn create_table(source: &mut Conn) -> Result<()> {
     source.query_drop(format!("CREATE DATABASE {ASIDE}")).await?;
     let sql = format!("CREATE TABLE {ASIDE}.notes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY)");
     Ok(source.query_drop(sql).await?)
 }
 
-/// What came of it.
 #[derive(Debug, Default)]
 pub struct Told {
-    /// How often a paused or stopped task was listened to.
+    /// How many times a paused or stopped task was checked for writes.
     pub silences: u64,
-    /// How many sources were handed over.
+    /// How many times a source was transferred.
     pub transfers: u64,
     pub findings: Vec<String>,
 }
 
-/// The operators and a writer; they end when this is dropped.
+/// The operators who control the side task and transfer sources, and the side task's writer. All stop when
+/// this value is dropped.
 pub struct Tasks {
     stop: CancellationToken,
     operator: AbortOnDropHandle<Result<Told>>,
@@ -55,7 +54,8 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// Begins with the running task; `yaml` is its file, `members` the sources and workers of the cluster.
+    /// Starts the operators and the writer. `yaml` configures the side task, which must be running. `members`
+    /// are the cluster's sources and workers.
     pub fn start(
         masters: &str,
         yaml: String,
@@ -82,13 +82,13 @@ impl Tasks {
         })
     }
 
-    /// Ends all of them; the task runs then.
+    /// Stops the operators and the writer, and leaves the side task running.
     pub async fn stop(self) -> Result<Told> {
         self.stop.cancel();
-        within(CALM, "end the writer of notes", self.writer).await?;
+        within(CALM, "stop the side task's writer", self.writer).await?;
         let transfers = self.transfers.ended().await?;
-        let told = within(2 * CALM, "end the operator of tasks", self.operator).await??;
-        Ok(Told { transfers, ..told })
+        let results = within(2 * CALM, "stop the task operator", self.operator).await??;
+        Ok(Told { transfers, ..results })
     }
 }
 
@@ -97,9 +97,9 @@ struct Operator {
     yaml: String,
     target: Opts,
     random: StdRng,
-    /// Whether the task exists, as the answers so far say it; none when one did not come.
+    /// Whether the task exists according to the responses, or `None` after a missing response.
     there: Option<bool>,
-    /// When a request was last without an answer: it may still have its effect.
+    /// When a request last got no response. That request may still take effect.
     unsettled: Option<Instant>,
     told: Told,
 }
@@ -107,13 +107,13 @@ struct Operator {
 impl Operator {
     async fn work(mut self, stop: CancellationToken) -> Result<Told> {
         while stop.run_until_cancelled(self.rest()).await.is_some() {
-            let drawn = self.random.random_range(0..6);
-            if drawn < 4 {
+            let choice = self.random.random_range(0..6);
+            if choice < 4 {
                 if self.ask(TaskOp::Pause).await {
                     self.listen("paused").await;
                 }
                 self.ask(TaskOp::Resume).await;
-            } else if drawn == 4 && self.ask(TaskOp::Stop).await {
+            } else if choice == 4 && self.ask(TaskOp::Stop).await {
                 self.listen("stopped").await;
             }
             self.ask(TaskOp::Start).await;
@@ -133,33 +133,34 @@ impl Operator {
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
-    /// Something that was asked without an answer may still change the task.
+    /// Returns whether a request without a response may still change the task.
     fn is_unsettled(&self) -> bool {
         self.unsettled.is_some_and(|since| since.elapsed() < SETTLED)
     }
 
-    /// Asks any master; true when it is said to be done without reserve, and observed at every worker.
+    /// Sends `op` to a random master, and records a finding if the response contradicts earlier ones. Returns
+    /// true if every worker confirmed it without a warning.
     async fn ask(&mut self, op: TaskOp) -> bool {
         let Some(mut master) = self.masters.choose(&mut self.random).cloned() else { return false };
-        let answer = tokio::time::timeout(PATIENCE, async {
+        let response = tokio::time::timeout(PATIENCE, async {
             if op == TaskOp::Start {
                 let request = StartTaskRequest { task: self.yaml.clone(), ..StartTaskRequest::default() };
-                let answer = master.start_task(request).await?.into_inner();
-                return Ok::<_, tonic::Status>((answer.result, answer.msg, answer.sources));
+                let response = master.start_task(request).await?.into_inner();
+                return Ok::<_, tonic::Status>((response.result, response.msg, response.sources));
             }
             let request = OperateTaskRequest { op: op.into(), name: ASIDE.to_owned(), sources: Vec::new() };
-            let answer = master.operate_task(request).await?.into_inner();
-            Ok((answer.result, answer.msg, answer.sources))
+            let response = master.operate_task(request).await?.into_inner();
+            Ok((response.result, response.msg, response.sources))
         });
         let changed = match op {
             TaskOp::Start => Some(true),
             TaskOp::Stop => Some(false),
             _ => None,
         };
-        let (seen, done) = match answer.await {
+        let (seen, done) = match response.await {
             Ok(Ok((true, _, sources))) => {
                 self.there = changed.or(self.there);
-                // Who pauses or resumes something has found it.
+                // A successful pause or resume shows that the task exists.
                 (
                     changed.or(Some(true)),
                     sources.iter().all(|s: &CommonWorkerResponse| s.result && s.msg.is_empty()),
@@ -167,7 +168,7 @@ impl Operator {
             }
             Ok(Ok((false, message, _))) if message.contains("already exist") => (Some(true), false),
             Ok(Ok((false, message, _))) if message.contains("not exist") => (Some(false), false),
-            // Refused for another reason: nothing has changed.
+            // A request that is rejected for another reason changes nothing.
             Ok(Ok(_)) => (None, false),
             Ok(Err(_)) | Err(_) => {
                 self.unsettled = Some(Instant::now());
@@ -177,18 +178,19 @@ impl Operator {
         if self.is_unsettled() {
             self.there = None;
         } else if let Some(seen) = seen {
-            if self.there.is_some_and(|there| there != seen) {
-                let was = if seen { "stopped, and was there" } else { "there, and was gone" };
-                self.told
-                    .findings
-                    .push(format!("task {ASIDE} was said to be {was} for {}", op.as_str_name()));
+            if self.there.is_some_and(|exists| exists != seen) {
+                let was = if seen { "stopped, but existed" } else { "existing, but was missing" };
+                self.told.findings.push(format!(
+                    "task {ASIDE} was reported as {was} at the next {} request",
+                    op.as_str_name()
+                ));
             }
             self.there = Some(seen);
         }
         done
     }
 
-    /// Nothing may reach the target from now until the task is told to go on.
+    /// Watches the target briefly, and records a finding if the paused or stopped task writes a row.
     async fn listen(&mut self, stage: &str) {
         if self.is_unsettled() {
             return;
@@ -196,30 +198,30 @@ impl Operator {
         let before = newest(&self.target).await;
         self.rest().await;
         let after = newest(&self.target).await;
-        // The target may be away, or be put back meanwhile.
+        // A fault may stop or restore the target between the two reads.
         if let (Ok(before), Ok(after)) = (before, after) {
             self.told.silences += 1;
             if after > before {
-                self.told
-                    .findings
-                    .push(format!("task {ASIDE} was {stage}, and went on from row {before} to {after}"));
+                self.told.findings.push(format!(
+                    "task {ASIDE} was {stage}, but the target advanced from row {before} to {after}"
+                ));
             }
         }
     }
 }
 
-/// The newest row at the target.
+/// Returns the highest id in the side task's table on the target.
 async fn newest(target: &Opts) -> Result<u64> {
-    within(ANSWER, "look at the target", async {
+    within(ANSWER, "query the target", async {
         let mut conn = Conn::new(target.clone()).await?;
         let newest = conn.query_first(format!("SELECT COALESCE(MAX(id), 0) FROM {ASIDE}.notes")).await?;
         conn.disconnect().await?;
-        newest.context("no answer")
+        newest.context("the query returned no row")
     })
     .await
 }
 
-/// Writes rows at the source, whenever it is there.
+/// Inserts rows on the source until `stop` is cancelled.
 async fn write(source: Opts, stop: CancellationToken) {
     let mut conn: Option<Conn> = None;
     while stop.run_until_cancelled(tokio::time::sleep(ROW)).await.is_some() {
@@ -232,7 +234,7 @@ async fn write(source: Opts, stop: CancellationToken) {
             conn = Some(used);
             anyhow::Ok(())
         });
-        // It is away on purpose: the next one tries again.
+        // Errors are expected during a fault. The next iteration reconnects.
         drop(written.await);
     }
     if let Some(conn) = conn {

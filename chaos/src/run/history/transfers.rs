@@ -1,4 +1,4 @@
-//! An operator who hands sources over from worker to worker all the time.
+//! A simulated operator who repeatedly transfers sources between workers.
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,19 +11,18 @@ use tonic::transport::Channel;
 
 use crate::run::{masters, patience::CALM};
 
-/// How long an answer may take: the former worker ends its tasks in order first.
+/// Allows for the previous worker to stop its subtasks gracefully.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two requests, in milliseconds.
 const REST: std::ops::Range<u64> = 2000..8000;
 
-/// The operator; it ends when this is dropped.
+/// The handle of the operator, which stops when it is dropped.
 pub struct Transfers {
     stop: CancellationToken,
     operator: AbortOnDropHandle<u64>,
 }
 
 impl Transfers {
-    /// Asks any of the masters for any source and worker of these names.
+    /// Starts transferring random `sources` to random `workers`, through random masters.
     pub fn start(
         masters: &str,
         (sources, workers): (Vec<String>, Vec<String>),
@@ -39,10 +38,10 @@ impl Transfers {
         Ok(Self { operator: AbortOnDropHandle::new(tokio::spawn(operator.work(stop.clone()))), stop })
     }
 
-    /// Ends it; gives how many sources were handed over.
+    /// Stops the operator and returns the number of successful transfers.
     pub async fn ended(self) -> Result<u64> {
         self.stop.cancel();
-        within(PATIENCE + CALM, "end the operator of sources", self.operator).await
+        within(PATIENCE + CALM, "stop the source transfers", self.operator).await
     }
 }
 
@@ -65,13 +64,14 @@ impl Operator {
         }
     }
 
-    /// False when it was refused, or nobody answered: what is asked for may be cut off or dead.
+    /// Requests one random transfer. Returns false if it is rejected or times out, which is expected during a
+    /// fault.
     async fn transfer(&mut self) -> bool {
         let (masters, random) = (&self.masters, &mut self.random);
-        let drawn = (masters.choose(random), self.sources.choose(random), self.workers.choose(random));
-        let (Some(master), Some(source), Some(worker)) = drawn else { return false };
+        let choice = (masters.choose(random), self.sources.choose(random), self.workers.choose(random));
+        let (Some(master), Some(source), Some(worker)) = choice else { return false };
         let request = TransferSourceRequest { source: source.clone(), worker: worker.clone() };
-        let answer = tokio::time::timeout(PATIENCE, master.clone().transfer_source(request)).await;
-        matches!(answer, Ok(Ok(answer)) if answer.get_ref().result)
+        let response = tokio::time::timeout(PATIENCE, master.clone().transfer_source(request)).await;
+        matches!(response, Ok(Ok(response)) if response.get_ref().result)
     }
 }
