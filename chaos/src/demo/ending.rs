@@ -89,7 +89,7 @@ fn dmctl() -> Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::as_typed;
+    use super::shell_word;
 
     #[test]
     fn a_path_is_quoted_only_where_a_shell_would_split_it() {

@@ -6,9 +6,9 @@ use dm_tests::wait_until;
 use crate::fixture::{ChaosFixture, LONG};
 
 /// Fragments of the line that a worker logs when the target's fence rejects a request.
-pub const REFUSED: &[&str] = &["packet refused by the target's fence (error 1242)", "of lane "];
+pub const REFUSED: &[&str] = &["request rejected by the target's fence (error 1242)", "of lane "];
 /// Fragments of the line that a worker logs when the target has another owner.
-pub const FENCED: &[&str] = &["another owner has taken over"];
+pub const FENCED: &[&str] = &["another worker has taken over"];
 
 impl ChaosFixture {
     /// Arms a failpoint, so that the member's first task to reach it blocks there.
