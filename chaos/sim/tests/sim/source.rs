@@ -14,7 +14,8 @@ use dm_worker::{
     context::SubtaskContext,
     failure::{Failure, Next},
     source::SourceIdentity,
-    unit::{Unit, UnitEnd, target_failure},
+    target::errors::target_failure,
+    unit::{Unit, UnitEnd},
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
