@@ -16,10 +16,10 @@ pub const TASK: &str = "migration";
 /// `syncer-thread` of [`Deployment::start_on_lanes`].
 pub const LANES: u64 = 4;
 
-const ANSWER: Duration = Duration::from_secs(60);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the target may take to match the source after the last write.
-const CATCH_UP: Duration = Duration::from_secs(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A source, a target and a cluster of real processes.
 pub struct Deployment {
@@ -93,16 +93,16 @@ impl Deployment {
     /// Returns whether every lane of the task has committed something.
     pub async fn all_lanes_have_committed(&self) -> Result<bool> {
         let sql = format!("SELECT COUNT(*) FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane>=0 AND seq>0");
-        Ok(self.at_target::<u64>(&sql).await? == Some(LANES))
+        Ok(self.query_target::<u64>(&sql).await? == Some(LANES))
     }
 
     /// Runs a query on the target and returns its first row.
-    pub async fn at_target<T>(&self, sql: &str) -> Result<Option<T>>
+    pub async fn query_target<T>(&self, sql: &str) -> Result<Option<T>>
     where
         T: mysql_async::prelude::FromRow + Send + 'static,
     {
         let mut conn = self.target.conn().await?;
-        within(ANSWER, format!("on the target: {sql}"), conn.query_first(sql)).await
+        within(QUERY_TIMEOUT, format!("on the target: {sql}"), conn.query_first(sql)).await
     }
 
     /// Waits until the load has finished and the task replicates the binlog.
@@ -122,10 +122,11 @@ impl Deployment {
     /// timeout. The writers must be stopped.
     pub async fn wait_equal(&self, schemas: &[&str]) -> Result<Diff> {
         let compare = || compare_databases(&self.source, &self.target, schemas);
-        let equal =
-            wait_until(CATCH_UP, "every table to be equal", || async { Ok(compare().await?.is_equal()) })
-                .await;
-        let last = within(CATCH_UP, "the last comparison", compare());
+        let equal = wait_until(CATCH_UP_TIMEOUT, "every table to be equal", || async {
+            Ok(compare().await?.is_equal())
+        })
+        .await;
+        let last = within(CATCH_UP_TIMEOUT, "the last comparison", compare());
         match equal {
             Ok(()) => last.await,
             Err(e) => last.await.context(e),

@@ -64,7 +64,7 @@ enum Command {
     },
     /// Injects faults into your own cluster with your own commands, while writing test tables (the ledger) on
     /// the sources. Then checks the ledger on the target. `--help` shows a sample file.
-    #[command(after_help = SAMPLE)]
+    #[command(after_help = SAMPLE_ATTACK_FILE)]
     Attack {
         /// The TOML file that lists the masters, the databases and the commands.
         file: PathBuf,
@@ -161,7 +161,7 @@ enum Command {
 }
 
 /// The sample file in the help of `dm-chaos attack`.
-const SAMPLE: &str = r#"Sample file:
+const SAMPLE_ATTACK_FILE: &str = r#"Sample file:
 
   masters = "10.0.0.1:8261,10.0.0.2:8261,10.0.0.3:8261"
   task = "migration"                                # a running task that migrates the schemas below without renaming them
@@ -211,13 +211,20 @@ async fn main() -> ExitCode {
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
         }
-        Command::Attack { file, seed, minutes, tps, patience, out } => {
+        Command::Attack { file, seed, minutes, tps, patience: recovery_timeout, out } => {
             let seed = seed.unwrap_or_else(rand::random);
             match Duration::try_from_secs_f64(minutes * 60.0) {
                 Ok(time) => {
-                    let patience = Duration::from_secs(patience.into());
-                    dm_chaos::attack::run(dm_chaos::attack::Options { file, seed, time, tps, patience, out })
-                        .await
+                    let recovery_timeout = Duration::from_secs(recovery_timeout.into());
+                    dm_chaos::attack::run(dm_chaos::attack::Options {
+                        file,
+                        seed,
+                        time,
+                        tps,
+                        recovery_timeout,
+                        out,
+                    })
+                    .await
                 }
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
@@ -232,8 +239,8 @@ async fn main() -> ExitCode {
             bench::scale::run(bench::scale::Options { changes, kills }).await.map(|()| true)
         }
         Command::BenchSpeed { rows } => bench::speed::run(rows).await.map(|()| true),
-        Command::Bench { ten_times: false } => bench::all::shapes().await.map(|()| true),
-        Command::Bench { ten_times: true } => bench::all::ten_times().await.map(|()| true),
+        Command::Bench { ten_times: false } => bench::all::run_comparisons().await.map(|()| true),
+        Command::Bench { ten_times: true } => bench::all::run_scaling().await.map(|()| true),
         Command::BenchLoad(options) => bench::load::run(&options).await.map(|_| true),
         Command::BenchTarget { rows } => bench::target::run(rows).await.map(|()| true),
         Command::BenchUpdates => bench::updates::run().await.map(|()| true),

@@ -13,8 +13,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 /// The pause between inserts and between polls of the target, which limits the resolution of all
 /// measurements.
-const TICK: Duration = Duration::from_millis(5);
-const ANSWER: Duration = Duration::from_secs(60);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Observed {
@@ -24,7 +24,7 @@ struct Observed {
     /// The highest row number on the target and when it was seen, with one entry per change.
     seen: Vec<(u64, Instant)>,
     /// The last error of the writer or the reader.
-    broken: Option<String>,
+    last_error: Option<String>,
 }
 
 /// Inserts numbered rows on the source and polls the highest number on the target. Both tasks reconnect after
@@ -41,22 +41,23 @@ pub async fn create_table(source: &mut Conn, schema: &str) -> Result<()> {
     let sql = format!(
         "CREATE TABLE IF NOT EXISTS {schema}.failover_probe (id BIGINT UNSIGNED NOT NULL PRIMARY KEY) ENGINE=InnoDB"
     );
-    within(ANSWER, "create the probe table", source.query_drop(sql)).await
+    within(QUERY_TIMEOUT, "create the probe table", source.query_drop(sql)).await
 }
 
 impl Probe {
     /// Starts writing and polling. Row numbers continue after the existing rows.
     pub async fn start(source: Opts, target: Opts, schema: &str) -> Result<Self> {
         let table = format!("{schema}.failover_probe");
-        let mut conn = within(ANSWER, "probe: connect to the source", Conn::new(source.clone())).await?;
+        let mut conn =
+            within(QUERY_TIMEOUT, "probe: connect to the source", Conn::new(source.clone())).await?;
         let newest = conn.query_first(format!("SELECT COALESCE(MAX(id), 0) FROM {table}"));
-        let first: Option<u64> = within(ANSWER, "probe: read the newest row", newest).await?;
-        within(ANSWER, "probe: close the source connection", conn.disconnect()).await?;
+        let first: Option<u64> = within(QUERY_TIMEOUT, "probe: read the newest row", newest).await?;
+        within(QUERY_TIMEOUT, "probe: close the source connection", conn.disconnect()).await?;
         let first = first.unwrap_or(0);
         let observed = Arc::new(Mutex::new(Observed::default()));
         let stop = CancellationToken::new();
-        let writer = write(source, table.clone(), first, Arc::clone(&observed), stop.clone());
-        let reader = read(target, table, first, Arc::clone(&observed), stop.clone());
+        let writer = write_rows(source, table.clone(), first, Arc::clone(&observed), stop.clone());
+        let reader = poll_target(target, table, first, Arc::clone(&observed), stop.clone());
         let writer = spawn(Arc::clone(&observed), writer);
         let reader = spawn(Arc::clone(&observed), reader);
         Ok(Self { observed, stop, writer, reader })
@@ -64,23 +65,23 @@ impl Probe {
 
     /// Waits until a row whose INSERT started after `fault` is on the target, and returns the time from
     /// `fault` to its arrival.
-    pub async fn failover(&self, fault: Instant, timeout: Duration) -> Result<Duration> {
+    pub async fn measure_failover(&self, fault: Instant, timeout: Duration) -> Result<Duration> {
         loop {
             if let Some(found) = lock(&self.observed).failover(fault) {
                 return Ok(found);
             }
             if self.writer.is_finished() || self.reader.is_finished() {
-                let reason = lock(&self.observed).broken.take();
+                let reason = lock(&self.observed).last_error.take();
                 bail!("the failover probe stopped: {}", reason.unwrap_or_else(|| "unknown error".to_owned()));
             }
             if fault.elapsed() > timeout {
                 let reason = lock(&self.observed)
-                    .broken
+                    .last_error
                     .clone()
                     .map_or_else(String::new, |w| format!(" (last probe error: {w})"));
                 bail!("no row committed after the fault reached the target within {timeout:?}{reason}");
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
         }
     }
 
@@ -97,8 +98,8 @@ impl Probe {
     /// Stops the probe and returns the number of rows written.
     pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();
-        within(2 * ANSWER, "probe: stop the writer", self.writer).await??;
-        within(2 * ANSWER, "probe: stop the reader", self.reader).await??;
+        within(2 * QUERY_TIMEOUT, "probe: stop the writer", self.writer).await??;
+        within(2 * QUERY_TIMEOUT, "probe: stop the reader", self.reader).await??;
         let rows = lock(&self.observed).began.len();
         Ok(rows as u64)
     }
@@ -159,13 +160,13 @@ fn spawn(
     AbortOnDropHandle::new(tokio::spawn(async move {
         let ended = task.await;
         if let Err(e) = &ended {
-            lock(&observed).broken.get_or_insert(format!("{e:#}"));
+            lock(&observed).last_error.get_or_insert(format!("{e:#}"));
         }
         ended
     }))
 }
 
-async fn write(
+async fn write_rows(
     source: Opts,
     table: String,
     first: u64,
@@ -175,24 +176,24 @@ async fn write(
     let mut conn = None;
     let mut number = first;
     let mut begun: Option<Instant> = None;
-    while stop.run_until_cancelled(tokio::time::sleep(TICK)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(PROBE_INTERVAL)).await.is_some() {
         // Keep the time of the first attempt, which may have committed before it lost its connection.
         let began = *begun.get_or_insert_with(Instant::now);
         let insert = format!("INSERT IGNORE INTO {table} VALUES ({})", number + 1);
         let written = async |conn: &mut Conn| conn.query_drop(insert).await;
-        match ask(&mut conn, &source, written).await {
+        match query_reconnecting(&mut conn, &source, written).await {
             Ok(()) => {
                 number += 1;
                 begun = None;
                 lock(&observed).began.push(began);
             }
-            Err(e) => lock(&observed).broken = Some(format!("on the source: {e:#}")),
+            Err(e) => lock(&observed).last_error = Some(format!("on the source: {e:#}")),
         }
     }
     close(conn).await
 }
 
-async fn read(
+async fn poll_target(
     target: Opts,
     table: String,
     first: u64,
@@ -201,10 +202,10 @@ async fn read(
 ) -> Result<()> {
     let mut conn = None;
     let mut highest = 0;
-    while stop.run_until_cancelled(tokio::time::sleep(TICK)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(PROBE_INTERVAL)).await.is_some() {
         let newest = format!("SELECT COALESCE(MAX(id), 0) FROM {table}");
         let newest = async |conn: &mut Conn| conn.query_first::<u64, _>(newest).await;
-        let found = ask(&mut conn, &target, newest).await;
+        let found = query_reconnecting(&mut conn, &target, newest).await;
         let now = Instant::now();
         match found {
             Ok(found) => {
@@ -214,7 +215,7 @@ async fn read(
                     lock(&observed).seen.push((found, now));
                 }
             }
-            Err(e) => lock(&observed).broken = Some(format!("on the target: {e:#}")),
+            Err(e) => lock(&observed).last_error = Some(format!("on the target: {e:#}")),
         }
     }
     close(conn).await
@@ -222,23 +223,23 @@ async fn read(
 
 /// Runs `statement`, connecting first if necessary. An error discards the connection, because a fault may
 /// have stopped the server.
-async fn ask<T>(
+async fn query_reconnecting<T>(
     conn: &mut Option<Conn>,
     server: &Opts,
     statement: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
 ) -> Result<T> {
     let mut used = match conn.take() {
         Some(conn) => conn,
-        None => within(ANSWER, "probe: connect", Conn::new(server.clone())).await?,
+        None => within(QUERY_TIMEOUT, "probe: connect", Conn::new(server.clone())).await?,
     };
-    let result = within(ANSWER, "probe: a statement", statement(&mut used)).await?;
+    let result = within(QUERY_TIMEOUT, "probe: a statement", statement(&mut used)).await?;
     *conn = Some(used);
     Ok(result)
 }
 
 async fn close(conn: Option<Conn>) -> Result<()> {
     match conn {
-        Some(conn) => within(ANSWER, "probe: close a connection", conn.disconnect()).await,
+        Some(conn) => within(QUERY_TIMEOUT, "probe: close a connection", conn.disconnect()).await,
         None => Ok(()),
     }
 }
@@ -259,7 +260,7 @@ mod tests {
             began: vec![ms(0), ms(10), ms(30)],
             // Row 2 arrives after the fault but started before it, so it does not show recovery.
             seen: vec![(1, ms(5)), (2, ms(25)), (3, ms(90))],
-            broken: None,
+            last_error: None,
         };
         assert_eq!(observed.failover(ms(20)), Some(Duration::from_millis(70)));
         assert_eq!(observed.failover(ms(40)), None);

@@ -15,16 +15,16 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 /// How long to wait for one address before dialling the next one concurrently.
-const NEXT_AFTER: Duration = Duration::from_millis(250);
+const NEXT_DIAL_DELAY: Duration = Duration::from_millis(250);
 /// Timeout for connecting to one address and probing it. DM uses the same value.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval of the pings during a request, which keep dmctl from waiting indefinitely for a frozen master.
-const PING_EVERY: Duration = Duration::from_secs(1);
-const PING_WITHIN: Duration = Duration::from_secs(3);
-const ANSWER_MAX_BYTES: usize = 256 << 20;
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// A method that does not exist. A master rejects it without forwarding, which proves that the process is
 /// responsive.
-const PROBE: &str = "/raftdm.Probe/Answer";
+const PROBE_METHOD: &str = "/raftdm.Probe/Answer";
 
 /// Options that are sent as gRPC metadata.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +39,7 @@ pub struct CallOptions {
 
 /// A client that knows the addresses of a cluster's masters and is connected to one of them.
 #[derive(Clone, Debug)]
-pub struct Masters {
+pub struct ClusterClient {
     security: Security,
     addresses: Vec<String>,
     /// The address to which `client` is connected.
@@ -48,24 +48,24 @@ pub struct Masters {
 }
 
 /// A connection to a master, or the reason why there is none.
-enum Dialled {
+enum DialOutcome {
     Connected(Channel),
-    Silent(String),
+    Failed(String),
 }
 
-impl Masters {
+impl ClusterClient {
     /// Connects to the first address that responds.
     pub async fn connect(security: Security, addresses: Vec<String>) -> Result<Self, Failure> {
-        let (address, client) = first_that_answers(&security, &addresses).await?;
+        let (address, client) = connect_to_any(&security, &addresses).await?;
         Ok(Self { security, addresses, address, client })
     }
 
-    pub fn are_several(&self) -> bool {
+    pub fn has_multiple_addresses(&self) -> bool {
         self.addresses.len() > 1
     }
 
     /// Appends new master addresses, which are dialled after the known ones.
-    pub fn learn(&mut self, addresses: impl IntoIterator<Item = String>) {
+    pub fn add_addresses(&mut self, addresses: impl IntoIterator<Item = String>) {
         for address in addresses {
             if !self.addresses.contains(&address) {
                 self.addresses.push(address);
@@ -85,28 +85,31 @@ impl Masters {
         send: impl AsyncFn(MasterClient<Channel>, Request<Q>) -> Result<Response<R>, Status>,
     ) -> Result<R, Failure> {
         let request_id = format!("{:032x}", rand::random::<u128>());
-        let mut result = send(self.client.clone(), request(message.clone(), options, &request_id)).await;
-        if result.as_ref().is_err_and(is_worth_repeating) {
-            (self.address, self.client) = first_that_answers(&self.security, &self.addresses).await?;
-            result = send(self.client.clone(), repeated(message.clone(), options, &request_id)).await;
+        let mut result =
+            send(self.client.clone(), build_request(message.clone(), options, &request_id)).await;
+        if result.as_ref().is_err_and(is_retryable) {
+            (self.address, self.client) = connect_to_any(&self.security, &self.addresses).await?;
+            result =
+                send(self.client.clone(), build_retry_request(message.clone(), options, &request_id)).await;
         }
         // Another master may be able to reach the leader, or this address may not be a master at all.
         let mut untried = self.addresses.clone();
-        while result.as_ref().is_err_and(another_may_answer) {
+        while result.as_ref().is_err_and(should_try_other_address) {
             untried.retain(|address| *address != self.address);
             if untried.is_empty() {
                 break;
             }
-            let Ok(next) = first_that_answers(&self.security, &untried).await else { break };
+            let Ok(next) = connect_to_any(&self.security, &untried).await else { break };
             (self.address, self.client) = next;
-            result = send(self.client.clone(), repeated(message.clone(), options, &request_id)).await;
+            result =
+                send(self.client.clone(), build_retry_request(message.clone(), options, &request_id)).await;
         }
         Ok(result?.into_inner())
     }
 }
 
 /// Maps the status `Unimplemented`, which masters of earlier releases return for a newer RPC, to `None`.
-pub fn if_known<R>(result: Result<Response<R>, Status>) -> Result<Response<Option<R>>, Status> {
+pub fn none_if_unimplemented<R>(result: Result<Response<R>, Status>) -> Result<Response<Option<R>>, Status> {
     match result {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
         result => result.map(|response| response.map(Some)),
@@ -114,14 +117,14 @@ pub fn if_known<R>(result: Result<Response<R>, Status>) -> Result<Response<Optio
 }
 
 /// Builds a request that is marked as a retry of the request with the same ID.
-fn repeated<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> {
-    let mut request = request(message, options, request_id);
+fn build_retry_request<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> {
+    let mut request = build_request(message, options, request_id);
     request.metadata_mut().insert(REPEATED, MetadataValue::from_static("true"));
     request
 }
 
 /// Wraps `message` in a gRPC request with the request ID and `options` as metadata.
-fn request<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> {
+fn build_request<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> {
     let mut request = Request::new(message);
     if let Ok(request_id) = request_id.parse() {
         request.metadata_mut().insert(REQUEST_ID, request_id);
@@ -140,34 +143,34 @@ fn request<Q>(message: Q, options: CallOptions, request_id: &str) -> Request<Q> 
 
 /// Returns true for `Unavailable` and `ResourceExhausted`, as in DM, and for a broken connection, whose
 /// status has a source error.
-fn is_worth_repeating(status: &Status) -> bool {
+fn is_retryable(status: &Status) -> bool {
     let lost = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
     matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
         || (lost && status.source().is_some())
 }
 
 /// Returns true if the master could not reach a leader, or if the address does not implement the RPC.
-fn another_may_answer(status: &Status) -> bool {
+fn should_try_other_address(status: &Status) -> bool {
     status.code() == Code::Unimplemented || has_code(status.message(), ErrorCode::NotLeader)
 }
 
 /// Dials the addresses concurrently, with staggered starts, and returns the first that responds with its
 /// client.
-async fn first_that_answers(
+async fn connect_to_any(
     security: &Security,
     addresses: &[String],
 ) -> Result<(String, MasterClient<Channel>), Failure> {
-    let client = |channel| MasterClient::new(channel).max_decoding_message_size(ANSWER_MAX_BYTES);
+    let client = |channel| MasterClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
     let mut causes = Vec::new();
     let mut dials = JoinSet::new();
     let mut undialled = addresses.iter();
     loop {
         if let Some(address) = undialled.next() {
-            dials.spawn(dial_within(security.clone(), address.clone()));
+            dials.spawn(dial_with_timeout(security.clone(), address.clone()));
         }
         let tried = match undialled.as_slice() {
             [] => dials.join_next().await,
-            _ => match tokio::time::timeout(NEXT_AFTER, dials.join_next()).await {
+            _ => match tokio::time::timeout(NEXT_DIAL_DELAY, dials.join_next()).await {
                 Ok(tried) => tried,
                 Err(_) => continue,
             },
@@ -183,46 +186,46 @@ async fn first_that_answers(
     Err(error.with_cause(format!("context deadline exceeded ({})", causes.join("; "))).into())
 }
 
-async fn dial_within(security: Security, address: String) -> Result<(String, Channel), String> {
-    match tokio::time::timeout(ANSWER_WITHIN, dial(&security, &address)).await {
-        Ok(Dialled::Connected(channel)) => Ok((address, channel)),
-        Ok(Dialled::Silent(cause)) => Err(format!("{address}: {cause}")),
+async fn dial_with_timeout(security: Security, address: String) -> Result<(String, Channel), String> {
+    match tokio::time::timeout(CONNECT_TIMEOUT, dial(&security, &address)).await {
+        Ok(DialOutcome::Connected(channel)) => Ok((address, channel)),
+        Ok(DialOutcome::Failed(cause)) => Err(format!("{address}: {cause}")),
         Err(_) => Err(format!("{address}: timed out")),
     }
 }
 
 /// Connects to `address` and probes whether the master responds and accepts this client.
-async fn dial(security: &Security, address: &str) -> Dialled {
+async fn dial(security: &Security, address: &str) -> DialOutcome {
     let bare = address.trim_start_matches("http://").trim_start_matches("https://");
     let host = if bare.starts_with(':') { "127.0.0.1" } else { "" };
     let endpoint = match Endpoint::from_shared(format!("http://{host}{bare}")) {
         Ok(endpoint) => endpoint,
-        Err(error) => return Dialled::Silent(error.to_string()),
+        Err(error) => return DialOutcome::Failed(error.to_string()),
     };
-    let endpoint = endpoint.http2_keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_WITHIN);
+    let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
     let channel = match security.connect(endpoint).await {
         Ok(channel) => channel,
-        Err(error) => return Dialled::Silent(innermost(&error)),
+        Err(error) => return DialOutcome::Failed(root_cause_message(&error)),
     };
     // The kernel also accepts connections for a frozen process, so only a response proves that the master
     // works.
     let mut probe = tonic::client::Grpc::new(channel.clone());
     if let Err(error) = probe.ready().await {
-        return Dialled::Silent(innermost(&error));
+        return DialOutcome::Failed(root_cause_message(&error));
     }
     let codec = tonic_prost::ProstCodec::<(), ()>::default();
-    match probe.unary(Request::new(()), PathAndQuery::from_static(PROBE), codec).await {
+    match probe.unary(Request::new(()), PathAndQuery::from_static(PROBE_METHOD), codec).await {
         // The connection broke, for example because the master rejected the certificate.
-        Err(status) if status.source().is_some() => Dialled::Silent(innermost(&status)),
+        Err(status) if status.source().is_some() => DialOutcome::Failed(root_cause_message(&status)),
         // The master is responsive but rejects this client.
         Err(status) if matches!(status.code(), Code::Unavailable | Code::Unauthenticated) => {
-            Dialled::Silent(status.message().to_owned())
+            DialOutcome::Failed(status.message().to_owned())
         }
-        Ok(_) | Err(_) => Dialled::Connected(channel),
+        Ok(_) | Err(_) => DialOutcome::Connected(channel),
     }
 }
 
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause_message(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
@@ -231,7 +234,7 @@ fn innermost(error: &dyn std::error::Error) -> String {
 }
 
 /// Splits a comma-separated list of addresses. Fails if the list is empty or an address has no port.
-pub fn addresses(text: &str) -> Result<Vec<String>, Failure> {
+pub fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
     let items = text.split(',').map(str::trim).filter(|a| !a.is_empty()).map(|address| {
         let bare = address.trim_start_matches("http://").trim_start_matches("https://");
         let port = bare.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
@@ -250,7 +253,9 @@ mod tests {
 
     #[test]
     fn every_address_needs_a_port() {
-        assert_eq!(addresses(":8261, http://b:1").unwrap(), [":8261", "http://b:1"]);
-        assert!(addresses("a").is_err() && addresses("").is_err() && addresses(" , ").is_err());
+        assert_eq!(parse_addresses(":8261, http://b:1").unwrap(), [":8261", "http://b:1"]);
+        assert!(
+            parse_addresses("a").is_err() && parse_addresses("").is_err() && parse_addresses(" , ").is_err()
+        );
     }
 }

@@ -1,9 +1,9 @@
 //! The state that all commands share.
 
-use crate::args::Output;
-use crate::client::{CallOptions, Masters};
+use crate::args::OutputFormat;
+use crate::client::{CallOptions, ClusterClient};
 use crate::failure::Failure;
-use crate::terminal::{Progress, is_attended};
+use crate::terminal::{Progress, is_interactive_job};
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Context {
     /// The client for requests to the masters.
-    pub masters: Masters,
+    pub masters: ClusterClient,
     /// The value of `--rpc-timeout`.
     pub rpc_timeout: Duration,
     /// The output format, if the user has selected one.
-    pub output: Option<Output>,
+    pub output: Option<OutputFormat>,
     /// The progress indicator of the running command.
     pub(crate) progress: Progress,
 }
 
 /// Returns true if progress may be drawn on standard error. It must not mix with JSON that a script reads
 /// from a pseudo-terminal.
-pub(crate) fn shows_progress(output: Option<Output>) -> bool {
-    is_attended() || output.is_some_and(Output::is_table)
+pub(crate) fn shows_progress(output: Option<OutputFormat>) -> bool {
+    is_interactive_job() || output.is_some_and(OutputFormat::is_table)
 }
 
 impl Context {
     /// Returns true if responses are printed as tables rather than JSON.
     pub fn prints_tables(&self) -> bool {
-        self.output.is_some_and(Output::is_table)
+        self.output.is_some_and(OutputFormat::is_table)
     }
 
     /// Stops, pauses or resumes one task.

@@ -1,6 +1,6 @@
 //! The ways in which a command can fail, with their output and exit codes.
 
-use crate::terminal::visible;
+use crate::terminal::escape_controls;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use dm_proto::error::Error;
 use tonic::{Code, Status};
@@ -21,7 +21,7 @@ pub enum Failure {
 }
 
 /// DM's error message for invalid arguments, which is printed after the help.
-const SEE_OUTPUT: &str = "please check output to see error";
+const USAGE_ERROR: &str = "please check output to see error";
 
 impl Failure {
     /// Creates a failure from a message or any displayable error.
@@ -30,10 +30,10 @@ impl Failure {
     }
 
     /// Returns the texts to print on standard output and on standard error.
-    pub fn texts(&self) -> (String, String) {
+    pub fn stdout_and_stderr(&self) -> (String, String) {
         match self {
-            Self::Message(text) => (String::new(), format!("Error: {}\n", visible(text))),
-            Self::Usage(help) => (help.clone(), format!("Error: {SEE_OUTPUT}\n")),
+            Self::Message(text) => (String::new(), format!("Error: {}\n", escape_controls(text))),
+            Self::Usage(help) => (help.clone(), format!("Error: {USAGE_ERROR}\n")),
             Self::UnknownCommand(text) => {
                 (String::new(), format!("Error: {text}\nRun 'dmctl --help' for usage.\n"))
             }

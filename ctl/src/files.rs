@@ -5,7 +5,7 @@ use dm_proto::config::{TaskConfig, with_tls_files};
 
 /// Returns the task name from the file if `word` is the path of a valid task file, and `word` itself
 /// otherwise.
-pub fn task_name(word: String) -> String {
+pub fn resolve_task_name(word: String) -> String {
     if !word.ends_with(".yaml") && !word.ends_with(".yml") {
         return word;
     }
@@ -23,11 +23,11 @@ pub fn read_config(path: &str) -> Result<String, Failure> {
 /// Reads a text file in UTF-8 or UTF-16.
 pub fn read_file(path: &str) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(|error| Failure::message(format!("open {path}: {error}")))?;
-    text(bytes).map_err(|reason| Failure::message(format!("cannot read {path}: {reason}")))
+    decode_text(bytes).map_err(|reason| Failure::message(format!("cannot read {path}: {reason}")))
 }
 
 /// Decodes UTF-8, or the UTF-16 that Windows editors and shells write, and removes a byte order mark.
-fn text(bytes: Vec<u8>) -> Result<String, String> {
+fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
     let pairs = |from_pair: fn([u8; 2]) -> u16| {
         let (pairs, odd) = bytes.as_chunks::<2>();
         let text = String::from_utf16(&pairs.iter().copied().map(from_pair).collect::<Vec<_>>());
@@ -50,7 +50,7 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::text;
+    use super::decode_text;
 
     #[test]
     fn decodes_windows_encodings() {
@@ -66,10 +66,12 @@ mod tests {
             le.clone(),
             be,
         ] {
-            assert_eq!(text(bytes).unwrap(), written);
+            assert_eq!(decode_text(bytes).unwrap(), written);
         }
-        assert!(text(b"a: 1\nb: gr\xf6\xdfe".to_vec()).unwrap_err().contains("line 2 is not valid UTF-8"));
-        assert!(text(le[..5].to_vec()).is_err());
-        assert_eq!(text(Vec::new()).unwrap(), "");
+        assert!(
+            decode_text(b"a: 1\nb: gr\xf6\xdfe".to_vec()).unwrap_err().contains("line 2 is not valid UTF-8")
+        );
+        assert!(decode_text(le[..5].to_vec()).is_err());
+        assert_eq!(decode_text(Vec::new()).unwrap(), "");
     }
 }

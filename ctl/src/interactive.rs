@@ -1,37 +1,37 @@
 //! The interactive mode, which reads one command per line from a terminal or a pipe.
 
-use crate::args::{Line, plain_flags};
+use crate::args::{InteractiveLine, normalise_bool_flags};
 use crate::commands;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::say;
+use crate::output::write_stdout;
 use crate::shell_words;
 use crate::terminal::Screen;
 use clap::{CommandFactory, Parser};
 use std::io::IsTerminal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-const LINE_MAX_BYTES: u64 = 16 << 20;
+const MAX_LINE_BYTES: u64 = 16 << 20;
 
 /// Runs commands from standard input until `exit` or the end of the input. A failed command does not end the
 /// loop.
-pub async fn run(context: &mut Context) -> Result<(), Failure> {
+pub async fn run_interactive(context: &mut Context) -> Result<(), Failure> {
     let terminal = std::io::stdin().is_terminal();
     let mut input = BufReader::new(tokio::io::stdin());
     loop {
         if terminal {
-            say(if Screen::now().colour { "\u{1b}[31m»\u{1b}[0m " } else { "» " });
+            write_stdout(if Screen::detect().colour { "\u{1b}[31m»\u{1b}[0m " } else { "» " });
         }
         let mut bytes = Vec::new();
-        let mut bounded = tokio::io::AsyncReadExt::take(&mut input, LINE_MAX_BYTES);
+        let mut bounded = tokio::io::AsyncReadExt::take(&mut input, MAX_LINE_BYTES);
         if bounded.read_until(b'\n', &mut bytes).await.map_err(Failure::message)? == 0 {
             return Ok(());
         }
         let line = String::from_utf8_lossy(&bytes);
-        let words = match shell_words::split(&line) {
+        let words = match shell_words::split_arguments(&line) {
             Ok(words) => words,
             Err(reason) => {
-                say(&format!("fail to split: {reason}\n"));
+                write_stdout(&format!("fail to split: {reason}\n"));
                 continue;
             }
         };
@@ -40,15 +40,15 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
             Some("exit") => return Ok(()),
             Some(_) => {}
         }
-        match execute(context, &words).await {
+        match execute_line(context, &words).await {
             Ok(text) => {
-                say(&text);
+                write_stdout(&text);
             }
             Err(failure) => {
-                let (out, error) = failure.texts();
-                say(&out);
+                let (out, error) = failure.stdout_and_stderr();
+                write_stdout(&out);
                 if !error.is_empty() {
-                    say(&format!("fail to run: [{}]\n{error}", words.join(" ")));
+                    write_stdout(&format!("fail to run: [{}]\n{error}", words.join(" ")));
                 }
             }
         }
@@ -56,8 +56,9 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
 }
 
 /// Parses the arguments of one input line, runs the command and returns its output.
-async fn execute(context: &mut Context, words: &[String]) -> Result<String, Failure> {
-    let words = plain_flags(words.to_vec(), &Line::command());
-    let line = Line::try_parse_from(&words).map_err(|e| Failure::from_clap(&e, Line::command(), &words))?;
+async fn execute_line(context: &mut Context, words: &[String]) -> Result<String, Failure> {
+    let words = normalise_bool_flags(words.to_vec(), &InteractiveLine::command());
+    let line = InteractiveLine::try_parse_from(&words)
+        .map_err(|e| Failure::from_clap(&e, InteractiveLine::command(), &words))?;
     commands::execute(context, line.command, line.source).await
 }

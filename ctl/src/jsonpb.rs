@@ -6,12 +6,12 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKe
 use std::fmt::Write;
 use std::sync::OnceLock;
 
-const STEP: &str = "    ";
+const INDENT: &str = "    ";
 /// DM has no such field. It is omitted when empty, so the status of a healthy task matches DM's output.
-const FINDINGS: &str = "pb.SubTaskStatus.findings";
+const FINDINGS_FIELD: &str = "pb.SubTaskStatus.findings";
 
 /// Returns `message`, whose protobuf type is `pb.<name>`, as JSON in DM's format.
-pub fn print(message: &impl Message, name: &str) -> Result<String, Failure> {
+pub fn format_message(message: &impl Message, name: &str) -> Result<String, Failure> {
     static POOL: OnceLock<Result<DescriptorPool, String>> = OnceLock::new();
     let pool = POOL
         .get_or_init(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).map_err(|e| e.to_string()))
@@ -30,11 +30,11 @@ pub fn print(message: &impl Message, name: &str) -> Result<String, Failure> {
 
 /// Appends `message` to `out` as a JSON object.
 fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
-    let inner = format!("{indent}{STEP}");
+    let inner = format!("{indent}{INDENT}");
     out.push_str("{\n");
     let mut first = true;
     for field in message.descriptor().fields() {
-        let optional = field.containing_oneof().is_some() || field.full_name() == FINDINGS;
+        let optional = field.containing_oneof().is_some() || field.full_name() == FINDINGS_FIELD;
         if optional && !message.has_field(&field) {
             continue;
         }
@@ -42,7 +42,7 @@ fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
             out.push_str(",\n");
         }
         out.push_str(&inner);
-        quote(out, field.name());
+        write_string(out, field.name());
         out.push_str(": ");
         let value = message.get_field(&field);
         match value.as_ref() {
@@ -55,7 +55,7 @@ fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
 
 /// Appends the value of a repeated, map or singular field to `out` as JSON.
 fn write_field(out: &mut String, field: &FieldDescriptor, value: &Value, indent: &str) {
-    let inner = format!("{indent}{STEP}");
+    let inner = format!("{indent}{INDENT}");
     match value {
         Value::List(items) => {
             out.push('[');
@@ -73,7 +73,7 @@ fn write_field(out: &mut String, field: &FieldDescriptor, value: &Value, indent:
             out.push('{');
             for (n, (key, item)) in entries.into_iter().enumerate() {
                 let _ = write!(out, "{}\n{inner}", if n == 0 { "" } else { "," });
-                quote(out, &key_text(key));
+                write_string(out, &format_map_key(key));
                 out.push_str(": ");
                 write_value(out, &kind, item, &inner);
             }
@@ -92,8 +92,8 @@ fn write_value(out: &mut String, kind: &Kind, value: &Value, indent: &str) {
         Value::U32(v) => write!(out, "{v}"),
         Value::I64(v) => write!(out, "\"{v}\""),
         Value::U64(v) => write!(out, "\"{v}\""),
-        Value::F32(v) => write!(out, "{}", double(f64::from(*v))),
-        Value::F64(v) => write!(out, "{}", double(*v)),
+        Value::F32(v) => write!(out, "{}", format_double(f64::from(*v))),
+        Value::F64(v) => write!(out, "{}", format_double(*v)),
         Value::EnumNumber(number) => {
             let name = match kind {
                 Kind::Enum(kind) => kind.get_value(*number),
@@ -105,11 +105,11 @@ fn write_value(out: &mut String, kind: &Kind, value: &Value, indent: &str) {
             }
         }
         Value::String(text) => {
-            quote(out, text);
+            write_string(out, text);
             Ok(())
         }
         Value::Bytes(bytes) if bytes.is_empty() => write!(out, "null"),
-        Value::Bytes(bytes) => write!(out, "\"{}\"", base64(bytes)),
+        Value::Bytes(bytes) => write!(out, "\"{}\"", encode_base64(bytes)),
         Value::Message(message) => {
             write_message(out, message, indent);
             Ok(())
@@ -118,7 +118,7 @@ fn write_value(out: &mut String, kind: &Kind, value: &Value, indent: &str) {
     };
 }
 
-fn key_text(key: &MapKey) -> String {
+fn format_map_key(key: &MapKey) -> String {
     match key {
         MapKey::Bool(v) => v.to_string(),
         MapKey::I32(v) => v.to_string(),
@@ -130,7 +130,7 @@ fn key_text(key: &MapKey) -> String {
 }
 
 /// Formats a float as Go does: with the fewest digits, and with an exponent below 1e-6 and from 1e21.
-fn double(value: f64) -> String {
+fn format_double(value: f64) -> String {
     let size = value.abs();
     if value.is_nan() {
         "\"NaN\"".to_owned()
@@ -145,7 +145,7 @@ fn double(value: f64) -> String {
 }
 
 /// Appends `text` to `out` as a JSON string with Go's HTML escapes.
-pub fn quote(out: &mut String, text: &str) {
+pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
     for c in text.chars() {
         match c {
@@ -156,7 +156,7 @@ pub fn quote(out: &mut String, text: &str) {
             '\t' => out.push_str("\\t"),
             '\u{8}' => out.push_str("\\b"),
             '\u{c}' => out.push_str("\\f"),
-            c if c < ' ' || html(c) => {
+            c if c < ' ' || needs_unicode_escape(c) => {
                 let _ = write!(out, "\\u{:04x}", u32::from(c));
             }
             c => out.push(c),
@@ -167,15 +167,15 @@ pub fn quote(out: &mut String, text: &str) {
 
 /// Returns true for the characters that Go escapes to make JSON safe in HTML and JavaScript, and for DEL and
 /// the C1 controls.
-fn html(c: char) -> bool {
+fn needs_unicode_escape(c: char) -> bool {
     matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{7f}'..='\u{9f}')
 }
 
 /// Formats a value that is not a protobuf message like Go's encoding/json, which prints an empty list as
 /// `[]`.
-pub fn plain(value: &impl serde::Serialize) -> Result<String, Failure> {
+pub fn format_struct(value: &impl serde::Serialize) -> Result<String, Failure> {
     let mut bytes = Vec::new();
-    let formatter = serde_json::ser::PrettyFormatter::with_indent(STEP.as_bytes());
+    let formatter = serde_json::ser::PrettyFormatter::with_indent(INDENT.as_bytes());
     value
         .serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))
         .map_err(Failure::message)?;
@@ -183,7 +183,7 @@ pub fn plain(value: &impl serde::Serialize) -> Result<String, Failure> {
     // These characters occur only inside strings, so escaping them afterwards is safe.
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if html(c) {
+        if needs_unicode_escape(c) {
             let _ = write!(out, "\\u{:04x}", u32::from(c));
         } else {
             out.push(c);
@@ -192,7 +192,7 @@ pub fn plain(value: &impl serde::Serialize) -> Result<String, Failure> {
     Ok(out)
 }
 
-fn base64(bytes: &[u8]) -> String {
+fn encode_base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut out = String::new();
     for chunk in bytes.chunks(3) {

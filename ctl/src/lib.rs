@@ -15,53 +15,56 @@ mod table;
 mod terminal;
 mod view;
 
-use args::{Command, Connection, ONE_DASH, Output, Root, plain_flags};
+use args::{Command, ConnectionArgs, OutputFormat, Root, SINGLE_DASH_FLAGS, normalise_bool_flags};
 use clap::{CommandFactory, Parser};
-use client::Masters;
+use client::ClusterClient;
 use context::{Context, shows_progress};
 use dm_net::Security;
 use dm_process::Signals;
-use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, parse_duration, two_dashes};
+use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, normalize_long_flags, parse_duration};
 use dm_proto::error::Code;
 use failure::Failure;
-use output::say;
+use output::write_stdout;
 use std::io::{IsTerminal, Write};
-use terminal::{Line, Progress, Screen, Tone, is_attended};
+use terminal::{Line, Progress, Screen, Tone, is_interactive_job};
 use tokio::signal::unix::SignalKind;
 
 /// Shown to an interactive user who gets the status as JSON by default.
-const HINT: &str = "For a table, add --output table, or export DMCTL_OUTPUT=auto";
+const TABLE_OUTPUT_HINT: &str = "For a table, add --output table, or export DMCTL_OUTPUT=auto";
 
 /// Runs dmctl with the arguments that follow the program name, and returns the exit code.
 pub async fn run(words: Vec<String>) -> u8 {
-    let words = plain_flags(two_dashes(words, |flag| ONE_DASH.contains(&flag)), &Root::command());
+    let words = normalise_bool_flags(
+        normalize_long_flags(words, |flag| SINGLE_DASH_FLAGS.contains(&flag)),
+        &Root::command(),
+    );
     let root = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
     let root = match Root::try_parse_from(root) {
         Ok(root) => root,
-        Err(error) => return finish(Err(Failure::from_clap(&error, Root::command(), &words))),
+        Err(error) => return print_result(Err(Failure::from_clap(&error, Root::command(), &words))),
     };
     if root.version {
         eprintln!("Release Version: v{}", env!("CARGO_PKG_VERSION"));
         return 0;
     }
     if let Some(done) = root.command.as_ref().and_then(commands::run_locally) {
-        return finish(done);
+        return print_result(done);
     }
     let interactive = root.command.is_none();
     let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
         && root.output.is_none()
         && std::io::stdout().is_terminal()
-        && is_attended();
+        && is_interactive_job();
     tokio::select! {
         result = run_command(root) => {
-            let code = finish(result);
+            let code = print_result(result);
             if hint && code == 0 {
                 // A closed standard error must not fail the command.
-                let _ = writeln!(std::io::stderr(), "{}", Line::of(Tone::Faint, HINT).text(Screen::now().colour));
+                let _ = writeln!(std::io::stderr(), "{}", Line::styled(Tone::Faint, TABLE_OUTPUT_HINT).render(Screen::detect().colour));
             }
             code
         }
-        code = ended_by_signal(interactive) => code,
+        code = wait_for_exit_signal(interactive) => code,
     }
 }
 
@@ -70,12 +73,12 @@ async fn run_command(root: Root) -> Result<String, Failure> {
     let mut context = connect(&root.connection, root.output).await?;
     match root.command {
         Some(command) => commands::execute(&mut context, command, root.source).await,
-        None => interactive::run(&mut context).await.map(|()| String::new()),
+        None => interactive::run_interactive(&mut context).await.map(|()| String::new()),
     }
 }
 
 /// Connects to a master with the addresses, certificates and join token from the flags and the environment.
-async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, Failure> {
+async fn connect(flags: &ConnectionArgs, output: Option<OutputFormat>) -> Result<Context, Failure> {
     if let Some(path) = &flags.config {
         // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
@@ -86,7 +89,7 @@ async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, 
         key: flags.ssl_key.clone(),
         ..TlsKeys::default()
     };
-    let tls = TlsConfig::from_keys(keys).and_then(|tls| Security::of_tool(tls.as_ref()));
+    let tls = TlsConfig::from_keys(keys).and_then(|tls| Security::for_client(tls.as_ref()));
     let security =
         tls.map_err(|error| Code::CtlTls.error(error.message.clone()).with_cause(&error.raw_cause))?;
     let token = flags.join_token_path.clone().or_else(|| std::env::var("DM_JOIN_TOKEN_PATH").ok());
@@ -97,7 +100,7 @@ async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, 
     let security = security.with_join_token(token.as_ref())?;
     let given = flags.master_addr.clone().filter(|a| !a.is_empty());
     let addresses = given.or_else(|| std::env::var("DM_MASTER_ADDR").ok()).unwrap_or_default();
-    let addresses = client::addresses(&addresses)?;
+    let addresses = client::parse_addresses(&addresses)?;
     let rpc_timeout = parse_duration(&flags.rpc_timeout).filter(|d| !d.is_zero()).ok_or_else(|| {
         Failure::message(format!(
             "--rpc-timeout `{}` is invalid: expected a positive duration, such as 30s",
@@ -105,20 +108,21 @@ async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, 
         ))
     })?;
     let progress = Progress::new("connecting to the masters");
-    let masters = progress.during(shows_progress(output), Masters::connect(security, addresses)).await?;
+    let masters =
+        progress.show_during(shows_progress(output), ClusterClient::connect(security, addresses)).await?;
     Ok(Context { masters, rpc_timeout, output, progress })
 }
 
 /// Prints the output or the error of a command, and returns the exit code.
-fn finish(result: Result<String, Failure>) -> u8 {
+fn print_result(result: Result<String, Failure>) -> u8 {
     let (out, error, code) = match result {
         Ok(out) => (out, String::new(), 0),
         Err(failure) => {
-            let (out, error) = failure.texts();
+            let (out, error) = failure.stdout_and_stderr();
             (out, error, failure.exit_code())
         }
     };
-    say(&out);
+    write_stdout(&out);
     // A closed standard error must not fail the command.
     let _ = std::io::stderr().write_all(error.as_bytes());
     code
@@ -126,7 +130,7 @@ fn finish(result: Result<String, Failure>) -> u8 {
 
 /// Waits for a termination signal and returns the exit code: 0 for SIGTERM and for Ctrl-C in the interactive
 /// mode, otherwise 1.
-async fn ended_by_signal(interactive: bool) -> u8 {
+async fn wait_for_exit_signal(interactive: bool) -> u8 {
     let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()];
     let Ok(signals) = Signals::listen(&[terminate, interrupt, SignalKind::hangup(), SignalKind::quit()])
     else {

@@ -4,7 +4,7 @@
 //! quotes, and does not treat the carriage return of a CRLF line as whitespace.
 
 /// Splits `line` into arguments, honouring quotes, backslashes and `#` comments. Nothing is expanded.
-pub fn split(line: &str) -> Result<Vec<String>, &'static str> {
+pub fn split_arguments(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = line.chars();
@@ -44,7 +44,7 @@ pub fn split(line: &str) -> Result<Vec<String>, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::split;
+    use super::split_arguments;
 
     #[test]
     fn quotes_backslashes_and_comments() {
@@ -56,8 +56,12 @@ mod tests {
             ("# nothing", &[]),
         ];
         for (line, want) in cases {
-            assert_eq!(split(line).unwrap(), want, "{line}");
+            assert_eq!(split_arguments(line).unwrap(), want, "{line}");
         }
-        assert!(split("a 'b").is_err() && split("\"b").is_err() && split("b\\").is_err());
+        assert!(
+            split_arguments("a 'b").is_err()
+                && split_arguments("\"b").is_err()
+                && split_arguments("b\\").is_err()
+        );
     }
 }

@@ -5,7 +5,7 @@ use crate::pb::PlannedMove;
 
 /// Given the sources of each worker, plans moves from the busiest to the least busy worker until their counts
 /// differ by at most one.
-pub fn even_moves(mut sources: BTreeMap<&str, Vec<&str>>) -> Vec<PlannedMove> {
+pub fn plan_even_distribution(mut sources: BTreeMap<&str, Vec<&str>>) -> Vec<PlannedMove> {
     let mut moves = Vec::new();
     loop {
         let count = |entry: &(&&str, &Vec<&str>)| entry.1.len();

@@ -1,18 +1,21 @@
 //! Formats DDL statements for display in DM's canonical form.
 
 /// The `ALTER TABLE` keywords after which `COLUMN` is optional.
-const BEFORE_COLUMN: [&str; 5] = ["ADD", "DROP", "MODIFY", "CHANGE", "ALTER"];
+const COLUMN_CLAUSE_KEYWORDS: [&str; 5] = ["ADD", "DROP", "MODIFY", "CHANGE", "ALTER"];
 
 /// Formats DDL as in ``ALTER TABLE `d`.`t` ADD COLUMN `c` INT``: upper case, single spaces and an explicit
 /// `COLUMN`. Quoted text is unchanged. That preserves names, because workers quote them.
-pub fn normal_ddl(sql: &str) -> String {
+pub fn normalise_ddl(sql: &str) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut word = String::new();
     let mut chars = sql.trim().chars().peekable();
     while let Some(c) = chars.next() {
         match c {
             '\'' | '"' | '`' => {
-                if c == '`' && out.starts_with("ALTER TABLE") && BEFORE_COLUMN.contains(&word.as_str()) {
+                if c == '`'
+                    && out.starts_with("ALTER TABLE")
+                    && COLUMN_CLAUSE_KEYWORDS.contains(&word.as_str())
+                {
                     out.push_str("COLUMN ");
                 }
                 word.clear();
@@ -46,7 +49,7 @@ pub fn normal_ddl(sql: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::normal_ddl;
+    use super::normalise_ddl;
 
     #[test]
     fn keywords_are_upper_case_and_column_is_explicit() {
@@ -67,8 +70,8 @@ mod tests {
             ),
             ("drop table `d`.`t`", "DROP TABLE `d`.`t`"),
         ] {
-            assert_eq!(normal_ddl(sql), want);
-            assert_eq!(normal_ddl(want), want);
+            assert_eq!(normalise_ddl(sql), want);
+            assert_eq!(normalise_ddl(want), want);
         }
     }
 }

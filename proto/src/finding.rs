@@ -3,7 +3,7 @@ use crate::pb::{Finding, Severity};
 
 impl Finding {
     /// Creates a finding with a summary of the problem and advice for the operator.
-    pub fn advising(
+    pub fn with_advice(
         severity: Severity,
         kind: impl Into<String>,
         summary: String,

@@ -41,21 +41,21 @@ pub use generated::raftdm::worker::v1 as worker;
 
 pub mod balance;
 pub mod config;
+mod config_cache;
 mod ddl_text;
 pub mod error;
 pub mod error_text;
 pub mod finding;
-mod kept;
 mod kinds;
 pub mod metadata;
 pub mod status;
-pub mod validated;
+pub mod validation_status;
 
 /// prost does not derive `Eq` for a message with a repeated message field.
 impl Eq for worker::Validation {}
 
-pub use ddl_text::normal_ddl;
-pub use kept::KeptConfigs;
+pub use config_cache::SessionConfigCache;
+pub use ddl_text::normalise_ddl;
 pub use kinds::{CheckState, FindingKind, MemberKind, RuleKind, UnitKind, WorkerStage};
 
 /// All `.proto` files as an encoded `FileDescriptorSet`, for printing messages by reflection.

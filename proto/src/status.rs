@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use crate::{
     UnitKind,
-    ddl_text::normal_ddl,
+    ddl_text::normalise_ddl,
     error::Scope,
     pb::{
         DumpStatus, LoadStatus, ProcessResult, RelayStatus, Stage as PbStage, SubTaskStatus, SubtaskState,
         SyncStatus, TableLoadStatus, UnitType, sub_task_status::Status as Detail,
     },
-    validated::validation_status,
+    validation_status::validation_status,
     worker::{
         LoadProgress, ProcessError, RelayReport, ShardDdl, SourceEnd, Stage, SubtaskReport, SyncProgress,
         TableProgress, Verdict,
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Explains that `synced` is false because the current binlog end position of `source` could not be read.
-pub fn end_not_known(source: &str, end: Option<&SourceEnd>, report_age: Duration) -> String {
+pub fn unconfirmed_sync_message(source: &str, end: Option<&SourceEnd>, report_age: Duration) -> String {
     let end = end.cloned().unwrap_or_default();
     let reason = match end.error.is_empty() {
         true => format!("timed out reading the current binlog position of source {source}"),
@@ -52,7 +52,7 @@ pub struct ObservedSubtask<'a> {
 impl ObservedSubtask<'_> {
     /// Returns DM's stage of the subtask.
     pub fn stage(&self) -> PbStage {
-        stage(self.report.stage())
+        to_dm_stage(self.report.stage())
     }
 
     /// Returns true if the target has everything that was in the source's binlog when the status was requested.
@@ -95,7 +95,7 @@ impl ObservedSubtask<'_> {
 }
 
 /// Converts a report that the worker has just built to DM's status message. See [`ObservedSubtask::end_confirmed`].
-pub fn reported(source: &str, report: &SubtaskReport, end_confirmed: bool) -> SubTaskStatus {
+pub fn subtask_status(source: &str, report: &SubtaskReport, end_confirmed: bool) -> SubTaskStatus {
     ObservedSubtask { source, report, is_fresh: true, end_confirmed }.into()
 }
 
@@ -108,7 +108,7 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
                 let mut status = sync_status(sync);
                 status.synced = subtask.is_synced();
                 if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
-                    status.blocking_dd_ls = vec![normal_ddl(&ddl.ddl)];
+                    status.blocking_dd_ls = vec![normalise_ddl(&ddl.ddl)];
                     if ddl.waits {
                         status.conflict_msg.clone_from(&ddl.reason);
                     }
@@ -125,7 +125,7 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
             unresolved_ddl_lock_id: ddl.map(|ddl| lock_id(&report.task, ddl)).unwrap_or_default(),
             stage: subtask.stage().into(),
             unit: unit.into(),
-            result: outcome(report.stage(), &report.errors),
+            result: process_result(report.stage(), &report.errors),
             status: detail,
             target_profile: Some(report.target_profile.clone()).filter(|text| !text.is_empty()),
             validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
@@ -148,25 +148,25 @@ pub fn relay_status(report: &RelayReport) -> RelayStatus {
         relay_binlog: report.relay_binlog.clone(),
         relay_binlog_gtid: report.relay_binlog_gtid.clone(),
         relay_catch_up_master: report.caught_up,
-        stage: stage(report.stage()).into(),
-        result: outcome(report.stage(), &report.errors),
+        stage: to_dm_stage(report.stage()).into(),
+        result: process_result(report.stage(), &report.errors),
     }
 }
 
 /// Builds the status of a subtask that no worker is running. `with_message` adds DM's explanation.
-pub fn not_started(task: &str, with_message: bool) -> SubTaskStatus {
+pub fn not_started_status(task: &str, with_message: bool) -> SubTaskStatus {
     let message = with_message.then(|| Detail::Msg(format!("no sub task with name {task} has started")));
     SubTaskStatus { name: task.to_owned(), status: message, ..Default::default() }
 }
 
 /// Converts a stage to DM's enum, which uses the same numbers.
-fn stage(stage: Stage) -> PbStage {
+fn to_dm_stage(stage: Stage) -> PbStage {
     PbStage::try_from(stage as i32).unwrap_or(PbStage::InvalidStage)
 }
 
 /// Builds DM's `result` field. It is `None` while running without errors, and has `isCanceled` after a pause
 /// or stop without errors.
-fn outcome(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
+fn process_result(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
     let paused = matches!(stage, Stage::Paused | Stage::Stopped);
     if errors.is_empty() && !paused {
         return None;
@@ -178,7 +178,7 @@ fn outcome(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
     })
 }
 
-fn signed(n: u64) -> i64 {
+fn saturating_i64(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
@@ -189,11 +189,11 @@ fn recent_rps(sync: &SyncProgress) -> u64 {
 
 /// Converts replication progress to DM's status message, leaving `synced` false.
 fn sync_status(sync: &SyncProgress) -> SyncStatus {
-    let blocking = (!sync.blocking_ddl.is_empty()).then(|| normal_ddl(&sync.blocking_ddl));
+    let blocking = (!sync.blocking_ddl.is_empty()).then(|| normalise_ddl(&sync.blocking_ddl));
     SyncStatus {
-        total_events: signed(sync.total_events),
-        total_tps: signed(sync.total_tps),
-        recent_tps: signed(sync.recent_tps),
+        total_events: saturating_i64(sync.total_events),
+        total_tps: saturating_i64(sync.total_tps),
+        recent_tps: saturating_i64(sync.recent_tps),
         master_binlog: sync.source_binlog.clone(),
         master_binlog_gtid: sync.source_binlog_gtid.clone(),
         syncer_binlog: sync.applied_binlog.clone(),
@@ -201,17 +201,17 @@ fn sync_status(sync: &SyncProgress) -> SyncStatus {
         blocking_dd_ls: blocking.into_iter().collect(),
         conflict_msg: sync.undecided_xa.clone(),
         binlog_type: if sync.from_relay { "local" } else { "remote" }.into(),
-        seconds_behind_master: signed(sync.seconds_behind),
-        total_rows: signed(sync.total_rows),
-        total_rps: signed(sync.total_rps.unwrap_or(sync.total_tps)),
-        recent_rps: signed(recent_rps(sync)),
+        seconds_behind_master: saturating_i64(sync.seconds_behind),
+        total_rows: saturating_i64(sync.total_rows),
+        total_rps: saturating_i64(sync.total_rps.unwrap_or(sync.total_tps)),
+        recent_rps: saturating_i64(recent_rps(sync)),
         ..Default::default()
     }
 }
 
 /// Returns the progress of a load in percent. The total is an estimate, so the result is 100 only when all
 /// tables are finished.
-pub fn percent(load: &LoadProgress) -> f64 {
+pub fn load_percent(load: &LoadProgress) -> f64 {
     if !load.tables.is_empty() && load.tables.iter().all(|t| t.finished) {
         return 100.0;
     }
@@ -222,35 +222,35 @@ pub fn percent(load: &LoadProgress) -> f64 {
 }
 
 /// Returns the average size of the rows loaded so far.
-fn row_bytes(load: &LoadProgress) -> f64 {
+fn average_row_bytes(load: &LoadProgress) -> f64 {
     if load.rows_done == 0 { 0.0 } else { load.bytes_done as f64 / load.rows_done as f64 }
 }
 
 /// Converts the progress of a load to DM's status message.
 pub fn load_status(load: &LoadProgress) -> LoadStatus {
-    let total = (load.rows_total.max(load.rows_done) as f64 * row_bytes(load)) as i64;
+    let total = (load.rows_total.max(load.rows_done) as f64 * average_row_bytes(load)) as i64;
     LoadStatus {
-        finished_bytes: signed(load.bytes_done),
-        total_bytes: total.max(signed(load.bytes_done)),
-        progress: format!("{:.2} %", percent(load)),
+        finished_bytes: saturating_i64(load.bytes_done),
+        total_bytes: total.max(saturating_i64(load.bytes_done)),
+        progress: format!("{:.2} %", load_percent(load)),
         meta_binlog: load.snapshot.clone(),
         meta_binlog_gtid: String::new(),
-        bps: (load.rows_per_second * row_bytes(load)) as i64,
+        bps: (load.rows_per_second * average_row_bytes(load)) as i64,
         tables: load.tables.iter().map(table_status).collect(),
         rows_per_second: load.rows_per_second as i64,
-        eta_seconds: signed(load.eta_seconds),
+        eta_seconds: saturating_i64(load.eta_seconds),
     }
 }
 
 fn table_status(table: &TableProgress) -> TableLoadStatus {
     TableLoadStatus {
         table: format!("`{}`.`{}`", table.schema, table.table),
-        rows_done: signed(table.rows_done),
-        rows_total: signed(table.rows_total),
-        bytes_done: signed(table.bytes_done),
+        rows_done: saturating_i64(table.rows_done),
+        rows_total: saturating_i64(table.rows_total),
+        bytes_done: saturating_i64(table.bytes_done),
         finished: table.finished,
         rows_per_second: table.rows_per_second as i64,
-        eta_seconds: signed(table.eta_seconds),
+        eta_seconds: saturating_i64(table.eta_seconds),
     }
 }
 
@@ -261,8 +261,8 @@ fn dump_status(load: &LoadProgress) -> DumpStatus {
         finished_bytes: load.bytes_done as f64,
         finished_rows: load.rows_done as f64,
         estimate_total_rows: load.rows_total as f64,
-        bps: (load.rows_per_second * row_bytes(load)) as i64,
-        progress: format!("{:.2} %", percent(load)),
+        bps: (load.rows_per_second * average_row_bytes(load)) as i64,
+        progress: format!("{:.2} %", load_percent(load)),
     }
 }
 
@@ -279,21 +279,21 @@ mod tests {
             sync: Some(SyncProgress { reached_end: true, ..Default::default() }),
             ..Default::default()
         };
-        let status = reported("s", &report, true);
+        let status = subtask_status("s", &report, true);
         assert_eq!(
             (status.stage(), status.unit(), &status.result),
             (PbStage::Running, UnitType::Sync, &None)
         );
         assert!(matches!(status.status, Some(Detail::Sync(ref s)) if s.synced && s.binlog_type == "remote"));
-        let status = reported("s", &report, false).status;
+        let status = subtask_status("s", &report, false).status;
         assert!(matches!(status, Some(Detail::Sync(ref s)) if !s.synced), "the binlog end is not confirmed");
         report.sync = Some(SyncProgress { from_relay: true, ..Default::default() });
-        let status = reported("s", &report, true).status;
+        let status = subtask_status("s", &report, true).status;
         assert!(matches!(status, Some(Detail::Sync(ref s)) if s.binlog_type == "local"));
         report.stage = Stage::Paused.into();
-        assert!(reported("s", &report, true).result.unwrap().is_canceled);
+        assert!(subtask_status("s", &report, true).result.unwrap().is_canceled);
         report.errors = vec![ProcessError { code: 10006, ..Default::default() }];
-        let result = reported("s", &report, true).result.unwrap();
+        let result = subtask_status("s", &report, true).result.unwrap();
         assert!(!result.is_canceled);
         assert_eq!(result.errors[0].err_code, 10006);
     }
@@ -301,10 +301,10 @@ mod tests {
     #[test]
     fn an_unconfirmed_sync_reports_the_reason_and_the_position_age() {
         let since = Duration::from_millis(500);
-        let text = end_not_known("s", None, since);
+        let text = unconfirmed_sync_message("s", None, since);
         assert!(text.ends_with("timed out reading the current binlog position of source s"), "{text}");
         let end = SourceEnd { known: true, age_ms: 2000, error: "refused".into(), ..Default::default() };
-        let text = end_not_known("s", Some(&end), since);
+        let text = unconfirmed_sync_message("s", Some(&end), since);
         assert!(
             text.ends_with("binlog position of source s: refused; masterBinlog is from 2.5 s ago"),
             "{text}"

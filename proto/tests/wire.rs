@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use prost_reflect::{Cardinality, DescriptorPool, MessageDescriptor};
 
-fn message(out: &mut String, message: &MessageDescriptor) {
+fn describe_message(out: &mut String, message: &MessageDescriptor) {
     writeln!(out, "message {}", message.full_name()).unwrap();
     let mut fields: Vec<_> = message.fields().collect();
     fields.sort_by_key(prost_reflect::FieldDescriptor::number);
@@ -16,7 +16,7 @@ fn message(out: &mut String, message: &MessageDescriptor) {
         writeln!(out, "  {} {repeated}{:?} {}{oneof}", field.number(), field.kind(), field.name()).unwrap();
     }
     for child in message.child_messages() {
-        self::message(out, &child);
+        self::describe_message(out, &child);
     }
 }
 
@@ -47,7 +47,7 @@ fn wire_format_matches_the_golden_file() {
     files.sort_by_key(|f| f.name().to_owned());
     for file in files {
         for top in file.messages() {
-            message(&mut out, &top);
+            describe_message(&mut out, &top);
         }
         for choice in file.enums() {
             writeln!(out, "enum {}", choice.full_name()).unwrap();

@@ -49,7 +49,7 @@ impl<'a> LoggedCommand<'a> {
 
 /// Builds the audit entry for a command from caller `who`. Returns `None` for commands that only the leader
 /// issues.
-pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
+pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
     let on = |sources: &[String]| match sources {
         [] => String::new(),
         sources => format!(" on {}", sources.join(", ")),
@@ -86,14 +86,14 @@ pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
                 true => verdict.first.to_string(),
                 false => format!("--all, up to {}", verdict.last),
             };
-            format!("validation {} {} {which}", verdict_word(verdict.kind()), c.task)
+            format!("validation {} {} {which}", validation_subcommand(verdict.kind()), c.task)
         }
         Body::PutDocument(c) if c.text.is_empty() => format!("remove {} {}", c.kind, c.name),
         Body::PutDocument(c) => format!("keep {} {}", c.kind, c.name),
         Body::SetOperator(c) => {
             let operator = c.operator.clone().unwrap_or_default();
             let (task, source, file, pos) = (&c.task, &c.source_id, &operator.file, operator.pos);
-            format!("binlog {} {task} on {source} at {file}:{pos}", operator_word(operator.kind()))
+            format!("binlog {} {task} on {source} at {file}:{pos}", binlog_subcommand(operator.kind()))
         }
         Body::UnlockShards(c) => {
             let id = format!("{}-`{}`.`{}`", c.task, c.target_schema, c.target_table);
@@ -114,12 +114,12 @@ pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
         | Body::Note(_)
         | Body::RaiseVersion(_) => return None,
     };
-    Some(of_text(who, &what))
+    Some(entry_with_text(who, &what))
 }
 
 /// Returns the Unix time in milliseconds of the last successful manual `transfer-source`. Automatic moves
 /// have no caller and do not count.
-pub fn moved_by_hand_at(state: &State) -> Option<u64> {
+pub fn last_manual_transfer_ms(state: &State) -> Option<u64> {
     let is_manual = |action: &AuditedAction| {
         !action.who.is_empty() && matches!(LoggedCommand::decode(action), LoggedCommand::TransferSource)
     };
@@ -131,17 +131,19 @@ pub fn moved_by_hand_at(state: &State) -> Option<u64> {
 pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64)> {
     state.audit.iter().rev().filter(|entry| entry.code == 0).find_map(|entry| {
         let action = entry.action.as_ref()?;
-        LoggedCommand::decode(action).pauses(task, source).then(|| (person(&action.who), entry.at_ms))
+        LoggedCommand::decode(action)
+            .pauses(task, source)
+            .then(|| (caller_display_name(&action.who), entry.at_ms))
     })
 }
 
 /// Formats a caller for display. For a caller that is identified by its address, drops the ephemeral port.
-pub fn person(who: &str) -> String {
+pub fn caller_display_name(who: &str) -> String {
     who.parse::<SocketAddr>().map_or_else(|_| who.to_owned(), |address| address.ip().to_string())
 }
 
 /// Builds an audit entry with the text `what`, truncated if necessary.
-pub fn of_text(who: &str, what: &str) -> AuditedAction {
+pub fn entry_with_text(who: &str, what: &str) -> AuditedAction {
     let what = match what.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}{ELLIPSIS}", &what[..end]),
         None => what.to_owned(),
@@ -149,7 +151,7 @@ pub fn of_text(who: &str, what: &str) -> AuditedAction {
     AuditedAction { who: who.to_owned(), what }
 }
 
-fn verdict_word(kind: RowVerdictKind) -> &'static str {
+fn validation_subcommand(kind: RowVerdictKind) -> &'static str {
     match kind {
         RowVerdictKind::VerdictNone => "verdict",
         RowVerdictKind::VerdictIgnore => "ignore-error",
@@ -158,7 +160,7 @@ fn verdict_word(kind: RowVerdictKind) -> &'static str {
     }
 }
 
-fn operator_word(kind: OperatorKind) -> &'static str {
+fn binlog_subcommand(kind: OperatorKind) -> &'static str {
     match kind {
         OperatorKind::OperatorInvalid => "operator",
         OperatorKind::OperatorSkip => "skip",

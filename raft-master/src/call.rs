@@ -8,7 +8,7 @@ use dm_proto::metadata::{
 use tonic::{Request, metadata::MetadataMap};
 
 /// Metadata that a master forwards with a call.
-const FORWARDED: [&str; 7] =
+const FORWARDED_KEYS: [&str; 7] =
     [INCARNATION, CLUSTER, ADOPT_META, FORGET_META, REPEATED, REQUEST_ID, WITH_PASSWORDS];
 /// A longer request ID from a client is replaced.
 const MAX_ID_BYTES: usize = 64;
@@ -28,7 +28,7 @@ impl Call {
     pub fn new(metadata: &MetadataMap, caller: Caller) -> Self {
         let text = |key: &str| metadata.get(key).and_then(|v| v.to_str().ok()).map(str::to_owned);
         let mut kept: BTreeMap<_, _> =
-            FORWARDED.iter().filter_map(|key| text(key).map(|value| (*key, value))).collect();
+            FORWARDED_KEYS.iter().filter_map(|key| text(key).map(|value| (*key, value))).collect();
         if kept.get(REQUEST_ID).is_none_or(|id| id.is_empty() || id.len() > MAX_ID_BYTES) {
             kept.insert(REQUEST_ID, format!("{:032x}", rand::random::<u128>()));
         }
@@ -37,26 +37,26 @@ impl Call {
 
     /// Returns the request ID, which makes retries idempotent. It is empty for actions of the leader itself.
     pub fn id(&self) -> &str {
-        self.text(REQUEST_ID).unwrap_or_default()
+        self.metadata_value(REQUEST_ID).unwrap_or_default()
     }
 
     /// Returns the value of a metadata key.
-    pub fn text(&self, key: &str) -> Option<&str> {
+    pub fn metadata_value(&self, key: &str) -> Option<&str> {
         self.metadata.get(key).map(String::as_str)
     }
 
     /// Returns true if the metadata key has the value `true`.
     pub fn flag(&self, key: &str) -> bool {
-        self.text(key) == Some("true")
+        self.metadata_value(key) == Some("true")
     }
 
     /// Returns true if an earlier attempt of this call may have taken effect.
-    pub fn is_repeated(&self) -> bool {
+    pub fn is_retry(&self) -> bool {
         self.metadata.contains_key(REPEATED)
     }
 
     /// Records that an attempt of this call may have taken effect.
-    pub fn mark_repeated(&mut self) {
+    pub fn mark_retry(&mut self) {
         self.metadata.insert(REPEATED, "true".into());
     }
 

@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use crate::{
     call::Call,
+    handler_error::HandlerError,
     leader::{LeaderState, Observation},
     node::{Committed, Node},
-    problem::Problem,
 };
 
 /// Provides the replicated state and the leader's in-memory state to one call or one round of a duty. The
@@ -30,28 +30,30 @@ pub struct LeaderContext {
 impl LeaderContext {
     /// Confirms this master's leadership with a quorum and waits until all committed entries are applied.
     /// Fails if the master does not lead or cannot confirm it.
-    pub async fn open(node: &Arc<Node>) -> Result<Self, Problem> {
+    pub async fn open(node: &Arc<Node>) -> Result<Self, HandlerError> {
         if !node.consensus.leadership().borrow().is_leader {
-            return Err(Problem::NotLeader);
+            return Err(HandlerError::NotLeader);
         }
         // The duties start shortly after an election.
         let mut leader_states = node.leader.subscribe();
-        let election_timeout = node.settings.timing.election_patience;
+        let election_timeout = node.settings.timing.leader_wait_timeout;
         let leader = match timeout(election_timeout, leader_states.wait_for(Option::is_some)).await {
             Ok(Ok(leader)) => leader.clone(),
             _ => None,
         };
         let Some(leader) = leader else {
-            return Err(Problem::Unknown("the new leader is still starting".into()));
+            return Err(HandlerError::Unknown("the new leader is still starting".into()));
         };
         if !node.consensus.quorum_fresh() {
-            return Err(Problem::Unknown("the leader has no quorum".into()));
+            return Err(HandlerError::Unknown("the leader has no quorum".into()));
         }
         // An available quorum responds within milliseconds, and the barrier's own timeout is much longer.
         match timeout(election_timeout / 2, node.consensus.read_barrier()).await {
             Ok(barrier) => barrier?,
             Err(_) => {
-                return Err(Problem::Unknown("timed out waiting for a quorum to confirm the leader".into()));
+                return Err(HandlerError::Unknown(
+                    "timed out waiting for a quorum to confirm the leader".into(),
+                ));
             }
         };
         Ok(Self { node: node.clone(), leader, call: Arc::default() })
@@ -65,32 +67,32 @@ impl LeaderContext {
 
     /// Commits a command. For a client call, the command is audited and takes effect only once across
     /// retries.
-    pub async fn propose(&self, body: Body) -> Result<Committed, Problem> {
+    pub async fn propose(&self, body: Body) -> Result<Committed, HandlerError> {
         match self.call.id() {
             "" => self.node.propose(body).await,
-            id => self.node.propose_for(id, &self.call.caller.name, body).await,
+            id => self.node.propose_once(id, &self.call.caller.name, body).await,
         }
     }
 
     /// Commits a command without deduplication, so that a retry of the call executes it again.
-    pub async fn propose_step(&self, body: Body) -> Result<Committed, Problem> {
-        self.node.propose_step(&self.call.caller.name, body).await
+    pub async fn propose_repeatable(&self, body: Body) -> Result<Committed, HandlerError> {
+        self.node.propose_repeatable(&self.call.caller.name, body).await
     }
 
     /// Records a change in the audit log that the caller made without a replicated command.
-    pub async fn note(&self, what: &str) {
-        self.node.note(&self.call.caller.name, what).await;
+    pub async fn record_audit(&self, what: &str) {
+        self.node.record_audit(&self.call.caller.name, what).await;
     }
 
     /// Prepares a submitted configuration file: inlines the certificate files that it names and decrypts its
     /// passwords.
-    pub fn read(&self, file: &str) -> Result<String, Error> {
-        self.node.settings.vault.read(file)
+    pub fn resolve_config(&self, file: &str) -> Result<String, Error> {
+        self.node.settings.vault.resolve_config(file)
     }
 
     /// Decrypts the passwords in a submitted configuration file.
-    pub fn read_text(&self, file: &str) -> Result<String, Error> {
-        self.node.settings.vault.read_text(file)
+    pub fn decrypt_passwords(&self, file: &str) -> Result<String, Error> {
+        self.node.settings.vault.decrypt_passwords(file)
     }
 
     /// Converts a configuration file to its stored form, which is encrypted if the masters have a secret key.
@@ -104,7 +106,7 @@ impl LeaderContext {
     }
 
     /// Fails if the cluster version is below `version`, because some master could not apply the command.
-    pub fn requires(&self, version: u64) -> Result<(), Error> {
+    pub fn require_cluster_version(&self, version: u64) -> Result<(), Error> {
         if self.state(|state| state.cluster_version) >= version {
             return Ok(());
         }

@@ -12,7 +12,7 @@ pub struct ClusterMachine {
 
 impl ClusterMachine {
     /// Creates a state machine that starts with `state`.
-    pub fn of(state: State) -> Self {
+    pub fn from_state(state: State) -> Self {
         Self { state }
     }
 

@@ -9,7 +9,7 @@ use dm_master::{
     server::Server,
     settings::Settings,
 };
-use dm_process::{Port, Protection, announce_data};
+use dm_process::{Port, Protection, log_data_dir};
 use dm_proto::config::{MasterConfig, MasterFile};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -17,12 +17,12 @@ use tracing::{error, info, warn};
 /// The exit code for an invalid command line or configuration. clap uses the same code.
 const EXIT_USAGE: u8 = 2;
 /// The process exits this long after a stop signal even if the shutdown hangs.
-const LAST_RESORT: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
-    let options = Options::of(std::env::args_os());
+    let options = Options::from_args(std::env::args_os());
     if let Some(action) = options.action {
-        return act(action);
+        return run_subcommand(action);
     }
     if options.print_sample_config {
         print!("{}", MasterFile::SAMPLE);
@@ -37,7 +37,7 @@ fn main() -> ExitCode {
         }
     };
     if options.check_config {
-        return check(&config);
+        return check_config(&config);
     }
     if print {
         return match config.to_toml() {
@@ -45,15 +45,15 @@ fn main() -> ExitCode {
                 print!("{text}");
                 ExitCode::SUCCESS
             }
-            Err(error) => failed(&error),
+            Err(error) => report_failure(&error),
         };
     }
     if let Err(error) = dm_process::start_log(&config.log, &log_filter(&config.log.level)) {
         eprintln!("cannot open the log: {error}");
         return ExitCode::from(EXIT_USAGE);
     }
-    if !config.without_effect.is_empty() {
-        warn!(settings = ?config.without_effect, "these DM settings are ignored");
+    if !config.ignored_keys.is_empty() {
+        warn!(settings = ?config.ignored_keys, "these DM settings are ignored");
     }
     if config.data_dir_is_empty {
         dm_process::warn_of_empty_data_dir(&config.data_dir);
@@ -73,18 +73,18 @@ fn main() -> ExitCode {
     #[cfg(feature = "test-switches")]
     let settings = match dm_master::test_switches::install(settings) {
         Ok(settings) => settings,
-        Err(error) => return failed(error.as_ref()),
+        Err(error) => return report_failure(error.as_ref()),
     };
-    let stop = match dm_process::stop_on_signal(LAST_RESORT, || std::process::exit(EXIT_FATAL.into())) {
+    let stop = match dm_process::stop_on_signal(SHUTDOWN_TIMEOUT, || std::process::exit(EXIT_FATAL.into())) {
         Ok(stop) => stop,
-        Err(error) => return failed(&error),
+        Err(error) => return report_failure(&error),
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&error),
+        Err(error) => return report_failure(&error),
     };
     let protection = Protection { tls: config.tls.is_some(), join_token: config.join_token.as_ref() };
-    runtime.block_on(announce(&settings, protection));
+    runtime.block_on(log_endpoints(&settings, protection));
     let code = runtime.block_on(run(settings, stop));
     // Threads that hang on a failed disk must not keep the process alive. The graceful shutdown is already
     // complete.
@@ -92,10 +92,12 @@ fn main() -> ExitCode {
     code
 }
 
-fn act(action: Action) -> ExitCode {
+fn run_subcommand(action: Action) -> ExitCode {
     let recovered = match action {
         Action::Manual(manual) => {
-            return manual.write(Options::command()).map_or_else(|e| failed(&e), |()| ExitCode::SUCCESS);
+            return manual
+                .write(Options::command())
+                .map_or_else(|e| report_failure(&e), |()| ExitCode::SUCCESS);
         }
         Action::Recover { from, force_new_cluster: true, flags } => {
             flags.load().map_err(RecoverError::from).and_then(|config| recover(&from, Some(&config)))
@@ -107,13 +109,13 @@ fn act(action: Action) -> ExitCode {
             print!("{text}");
             ExitCode::SUCCESS
         }
-        Err(error) => failed(&error),
+        Err(error) => report_failure(&error),
     }
 }
 
 /// Implements `--check-config`. Reads the same files as a start, except the data directory, which another
 /// process may be using.
-fn check(config: &MasterConfig) -> ExitCode {
+fn check_config(config: &MasterConfig) -> ExitCode {
     match Settings::from_config(config) {
         Ok(settings) => {
             println!("the configuration of dm-master {} is valid", settings.name);
@@ -128,8 +130,8 @@ fn check(config: &MasterConfig) -> ExitCode {
 
 /// Logs the data directory and the ports, with warnings for unprotected ports. This precedes the start of the
 /// server, which can wait a long time for other masters with its ports open.
-async fn announce(settings: &Settings, protection: Protection<'_>) {
-    announce_data(&settings.data_dir);
+async fn log_endpoints(settings: &Settings, protection: Protection<'_>) {
+    log_data_dir(&settings.data_dir);
     let client = Port {
         key: "master-addr",
         serves: "dmctl, workers and HTTP",
@@ -177,7 +179,7 @@ async fn run(settings: Settings, stop: CancellationToken) -> ExitCode {
     }
 }
 
-fn failed(error: &dyn std::error::Error) -> ExitCode {
+fn report_failure(error: &dyn std::error::Error) -> ExitCode {
     eprintln!("{error}");
     ExitCode::FAILURE
 }

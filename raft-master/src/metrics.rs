@@ -12,7 +12,7 @@ use crate::leader::LeaderState;
 
 /// The metrics of this process. They have DM's names where DM has an equivalent.
 pub struct Metrics {
-    shown: dm_process::metrics::Metrics,
+    registry: dm_process::metrics::Metrics,
     pub start_leader: IntCounter,
     pub bindings: IntCounter,
     is_leader: IntGauge,
@@ -21,10 +21,10 @@ pub struct Metrics {
     unbound: IntGauge,
     without_worker: GaugeVec,
     /// Serialises scrapes, because each scrape resets and refills the gauges.
-    answering: Mutex<()>,
+    scrape_lock: Mutex<()>,
     security: Security,
-    expires: IntGauge,
-    stale: IntGauge,
+    certificate_expires: IntGauge,
+    certificate_stale: IntGauge,
 }
 
 /// A metric could not be registered, which indicates a bug.
@@ -33,7 +33,7 @@ pub type MetricsError = prometheus::Error;
 impl Metrics {
     /// Registers all metrics with the value 0.
     pub fn new(security: Security) -> Result<Self, MetricsError> {
-        let mut registry = dm_process::metrics::Metrics::of_process()?;
+        let mut registry = dm_process::metrics::Metrics::with_process_metrics()?;
         Ok(Self {
             start_leader: registry.add(IntCounter::new(
                 "dm_master_start_leader_counter",
@@ -71,28 +71,28 @@ impl Metrics {
                 ),
                 &["source_id"],
             )?)?,
-            answering: Mutex::default(),
-            expires: registry.add(IntGauge::new(
+            scrape_lock: Mutex::default(),
+            certificate_expires: registry.add(IntGauge::new(
                 "dm_master_certificate_expires",
                 "Expiry of the TLS certificate in use, as a Unix time in seconds; 0 without TLS",
             )?)?,
-            stale: registry.add(IntGauge::new(
+            certificate_stale: registry.add(IntGauge::new(
                 "dm_master_certificate_stale",
                 "1 if the changed certificate files cannot be loaded and the previous certificate is \
                  still in use",
             )?)?,
             security,
-            shown: registry,
+            registry,
         })
     }
 
     /// Returns the description of each metric, for the generated reference.
     pub fn described(&self) -> &[Description] {
-        self.shown.described()
+        self.registry.descriptions()
     }
 
     /// Refreshes the gauges that only the leader exports, or clears them on a follower.
-    fn observe(&self, leader: Option<&LeaderState>, state: &State) {
+    fn refresh_leader_gauges(&self, leader: Option<&LeaderState>, state: &State) {
         self.worker_state.reset();
         self.ddl_waits.reset();
         self.without_worker.reset();
@@ -130,19 +130,19 @@ impl Metrics {
 
     /// Renders the current metrics in the Prometheus text format. `leads` is true if a quorum confirms this
     /// master as the leader.
-    pub fn text(
+    pub fn render(
         &self,
         leads: bool,
         leader: Option<&LeaderState>,
         state: &State,
     ) -> Result<Vec<u8>, MetricsError> {
-        let _guard = self.answering.lock();
+        let _guard = self.scrape_lock.lock();
         self.is_leader.set(leads.into());
-        self.observe(leader, state);
-        if let Some(health) = self.security.health() {
-            self.expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
-            self.stale.set(health.stale.into());
+        self.refresh_leader_gauges(leader, state);
+        if let Some(health) = self.security.certificate_status() {
+            self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
+            self.certificate_stale.set(health.stale.into());
         }
-        self.shown.text()
+        self.registry.encode_text()
     }
 }

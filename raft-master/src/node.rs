@@ -14,11 +14,11 @@ use tracing::warn;
 
 use crate::{
     audit,
+    handler_error::{HandlerError, rejection_error},
     history::History,
     leader::LeaderState,
     machine::ClusterMachine,
     metrics::Metrics,
-    problem::{Problem, refusal},
     settings::Settings,
 };
 
@@ -57,35 +57,35 @@ pub fn now_ms() -> u64 {
 
 impl Node {
     /// Commits a command and waits until it is applied on this master.
-    pub async fn propose(&self, body: Body) -> Result<Committed, Problem> {
+    pub async fn propose(&self, body: Body) -> Result<Committed, HandlerError> {
         self.commit(dm_state::command(now_ms(), body)).await
     }
 
     /// Commits and audits a command of caller `who`. It takes effect only once, even if the request with ID
     /// `call` is retried.
-    pub async fn propose_for(&self, call: &str, who: &str, body: Body) -> Result<Committed, Problem> {
-        let audited = audit::of_command(who, &body);
+    pub async fn propose_once(&self, call: &str, who: &str, body: Body) -> Result<Committed, HandlerError> {
+        let audited = audit::entry_for_command(who, &body);
         let mut command = dm_state::command(now_ms(), body);
         // One call can issue several commands, so the ID includes a checksum of the command.
         let change = raft::Command { proposed_at_ms: 0, ..command.clone() }.encode_to_vec();
         command.request = format!("{call} {:08x}", crc32fast::hash(&change)).into_bytes();
-        command.audited = audited.filter(|_| self.audits());
+        command.audited = audited.filter(|_| self.supports_audit());
         self.commit(command).await
     }
 
     /// Commits and audits a command of caller `who` without deduplication, so that a retry executes it again.
-    pub async fn propose_step(&self, who: &str, body: Body) -> Result<Committed, Problem> {
-        let audited = audit::of_command(who, &body).filter(|_| self.audits());
+    pub async fn propose_repeatable(&self, who: &str, body: Body) -> Result<Committed, HandlerError> {
+        let audited = audit::entry_for_command(who, &body).filter(|_| self.supports_audit());
         self.commit(raft::Command { audited, ..dm_state::command(now_ms(), body) }).await
     }
 
     /// Records a change in the audit log that `who` made without a replicated command. A failure is only
     /// logged.
-    pub async fn note(&self, who: &str, what: &str) {
-        if !self.audits() {
+    pub async fn record_audit(&self, who: &str, what: &str) {
+        if !self.supports_audit() {
             return;
         }
-        let audited = Some(audit::of_text(who, what));
+        let audited = Some(audit::entry_with_text(who, what));
         let note = raft::Command { audited, ..dm_state::command(now_ms(), Body::Note(raft::Note {})) };
         if let Err(problem) = self.commit(note).await {
             warn!(who, what, ?problem, "cannot record a completed change in the audit log");
@@ -93,21 +93,24 @@ impl Node {
     }
 
     /// Returns true if all masters run a version that has the audit log.
-    fn audits(&self) -> bool {
+    fn supports_audit(&self) -> bool {
         self.state(|state, _| state.cluster_version) >= dm_state::AUDIT_SINCE
     }
 
     /// Replicates a command and decodes its outcome. A rejection by the state machine becomes an error.
-    async fn commit(&self, command: raft::Command) -> Result<Committed, Problem> {
+    async fn commit(&self, command: raft::Command) -> Result<Committed, HandlerError> {
         let proposed = self.consensus.propose(command.encode_to_vec()).await?;
-        let outcome = raft::Outcome::decode(&proposed.response[..])
-            .map_err(|e| Problem::Unknown(format!("cannot decode the outcome of the Raft command: {e}")))?;
+        let outcome = raft::Outcome::decode(&proposed.response[..]).map_err(|e| {
+            HandlerError::Unknown(format!("cannot decode the outcome of the Raft command: {e}"))
+        })?;
         match outcome.result {
             Some(outcome::Result::Done(done)) => {
                 Ok(Committed { index: proposed.index, changed: done.changed, epoch: done.epoch })
             }
-            Some(outcome::Result::Refused(r)) => Err(Problem::Refused(refusal(r.code, r.message))),
-            None => Err(Problem::Unknown("the outcome of the Raft command is empty".into())),
+            Some(outcome::Result::Refused(r)) => {
+                Err(HandlerError::Refused(rejection_error(r.code, r.message)))
+            }
+            None => Err(HandlerError::Unknown("the outcome of the Raft command is empty".into())),
         }
     }
 

@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use dm_process::Manual;
 use dm_proto::{
-    config::{MasterConfig, MasterFile, two_dashes},
+    config::{MasterConfig, MasterFile, normalize_long_flags},
     error::{Code, Error},
 };
 
@@ -40,10 +40,10 @@ pub struct Options {
 
 impl Options {
     /// Parses the command line, accepting DM's single-dash long flags. Exits the process if it is invalid.
-    pub fn of(words: impl IntoIterator<Item = OsString>) -> Self {
+    pub fn from_args(words: impl IntoIterator<Item = OsString>) -> Self {
         let command = Self::command();
         let is_long_flag = |flag: &str| command.get_arguments().any(|a| a.get_long() == Some(flag));
-        Self::parse_from(two_dashes(words, is_long_flag))
+        Self::parse_from(normalize_long_flags(words, is_long_flag))
     }
 }
 
@@ -112,9 +112,9 @@ mod tests {
         let words = "dm-master -name=m1 -master-addr :8261 --advertise-addr 10.0.0.1:8261 -L debug -log-file=m.log \
                      --max-txn-ops 2048 -max-request-bytes=1572864 -auto-compaction-mode periodic \
                      -auto-compaction-retention 1h -quota-backend-bytes=2147483648 -openapi=true";
-        let config = Options::of(words.split_whitespace().map(Into::into)).flags.load().unwrap();
+        let config = Options::from_args(words.split_whitespace().map(Into::into)).flags.load().unwrap();
         assert_eq!((config.name.as_str(), config.log.level.as_str(), config.openapi), ("m1", "debug", true));
-        assert_eq!(config.without_effect.len(), 5, "{:?}", config.without_effect);
+        assert_eq!(config.ignored_keys.len(), 5, "{:?}", config.ignored_keys);
     }
 
     #[test]

@@ -18,16 +18,16 @@ pub enum RecoverError {
     Config(#[from] dm_proto::error::Error),
     /// The temporary directory for a copy of the Raft log cannot be created.
     #[error("cannot create a temporary directory in TMPDIR for a copy of the Raft log: {0}")]
-    Scratch(std::io::Error),
+    TempDir(std::io::Error),
     /// The data directory contains no readable state.
     #[error("cannot read any cluster state from this data directory; use that of another master:\n{0}")]
-    Nothing(String),
+    NoState(String),
 }
 
 /// Returns a description of the state in the data directory `from`. If the configuration of a `new` master is
 /// given, also creates its data directory from that state.
 pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, RecoverError> {
-    let scratch = tempfile::tempdir().map_err(RecoverError::Scratch)?;
+    let scratch = tempfile::tempdir().map_err(RecoverError::TempDir)?;
     let surviving = SurvivingState::read(from, scratch.path(), ClusterMachine::default())?;
     let mut text = describe(&surviving);
     let Some(config) = new else {
@@ -39,7 +39,7 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
         return Ok(text);
     };
     if surviving.index == 0 {
-        return Err(RecoverError::Nothing(text));
+        return Err(RecoverError::NoState(text));
     }
     let settings = Settings::from_config(config)?;
     let mut state = surviving.machine.state().clone();
@@ -49,7 +49,7 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
         state.cluster_id.clone_from(&surviving.cluster_id);
     }
     let cluster_id = format!("{:032x}", rand::random::<u128>());
-    let machine = ClusterMachine::of(recovered(state, &cluster_id));
+    let machine = ClusterMachine::from_state(recovered(state, &cluster_id));
     create_recovered(&settings.consensus, &cluster_id, surviving.index, &machine)?;
     write!(
         text,
@@ -73,7 +73,7 @@ fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
         surviving.cluster_id,
         surviving.term,
         surviving.index,
-        contents(state)
+        format_contents(state)
     );
     for problem in &surviving.problems {
         text.push_str(&format!("damaged: {problem}\n"));
@@ -81,7 +81,7 @@ fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
     text
 }
 
-fn contents(state: &State) -> String {
+fn format_contents(state: &State) -> String {
     let names = |names: Vec<&String>| match names.is_empty() {
         true => "none".to_owned(),
         false => names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", "),

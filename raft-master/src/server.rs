@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::{
-    api::{MasterService, RelayWorkers},
+    api::{EtcdStub, MasterService},
     duties,
     history::History,
     history_recorder, http,
@@ -29,7 +29,7 @@ use crate::{
 /// The size limit of a request. It is large because task files can have many rules.
 const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// The timeout of each step of a graceful shutdown. The sum stays below DM's 20 s.
-const STEP: Duration = Duration::from_secs(4);
+const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Why a master cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -72,14 +72,15 @@ impl Settings {
     /// Builds the settings from a validated configuration. Fails if a certificate, token or key file cannot
     /// be loaded.
     pub fn from_config(config: &MasterConfig) -> Result<Self, Error> {
-        let security = Security::of_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
+        let security =
+            Security::for_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
         let mut consensus = ConsensusConfig::new(&config.name, &config.data_dir);
-        consensus.peer_listen = with_host(&config.peer_addr);
+        consensus.peer_listen = with_default_host(&config.peer_addr);
         consensus.advertise_peer.clone_from(&config.advertise_peer_addr);
         consensus.advertise_client.clone_from(&config.advertise_addr);
         consensus.security = security.clone();
         consensus.set_heartbeat(config.heartbeat_interval);
-        consensus.last_resort = Some(|code| std::process::exit(code.into()));
+        consensus.force_exit = Some(|code| std::process::exit(code.into()));
         if config.join.is_empty() {
             consensus.initial_cluster.clone_from(&config.initial_cluster);
         } else {
@@ -88,13 +89,13 @@ impl Settings {
         let default = Timing::default();
         Ok(Self {
             name: config.name.clone(),
-            listen: with_host(&config.master_addr),
+            listen: with_default_host(&config.master_addr),
             advertise: config.advertise_addr.clone(),
             data_dir: config.data_dir.clone(),
             consensus,
             timing: Timing {
                 liveness: LivenessTimeouts { lease: config.lease_ttl, ..default.liveness },
-                rpc: config.rpc_timeout,
+                rpc_timeout: config.rpc_timeout,
                 master_loss_grace: config.master_loss_grace,
                 balance_after: config.balance_after,
                 ..default
@@ -110,7 +111,7 @@ impl Settings {
 }
 
 /// Expands a listen address without a host, such as `:8261`, to all interfaces.
-fn with_host(address: &str) -> String {
+fn with_default_host(address: &str) -> String {
     if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
 }
 
@@ -148,13 +149,13 @@ impl Server {
         let grpc = MasterServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MAX_REQUEST_BYTES)
             .max_encoding_message_size(usize::MAX);
-        let grpc = tonic::service::Routes::new(grpc).add_service(KvServer::new(RelayWorkers));
+        let grpc = tonic::service::Routes::new(grpc).add_service(KvServer::new(EtcdStub));
         let app = http::routes(node.clone(), service).merge(grpc.into_axum_router());
         // This is the minimum role for the port. `api::service` checks the role for each command.
         let authentication = Authentication {
             security: node.settings.security.clone(),
             names: Arc::new(node.settings.host_names()),
-            needs: |_| Role::Viewer,
+            required_role: |_| Role::Viewer,
         };
         let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
         let port = tokio::spawn(dm_net::serve(listener, app, close_port.clone()));
@@ -177,9 +178,9 @@ impl Server {
             biased;
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
-            never = self.node.settings.security.follow() => match never {},
+            never = self.node.settings.security.watch_certificates() => match never {},
             // The simulation checks nothing that depends on the history.
-            never = history_recorder::keep(&self.node), if !cfg!(feature = "simulation") => match never {},
+            never = history_recorder::maintain_history(&self.node), if !cfg!(feature = "simulation") => match never {},
             ended = &mut self.port => {
                 Err(FatalError::Engine(format!("the server on the client port stopped unexpectedly: {ended:?}")))
             }
@@ -209,23 +210,23 @@ impl Server {
         let node = &self.node;
         info!("stopping");
         if node.consensus.leadership().borrow().is_leader {
-            match timeout(STEP, node.consensus.transfer_leader(None)).await {
+            match timeout(SHUTDOWN_STEP_TIMEOUT, node.consensus.transfer_leader(None)).await {
                 Ok(Ok(())) => info!("transferred leadership"),
                 Ok(Err(error)) => info!(%error, "cannot transfer leadership"),
                 Err(_) => info!("timed out transferring leadership"),
             }
         }
         node.stopping.cancel();
-        if timeout(STEP, self.duties).await.is_err() {
+        if timeout(SHUTDOWN_STEP_TIMEOUT, self.duties).await.is_err() {
             warn!("timed out waiting for the leader duties to stop");
         }
         self.close_port.cancel();
         let abort = self.port.abort_handle();
-        if timeout(STEP, self.port).await.is_err() {
+        if timeout(SHUTDOWN_STEP_TIMEOUT, self.port).await.is_err() {
             warn!("closing the client connections that are still open");
             abort.abort();
         }
-        if timeout(STEP, node.consensus.shutdown()).await.is_err() {
+        if timeout(SHUTDOWN_STEP_TIMEOUT, node.consensus.shutdown()).await.is_err() {
             warn!("timed out waiting for Raft to stop");
         }
         info!("stopped");

@@ -57,19 +57,19 @@ pub struct Timing {
     /// When a worker counts as dead.
     pub liveness: LivenessTimeouts,
     /// The time between two pings to a worker.
-    pub ping: Duration,
+    pub ping_interval: Duration,
     /// A worker stops after this long without contact with a leader. Zero disables this.
     pub master_loss_grace: Duration,
     /// The timeout for connecting to a worker or master.
-    pub dial: Duration,
+    pub connect_timeout: Duration,
     /// The timeout for a request to a worker, and for a subtask to reach an expected stage.
-    pub rpc: Duration,
+    pub rpc_timeout: Duration,
     /// The number of bindings of one source per minute after which its moves are throttled.
     pub moves_per_minute: usize,
     /// How long the cluster must be stable before a source is rebalanced. Zero disables rebalancing.
     pub balance_after: Duration,
     /// How long a call waits for a leader while an election may be running.
-    pub election_patience: Duration,
+    pub leader_wait_timeout: Duration,
 }
 
 impl Default for Timing {
@@ -79,13 +79,13 @@ impl Default for Timing {
                 lease: Duration::from_secs(3),
                 restart_grace: Duration::from_millis(300),
             },
-            ping: Duration::from_millis(500),
+            ping_interval: Duration::from_millis(500),
             master_loss_grace: Duration::from_secs(600),
-            dial: Duration::from_millis(1000),
-            rpc: Duration::from_secs(30),
+            connect_timeout: Duration::from_millis(1000),
+            rpc_timeout: Duration::from_secs(30),
             moves_per_minute: 30,
             balance_after: Duration::from_secs(60),
-            election_patience: Duration::from_secs(2),
+            leader_wait_timeout: Duration::from_secs(2),
         }
     }
 }

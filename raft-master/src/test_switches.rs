@@ -1,7 +1,7 @@
 //! Test switches. Only builds with the feature `test-switches` contain this module.
 //!
 //! - `RAFT_DM_HOLD_DIR=DIR` blocks the process at the failpoints that the files `DIR/MASTER/FAILPOINT` arm.
-//!   See [`dm_failpoints::hold_in`].
+//!   See [`dm_failpoints::arm_from_directory`].
 //! - `RAFT_DM_SNAPSHOT_EVERY=N` takes a snapshot every N log entries and keeps a third of them in the log.
 //! - `RAFT_DM_NEXT_VERSION=1` makes the master act as the next version, which has one additional command.
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::{node::Node, settings::Settings};
 
 /// `Command { proposed_at_ms: 7, .. }` with a body that only the next version has, field 2047.
-const OF_THE_NEXT_VERSION: [u8; 5] = [0x08, 0x07, 0xfa, 0x7f, 0x00];
+const NEXT_VERSION_COMMAND: [u8; 5] = [0x08, 0x07, 0xfa, 0x7f, 0x00];
 
 /// Applies the test switches from the environment. An invalid value is an error, because the test would
 /// otherwise prove nothing.
@@ -26,20 +26,20 @@ pub fn install(mut settings: Settings) -> anyhow::Result<Settings> {
         settings.consensus.log_keep = every / 3;
     }
     if std::env::var_os("RAFT_DM_NEXT_VERSION").is_some() {
-        dm_state::be_next();
+        dm_state::simulate_next_version();
     }
     if let Some(dir) = dir {
-        dm_failpoints::hold_in(&dir).map_err(|error| anyhow!(error))?;
+        dm_failpoints::arm_from_directory(&dir).map_err(|error| anyhow!(error))?;
     }
     Ok(settings)
 }
 
 /// Commits the additional command of the simulated next version, if the cluster version allows it.
-pub async fn speak_the_next_version(node: &Node) {
+pub async fn propose_next_version_command(node: &Node) {
     if node.state(|state, _| state.cluster_version) <= dm_state::CLUSTER_VERSION {
         return;
     }
-    match node.consensus.propose(OF_THE_NEXT_VERSION.to_vec()).await {
+    match node.consensus.propose(NEXT_VERSION_COMMAND.to_vec()).await {
         Ok(_) => warn!("committed a command of the next version"),
         Err(error) => warn!(%error, "cannot commit a command of the next version"),
     }

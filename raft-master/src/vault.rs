@@ -2,15 +2,15 @@
 use std::borrow::Cow;
 
 use dm_proto::{
-    config::{SecretKey, decrypted, encrypted, shown, with_tls_files},
+    config::{SecretKey, decrypt_secrets, encrypt_secrets, redact_secrets, with_tls_files},
     error::{Code, Error},
 };
 use dm_state::State;
 
 /// The prefix of an encrypted configuration in format 1. Later formats use `sealed2:` and so on.
-const SEALED: &str = "sealed:";
+const SEALED_PREFIX: &str = "sealed:";
 /// The first cluster version that supports encrypted configurations.
-const SEALED_SINCE: u64 = 4;
+const SEALED_MIN_VERSION: u64 = 4;
 
 /// Encrypts configurations with the key in `secret-key-path`, if set, so that the Raft log and snapshots
 /// contain no plaintext passwords. The encryption is deterministic, so that the state machine recognises a
@@ -33,14 +33,14 @@ impl Vault {
 
     /// Prepares a submitted configuration file: inlines the certificate files that dmctl could not read, and
     /// decrypts its passwords.
-    pub fn read(&self, file: &str) -> Result<String, Error> {
-        self.read_text(&with_tls_files(file)?)
+    pub fn resolve_config(&self, file: &str) -> Result<String, Error> {
+        self.decrypt_passwords(&with_tls_files(file)?)
     }
 
     /// Decrypts the passwords in a configuration file. Without a key, returns the file unchanged.
-    pub fn read_text(&self, file: &str) -> Result<String, Error> {
+    pub fn decrypt_passwords(&self, file: &str) -> Result<String, Error> {
         match &self.key {
-            Some(key) => decrypted(file, key),
+            Some(key) => decrypt_secrets(file, key),
             None => Ok(file.to_owned()),
         }
     }
@@ -49,7 +49,9 @@ impl Vault {
     /// encryption.
     pub fn seal(&self, state: &State, file: &str) -> String {
         match &self.key {
-            Some(key) if state.cluster_version >= SEALED_SINCE => format!("{SEALED}{}", key.encrypt(file)),
+            Some(key) if state.cluster_version >= SEALED_MIN_VERSION => {
+                format!("{SEALED_PREFIX}{}", key.encrypt(file))
+            }
             _ => file.to_owned(),
         }
     }
@@ -63,14 +65,14 @@ impl Vault {
                  version: run that one"
             )));
         }
-        let Some(sealed) = config.strip_prefix(SEALED) else { return Ok(Cow::Borrowed(config)) };
+        let Some(sealed) = config.strip_prefix(SEALED_PREFIX) else { return Ok(Cow::Borrowed(config)) };
         let missing = |message: &str| Code::SecretKeyMissing.error(message);
         let key = self.key.as_ref().ok_or_else(|| {
             missing(
                 "cannot decrypt the stored configurations: this master was started without `secret-key-path`",
             )
         })?;
-        key.decrypt_own(sealed).map(Cow::Owned).ok_or_else(|| {
+        key.decrypt_verified(sealed).map(Cow::Owned).ok_or_else(|| {
             missing(
                 "cannot decrypt the stored configurations: they were encrypted with another key than the one \
              in this master's `secret-key-path`",
@@ -83,7 +85,7 @@ impl Vault {
         let subtasks = state.tasks.values().flat_map(|t| t.subtasks.values()).map(|s| &s.config);
         let mut configs = state.sources.values().map(|s| &s.config).chain(subtasks);
         let later = configs.clone().find(|config| later_format(config).is_some());
-        match later.or_else(|| configs.find(|config| config.starts_with(SEALED))) {
+        match later.or_else(|| configs.find(|config| config.starts_with(SEALED_PREFIX))) {
             Some(config) => self.open(config).map(drop),
             None => Ok(()),
         }
@@ -91,12 +93,12 @@ impl Vault {
 
     /// Returns a stored configuration with its passwords encrypted. Without a key, the passwords are masked,
     /// or in plaintext if `with_passwords` is set.
-    pub fn exported(&self, config: &str, with_passwords: bool) -> Result<String, Error> {
+    pub fn export(&self, config: &str, with_passwords: bool) -> Result<String, Error> {
         let file = self.open(config)?;
         match &self.key {
-            Some(key) => encrypted(&file, key),
+            Some(key) => encrypt_secrets(&file, key),
             None if with_passwords => Ok(file.into_owned()),
-            None => shown(&file),
+            None => redact_secrets(&file),
         }
     }
 
@@ -125,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_the_same_key_opens_a_sealed_configuration() {
-        let state = State { cluster_version: SEALED_SINCE, ..State::default() };
+        let state = State { cluster_version: SEALED_MIN_VERSION, ..State::default() };
         let sealed = vault("1").seal(&state, FILE);
         assert!(!sealed.contains("hunter2") && sealed == vault("1").seal(&state, FILE));
         assert_eq!(vault("1").open(&sealed).unwrap(), FILE);
@@ -133,14 +135,14 @@ mod tests {
             let error = other.open(&sealed).unwrap_err();
             assert!(error.is(Code::SecretKeyMissing) && !error.to_string().contains("hunter2"), "{error}");
         }
-        let earlier = State { cluster_version: SEALED_SINCE - 1, ..State::default() };
+        let earlier = State { cluster_version: SEALED_MIN_VERSION - 1, ..State::default() };
         assert_eq!(vault("1").seal(&earlier, FILE), FILE, "a master of that version could not read it");
         assert_eq!(vault("1").open(FILE).unwrap(), FILE);
     }
 
     #[test]
     fn a_later_format_is_reported_as_such() {
-        let mut state = State { cluster_version: SEALED_SINCE, ..State::default() };
+        let mut state = State { cluster_version: SEALED_MIN_VERSION, ..State::default() };
         let sealed = vault("1").seal(&state, FILE);
         for (id, config) in [("a", sealed.clone()), ("b", sealed.replacen("sealed:", "sealed2:", 1))] {
             let source =
@@ -155,12 +157,12 @@ mod tests {
 
     #[test]
     fn exports_can_be_imported_with_the_same_key() {
-        let exported = vault("1").exported(FILE, true).unwrap();
+        let exported = vault("1").export(FILE, true).unwrap();
         assert!(!exported.contains("hunter2"), "{exported}");
-        assert!(vault("1").read(&exported).unwrap().contains("hunter2"));
-        assert!(!vault("2").read(&exported).unwrap().contains("hunter2"));
-        let hidden = Vault::default().exported(FILE, false).unwrap();
+        assert!(vault("1").resolve_config(&exported).unwrap().contains("hunter2"));
+        assert!(!vault("2").resolve_config(&exported).unwrap().contains("hunter2"));
+        let hidden = Vault::default().export(FILE, false).unwrap();
         assert!(hidden.contains("******") && !hidden.contains("hunter2"), "{hidden}");
-        assert_eq!(Vault::default().exported(FILE, true).unwrap(), FILE);
+        assert_eq!(Vault::default().export(FILE, true).unwrap(), FILE);
     }
 }

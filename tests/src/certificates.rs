@@ -11,7 +11,7 @@ use rcgen::{
 };
 
 /// The extended key usages of a master or worker, which is both a server and a client.
-const NODE: [Purpose; 2] = [Purpose::ServerAuth, Purpose::ClientAuth];
+const NODE_PURPOSES: [Purpose; 2] = [Purpose::ServerAuth, Purpose::ClientAuth];
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A certificate authority in memory.
@@ -35,7 +35,7 @@ pub struct Certificate {
 impl Authority {
     /// Creates a self-signed authority with a new key.
     pub fn new(name: &str) -> Result<Self> {
-        let mut params = named(name)?;
+        let mut params = params_with_common_name(name)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate()?;
         let pem = params.self_signed(&key)?.pem();
@@ -44,28 +44,28 @@ impl Authority {
 
     /// Issues a certificate with the common name `name` and no host name, as is usual for database servers.
     pub fn issue(&self, name: &str) -> Result<Certificate> {
-        self.sign(named(name)?)
+        self.sign(params_with_common_name(name)?)
     }
 
     /// Issues a certificate for a master or worker, and writes it to `{file}.pem` and `{file}.key` in `dir`.
-    pub fn node(&self, dir: &Path, file: &str, common_name: &str) -> Result<()> {
-        self.write(dir, file, common_name, &NODE, SystemTime::now() + 365 * DAY)
+    pub fn write_node_certificate(&self, dir: &Path, file: &str, common_name: &str) -> Result<()> {
+        self.write_certificate(dir, file, common_name, &NODE_PURPOSES, SystemTime::now() + 365 * DAY)
     }
 
     /// Issues a client-only certificate for an operator or a tool, and writes it to `{name}.pem` and
     /// `{name}.key` in `dir`.
-    pub fn person(&self, dir: &Path, name: &str) -> Result<()> {
-        self.write(dir, name, name, &[Purpose::ClientAuth], SystemTime::now() + 365 * DAY)
+    pub fn write_client_certificate(&self, dir: &Path, name: &str) -> Result<()> {
+        self.write_certificate(dir, name, name, &[Purpose::ClientAuth], SystemTime::now() + 365 * DAY)
     }
 
     /// Writes a certificate for a master or worker that expired yesterday.
-    pub fn expired(&self, dir: &Path, file: &str, common_name: &str) -> Result<()> {
-        self.write(dir, file, common_name, &NODE, SystemTime::now() - DAY)
+    pub fn write_expired_certificate(&self, dir: &Path, file: &str, common_name: &str) -> Result<()> {
+        self.write_certificate(dir, file, common_name, &NODE_PURPOSES, SystemTime::now() - DAY)
     }
 
     /// Returns the YAML value of `security` for a database whose certificate this authority issued. The
     /// certificates are embedded as bytes, as DM's dmctl embeds them, and `extra_keys` is appended.
-    pub fn security(&self, client: Option<&Certificate>, extra_keys: &str) -> String {
+    pub fn security_yaml(&self, client: Option<&Certificate>, extra_keys: &str) -> String {
         let entry = |key: &str, pem: &str| {
             let bytes: Vec<String> = pem.bytes().map(|byte| byte.to_string()).collect();
             format!("ssl-{key}: /elsewhere/{key}.pem, ssl-{key}-bytes: [{}], ", bytes.join(","))
@@ -76,7 +76,7 @@ impl Authority {
     }
 
     /// Issues a certificate for localhost, and writes it to `{file}.pem` and `{file}.key` in `dir`.
-    fn write(
+    fn write_certificate(
         &self,
         dir: &Path,
         file: &str,
@@ -84,7 +84,7 @@ impl Authority {
         purposes: &[Purpose],
         expiry: SystemTime,
     ) -> Result<()> {
-        let mut params = named(common_name)?;
+        let mut params = params_with_common_name(common_name)?;
         let san = SanType::DnsName("localhost".try_into()?);
         params.subject_alt_names = vec![san, SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];
         params.extended_key_usages = purposes.to_vec();
@@ -92,8 +92,8 @@ impl Authority {
         params.not_after = expiry.into();
         let certificate = self.sign(params)?;
         // Replace the files atomically, as an operator should.
-        replace(&dir.join(format!("{file}.key")), &certificate.key)?;
-        replace(&dir.join(format!("{file}.pem")), &certificate.cert)
+        replace_file(&dir.join(format!("{file}.key")), &certificate.key)?;
+        replace_file(&dir.join(format!("{file}.pem")), &certificate.cert)
     }
 
     fn sign(&self, params: CertificateParams) -> Result<Certificate> {
@@ -104,13 +104,13 @@ impl Authority {
 }
 
 /// Replaces the content of a file atomically, by renaming a temporary file.
-pub fn replace(path: &Path, text: &str) -> Result<()> {
+pub fn replace_file(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)?;
     Ok(std::fs::rename(new, path)?)
 }
 
-fn named(common_name: &str) -> Result<CertificateParams> {
+fn params_with_common_name(common_name: &str) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);

@@ -11,13 +11,13 @@ use crate::Scratch;
 /// An ext4 file system in a file, mounted by a loop device; unmounted when dropped.
 #[derive(Debug)]
 pub struct Disk {
-    mounted: PathBuf,
+    mount_point: PathBuf,
     image: PathBuf,
 }
 
 impl Disk {
     /// Unmounts the file systems of test processes that no longer exist.
-    fn sweep() -> Result<()> {
+    fn unmount_stale() -> Result<()> {
         for line in std::fs::read_to_string("/proc/mounts")?.lines() {
             let Some(dir) = line.split(' ').nth(1).filter(|f| f.contains("/raft-dm-")) else { continue };
             let owner = dir.split_once("/raft-dm-").and_then(|(_, rest)| rest.split('-').next());
@@ -32,8 +32,8 @@ impl Disk {
 
     /// Fails if this machine does not permit mounting. First unmounts the file systems that dead test
     /// processes left behind.
-    pub fn check() -> Result<()> {
-        Self::sweep()?;
+    pub fn check_mount_permitted() -> Result<()> {
+        Self::unmount_stale()?;
         let scratch = Scratch::new("disk")?;
         Self::mount(&scratch.path().join("disk"), 8).map(drop)
     }
@@ -47,7 +47,7 @@ impl Disk {
         run(Command::new("mkfs.ext4").arg("-q").arg(&image))?;
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir))
             .context("cannot mount a loop device (run as root)")?;
-        let disk = Self { mounted: dir.to_owned(), image };
+        let disk = Self { mount_point: dir.to_owned(), image };
         // Callers expect an empty directory.
         std::fs::remove_dir(dir.join("lost+found"))?;
         Ok(disk)
@@ -55,18 +55,18 @@ impl Disk {
 
     /// Freezes the file system, so that every write blocks.
     pub fn freeze(&self) -> Result<()> {
-        run(Command::new("fsfreeze").arg("-f").arg(&self.mounted))
+        run(Command::new("fsfreeze").arg("-f").arg(&self.mount_point))
     }
 
     /// Unfreezes the file system, so that writes continue.
     pub fn thaw(&self) -> Result<()> {
-        run(Command::new("fsfreeze").arg("-u").arg(&self.mounted))
+        run(Command::new("fsfreeze").arg("-u").arg(&self.mount_point))
     }
 
     /// Uses up all free space with a filler file.
     pub fn fill(&self) -> Result<()> {
         use std::io::Write as _;
-        let mut file = std::fs::File::create(self.filler())?;
+        let mut file = std::fs::File::create(self.filler_path())?;
         // Halve the write size until not even one byte fits.
         let mut block = vec![1; 1 << 20];
         while !block.is_empty() {
@@ -83,19 +83,19 @@ impl Disk {
 
     /// Frees the space that [`Self::fill`] used up.
     pub fn free(&self) -> Result<()> {
-        Ok(std::fs::remove_file(self.filler())?)
+        Ok(std::fs::remove_file(self.filler_path())?)
     }
 
-    fn filler(&self) -> PathBuf {
-        self.mounted.join("filler")
+    fn filler_path(&self) -> PathBuf {
+        self.mount_point.join("filler")
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
         // A frozen file system cannot be unmounted. Unfreezing is harmless if it is not frozen.
-        drop(Command::new("fsfreeze").arg("-u").arg(&self.mounted).output());
-        if let Err(error) = run(Command::new("umount").arg("-l").arg(&self.mounted)) {
+        drop(Command::new("fsfreeze").arg("-u").arg(&self.mount_point).output());
+        if let Err(error) = run(Command::new("umount").arg("-l").arg(&self.mount_point)) {
             eprintln!("{error:#}");
         }
         drop(std::fs::remove_file(&self.image));

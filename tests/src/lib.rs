@@ -10,7 +10,7 @@ mod cluster;
 mod compare;
 mod database;
 mod disk;
-mod earlier;
+mod earlier_release;
 mod fixture;
 mod network;
 pub mod pairs;
@@ -23,7 +23,7 @@ mod wait;
 mod workload;
 
 pub use api::{call_api, call_http, send_http};
-pub use certificates::{Authority, Certificate, replace};
+pub use certificates::{Authority, Certificate, replace_file};
 pub use cluster::{
     Cluster, ClusterOptions, DmctlOutput, Member, SourceFile, TaskFile, bin_dir, clocks_can_move,
 };
@@ -33,14 +33,14 @@ pub use database::{
     SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER,
 };
 pub use disk::Disk;
-pub use earlier::{Installed, earlier_programs};
+pub use earlier_release::{InstalledPrograms, earlier_programs};
 pub use fixture::{Fixture, FixtureOptions, ServerSpec, start_source_and_target};
 pub use network::{HOST, Link, Network};
 pub use pairs::Pair;
 pub use ports::free_port;
-pub use process::{Program, Running};
+pub use process::{ChildProcess, Program};
 pub use proxy::Proxy;
 pub use scratch::{Scratch, cache_dir};
 pub use stand_in::{Job, StandIn, Switch};
 pub use wait::{wait_until, wait_until_value, within};
-pub use workload::{Workload, WorkloadCounts, WorkloadOptions, check_workload, is_ending};
+pub use workload::{Workload, WorkloadCounts, WorkloadOptions, check_workload, is_interruption};

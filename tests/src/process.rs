@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long the kernel may take to start a process, or to terminate it after SIGKILL.
-const KILLED: Duration = Duration::from_secs(30);
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of a program of the calling test's crate: the copy in `DM_BIN_DIR`, which `tests/run.sh` may have
 /// optimised, or else the one that cargo built with the test.
@@ -57,21 +57,21 @@ impl Program {
 
     /// Inserts arguments before the existing arguments.
     #[must_use]
-    pub fn before<S: AsRef<OsStr>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
+    pub fn prepend_args<S: AsRef<OsStr>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
         self.args.splice(0..0, args.into_iter().map(|a| a.as_ref().to_owned()));
         self
     }
 
     /// Wraps the command in another program, so that it runs as `wrapper ARGS... PROGRAM ...`.
     #[must_use]
-    pub fn under<S: AsRef<OsStr>>(mut self, wrapper: &str, args: impl IntoIterator<Item = S>) -> Self {
+    pub fn wrapped_in<S: AsRef<OsStr>>(mut self, wrapper: &str, args: impl IntoIterator<Item = S>) -> Self {
         let program = std::mem::replace(&mut self.program, wrapper.into());
-        self.before([program]).before(args)
+        self.prepend_args([program]).prepend_args(args)
     }
 
     /// Removes the arguments that start with `prefix`.
     #[must_use]
-    pub fn without(mut self, prefix: &str) -> Self {
+    pub fn without_args(mut self, prefix: &str) -> Self {
         self.args.retain(|arg| !arg.to_string_lossy().starts_with(prefix));
         self
     }
@@ -91,7 +91,7 @@ impl Program {
     }
 
     /// Starts the program as a child process, which the kernel kills when this process dies for any reason.
-    pub fn start(&self) -> Result<Running> {
+    pub fn start(&self) -> Result<ChildProcess> {
         // `setpriv` execs the program, so its pid is the program's; the parent-death signal is set without any
         // unsafe code of ours.
         let mut command = Command::new("setpriv");
@@ -109,19 +109,19 @@ impl Program {
             }
         }
         let child = spawn(command).with_context(|| format!("cannot start {}", self.program.display()))?;
-        Ok(Running { child, name: self.program.display().to_string(), ended: None })
+        Ok(ChildProcess { child, name: self.program.display().to_string(), ended: None })
     }
 }
 
 /// A command to spawn, and the channel for the result.
-type Request = (Command, mpsc::Sender<std::io::Result<Child>>);
+type SpawnRequest = (Command, mpsc::Sender<std::io::Result<Child>>);
 
 /// Spawns from one thread that lives as long as the process: the kernel sends the parent-death signal when the
 /// *thread* that forked ends, and the threads of tests and of runtimes come and go.
 fn spawn(command: Command) -> Result<Child> {
-    static SPAWNER: OnceLock<Mutex<mpsc::Sender<Request>>> = OnceLock::new();
+    static SPAWNER: OnceLock<Mutex<mpsc::Sender<SpawnRequest>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
-        let (requests, inbox) = mpsc::channel::<Request>();
+        let (requests, inbox) = mpsc::channel::<SpawnRequest>();
         std::thread::spawn(move || {
             for (mut command, reply) in inbox {
                 if let Err(mpsc::SendError(Ok(mut orphan))) = reply.send(command.spawn()) {
@@ -137,25 +137,25 @@ fn spawn(command: Command) -> Result<Child> {
         .send((command, reply))
         .map_err(|_| anyhow!("the thread that spawns child processes has exited"))?;
     drop(requests);
-    Ok(response.recv_timeout(KILLED).context("timed out spawning the child process")??)
+    Ok(response.recv_timeout(PROCESS_TIMEOUT).context("timed out spawning the child process")??)
 }
 
 /// A child process; killed with SIGKILL and reaped when dropped.
 #[derive(Debug)]
-pub struct Running {
+pub struct ChildProcess {
     child: Child,
     name: String,
     ended: Option<ExitStatus>,
 }
 
-impl Running {
+impl ChildProcess {
     /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Returns the exit status, or `None` if the process is still running.
-    pub fn try_ended(&mut self) -> Result<Option<ExitStatus>> {
+    pub fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         if self.ended.is_none() {
             self.ended = self.child.try_wait()?;
         }
@@ -176,10 +176,14 @@ impl Running {
     pub fn kill9(&mut self) -> Result<()> {
         if self.ended.is_none() {
             self.child.kill().with_context(|| format!("cannot kill {}", self.name))?;
-            let end = Instant::now() + KILLED;
-            while self.try_ended()?.is_none() {
+            let end = Instant::now() + PROCESS_TIMEOUT;
+            while self.try_wait()?.is_none() {
                 if Instant::now() >= end {
-                    bail!("{} (pid {}) is still running {KILLED:?} after SIGKILL", self.name, self.pid());
+                    bail!(
+                        "{} (pid {}) is still running {PROCESS_TIMEOUT:?} after SIGKILL",
+                        self.name,
+                        self.pid()
+                    );
                 }
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -190,11 +194,11 @@ impl Running {
     /// Sends SIGTERM and returns the exit status. If the process does not exit within `timeout`, kills it and
     /// fails.
     pub async fn stop(&mut self, timeout: Duration) -> Result<ExitStatus> {
-        if let Some(status) = self.try_ended()? {
+        if let Some(status) = self.try_wait()? {
             return Ok(status);
         }
         self.signal(Signal::TERM)?;
-        match self.wait_ended(timeout).await {
+        match self.wait_for_exit(timeout).await {
             Ok(status) => Ok(status),
             Err(e) => {
                 self.kill9()?;
@@ -204,10 +208,10 @@ impl Running {
     }
 
     /// Waits until the process exits by itself, for at most `timeout`.
-    pub async fn wait_ended(&mut self, timeout: Duration) -> Result<ExitStatus> {
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> Result<ExitStatus> {
         let end = Instant::now() + timeout;
         loop {
-            if let Some(status) = self.try_ended()? {
+            if let Some(status) = self.try_wait()? {
                 return Ok(status);
             }
             if Instant::now() >= end {
@@ -236,7 +240,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         if let Err(e) = self.kill9() {
             eprintln!("{e:#}");

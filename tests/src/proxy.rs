@@ -23,14 +23,14 @@ struct Faults {
     /// One-way delay, in each direction.
     delay: Duration,
     /// A one-way delay that is not a fault, so it remains when the proxy heals.
-    distance: Option<Duration>,
+    base_latency: Option<Duration>,
     /// New connections are reset too.
     refuse: bool,
     /// The number of resets so far. Incrementing it resets all existing connections.
     cuts: u64,
     /// The last reset affected only the client side. The server side stays open and silent until the proxy
     /// heals.
-    spare_server: bool,
+    keep_server_side: bool,
 }
 
 /// Forwards TCP connections, initially without faults. Dropping the proxy closes them.
@@ -90,7 +90,7 @@ impl Proxy {
         self.faults.send_modify(|f| {
             f.cuts += 1;
             f.refuse = true;
-            f.spare_server = false;
+            f.keep_server_side = false;
         });
     }
 
@@ -98,7 +98,7 @@ impl Proxy {
     pub fn reset_connections(&self) {
         self.faults.send_modify(|f| {
             f.cuts += 1;
-            f.spare_server = false;
+            f.keep_server_side = false;
         });
     }
 
@@ -107,7 +107,7 @@ impl Proxy {
     pub fn abandon_server_side(&self) {
         self.faults.send_modify(|f| {
             f.cuts += 1;
-            f.spare_server = true;
+            f.keep_server_side = true;
         });
     }
 
@@ -133,8 +133,8 @@ impl Proxy {
 
     /// Simulates a distant server by adding a round-trip time that [`Self::heal`] does not remove. The TCP
     /// handshake is not delayed.
-    pub fn set_distance(&self, round_trip: Duration) {
-        self.faults.send_modify(|f| f.distance = Some(round_trip / 2));
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.faults.send_modify(|f| f.base_latency = Some(round_trip / 2));
     }
 
     /// Returns the number of sequential round trips so far, across all connections.
@@ -148,7 +148,8 @@ impl Proxy {
 
     /// Clears all faults and delivers the data that was held back.
     pub fn heal(&self) {
-        self.faults.send_modify(|f| *f = Faults { cuts: f.cuts, distance: f.distance, ..Faults::default() });
+        self.faults
+            .send_modify(|f| *f = Faults { cuts: f.cuts, base_latency: f.base_latency, ..Faults::default() });
     }
 }
 
@@ -194,10 +195,10 @@ async fn serve(
     if cut {
         drop(client.set_zero_linger());
         drop(client);
-        let spare = faults.borrow().spare_server;
+        let spare = faults.borrow().keep_server_side;
         if spare {
             // Keep the server side open without reading from it, until the proxy heals or is dropped.
-            drop(faults.wait_for(|f| !f.spare_server).await);
+            drop(faults.wait_for(|f| !f.keep_server_side).await);
         }
         drop(server.set_zero_linger());
     }
@@ -215,15 +216,15 @@ async fn pump(
     let mut read_faults = faults.clone();
     let reader = async move {
         // The buffer and the queue act as the TCP window, which is larger on a high-latency link.
-        let far = read_faults.borrow().distance.is_some();
+        let far = read_faults.borrow().base_latency.is_some();
         let mut buffer = vec![0; if far { 64 << 10 } else { 16 << 10 }];
         loop {
             // Stop reading while data is held back, so that the sender's buffers fill as they would on a dead
             // link.
             read_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             let n = from.read(&mut buffer).await?;
-            let Faults { delay, distance, .. } = *read_faults.borrow();
-            let at = Instant::now() + delay + distance.unwrap_or_default();
+            let Faults { delay, base_latency, .. } = *read_faults.borrow();
+            let at = Instant::now() + delay + base_latency.unwrap_or_default();
             if n == 0 {
                 return Ok(());
             }

@@ -78,7 +78,7 @@ impl Drop for Scratch {
 
 /// Removes the scratch directories in `base` whose test process has exited, unless they are marked to be
 /// kept.
-pub(crate) fn sweep(base: &Path) {
+pub(crate) fn remove_stale_dirs(base: &Path) {
     let Ok(entries) = fs::read_dir(base) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name();

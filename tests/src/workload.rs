@@ -15,10 +15,10 @@ use tokio::time::{Instant, MissedTickBehavior, timeout, timeout_at};
 
 /// The number of accounts. Transfers between them never change the sum of the balances.
 const ACCOUNTS: u32 = 1000;
-const BALANCE: u64 = 1000;
+const INITIAL_BALANCE: u64 = 1000;
 
 /// Limits each transaction and connection attempt. It exceeds the server's lock wait timeout of 50 s.
-const ANSWER: Duration = Duration::from_secs(120);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The shape and rate of a workload.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct WorkloadOptions {
     pub seed: u64,
     /// One in this many transactions changes `heap`. That table has no unique key, so a parallel applier must
     /// keep these transactions in order.
-    pub heap_in: u64,
+    pub heap_one_in: u64,
     /// Creates `ledger` without a unique key and does not write `items`, so that no duplicate-key error can
     /// stop a transaction from being applied twice.
     pub keyless: bool,
@@ -42,7 +42,7 @@ pub struct WorkloadOptions {
 
 impl Default for WorkloadOptions {
     fn default() -> Self {
-        Self { schema: "work".to_owned(), tps: 100, connections: 4, seed: 1, heap_in: 1, keyless: false }
+        Self { schema: "work".to_owned(), tps: 100, connections: 4, seed: 1, heap_one_in: 1, keyless: false }
     }
 }
 
@@ -59,7 +59,7 @@ pub struct WorkloadCounts {
 
 /// Returns whether an error means that a shutdown, a kill or a lost connection interrupted the statement. The
 /// outcome is then unknown, and the caller may retry.
-pub fn is_ending(error: &mysql_async::ServerError) -> bool {
+pub fn is_interruption(error: &mysql_async::ServerError) -> bool {
     // The MySQL and MariaDB codes for a shutdown, a killed connection or statement, and an interrupted commit
     // or rollback.
     matches!(error.code, 1053 | 1077..=1080 | 1152 | 1158..=1161 | 1180 | 1181 | 1184 | 1317 | 1927 | 3168 | 3169 | 4031)
@@ -79,7 +79,7 @@ pub struct Workload {
 impl Workload {
     /// Creates the tables if necessary and starts the writers.
     pub async fn start(source: Opts, options: WorkloadOptions) -> Result<Self> {
-        let prepared = timeout(ANSWER, prepare(&source, &options)).await;
+        let prepared = timeout(QUERY_TIMEOUT, create_tables(&source, &options)).await;
         prepared
             .context("timed out creating the workload's tables")?
             .context("cannot create the workload's tables")?;
@@ -93,7 +93,7 @@ impl Workload {
             let (stopped, held, count) = (stopped.clone(), held.clone(), count.clone());
             let slow_from = slow_from.clone();
             writers.spawn(async move {
-                let counts = write(source, &options, writer, stopped, &held, &slow_from, count).await;
+                let counts = run_writer(source, &options, writer, stopped, &held, &slow_from, count).await;
                 counts.map(|c| (writer, c)).with_context(|| format!("writer {writer}"))
             });
         }
@@ -101,7 +101,7 @@ impl Workload {
     }
 
     /// Returns a flag that makes the writers skip their transactions while it is set.
-    pub fn held(&self) -> Arc<AtomicBool> {
+    pub fn pause_flag(&self) -> Arc<AtomicBool> {
         self.held.clone()
     }
 
@@ -120,7 +120,7 @@ impl Workload {
     pub async fn stop(mut self) -> Result<WorkloadCounts> {
         self.stop.send_replace(true);
         let mut total = WorkloadCounts { ledger: vec![0; self.writers.len()], ..WorkloadCounts::default() };
-        let deadline = Instant::now() + 2 * ANSWER;
+        let deadline = Instant::now() + 2 * QUERY_TIMEOUT;
         loop {
             let next = timeout_at(deadline, self.writers.join_next())
                 .await
@@ -138,15 +138,17 @@ impl Workload {
 /// Checks the workload's invariants on a source or target, and returns the violations. The sum of the
 /// balances must be unchanged, and each writer's serials must have no gap or duplicate.
 pub async fn check_workload(opts: Opts, schema: &str) -> Result<Vec<String>> {
-    timeout(ANSWER, check(opts, schema)).await.context("timed out checking the workload's invariants")?
+    timeout(QUERY_TIMEOUT, find_violations(opts, schema))
+        .await
+        .context("timed out checking the workload's invariants")?
 }
 
-async fn check(opts: Opts, schema: &str) -> Result<Vec<String>> {
+async fn find_violations(opts: Opts, schema: &str) -> Result<Vec<String>> {
     let mut conn = Conn::new(opts).await?;
     let mut violations = Vec::new();
     let sum: Option<u64> =
         conn.query_first(format!("SELECT CAST(SUM(balance) AS UNSIGNED) FROM {schema}.accounts")).await?;
-    let expected = u64::from(ACCOUNTS) * BALANCE;
+    let expected = u64::from(ACCOUNTS) * INITIAL_BALANCE;
     if sum != Some(expected) {
         violations.push(format!("the balances sum up to {sum:?}, not to {expected}"));
     }
@@ -164,7 +166,7 @@ async fn check(opts: Opts, schema: &str) -> Result<Vec<String>> {
     Ok(violations)
 }
 
-async fn prepare(source: &Opts, options: &WorkloadOptions) -> Result<()> {
+async fn create_tables(source: &Opts, options: &WorkloadOptions) -> Result<()> {
     let schema = &options.schema;
     let mut conn = Conn::new(source.clone()).await?;
     conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {schema}")).await?;
@@ -182,14 +184,14 @@ async fn prepare(source: &Opts, options: &WorkloadOptions) -> Result<()> {
     ] {
         conn.query_drop(format!("CREATE TABLE IF NOT EXISTS {schema}.{table} CHARSET=utf8mb4")).await?;
     }
-    let accounts: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id},{BALANCE})")).collect();
+    let accounts: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id},{INITIAL_BALANCE})")).collect();
     conn.query_drop(format!("INSERT IGNORE INTO {schema}.accounts VALUES {}", accounts.join(","))).await?;
     conn.disconnect().await?;
     Ok(())
 }
 
 /// Runs one writer until `stopped` is set, reconnecting after transient errors. Returns that writer's totals.
-async fn write(
+async fn run_writer(
     source: Opts,
     options: &WorkloadOptions,
     writer: u32,
@@ -225,9 +227,9 @@ async fn write(
                 }
             },
         };
-        let written = conn.query_drop(transaction(&mut random, options, writer, serial + 1));
-        let Ok(written) = timeout(ANSWER, written).await else {
-            bail!("a workload transaction timed out on the source after {ANSWER:?}");
+        let written = conn.query_drop(random_transaction(&mut random, options, writer, serial + 1));
+        let Ok(written) = timeout(QUERY_TIMEOUT, written).await else {
+            bail!("a workload transaction timed out on the source after {QUERY_TIMEOUT:?}");
         };
         match written {
             Ok(()) => {
@@ -237,7 +239,9 @@ async fn write(
             }
             // After a transient error, the next connection reads the ledger to learn whether the transaction
             // committed.
-            Err(mysql_async::Error::Server(e)) if !is_ending(&e) && !matches!(e.code, 1205 | 1213 | 1290) => {
+            Err(mysql_async::Error::Server(e))
+                if !is_interruption(&e) && !matches!(e.code, 1205 | 1213 | 1290) =>
+            {
                 return Err(mysql_async::Error::Server(e).into());
             }
             Err(_) => {
@@ -261,11 +265,11 @@ async fn write(
 
 /// Connects to the source with a timeout, and returns the connection and the writer's last committed serial.
 async fn connect(source: &Opts, schema: &str, writer: u32) -> Result<(Conn, u64)> {
-    let connecting = last_serial(source, schema, writer);
-    timeout(ANSWER, connecting).await.context("timed out connecting to the source")?
+    let connecting = connect_and_read_serial(source, schema, writer);
+    timeout(QUERY_TIMEOUT, connecting).await.context("timed out connecting to the source")?
 }
 
-async fn last_serial(source: &Opts, schema: &str, writer: u32) -> Result<(Conn, u64)> {
+async fn connect_and_read_serial(source: &Opts, schema: &str, writer: u32) -> Result<(Conn, u64)> {
     let mut conn = Conn::new(source.clone()).await?;
     conn.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
     // FOR UPDATE waits for any transaction that is still running on this writer's previous connection.
@@ -276,7 +280,7 @@ async fn last_serial(source: &Opts, schema: &str, writer: u32) -> Result<(Conn, 
 }
 
 /// Generates a random transaction as one multi-statement request.
-fn transaction(random: &mut StdRng, options: &WorkloadOptions, writer: u32, serial: u64) -> String {
+fn random_transaction(random: &mut StdRng, options: &WorkloadOptions, writer: u32, serial: u64) -> String {
     let s = &options.schema;
     let mut sql = format!("BEGIN; INSERT INTO {s}.ledger VALUES ({writer}, {serial}, 'n{serial}');");
     let (a, b) = (random.random_range(0..ACCOUNTS), random.random_range(0..ACCOUNTS));
@@ -313,7 +317,7 @@ fn transaction(random: &mut StdRng, options: &WorkloadOptions, writer: u32, seri
         8 => format!("UPDATE IGNORE {s}.items SET code={} WHERE code={};", code(n + 5000), code(n)),
         _ => format!("DELETE FROM {s}.items WHERE code={};", code(n)),
     };
-    if !serial.is_multiple_of(options.heap_in.max(1)) {
+    if !serial.is_multiple_of(options.heap_one_in.max(1)) {
         return sql + "COMMIT";
     }
     let key = writer * 100 + random.random_range(0..20);

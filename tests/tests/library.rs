@@ -13,7 +13,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 
 /// Checks that a server can be killed, restarted, frozen and restored from a copy of its data directory.
-async fn survives_kill9(flavor: Flavor) -> Result<()> {
+async fn check_server_life_cycle(flavor: Flavor) -> Result<()> {
     let started = Instant::now();
     let mut db = Database::start(flavor, DatabaseOptions::default()).await?;
     println!("{} started in {:?}", flavor.name(), started.elapsed());
@@ -52,12 +52,12 @@ async fn survives_kill9(flavor: Flavor) -> Result<()> {
 
 #[tokio::test]
 async fn mariadb_survives_kill9() -> Result<()> {
-    survives_kill9(Flavor::MariaDb).await
+    check_server_life_cycle(Flavor::MariaDb).await
 }
 
 #[tokio::test]
 async fn mysql_survives_kill9() -> Result<()> {
-    survives_kill9(Flavor::MySql).await
+    check_server_life_cycle(Flavor::MySql).await
 }
 
 /// A restart must fail, not hang, if another process has taken the server's port.
@@ -76,7 +76,7 @@ async fn a_port_conflict_is_detected() -> Result<()> {
 }
 
 /// Starts two servers with the same rows, inserted in opposite order.
-async fn pair(a: Flavor, b: Flavor) -> Result<(Database, Database)> {
+async fn start_equal_servers(a: Flavor, b: Flavor) -> Result<(Database, Database)> {
     let (source, target) = tokio::try_join!(
         Database::start(a, DatabaseOptions::default()),
         Database::start(b, DatabaseOptions { binlog: false, gtid: false, ..DatabaseOptions::default() })
@@ -96,7 +96,7 @@ async fn pair(a: Flavor, b: Flavor) -> Result<(Database, Database)> {
 
 #[tokio::test]
 async fn comparison_finds_injected_differences() -> Result<()> {
-    let (source, target) = pair(Flavor::MariaDb, Flavor::MySql).await?;
+    let (source, target) = start_equal_servers(Flavor::MariaDb, Flavor::MySql).await?;
     let diff = compare_databases(&source, &target, &["c"]).await?;
     assert!(diff.is_equal(), "{diff}");
     assert_eq!((diff.tables_compared, diff.rows_compared), (1, 3));
@@ -196,7 +196,7 @@ async fn proxy_simulates_network_faults() -> Result<()> {
 
 /// Sends a line over TCP from the namespace of `member` to the test, and returns how long that took. Fails
 /// after `timeout`.
-async fn line_from(network: &Network, member: &str, timeout: Duration) -> Result<Duration> {
+async fn time_line_from(network: &Network, member: &str, timeout: Duration) -> Result<Duration> {
     let listener = tokio::net::TcpListener::bind((network.host(), 0)).await?;
     let to = listener.local_addr()?;
     let args = network.enter(member)?;
@@ -221,22 +221,22 @@ async fn network_links_can_be_cut_and_delayed() -> Result<()> {
     let second = Network::start(2, 1).await?;
     assert_ne!(network.host(), second.host());
     let (soon, long) = (Duration::from_millis(700), Duration::from_secs(20));
-    println!("a line in {:?}", line_from(&network, "m1", long).await?);
+    println!("a line in {:?}", time_line_from(&network, "m1", long).await?);
     network.set("m1", HOST, Link::CUT)?;
-    assert!(line_from(&network, "m1", soon).await.is_err(), "m1 can still send");
-    line_from(&network, "m2", long).await?;
+    assert!(time_line_from(&network, "m1", soon).await.is_err(), "m1 can still send");
+    time_line_from(&network, "m2", long).await?;
     network.heal();
     network.set(HOST, "m1", Link::CUT)?;
-    assert!(line_from(&network, "m1", soon).await.is_err(), "m1 can still receive");
+    assert!(time_line_from(&network, "m1", soon).await.is_err(), "m1 can still receive");
     network.heal();
-    line_from(&network, "m1", long).await?;
+    time_line_from(&network, "m1", long).await?;
     let delay = Duration::from_millis(150);
     network.set_both(HOST, "m1", Link { delay, ..Link::default() })?;
-    let took = line_from(&network, "m1", long).await?;
+    let took = time_line_from(&network, "m1", long).await?;
     // The TCP handshake takes two one-way trips, and the line a third.
     assert!(took >= 3 * delay, "{took:?}");
     network.set_both(HOST, "m1", Link { loss: 0.3, ..Link::default() })?;
-    line_from(&network, "m1", long).await?;
+    time_line_from(&network, "m1", long).await?;
     let (first, other) = (network.host(), second.host());
     let ours = async |ip: Ipv4Addr| tokio::net::TcpListener::bind((ip, 0)).await.is_ok();
     assert!(ours(first).await && ours(other).await);

@@ -17,7 +17,7 @@ fn manual_page(name: &str) -> String {
 
 /// Starts `server`, and checks its version, collation and time zone, and that the test accounts have limited
 /// privileges.
-async fn has_realistic_settings(server: Server, version: &str, collation: &str) -> Result<()> {
+async fn assert_realistic_settings(server: Server, version: &str, collation: &str) -> Result<()> {
     let database = Database::start(server, DatabaseOptions::default()).await?;
     for user in [SOURCE_USER, TARGET_USER] {
         let mut conn = Conn::new(database.opts_for(user, database.password())).await?;
@@ -40,22 +40,22 @@ async fn has_realistic_settings(server: Server, version: &str, collation: &str) 
 
 #[tokio::test]
 async fn mysql_57_has_realistic_settings() -> Result<()> {
-    has_realistic_settings(Server::MySql57, "5.7.", "latin1_swedish_ci").await
+    assert_realistic_settings(Server::MySql57, "5.7.", "latin1_swedish_ci").await
 }
 
 #[tokio::test]
 async fn mysql_80_has_realistic_settings() -> Result<()> {
-    has_realistic_settings(Server::MySql80, "8.0.", "utf8mb4_0900_ai_ci").await
+    assert_realistic_settings(Server::MySql80, "8.0.", "utf8mb4_0900_ai_ci").await
 }
 
 #[tokio::test]
 async fn mysql_84_has_realistic_settings() -> Result<()> {
-    has_realistic_settings(Server::MySql84, "8.4.", "utf8mb4_0900_ai_ci").await
+    assert_realistic_settings(Server::MySql84, "8.4.", "utf8mb4_0900_ai_ci").await
 }
 
 #[tokio::test]
 async fn mariadb_10_5_has_realistic_settings() -> Result<()> {
-    has_realistic_settings(Server::MariaDb105, "10.5.", "utf8mb4_general_ci").await
+    assert_realistic_settings(Server::MariaDb105, "10.5.", "utf8mb4_general_ci").await
 }
 
 #[test]

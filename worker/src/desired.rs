@@ -8,7 +8,7 @@ use dm_proto::{
 
 /// One subtask's part of an assignment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Desired {
+pub struct DesiredSubtask {
     pub epoch: u64,
     pub source_config: Arc<str>,
     pub task_config: Arc<str>,
@@ -34,8 +34,8 @@ pub struct Desired {
     pub validation: Option<Validation>,
 }
 
-impl Desired {
-    pub fn of(source: &BoundSource, subtask: &Subtask) -> Self {
+impl DesiredSubtask {
+    pub fn from_assignment(source: &BoundSource, subtask: &Subtask) -> Self {
         Self {
             epoch: source.epoch,
             source_config: source.config.as_str().into(),
@@ -57,13 +57,13 @@ impl Desired {
 
     /// Returns whether the task resumes automatically after a persistent error (`check-enable` in the
     /// source's `checker` section).
-    pub fn resumes(&self) -> bool {
+    pub fn auto_resumes(&self) -> bool {
         SourceConfig::parse(&self.source_config).map_or(true, |source| source.checker.enable)
     }
 
     /// Returns whether a running attempt can continue when the desired state changes to `other`. A new epoch
     /// or configuration needs a new attempt.
-    pub fn same_run(&self, other: &Self) -> bool {
+    pub fn allows_same_attempt(&self, other: &Self) -> bool {
         self.epoch == other.epoch
             && self.task_revision == other.task_revision
             && self.source_config == other.source_config

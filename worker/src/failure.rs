@@ -1,7 +1,7 @@
 //! The worker's error type: an error in DM's form, together with a retry policy.
 use std::fmt;
 
-use dm_dial::{Outcome, outcome};
+use dm_dial::{ServerErrorClass, classify_server_error};
 use dm_proto::{
     error::{Code, Error, Scope, Verdict},
     worker::StopPoint,
@@ -9,20 +9,20 @@ use dm_proto::{
 
 /// How the worker reacts to a failure. The code that creates the failure chooses the policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum RetryPolicy {
     /// Retry after a delay, and give up after several consecutive identical failures.
     Retry,
     /// A server is unavailable. Retry without limit and with backoff. After a while the task is shown as
     /// paused.
     Unreachable,
     /// The operator must fix the cause and resume the task.
-    Person,
+    Manual,
     /// The target has recorded this higher epoch. Only a new assignment of the source can resume the subtask.
     Fenced(u64),
     /// The source closed the binlog stream because another client connected with the same server id. Resume
     /// only after a leader has confirmed the assignment. Otherwise two workers would disconnect each other
     /// forever.
-    Kicked,
+    Displaced,
 }
 
 /// An error together with its retry policy.
@@ -32,11 +32,11 @@ pub enum Next {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub error: Error,
-    pub next: Next,
+    pub retry_policy: RetryPolicy,
     /// The binlog position of the transaction that caused the failure, if there is one.
-    pub at: Option<StopPoint>,
+    pub stop_point: Option<StopPoint>,
     /// The id of the other cluster, if that cluster owns the task on the target.
-    pub owner: Option<String>,
+    pub owner_cluster: Option<String>,
     /// Whether the workaround tells the operator to empty the target tables and copy them again.
     pub advises_reload: bool,
 }
@@ -96,7 +96,7 @@ impl Failure {
     /// Sets the binlog position of the transaction that caused the failure.
     #[must_use]
     pub fn at(mut self, at: StopPoint) -> Self {
-        self.at = Some(at);
+        self.stop_point = Some(at);
         self
     }
 
@@ -107,18 +107,21 @@ impl Failure {
 
     /// Overrides the default retry policy of the error code.
     #[must_use]
-    pub fn next(mut self, policy: Next) -> Self {
-        self.next = policy;
+    pub fn retry_policy(mut self, policy: RetryPolicy) -> Self {
+        self.retry_policy = policy;
         self.error = self.error.with_verdict(match policy {
-            Next::Person => Verdict::NeedsPerson,
-            Next::Retry | Next::Unreachable | Next::Fenced(_) | Next::Kicked => Verdict::Retryable,
+            RetryPolicy::Manual => Verdict::NeedsPerson,
+            RetryPolicy::Retry
+            | RetryPolicy::Unreachable
+            | RetryPolicy::Fenced(_)
+            | RetryPolicy::Displaced => Verdict::Retryable,
         });
         self
     }
 
     /// Appends to the workaround that the task retries automatically and need not be resumed.
     #[must_use]
-    pub fn waits(mut self) -> Self {
+    pub fn with_auto_retry_note(mut self) -> Self {
         let advice = self.error.workaround.trim_end();
         let separator = if advice.is_empty() { "" } else { " " };
         let text = format!(
@@ -146,7 +149,7 @@ impl Failure {
 
     /// Returns whether two failures have the same code, message and cause. Retries stop after several such
     /// failures in a row.
-    pub fn same_as(&self, other: &Self) -> bool {
+    pub fn is_same_error(&self, other: &Self) -> bool {
         self.error.code == other.error.code
             && self.error.message == other.error.message
             && self.error.raw_cause == other.error.raw_cause
@@ -156,13 +159,13 @@ impl Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let connection = [Code::DatabaseOpen, Code::DatabaseBadConnection, Code::DatabaseInvalidConnection];
-        let next = match error.verdict {
-            Verdict::Retryable if connection.iter().any(|c| error.is(*c)) => Next::Unreachable,
-            Verdict::Retryable => Next::Retry,
-            Verdict::NeedsPerson | Verdict::Fatal => Next::Person,
+        let retry_policy = match error.verdict {
+            Verdict::Retryable if connection.iter().any(|c| error.is(*c)) => RetryPolicy::Unreachable,
+            Verdict::Retryable => RetryPolicy::Retry,
+            Verdict::NeedsPerson | Verdict::Fatal => RetryPolicy::Manual,
         };
         let advises_reload = RELOAD_CODES.iter().any(|code| error.is(*code));
-        Self { error, next, at: None, owner: None, advises_reload }
+        Self { error, retry_policy, stop_point: None, owner_cluster: None, advises_reload }
     }
 }
 
@@ -175,7 +178,7 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 /// Formats a database error as DM does: `Error 1049 (42000): Unknown database 'x'`.
-pub fn mysql_text(error: &mysql_async::Error) -> String {
+pub fn format_mysql_error(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Server(e) => format!("Error {} ({}): {}", e.code, e.state, e.message),
         other => other.to_string(),
@@ -191,32 +194,35 @@ fn login_workaround(code: u16) -> Option<&'static str> {
              SSL, add a `security` block. If the account has REQUIRE X509, ISSUER or SUBJECT, also set \
              `ssl-cert` and `ssl-key` in that block.",
         ),
-        NO_CLEAR_TEXT => Some("The server requires TLS. Add a `security` block with `ssl-ca`."),
+        SECURE_TRANSPORT_REQUIRED => Some("The server requires TLS. Add a `security` block with `ssl-ca`."),
         _ => None,
     }
 }
 
 /// MySQL's error for a plaintext connection under `require_secure_transport`. MariaDB returns 1045 instead.
-pub const NO_CLEAR_TEXT: u16 = 3159;
+pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
 
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.
 pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
     let (code, next) = match error {
         mysql_async::Error::Server(e) => match e.code {
-            1044 | 1045 | NO_CLEAR_TEXT => (Code::DatabaseOpen, Next::Person),
+            1044 | 1045 | SECURE_TRANSPORT_REQUIRED => (Code::DatabaseOpen, RetryPolicy::Manual),
             // A retry cannot fix a missing database or table, a syntax error, a missing privilege or an
             // invalid variable.
-            1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, Next::Person),
-            code if outcome(code, &error.to_string()) != Outcome::Final => {
-                (Code::DatabaseQuery, Next::Unreachable)
+            1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, RetryPolicy::Manual),
+            code if classify_server_error(code, &error.to_string()) != ServerErrorClass::Permanent => {
+                (Code::DatabaseQuery, RetryPolicy::Unreachable)
             }
-            _ => (Code::DatabaseQuery, Next::Retry),
+            _ => (Code::DatabaseQuery, RetryPolicy::Retry),
         },
-        mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => (Code::DatabaseOpen, Next::Unreachable),
-        _ => (Code::DatabaseOpen, Next::Person),
+        mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => {
+            (Code::DatabaseOpen, RetryPolicy::Unreachable)
+        }
+        _ => (Code::DatabaseOpen, RetryPolicy::Manual),
     };
-    let failure = Failure::new(code, message).scope(scope).cause(mysql_text(error)).next(next);
+    let failure =
+        Failure::new(code, message).scope(scope).cause(format_mysql_error(error)).retry_policy(next);
     match error {
         mysql_async::Error::Server(e) => match login_workaround(e.code) {
             Some(text) => failure.workaround(text),

@@ -5,10 +5,10 @@ use anyhow::Context;
 use clap::CommandFactory;
 use dm_net::Security;
 use dm_proto::config::WorkerFile;
-use dm_worker::runtime::{Args, LAST_RESORT, bound_driver_memory, run};
+use dm_worker::runtime::{Args, SHUTDOWN_TIMEOUT, limit_driver_memory, run};
 
 fn main() -> ExitCode {
-    let args = Args::of(std::env::args_os());
+    let args = Args::from_command_line(std::env::args_os());
     if args.version {
         println!("Release Version: v{}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
@@ -35,7 +35,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     }
     let settings = args.settings()?;
     if args.check_config {
-        Security::of_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
+        Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
         println!("the configuration of dm-worker {} is valid", settings.name);
         return Ok(());
     }
@@ -43,13 +43,13 @@ fn start(args: &Args) -> anyhow::Result<()> {
         print!("{}", settings.to_toml()?);
         return Ok(());
     }
-    let bounded = bound_driver_memory();
+    let bounded = limit_driver_memory();
     let quiet = "h2=warn,hyper=warn,tower=warn,mysql_async=warn";
     dm_process::start_log(&settings.log, &format!("{},{quiet}", settings.log.level))
         .context("cannot open the log")?;
-    if !settings.without_effect.is_empty() {
+    if !settings.ignored_keys.is_empty() {
         let text = "these DM settings have no effect; set `lease-ttl` on the masters instead";
-        tracing::warn!(settings = ?settings.without_effect, "{text}");
+        tracing::warn!(settings = ?settings.ignored_keys, "{text}");
     }
     if settings.data_dir_is_empty {
         dm_process::warn_of_empty_data_dir(&settings.data_dir);
@@ -60,7 +60,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
     dm_worker::test_switches::install(&settings.name)?;
-    let stop = dm_process::stop_on_signal(LAST_RESORT, || std::process::exit(1))?;
+    let stop = dm_process::stop_on_signal(SHUTDOWN_TIMEOUT, || std::process::exit(1))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(run(settings, stop));
     // The graceful shutdown is complete. A thread that is blocked on a disk or on DNS must not prevent the

@@ -10,10 +10,10 @@ use dm_schema::{
     quote_string,
 };
 
-use crate::connection::Ask;
+use crate::connection::BatchQuery;
 
 /// The variables that decide how names in grants match.
-const VARIABLES: &str =
+const VARIABLES_SQL: &str =
     "SHOW VARIABLES WHERE Variable_name IN ('version', 'partial_revokes', 'lower_case_table_names')";
 
 type Privileges = BTreeSet<String>;
@@ -31,7 +31,7 @@ pub struct Grants {
     tables: Vec<(TableName, Privileges)>,
     /// Partial revokes of global privileges, by database name.
     revoked: Vec<(String, Privileges)>,
-    roles: bool,
+    has_roles: bool,
     /// With `partial_revokes`, `%` and `_` in database names are ordinary characters.
     literal_names: bool,
     folds_names: bool,
@@ -39,13 +39,13 @@ pub struct Grants {
 
 impl Grants {
     /// Queries the privileges of the connected account.
-    pub async fn read(conn: &mut impl Ask) -> mysql_async::Result<Self> {
+    pub async fn read(conn: &mut impl BatchQuery) -> mysql_async::Result<Self> {
         // A line may contain a password hash, which is not always valid UTF-8.
-        let lines: Vec<Vec<u8>> = conn.rows("SHOW GRANTS".to_owned()).await?;
+        let lines: Vec<Vec<u8>> = conn.query_rows("SHOW GRANTS".to_owned()).await?;
         let lines: Vec<String> =
             lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect();
         let mut grants = Self::parse(lines.iter().map(String::as_str));
-        let variables: Vec<(String, String)> = conn.rows(VARIABLES.to_owned()).await?;
+        let variables: Vec<(String, String)> = conn.query_rows(VARIABLES_SQL.to_owned()).await?;
         for (name, value) in variables {
             match name.as_str() {
                 "version" => grants.version = value,
@@ -61,16 +61,16 @@ impl Grants {
         let mut grants = Self::default();
         // A line that does not parse grants nothing, which errs on the side of "cannot see".
         for tokens in lines.filter_map(|line| tokenize(line, SqlMode::default()).ok()) {
-            grants.add(&tokens);
+            grants.add_statement(&tokens);
         }
         grants
     }
 
     /// Records the privileges of one GRANT or REVOKE line.
-    fn add(&mut self, tokens: &[Token<'_>]) {
+    fn add_statement(&mut self, tokens: &[Token<'_>]) {
         let Some((verb, rest)) = tokens.split_first() else { return };
         let Some(on) = rest.iter().position(|token| token.is_word("ON")) else {
-            self.roles |= verb.is_word("GRANT");
+            self.has_roles |= verb.is_word("GRANT");
             return;
         };
         // Grants on routines and proxy grants have another shape.
@@ -78,7 +78,7 @@ impl Grants {
         if !dot.is_punct('.') {
             return;
         }
-        self.roles |= grantee.first().is_some_and(|name| name.is_word("PUBLIC"));
+        self.has_roles |= grantee.first().is_some_and(|name| name.is_word("PUBLIC"));
         if self.account.is_empty()
             && let [user, at, host, ..] = grantee
             && at.is_punct('@')
@@ -106,25 +106,25 @@ impl Grants {
     }
 
     /// Returns whether one of these privileges is granted on `*.*`.
-    pub fn global(&self, names: &[&str]) -> bool {
-        includes(&self.global, names)
+    pub fn has_global(&self, names: &[&str]) -> bool {
+        includes_any(&self.global, names)
     }
 
     /// Returns whether one of these privileges is granted globally, or on any database or table.
-    pub fn somewhere(&self, names: &[&str]) -> bool {
-        self.global(names)
-            || self.databases.iter().any(|(_, privileges)| includes(privileges, names))
-            || self.tables.iter().any(|(_, privileges)| includes(privileges, names))
+    pub fn has_anywhere(&self, names: &[&str]) -> bool {
+        self.has_global(names)
+            || self.databases.iter().any(|(_, privileges)| includes_any(privileges, names))
+            || self.tables.iter().any(|(_, privileges)| includes_any(privileges, names))
     }
 
     /// Returns whether one of these privileges applies to everything in a database.
-    pub fn on_schema(&self, schema: &str, names: &[&str]) -> bool {
+    pub fn has_on_schema(&self, schema: &str, names: &[&str]) -> bool {
         let is_revoked = |name: &str| {
             self.revoked
                 .iter()
-                .any(|(from, privileges)| self.same(from, schema) && includes(privileges, &[name]))
+                .any(|(from, privileges)| self.names_equal(from, schema) && includes_any(privileges, &[name]))
         };
-        if names.iter().any(|name| self.global(&[name]) && !is_revoked(name)) {
+        if names.iter().any(|name| self.has_global(&[name]) && !is_revoked(name)) {
             return true;
         }
         let matching: Vec<(usize, &Privileges)> = self
@@ -136,17 +136,17 @@ impl Grants {
         // come from a role, so with roles all of them count.
         let best = matching.iter().map(|(specificity, _)| *specificity).max();
         matching.iter().any(|(specificity, privileges)| {
-            (self.roles || Some(*specificity) == best) && includes(privileges, names)
+            (self.has_roles || Some(*specificity) == best) && includes_any(privileges, names)
         })
     }
 
     /// Returns whether one of these privileges applies to all columns of a table.
-    pub fn on_table(&self, table: &TableName, names: &[&str]) -> bool {
-        self.on_schema(&table.schema, names)
+    pub fn has_on_table(&self, table: &TableName, names: &[&str]) -> bool {
+        self.has_on_schema(&table.schema, names)
             || self.tables.iter().any(|(name, privileges)| {
-                self.same(&name.table, &table.table)
-                    && self.same(&name.schema, &table.schema)
-                    && includes(privileges, names)
+                self.names_equal(&name.table, &table.table)
+                    && self.names_equal(&name.schema, &table.schema)
+                    && includes_any(privileges, names)
             })
     }
 
@@ -158,7 +158,7 @@ impl Grants {
             .iter()
             .map(|(name, _)| name)
             .filter(|name| !case_sensitive && lower(name) == lower(table));
-        spellings.chain([table]).any(|name| self.on_table(name, &["SELECT"]))
+        spellings.chain([table]).any(|name| self.has_on_table(name, &["SELECT"]))
     }
 
     /// Returns whether `information_schema.TRIGGERS` lists the triggers of a table, or of every table of a database.
@@ -167,19 +167,19 @@ impl Grants {
             true => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
             false => &["TRIGGER"],
         };
-        self.is_tidb() || self.on_table(object, names)
+        self.is_tidb() || self.has_on_table(object, names)
     }
 
     /// Returns whether `information_schema.EVENTS` lists the events of a database.
     pub fn sees_events(&self, schema: &str) -> bool {
-        self.is_tidb() || self.on_schema(schema, &["EVENT"])
+        self.is_tidb() || self.has_on_schema(schema, &["EVENT"])
     }
 
     /// Returns whether `information_schema.ROUTINES` lists the stored routines of a database.
     pub fn sees_routines(&self, schema: &str) -> bool {
         self.is_tidb()
-            || self.global(&["SELECT", "SHOW_ROUTINE"])
-            || self.on_schema(schema, &["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"])
+            || self.has_global(&["SELECT", "SHOW_ROUTINE"])
+            || self.has_on_schema(schema, &["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"])
     }
 
     /// Returns whether the server is TiDB, which has no triggers, events or stored routines.
@@ -193,19 +193,19 @@ impl Grants {
     }
 
     /// Returns whether the account has roles.
-    pub fn roles(&self) -> bool {
-        self.roles
+    pub fn has_roles(&self) -> bool {
+        self.has_roles
     }
 
     /// Compares two database or table names with the server's case sensitivity.
-    fn same(&self, a: &str, b: &str) -> bool {
+    fn names_equal(&self, a: &str, b: &str) -> bool {
         a == b || (self.folds_names && a.to_lowercase() == b.to_lowercase())
     }
 
     /// Returns the length of the pattern before its first wildcard, or `None` if the pattern does not match.
     fn specificity(&self, pattern: &str, schema: &str) -> Option<usize> {
         if self.literal_names {
-            return self.same(pattern, schema).then_some(usize::MAX);
+            return self.names_equal(pattern, schema).then_some(usize::MAX);
         }
         let chars = |text: &str| -> Vec<char> {
             if self.folds_names { text.to_lowercase().chars().collect() } else { text.chars().collect() }
@@ -236,7 +236,7 @@ impl Grants {
     }
 }
 
-fn includes(privileges: &Privileges, names: &[&str]) -> bool {
+fn includes_any(privileges: &Privileges, names: &[&str]) -> bool {
     privileges.contains("ALL PRIVILEGES") || names.iter().any(|name| privileges.contains(*name))
 }
 
@@ -266,14 +266,14 @@ mod tests {
             ]
             .into_iter(),
         );
-        assert!(grants.global(&["REPLICATION SLAVE", "REPLICATION REPLICA"]));
-        assert!(grants.global(&["REPLICATION CLIENT", "BINLOG MONITOR"]));
-        assert!(!grants.global(&["SELECT"]) && grants.somewhere(&["SELECT"]));
-        assert!(!grants.roles());
+        assert!(grants.has_global(&["REPLICATION SLAVE", "REPLICATION REPLICA"]));
+        assert!(grants.has_global(&["REPLICATION CLIENT", "BINLOG MONITOR"]));
+        assert!(!grants.has_global(&["SELECT"]) && grants.has_anywhere(&["SELECT"]));
+        assert!(!grants.has_roles());
         assert_eq!(grants.account(), "'u'@'%'");
         let root = Grants::parse(["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost`"].into_iter());
-        assert!(root.global(&["RELOAD"]));
-        assert!(Grants::parse(["GRANT `r`@`%` TO `u`@`%`"].into_iter()).roles());
+        assert!(root.has_global(&["RELOAD"]));
+        assert!(Grants::parse(["GRANT `r`@`%` TO `u`@`%`"].into_iter()).has_roles());
     }
 
     #[test]
@@ -296,7 +296,7 @@ mod tests {
             ("abc", true),
             ("ac", false),
         ] {
-            assert_eq!(grants.on_schema(schema, &["SELECT"]), granted, "{schema}");
+            assert_eq!(grants.has_on_schema(schema, &["SELECT"]), granted, "{schema}");
         }
     }
 }

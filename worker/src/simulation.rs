@@ -6,19 +6,19 @@ use crate::{context::OBEY_STALE_LEADERS, source::SourceIdentity, unit::Unit};
 
 /// The simulation's replacements for a real source.
 #[derive(Clone, Copy)]
-pub struct Upstream {
+pub struct SimulatedSource {
     /// Returns the identity of the source with the given id.
     pub identity: fn(&str) -> SourceIdentity,
     /// Creates the unit that replaces the sync unit.
     pub unit: fn() -> Box<dyn Unit>,
 }
 
-static UPSTREAM: OnceLock<Upstream> = OnceLock::new();
+static SIMULATED_SOURCE: OnceLock<SimulatedSource> = OnceLock::new();
 
 /// Replaces all sources of this process with simulated sources.
-pub fn install(upstream: Upstream) {
+pub fn install(upstream: SimulatedSource) {
     // A process runs one simulation, so later calls are ignored.
-    let _ = UPSTREAM.set(upstream);
+    let _ = SIMULATED_SOURCE.set(upstream);
 }
 
 /// Makes workers accept orders from a leader of an earlier term. This negative control shows that the
@@ -27,6 +27,6 @@ pub fn obey_stale_leaders() {
     OBEY_STALE_LEADERS.store(true, Ordering::Relaxed);
 }
 
-pub(crate) fn upstream() -> Option<Upstream> {
-    UPSTREAM.get().copied()
+pub(crate) fn simulated_source() -> Option<SimulatedSource> {
+    SIMULATED_SOURCE.get().copied()
 }

@@ -2,7 +2,7 @@
 //!
 //! `RAFT_DM_BROKEN=no_epoch,no_kill,...` disables guarantees of the target protocol ([`dm_target::Broken`]),
 //! to show that the checkers detect the faults. `RAFT_DM_HOLD_DIR=DIR` blocks the process at the failpoints
-//! that the files `DIR/WORKER/FAILPOINT` enable; see [`dm_failpoints::hold_in`].
+//! that the files `DIR/WORKER/FAILPOINT` enable; see [`dm_failpoints::arm_from_directory`].
 use std::{
     path::PathBuf,
     sync::{
@@ -23,27 +23,27 @@ static PARTIAL_REPLAYED: AtomicBool = AtomicBool::new(false);
 /// Enables the test switches that the environment names. An unknown switch is an error, because a misspelt
 /// switch would make a test meaningless.
 pub fn install(worker: &str) -> anyhow::Result<()> {
-    let broken = parse(&std::env::var("RAFT_DM_BROKEN").unwrap_or_default())?;
+    let broken = parse_switches(&std::env::var("RAFT_DM_BROKEN").unwrap_or_default())?;
     let dir = std::env::var_os("RAFT_DM_HOLD_DIR").map(|dir| PathBuf::from(dir).join(worker));
     tracing::warn!(?broken, hold_dir = ?dir, "this build has test switches and must not be used for data");
     let _ = BROKEN.set(broken);
     let Some(dir) = dir else { return Ok(()) };
-    dm_failpoints::hold_in(&dir).map_err(|error| anyhow!(error))
+    dm_failpoints::arm_from_directory(&dir).map_err(|error| anyhow!(error))
 }
 
 /// Returns the guarantees of the target protocol that `RAFT_DM_BROKEN` disables.
-pub fn broken() -> Broken {
+pub fn disabled_guarantees() -> Broken {
     BROKEN.get().copied().unwrap_or_default()
 }
 
 /// Returns whether a test switch disables the detection of a source that was reset or restored.
-pub fn reset_unseen() -> bool {
+pub fn ignores_source_reset() -> bool {
     RESET_UNSEEN.load(Ordering::Relaxed)
 }
 
 /// Injects the enabled faults into a row writer: different conflict tokens for equal keys, and replay of
 /// partial row images.
-pub fn break_writer(writer: &mut RowWriter) {
+pub fn inject_writer_faults(writer: &mut RowWriter) {
     if let Some(broken) = TOKENS.get() {
         writer.break_tokens(*broken);
     }
@@ -54,7 +54,7 @@ pub fn break_writer(writer: &mut RowWriter) {
 
 /// Parses a comma-separated list of switches. Returns the switches of the target protocol, and enables the
 /// others directly.
-fn parse(names: &str) -> anyhow::Result<Broken> {
+fn parse_switches(names: &str) -> anyhow::Result<Broken> {
     let mut broken = Broken::default();
     for name in names.split(',').map(str::trim).filter(|n| !n.is_empty()) {
         let switch = match name {

@@ -23,17 +23,17 @@ use crate::{
         masters, members,
         nemesis::Injected,
         page::page,
-        report::{Report, Title},
+        report::{Report, RunIdentity},
         samples,
         timeline::Timeline,
     },
 };
 
 /// The timeout for a shell command or a database query.
-const PATIENCE: Duration = Duration::from_secs(180);
-const HOLD: std::ops::Range<u64> = 200..7000;
-const REST: std::ops::Range<u64> = 500..3000;
-const TABLES: [&str; 5] = ["accounts", "ledger", "items", "heap", "failover_probe"];
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
+const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
+const FAULT_INTERVAL_MS: std::ops::Range<u64> = 500..3000;
+const LEDGER_TABLES: [&str; 5] = ["accounts", "ledger", "items", "heap", "failover_probe"];
 
 /// The options of `dm-chaos attack`.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ pub struct Options {
     /// Transactions per second on each source.
     pub tps: u32,
     /// The timeout for replication to resume after a fault, and for the tables to match at the end.
-    pub patience: Duration,
+    pub recovery_timeout: Duration,
     /// The directory for the report.
     pub out: PathBuf,
 }
@@ -68,15 +68,15 @@ pub async fn run(options: Options) -> Result<bool> {
         options.seed,
         options.time.as_secs_f64() / 60.0,
         options.tps,
-        options.patience.as_secs()
+        options.recovery_timeout.as_secs()
     );
     println!("==> {command}");
     for source in &plan.sources {
-        within(PATIENCE, &source.id, only_ours(source)).await?;
+        within(OPERATION_TIMEOUT, &source.id, check_schema_is_dedicated(source)).await?;
     }
-    let target = within(PATIENCE, "connect to the target", Conn::new(plan.target()?)).await?;
-    within(PATIENCE, "close a connection", target.disconnect()).await?;
-    running(&plan, options.patience).await?;
+    let target = within(OPERATION_TIMEOUT, "connect to the target", Conn::new(plan.target()?)).await?;
+    within(OPERATION_TIMEOUT, "close a connection", target.disconnect()).await?;
+    wait_task_running(&plan, options.recovery_timeout).await?;
 
     let timeline = Timeline::start();
     let mut ledgers = Vec::new();
@@ -85,13 +85,13 @@ pub async fn run(options: Options) -> Result<bool> {
             schema: source.schema.clone(),
             tps: options.tps,
             seed,
-            heap_in: 10,
+            heap_one_in: 10,
             ..WorkloadOptions::default()
         };
         let workload = Workload::start(source.opts()?, load).await?;
-        let mut conn = within(PATIENCE, &source.id, Conn::new(source.opts()?)).await?;
+        let mut conn = within(OPERATION_TIMEOUT, &source.id, Conn::new(source.opts()?)).await?;
         create_table(&mut conn, &source.schema).await?;
-        within(PATIENCE, "close a connection", conn.disconnect()).await?;
+        within(OPERATION_TIMEOUT, "close a connection", conn.disconnect()).await?;
         let probe = Probe::start(source.opts()?, plan.target()?, &source.schema).await?;
         ledgers.push(Ledger { source, workload, probe });
     }
@@ -112,25 +112,26 @@ pub async fn run(options: Options) -> Result<bool> {
 
     let mut injected = Vec::new();
     let mut findings = Vec::new();
-    if let Err(error) = attack(&plan, &ledgers, &options, &timeline, &stop, &mut injected).await {
+    if let Err(error) = inject_faults(&plan, &ledgers, &options, &timeline, &stop, &mut injected).await {
         findings.push(format!("{error:#}"));
     }
     watched.cancel();
-    let samples = within(PATIENCE, "stop the sampler", samples).await?;
-    within(PATIENCE, "stop the member monitor", members).await??;
+    let samples = within(OPERATION_TIMEOUT, "stop the sampler", samples).await?;
+    within(OPERATION_TIMEOUT, "stop the member monitor", members).await??;
     let mut summary = Summary::default();
-    timeline.note("stopping the writers".to_owned());
+    timeline.record("stopping the writers".to_owned());
     let stopped = Instant::now();
     for ledger in ledgers {
         let id = &ledger.source.id;
         // Write the report even if a server never recovered.
-        if let Err(error) = settle(&plan, ledger, options.patience, &mut summary).await {
+        if let Err(error) = stop_and_check_ledger(&plan, ledger, options.recovery_timeout, &mut summary).await
+        {
             findings.push(format!("{id}: cannot complete the checks: {error:#}"));
         }
     }
     summary.converged = stopped.elapsed().as_secs_f64();
     findings.append(&mut summary.findings);
-    let title = Title { command, scenario: "attack".to_owned(), seed: options.seed };
+    let title = RunIdentity { command, scenario: "attack".to_owned(), seed: options.seed };
     let report = Report::new(title, &timeline, injected, samples, summary, findings);
     report.print();
     println!("==> {}", report.write(&options.out, &page(&report))?.display());
@@ -140,7 +141,7 @@ pub async fn run(options: Options) -> Result<bool> {
 
 /// Fails if the source's schema contains a table that is not part of the ledger, to avoid writing into real
 /// data.
-async fn only_ours(source: &Source) -> Result<()> {
+async fn check_schema_is_dedicated(source: &Source) -> Result<()> {
     let mut conn = Conn::new(source.opts()?).await?;
     let tables: Vec<String> = conn
         .exec(
@@ -149,7 +150,7 @@ async fn only_ours(source: &Source) -> Result<()> {
         )
         .await?;
     conn.disconnect().await?;
-    let foreign = tables.iter().find(|table| !TABLES.contains(&table.as_str()));
+    let foreign = tables.iter().find(|table| !LEDGER_TABLES.contains(&table.as_str()));
     if let Some(table) = foreign {
         bail!(
             "schema `{}` contains table `{table}`, which is not a dm-chaos test table; set `schema` to an \
@@ -161,7 +162,7 @@ async fn only_ours(source: &Source) -> Result<()> {
 }
 
 /// Waits until a master reports the task as running on every source.
-async fn running(plan: &Plan, timeout: Duration) -> Result<()> {
+async fn wait_task_running(plan: &Plan, timeout: Duration) -> Result<()> {
     let masters = masters::clients(&plan.security()?, &plan.masters, Duration::from_secs(10))?;
     wait_until(timeout, &format!("task {} to run on every source", plan.task), async || {
         let mut last = anyhow::anyhow!("`masters` contains no address");
@@ -192,7 +193,7 @@ async fn running(plan: &Plan, timeout: Duration) -> Result<()> {
 }
 
 /// Injects and heals one fault at a time, until the time is up or `stop` is cancelled.
-async fn attack(
+async fn inject_faults(
     plan: &Plan,
     ledgers: &[Ledger<'_>],
     options: &Options,
@@ -201,7 +202,7 @@ async fn attack(
     injected: &mut Vec<Injected>,
 ) -> Result<()> {
     let mut random = StdRng::seed_from_u64(options.seed);
-    flow(ledgers, Instant::now(), options.patience).await.context(
+    wait_for_replication(ledgers, Instant::now(), options.recovery_timeout).await.context(
         "no rows reached the target before the first fault; check that the task migrates the schemas \
          listed in [[sources]]",
     )?;
@@ -209,28 +210,28 @@ async fn attack(
     while Instant::now() < end && !stop.is_cancelled() {
         let (fault, command) =
             plan.faults.iter().choose(&mut random).context("the [faults] section is empty")?;
-        let hold = Duration::from_millis(random.random_range(HOLD));
-        let rest = Duration::from_millis(random.random_range(REST));
-        timeline.note(fault.clone());
+        let hold = Duration::from_millis(random.random_range(FAULT_DURATION_MS));
+        let rest = Duration::from_millis(random.random_range(FAULT_INTERVAL_MS));
+        timeline.record(fault.clone());
         let begun = Instant::now();
-        let broken = shell(fault, command).await;
+        let broken = run_shell_command(fault, command).await;
         if broken.is_ok() {
             stop.run_until_cancelled(tokio::time::sleep(hold)).await;
         }
         // Heal even if the command failed, because it may have taken partial effect.
         if let Some(command) = plan.heal.get(fault) {
-            shell(&format!("heal {fault}"), command).await?;
+            run_shell_command(&format!("heal {fault}"), command).await?;
         }
         broken?;
         let healed = Instant::now();
-        timeline.note(format!("healed: {fault}"));
-        let mut entry = Injected::of_command(fault, timeline.seconds(begun), timeline.seconds(healed));
-        let first_row = flow(ledgers, healed, options.patience).await;
+        timeline.record(format!("healed: {fault}"));
+        let mut entry = Injected::from_command(fault, timeline.seconds(begun), timeline.seconds(healed));
+        let first_row = wait_for_replication(ledgers, healed, options.recovery_timeout).await;
         entry.first_row = first_row.as_ref().ok().map(Duration::as_secs_f64);
         injected.push(entry);
         first_row.with_context(|| format!("after {fault}"))?;
-        running(plan, options.patience).await.with_context(|| format!("after {fault}"))?;
-        timeline.note("recovered".to_owned());
+        wait_task_running(plan, options.recovery_timeout).await.with_context(|| format!("after {fault}"))?;
+        timeline.record("recovered".to_owned());
         stop.run_until_cancelled(tokio::time::sleep(rest)).await;
     }
     Ok(())
@@ -238,28 +239,33 @@ async fn attack(
 
 /// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
 /// delay.
-async fn flow(ledgers: &[Ledger<'_>], from: Instant, timeout: Duration) -> Result<Duration> {
+async fn wait_for_replication(ledgers: &[Ledger<'_>], from: Instant, timeout: Duration) -> Result<Duration> {
     let mut longest = Duration::ZERO;
     for ledger in ledgers {
-        let time = ledger.probe.failover(from, timeout).await;
+        let time = ledger.probe.measure_failover(from, timeout).await;
         longest = longest.max(time.with_context(|| ledger.source.id.clone())?);
     }
     Ok(longest)
 }
 
 /// Runs one of the user's commands in `sh`, with its output on the terminal.
-async fn shell(name: &str, command: &str) -> Result<()> {
+async fn run_shell_command(name: &str, command: &str) -> Result<()> {
     let mut shell = tokio::process::Command::new("sh");
     // Use a separate process group, so that Ctrl-C does not kill a command that is healing a fault.
     shell.args(["-c", command]).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
-    let status = within(PATIENCE, format!("the command of `{name}`"), shell.status()).await?;
+    let status = within(OPERATION_TIMEOUT, format!("the command of `{name}`"), shell.status()).await?;
     ensure!(status.success(), "the command for `{name}` failed with {status}");
     Ok(())
 }
 
 /// Stops a source's writers, then checks that its ledger is complete and identical on the source and the
 /// target.
-async fn settle(plan: &Plan, ledger: Ledger<'_>, timeout: Duration, summary: &mut Summary) -> Result<()> {
+async fn stop_and_check_ledger(
+    plan: &Plan,
+    ledger: Ledger<'_>,
+    timeout: Duration,
+    summary: &mut Summary,
+) -> Result<()> {
     ledger.probe.stop().await?;
     summary.transactions += ledger.workload.stop().await?.transactions;
     let source = ledger.source;
@@ -268,5 +274,5 @@ async fn settle(plan: &Plan, ledger: Ledger<'_>, timeout: Duration, summary: &mu
     let is_equal = || async { Ok(compare(servers.0.clone(), servers.1.clone(), &schemas).await?.is_equal()) };
     // After a timeout, the comparison below reports the differences.
     let _ = wait_until(timeout, "the ledger to be equal", is_equal).await;
-    checks::ledger(&source.id, servers, &schemas, summary).await
+    checks::check_ledger(&source.id, servers, &schemas, summary).await
 }

@@ -83,22 +83,22 @@ impl Plan {
     pub fn security(&self) -> Result<Security> {
         let (ca, cert, key) = (self.ssl_ca.clone(), self.ssl_cert.clone(), self.ssl_key.clone());
         let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
-        Ok(Security::of_tool(config.as_ref())?)
+        Ok(Security::for_client(config.as_ref())?)
     }
 
     pub fn target(&self) -> Result<Opts> {
-        opts(&self.target, "target")
+        parse_url(&self.target, "target")
     }
 }
 
 impl Source {
     pub fn opts(&self) -> Result<Opts> {
-        opts(&self.url, &self.id)
+        parse_url(&self.url, &self.id)
     }
 }
 
 /// Parses a MySQL URL. The error names `server` but omits the URL, which contains a password.
-fn opts(url: &str, server: &str) -> Result<Opts> {
+fn parse_url(url: &str, server: &str) -> Result<Opts> {
     Opts::from_url(url)
         .ok()
         .with_context(|| format!("invalid URL for {server}: expected mysql://user:password@host:port"))

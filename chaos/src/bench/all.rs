@@ -11,8 +11,8 @@ use super::{
 };
 
 /// The round-trip time to a target in another city.
-const DISTANCE: u64 = 30;
-const FAR: Setting = Setting { distance: Some(DISTANCE), default_servers: false };
+const REMOTE_ROUND_TRIP_MS: u64 = 30;
+const REMOTE_TARGET: Setting = Setting { distance: Some(REMOTE_ROUND_TRIP_MS), default_servers: false };
 const KILLS: u32 = 10;
 
 /// The bound that a result should meet.
@@ -40,28 +40,28 @@ impl Table {
     }
 
     /// Adds a row with raft-dm's time, a baseline's time and the speed ratio.
-    fn times(&mut self, what: &str, ours: Duration, (name, other): (&str, Duration), goal: Goal) {
+    fn add_speed_ratio(&mut self, what: &str, ours: Duration, (name, other): (&str, Duration), goal: Goal) {
         self.add(
             what,
-            [seconds(ours), format!("{name} {}", seconds(other))],
+            [format_seconds(ours), format!("{name} {}", format_seconds(other))],
             other.div_duration_f64(ours),
             goal,
         );
     }
 }
 
-fn seconds(time: Duration) -> String {
+fn format_seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }
 
-fn backlog(name: &str, rows: u32, setting: Setting) -> sync::Options {
+fn backlog_options(name: &str, rows: u32, setting: Setting) -> sync::Options {
     sync::Options { rows, only: Some(name.to_owned()), no_rivals: false, setting }
 }
 
 /// Measures every load shape and backlog against its baseline, and prints a Markdown table.
-pub async fn shapes() -> Result<()> {
+pub async fn run_comparisons() -> Result<()> {
     let mut table = Table::default();
-    far(&mut table).await?;
+    measure_remote_target(&mut table).await?;
     let default_servers = Setting { distance: None, default_servers: true };
     for (what, shape, setting, goal) in [
         (
@@ -76,33 +76,35 @@ pub async fn shapes() -> Result<()> {
         ("120,000 rows of 5 KB", Shape::LargeRows, Setting::default(), Goal::AtLeast(1.2)),
         ("750,000 rows, five secondary indexes", Shape::FiveKeys, Setting::default(), Goal::None),
     ] {
-        let figures = load::run(&load::Options { setting, ..load::Options::of(shape) }).await?;
+        let figures = load::run(&load::Options { setting, ..load::Options::for_shape(shape) }).await?;
         let (ours, rival) = figures
             .ours
             .first()
             .zip(figures.rivals.first())
             .context("no result from mydumper; check that mydumper and myloader are installed")?;
-        table.times(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
+        table.add_speed_ratio(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
     }
     for (name, goal) in [("1 row of", 1.5), ("100 rows", 1.0)] {
-        let figures = sync::run(&backlog(name, 1_000_000, Setting::default())).await?;
+        let figures = sync::run(&backlog_options(name, 1_000_000, Setting::default())).await?;
         let figures = figures.first().context("the sync benchmark returned no result")?;
         let replica = *figures.native.last().context("no replica")?;
         let what = format!("backlog of a million updates, in transactions of {}", figures.workload.name());
-        table.times(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
+        table.add_speed_ratio(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
     }
     println!("\n| | raft-dm | baseline | result | goal |\n|---|---|---|---|---|\n{}", table.0.join("\n"));
     Ok(())
 }
 
 /// Measures load, sync and failover with a remote target, and adds the results to `table`.
-async fn far(table: &mut Table) -> Result<()> {
-    let away = format!("{DISTANCE} ms round trip");
-    let figures = load::run(&load::Options { setting: FAR, ..load::Options::of(Shape::FourTables) }).await?;
+async fn measure_remote_target(table: &mut Table) -> Result<()> {
+    let away = format!("{REMOTE_ROUND_TRIP_MS} ms round trip");
+    let figures =
+        load::run(&load::Options { setting: REMOTE_TARGET, ..load::Options::for_shape(Shape::FourTables) })
+            .await?;
     let ([near, far], [rival]) = (figures.ours.as_slice(), figures.rivals.as_slice()) else {
         anyhow::bail!("no result from mydumper; check that mydumper and myloader are installed")
     };
-    let start = [format!("{} round trips", far.start.1), format!("local {}", seconds(near.start.0))];
+    let start = [format!("{} round trips", far.start.1), format!("local {}", format_seconds(near.start.0))];
     table.add(
         &format!("{away}: seconds from `start-task` to the first rows"),
         start,
@@ -110,31 +112,45 @@ async fn far(table: &mut Table) -> Result<()> {
         Goal::AtMost(2.0),
     );
     let what = format!("{away}: load of 400,000 rows in four tables");
-    table.times(&what, far.time, ("mydumper + myloader", *rival), Goal::None);
+    table.add_speed_ratio(&what, far.time, ("mydumper + myloader", *rival), Goal::None);
     let what = format!("{away}: the same from the first rows on");
-    table.times(&what, far.time - far.start.0, ("local", near.time - near.start.0), Goal::AtLeast(0.9));
+    table.add_speed_ratio(
+        &what,
+        far.time - far.start.0,
+        ("local", near.time - near.start.0),
+        Goal::AtLeast(0.9),
+    );
     for name in ["1 row of", "at random"] {
-        let [near, far] = &sync::run(&backlog(name, 1_000_000, FAR)).await?[..] else {
+        let [near, far] = &sync::run(&backlog_options(name, 1_000_000, REMOTE_TARGET)).await?[..] else {
             anyhow::bail!("the sync benchmark returned no result")
         };
         let what = format!(
             "{away}: backlog of a million transactions of {}, from the first rows on",
             far.workload.name()
         );
-        table.times(&what, far.ours - far.start, ("local", near.ours - near.start), Goal::AtLeast(0.9));
+        table.add_speed_ratio(
+            &what,
+            far.ours - far.start,
+            ("local", near.ours - near.start),
+            Goal::AtLeast(0.9),
+        );
     }
-    let worst = failover::successor(KILLS, DISTANCE).await?.as_secs_f64();
+    let worst = failover::worst_worker_failover(KILLS, REMOTE_ROUND_TRIP_MS).await?.as_secs_f64();
     let what = format!("{away}: seconds from killing a worker to the next write");
     table.add(&what, [format!("the worst of {KILLS}"), String::new()], worst, Goal::AtMost(3.0));
     Ok(())
 }
 
 /// Prints time and memory usage for a typical amount of work and for ten times as much.
-pub async fn ten_times() -> Result<()> {
+pub async fn run_scaling() -> Result<()> {
     let mut lines = Vec::new();
     let mut add = |what: &str, [small, large]: [(Duration, u64); 2]| {
-        let times =
-            format!("{} | {} | {:.1}", seconds(small.0), seconds(large.0), large.0.div_duration_f64(small.0));
+        let times = format!(
+            "{} | {} | {:.1}",
+            format_seconds(small.0),
+            format_seconds(large.0),
+            large.0.div_duration_f64(small.0)
+        );
         lines.push(format!("| {what} | {times} | {} MiB | {} MiB |", small.1, large.1));
     };
     for (what, shape, tables, rows) in [
@@ -145,18 +161,24 @@ pub async fn ten_times() -> Result<()> {
         let mut found = [(Duration::ZERO, 0); 2];
         for (found, by) in found.iter_mut().zip([1, 10]) {
             let (tables, rows) = (tables.map(|n| n * by), rows.map(|n| n * by));
-            let figures =
-                load::run(&load::Options { tables, rows, rivals: Vec::new(), ..load::Options::of(shape) })
-                    .await?;
+            let figures = load::run(&load::Options {
+                tables,
+                rows,
+                rivals: Vec::new(),
+                ..load::Options::for_shape(shape)
+            })
+            .await?;
             *found = figures.ours.first().map(|ours| (ours.time, ours.peak_mib)).context("no load")?;
         }
         add(what, found);
     }
     let mut found = [(Duration::ZERO, 0); 2];
     for (found, rows) in found.iter_mut().zip([5_000_000, 50_000_000]) {
-        let figures =
-            sync::run(&sync::Options { no_rivals: true, ..backlog("100 rows", rows, Setting::default()) })
-                .await?;
+        let figures = sync::run(&sync::Options {
+            no_rivals: true,
+            ..backlog_options("100 rows", rows, Setting::default())
+        })
+        .await?;
         *found = figures
             .first()
             .map(|figures| (figures.ours, figures.peak_mib))

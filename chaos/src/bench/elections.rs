@@ -13,12 +13,12 @@ use dm_tests::{Cluster, ClusterOptions, DatabaseOptions, Network, pairs, wait_un
 use super::{clients, percentile};
 use crate::deployment::{Deployment, TASK};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between state changes in the phase without faults.
-const PAUSE: Duration = Duration::from_millis(50);
+const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The network and machine conditions under which the masters run.
-struct Setting {
+struct Environment {
     name: &'static str,
     round_trip_ms: u64,
     /// Whether four spinning threads compete for each core, and each fsync is delayed by [`SLOW_SYNC`].
@@ -27,11 +27,11 @@ struct Setting {
 
 /// The fsync latency of a shared hard disk.
 const SLOW_SYNC: Duration = Duration::from_millis(25);
-const SETTINGS: [Setting; 4] = [
-    Setting { name: "near", round_trip_ms: 0, busy: false },
-    Setting { name: "busy, slow disk", round_trip_ms: 0, busy: true },
-    Setting { name: "30 ms apart", round_trip_ms: 30, busy: false },
-    Setting { name: "200 ms apart", round_trip_ms: 200, busy: false },
+const ENVIRONMENTS: [Environment; 4] = [
+    Environment { name: "near", round_trip_ms: 0, busy: false },
+    Environment { name: "busy, slow disk", round_trip_ms: 0, busy: true },
+    Environment { name: "30 ms apart", round_trip_ms: 30, busy: false },
+    Environment { name: "200 ms apart", round_trip_ms: 200, busy: false },
 ];
 
 /// Prints a line of results for each environment whose name contains `only`.
@@ -45,7 +45,7 @@ pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()
         "{:<18} {:>8} {:>8} {:>10} {:>8} {:>8} {:>8}",
         "", "changes", "failed", "elections", "p50", "p99", "max"
     );
-    for setting in SETTINGS.iter().filter(|setting| setting.name.contains(only)) {
+    for setting in ENVIRONMENTS.iter().filter(|setting| setting.name.contains(only)) {
         let network = match setting.round_trip_ms {
             0 => None,
             _ => Some(Arc::new(Network::start(3, 0).await?)),
@@ -61,14 +61,14 @@ pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()
         let mut deployment = Deployment::start_cluster(servers, options, DatabaseOptions::default()).await?;
         deployment.source.run(&["CREATE DATABASE work", "CREATE TABLE work.t (id INT PRIMARY KEY)"]).await?;
         deployment.start_task(&["work"]).await?;
-        deployment.wait_syncing(DEADLINE).await?;
+        deployment.wait_syncing(TIMEOUT).await?;
         if let Some(network) = network {
             network.set_round_trip(Duration::from_millis(setting.round_trip_ms));
         }
-        let _competitors = setting.busy.then(Competitors::start);
+        let _competitors = setting.busy.then(BusyThreads::start);
         let cluster = &mut deployment.cluster;
         let measured = measure(cluster, fault_free_time, kills).await;
-        println!("{:<18} {}", setting.name, measured.with_context(|| cluster.last_words())?);
+        println!("{:<18} {}", setting.name, measured.with_context(|| cluster.log_tails())?);
     }
     Ok(())
 }
@@ -76,14 +76,14 @@ pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()
 /// Commits changes for `fault_free_time`, then kills the leader `kills` times. Returns the formatted results.
 async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -> Result<String> {
     let mut master = clients::connect(&cluster.member(&cluster.leader().await?)?.addr()).await?;
-    let (begun, before) = (Instant::now(), leaderships(cluster)?);
+    let (begun, before) = (Instant::now(), count_elections(cluster)?);
     let (mut changes, mut failed) = (0, 0);
     while begun.elapsed() < fault_free_time {
         changes += 1;
-        failed += u32::from(clients::change(&mut master, TASK, changes).await.is_err());
-        tokio::time::sleep(PAUSE).await;
+        failed += u32::from(clients::commit_change(&mut master, TASK, changes).await.is_err());
+        tokio::time::sleep(CHANGE_INTERVAL).await;
     }
-    let elections = leaderships(cluster)? - before;
+    let elections = count_elections(cluster)? - before;
 
     let mut times = Vec::new();
     for n in 0..kills {
@@ -92,8 +92,8 @@ async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -
         let master = clients::connect(&cluster.member(&others[n as usize % others.len()])?.addr()).await?;
         let begun = Instant::now();
         cluster.kill9(&leader)?;
-        wait_until_value(DEADLINE, "a change to be accepted", async || {
-            clients::change(&mut master.clone(), TASK, changes + 1 + u64::from(n)).await.map(Some)
+        wait_until_value(TIMEOUT, "a change to be accepted", async || {
+            clients::commit_change(&mut master.clone(), TASK, changes + 1 + u64::from(n)).await.map(Some)
         })
         .await?;
         times.push(begun.elapsed());
@@ -105,7 +105,7 @@ async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -
 }
 
 /// Counts how many times a master has become the leader, according to the logs.
-fn leaderships(cluster: &Cluster) -> Result<usize> {
+fn count_elections(cluster: &Cluster) -> Result<usize> {
     let count_in_log = |name: &String| {
         Ok(cluster.member(name)?.log_text()?.matches("the duties of the leader begin").count())
     };
@@ -113,9 +113,9 @@ fn leaderships(cluster: &Cluster) -> Result<usize> {
 }
 
 /// Threads that spin until this value is dropped.
-struct Competitors(Arc<AtomicBool>);
+struct BusyThreads(Arc<AtomicBool>);
 
-impl Competitors {
+impl BusyThreads {
     fn start() -> Self {
         let running = Arc::new(AtomicBool::new(true));
         for _ in 0..4 * std::thread::available_parallelism().map_or(1, usize::from) {
@@ -130,7 +130,7 @@ impl Competitors {
     }
 }
 
-impl Drop for Competitors {
+impl Drop for BusyThreads {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }

@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 
 use super::{
     percentile,
-    setting::{Servers, Way},
+    setting::{ServerLink, Servers},
 };
 use crate::{
     deployment::{Deployment, LANES, SOURCE, TASK},
@@ -19,9 +19,9 @@ use crate::{
 
 const SCHEMA: &str = "work";
 const WORKERS: usize = 2;
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The results are valid only if the writers reach this many transactions per second.
-const LEAST_RATE: f64 = 500.0;
+const MIN_TPS: f64 = 500.0;
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -40,20 +40,20 @@ enum Fault {
 
 /// One row of the table.
 struct Line {
-    what: &'static str,
+    label: &'static str,
     goal: &'static str,
     times: Vec<Duration>,
 }
 
 impl Line {
-    fn new(what: &'static str, goal: &'static str) -> Self {
-        Self { what, goal, times: Vec::new() }
+    fn new(label: &'static str, goal: &'static str) -> Self {
+        Self { label, goal, times: Vec::new() }
     }
 
     fn print(&self) {
         let ms =
             |percent| percentile(&self.times, percent).map_or("-".to_owned(), |t| t.as_millis().to_string());
-        println!("{:<62} {:>8} {:>8} {:>8} {:>8}", self.what, ms(50), ms(99), ms(100), self.goal);
+        println!("{:<62} {:>8} {:>8} {:>8} {:>8}", self.label, ms(50), ms(99), ms(100), self.goal);
     }
 }
 
@@ -77,7 +77,7 @@ pub async fn run(servers: Servers, times: u32, tps: u32, distance: Option<u64>) 
 
 /// Kills the worker `times` times and returns the longest delay until a new row reaches the target.
 /// `distance` is the round-trip time to the target in milliseconds.
-pub(super) async fn successor(times: u32, distance: u64) -> Result<Duration> {
+pub(super) async fn worst_worker_failover(times: u32, distance: u64) -> Result<Duration> {
     let lines = Bench::start(Servers::default(), false, Some(distance))
         .await?
         .run(&[Fault::WorkerKilled], times, 600)
@@ -88,8 +88,8 @@ pub(super) async fn successor(times: u32, distance: u64) -> Result<Duration> {
 struct Bench {
     deployment: Deployment,
     /// The proxies from the masters to w1, w2, and so on. Empty if the masters connect directly.
-    ways: Vec<Proxy>,
-    to_target: Way,
+    worker_proxies: Vec<Proxy>,
+    to_target: ServerLink,
 }
 
 impl Bench {
@@ -105,9 +105,9 @@ impl Bench {
             worker_ports: ports.into_iter().zip(worker_proxies.iter().map(Proxy::port)).collect(),
             ..ClusterOptions::default()
         };
-        let deployment = Deployment::start_cluster(servers.pair(), cluster, super::database()).await?;
-        let to_target = Way::to(&deployment.target, distance).await?;
-        Ok(Self { deployment, ways: worker_proxies, to_target })
+        let deployment = Deployment::start_cluster(servers.pair(), cluster, super::server_options()).await?;
+        let to_target = ServerLink::open(&deployment.target, distance).await?;
+        Ok(Self { deployment, worker_proxies, to_target })
     }
 
     async fn run(mut self, faults: &[Fault], times: u32, tps: u32) -> Result<Vec<Line>> {
@@ -115,36 +115,36 @@ impl Bench {
         if result.is_err() {
             self.deployment.cluster.keep();
         }
-        result.with_context(|| self.deployment.cluster.last_words())
+        result.with_context(|| self.deployment.cluster.log_tails())
     }
 
     async fn measure(&mut self, faults: &[Fault], times: u32, tps: u32) -> Result<Vec<Line>> {
         let deployment = &self.deployment;
         let mut conn = deployment.source.conn().await?;
         let create = conn.query_drop(format!("CREATE DATABASE {SCHEMA}"));
-        within(DEADLINE, "create the schema", create).await?;
+        within(TIMEOUT, "create the schema", create).await?;
         probe::create_table(&mut conn, SCHEMA).await?;
-        within(DEADLINE, "close the connection", conn.disconnect()).await?;
+        within(TIMEOUT, "close the connection", conn.disconnect()).await?;
         // Keep changes to the table without a key rare enough that all lanes stay busy.
         let options =
-            WorkloadOptions { schema: SCHEMA.to_owned(), tps, heap_in: 20, ..WorkloadOptions::default() };
+            WorkloadOptions { schema: SCHEMA.to_owned(), tps, heap_one_in: 20, ..WorkloadOptions::default() };
         let workload = Workload::start(deployment.source.opts(), options).await?;
         let task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
         deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
         deployment.start_on_lanes(&TaskFile { target_port: self.to_target.port(), ..task }).await?;
-        deployment.wait_syncing(DEADLINE).await?;
-        deployment.wait_lanes(DEADLINE).await?;
+        deployment.wait_syncing(TIMEOUT).await?;
+        deployment.wait_lanes(TIMEOUT).await?;
         let probe = Probe::start(deployment.source.opts(), deployment.target.opts(), SCHEMA).await?;
-        probe.failover(Instant::now(), DEADLINE).await.context("before any fault")?;
+        probe.measure_failover(Instant::now(), TIMEOUT).await.context("before any fault")?;
         let began = (Instant::now(), workload.committed());
 
         let mut lines = Vec::new();
         for fault in faults {
             match fault {
                 Fault::LeaderKilled | Fault::LeaderFrozen => {
-                    lines.extend(self.leaders(*fault, times, &probe).await?);
+                    lines.extend(self.measure_leader_failover(*fault, times, &probe).await?);
                 }
-                _ => lines.push(self.workers(*fault, times, &probe).await?),
+                _ => lines.push(self.measure_worker_failover(*fault, times, &probe).await?),
             }
         }
         let rate = (workload.committed() - began.1) as f64 / began.0.elapsed().as_secs_f64();
@@ -156,13 +156,18 @@ impl Bench {
         print!("{rate:.0} transactions/s; after all faults: {diff}");
         ensure!(diff.is_equal(), "source and target differ");
         ensure!(
-            rate >= LEAST_RATE,
-            "the writers reached only {rate:.0} transactions/s; the benchmark needs {LEAST_RATE:.0}/s"
+            rate >= MIN_TPS,
+            "the writers reached only {rate:.0} transactions/s; the benchmark needs {MIN_TPS:.0}/s"
         );
         Ok(lines)
     }
 
-    async fn leaders(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<[Line; 3]> {
+    async fn measure_leader_failover(
+        &mut self,
+        fault: Fault,
+        times: u32,
+        probe: &Probe,
+    ) -> Result<[Line; 3]> {
         let mut lines = match fault {
             Fault::LeaderKilled => [
                 Line::new("leader killed: first new row on the target", "2000"),
@@ -185,25 +190,25 @@ impl Bench {
             }
             // Creating a source needs both a leader to commit it and a worker to check it.
             let file = SourceFile::new(&format!("after-{n}"), &self.deployment.source);
-            wait_until(DEADLINE, "a change to be accepted", || async {
+            wait_until(TIMEOUT, "a change to be accepted", || async {
                 Ok(cluster.create_source(&file).await.is_ok())
             })
             .await?;
             let accepted = Instant::now();
-            lines[0].times.push(probe.failover(begun, DEADLINE).await?);
+            lines[0].times.push(probe.measure_failover(begun, TIMEOUT).await?);
             lines[1].times.push(accepted - begun);
             lines[2].times.push(probe.longest_gap(begun, accepted));
             match fault {
                 Fault::LeaderKilled => cluster.restart(&leader)?,
                 _ => cluster.thaw(&leader)?,
             }
-            within(DEADLINE, "every member to be ready", cluster.wait_ready()).await?;
+            within(TIMEOUT, "every member to be ready", cluster.wait_ready()).await?;
             cluster.dmctl(&["operate-source", "stop", &file.id]).await?.success()?;
         }
         Ok(lines)
     }
 
-    async fn workers(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<Line> {
+    async fn measure_worker_failover(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<Line> {
         let mut line = match fault {
             Fault::WorkerKilled => Line::new("worker killed: first new row on the target", "3000"),
             Fault::WorkerFrozen => Line::new("worker frozen: first new row on the target", "4000"),
@@ -212,9 +217,10 @@ impl Bench {
         for _ in 0..times {
             let worker = self.deployment.worker().await?;
             let names = self.deployment.cluster.names(false);
-            let proxy = names.iter().position(|name| *name == worker).and_then(|n| self.ways.get(n));
+            let proxy =
+                names.iter().position(|name| *name == worker).and_then(|n| self.worker_proxies.get(n));
             let proxy = || proxy.with_context(|| format!("worker {worker} has no proxy"));
-            let before = epoch(&self.deployment).await?;
+            let before = target_epoch(&self.deployment).await?;
             let cluster = &mut self.deployment.cluster;
             let begun = Instant::now();
             match fault {
@@ -226,14 +232,14 @@ impl Bench {
             if matches!(fault, Fault::WorkerApart) {
                 // The partitioned worker keeps writing until its lease expires, so count only rows written
                 // after the takeover.
-                wait_until(DEADLINE, "another worker to take the target over", || async {
-                    Ok(epoch(&self.deployment).await? != before)
+                wait_until(TIMEOUT, "another worker to take the target over", || async {
+                    Ok(target_epoch(&self.deployment).await? != before)
                 })
                 .await?;
                 let taken = Instant::now();
-                line.times.push(taken - begun + probe.failover(taken, DEADLINE).await?);
+                line.times.push(taken - begun + probe.measure_failover(taken, TIMEOUT).await?);
             } else {
-                line.times.push(probe.failover(begun, DEADLINE).await?);
+                line.times.push(probe.measure_failover(begun, TIMEOUT).await?);
             }
             let cluster = &mut self.deployment.cluster;
             match fault {
@@ -241,13 +247,15 @@ impl Bench {
                 Fault::WorkerFrozen => cluster.thaw(&worker)?,
                 _ => proxy()?.heal(),
             }
-            within(DEADLINE, "every member to be ready", cluster.wait_ready()).await?;
+            within(TIMEOUT, "every member to be ready", cluster.wait_ready()).await?;
         }
         Ok(line)
     }
 }
 
 /// Returns the epoch of the worker that owns the target.
-async fn epoch(deployment: &Deployment) -> Result<Option<u64>> {
-    deployment.at_target(&format!("SELECT epoch FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1")).await
+async fn target_epoch(deployment: &Deployment) -> Result<Option<u64>> {
+    deployment
+        .query_target(&format!("SELECT epoch FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1"))
+        .await
 }

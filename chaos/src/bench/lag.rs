@@ -11,7 +11,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::workload::{SCHEMA, WRITERS};
 
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Lag samples in ascending order.
 pub struct Lags(Vec<Duration>);
@@ -51,7 +51,7 @@ pub async fn measure(source: &Database, target: &Database, tps: u32, time: Durat
     });
     let (written, seen) = tokio::try_join!(
         try_join_all(writers),
-        watch(&mut reader, first, last, time + Duration::from_secs(60))
+        poll_arrival_times(&mut reader, first, last, time + Duration::from_secs(60))
     )?;
     reader.disconnect().await?;
     let mut lags = Vec::new();
@@ -65,7 +65,7 @@ pub async fn measure(source: &Database, target: &Database, tps: u32, time: Durat
 
 /// Polls the target until every writer's rows after `first` and up to `last` are visible. Returns when each
 /// (writer, id) was first seen.
-async fn watch(
+async fn poll_arrival_times(
     conn: &mut Conn,
     first: i64,
     last: i64,
@@ -97,7 +97,7 @@ async fn watch(
                 *complete += 1;
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(seen)
 }

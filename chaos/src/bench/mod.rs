@@ -8,9 +8,9 @@ mod lag;
 pub mod load;
 mod replica;
 pub mod scale;
+mod server_usage;
 mod setting;
 pub mod speed;
-mod spent;
 pub mod sync;
 pub mod target;
 pub mod updates;
@@ -25,7 +25,7 @@ pub use setting::Servers;
 
 /// Returns server options that are sized for the benchmark data. With a test server's 32 MiB redo log, every
 /// tool would only measure page flushing.
-fn database() -> DatabaseOptions {
+fn server_options() -> DatabaseOptions {
     // MySQL 8 sizes its redo log by the last option, which the other servers ignore.
     let options = DatabaseOptions::default().line("innodb-buffer-pool-size=512M");
     options.line("loose-innodb-log-file-size=512M").line("loose-innodb-redo-log-capacity=512M")

@@ -6,13 +6,13 @@ use dm_tests::{Database, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 /// Returns the GTID position at the end of the server's binlog.
-pub async fn position(conn: &mut Conn, timeout: Duration) -> Result<String> {
+pub async fn gtid_position(conn: &mut Conn, timeout: Duration) -> Result<String> {
     let query = conn.query_first("SELECT @@gtid_binlog_pos");
     within(timeout, "read the GTID position", query).await?.context("no GTID position")
 }
 
 /// Starts replication from `source` to `replica` at the GTID position `at`.
-pub async fn replicate(source: &Database, replica: &Database, at: &str) -> Result<()> {
+pub async fn start_replica(source: &Database, replica: &Database, at: &str) -> Result<()> {
     let mut conn = replica.conn().await?;
     // Otherwise, the GTIDs that loading the copy generated would count as later than the source's.
     conn.query_drop("RESET MASTER").await?;
@@ -30,17 +30,22 @@ pub async fn replicate(source: &Database, replica: &Database, at: &str) -> Resul
 
 /// Starts a stopped replica with `threads` parallel threads, and returns how long it takes to reach the GTID
 /// position `end`.
-pub async fn follow(replica: &mut Conn, threads: u32, end: &str, timeout: Duration) -> Result<Duration> {
+pub async fn time_catch_up(
+    replica: &mut Conn,
+    threads: u32,
+    end: &str,
+    timeout: Duration,
+) -> Result<Duration> {
     replica.query_drop(format!("SET GLOBAL slave_parallel_threads = {threads}")).await?;
     replica.query_drop("SET GLOBAL slave_parallel_mode = 'optimistic'").await?;
     let began = Instant::now();
     replica.query_drop("START SLAVE").await?;
-    reached(replica, end, timeout).await?;
+    wait_for_position(replica, end, timeout).await?;
     Ok(began.elapsed())
 }
 
 /// Waits until a running replica has applied everything up to `end`.
-pub async fn reached(replica: &mut Conn, end: &str, timeout: Duration) -> Result<()> {
+pub async fn wait_for_position(replica: &mut Conn, end: &str, timeout: Duration) -> Result<()> {
     let seconds = timeout.as_secs();
     let waited: Option<i64> =
         replica.query_first(format!("SELECT MASTER_GTID_WAIT('{end}', {seconds})")).await?;

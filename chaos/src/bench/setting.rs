@@ -67,14 +67,14 @@ impl Setting {
 }
 
 /// The link to a server, either direct or through a delaying proxy.
-pub(super) struct Way {
+pub(super) struct ServerLink {
     port: u16,
     proxy: Option<Proxy>,
 }
 
-impl Way {
+impl ServerLink {
     /// Creates a link with a round-trip time of `distance` milliseconds, or a direct link for `None`.
-    pub async fn to(server: &Database, distance: Option<u64>) -> Result<Self> {
+    pub async fn open(server: &Database, distance: Option<u64>) -> Result<Self> {
         let Some(distance) = distance else { return Ok(Self { port: server.port(), proxy: None }) };
         let proxy = Proxy::start(server.port()).await?;
         let link = Self { port: proxy.port(), proxy: Some(proxy) };
@@ -87,7 +87,7 @@ impl Way {
     }
 
     pub fn set_distance(&self, milliseconds: u64) {
-        self.proxy.iter().for_each(|proxy| proxy.set_distance(Duration::from_millis(milliseconds)));
+        self.proxy.iter().for_each(|proxy| proxy.set_round_trip(Duration::from_millis(milliseconds)));
     }
 
     /// See [`Proxy::round_trips`].

@@ -8,14 +8,14 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{
     lag,
-    replica::{follow, position, reached, replicate},
-    setting::{Setting, Way},
-    usage::Usage,
+    replica::{gtid_position, start_replica, time_catch_up, wait_for_position},
+    setting::{ServerLink, Setting},
+    usage::ProcessUsage,
     workload::{self, SCHEMA, Workload},
 };
 use crate::deployment::{Deployment, SOURCE, TASK};
 
-const DEADLINE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 /// The write rate while the lag is measured.
 const TPS: u32 = 500;
 const LAG_TIME: Duration = Duration::from_secs(30);
@@ -40,7 +40,7 @@ pub struct Options {
 }
 
 /// The measurements for one backlog.
-pub struct Figures {
+pub struct BacklogResults {
     pub flush: &'static str,
     pub workload: Workload,
     pub distance: Option<u64>,
@@ -57,7 +57,7 @@ pub struct Figures {
 }
 
 /// Prints a table of backlogs, and the lag.
-pub async fn run(options: &Options) -> Result<Vec<Figures>> {
+pub async fn run(options: &Options) -> Result<Vec<BacklogResults>> {
     let server = options.setting.server(Server::MariaDb, "512M");
     let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 1, 1, server.clone()).await?;
     let mut replicas = Vec::new();
@@ -69,28 +69,32 @@ pub async fn run(options: &Options) -> Result<Vec<Figures>> {
     if result.is_err() {
         deployment.cluster.keep();
     }
-    result.with_context(|| deployment.cluster.last_words())
+    result.with_context(|| deployment.cluster.log_tails())
 }
 
-async fn measure(deployment: &Deployment, replicas: &[Database], options: &Options) -> Result<Vec<Figures>> {
+async fn measure(
+    deployment: &Deployment,
+    replicas: &[Database],
+    options: &Options,
+) -> Result<Vec<BacklogResults>> {
     let Options { rows, setting, .. } = *options;
     let mut conn = deployment.source.conn().await?;
-    let at = position(&mut conn, DEADLINE).await?;
-    within(DEADLINE, "fill the source", workload::create(&deployment.source)).await?;
-    let link = Way::to(&deployment.target, setting.distance.map(|_| 0)).await?;
+    let at = gtid_position(&mut conn, TIMEOUT).await?;
+    within(TIMEOUT, "fill the source", workload::create(&deployment.source)).await?;
+    let link = ServerLink::open(&deployment.target, setting.distance.map(|_| 0)).await?;
     let task =
         TaskFile { target_port: link.port(), ..TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]) };
     deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
     deployment.start_on_lanes(&task).await?;
-    deployment.wait_syncing(DEADLINE).await?;
+    deployment.wait_syncing(TIMEOUT).await?;
     let mut conns = Vec::new();
     for replica in replicas {
-        within(DEADLINE, "start a replica", replicate(&deployment.source, replica, &at)).await?;
+        within(TIMEOUT, "start a replica", start_replica(&deployment.source, replica, &at)).await?;
         conns.push(replica.conn().await?);
     }
-    let end = position(&mut conn, DEADLINE).await?;
+    let end = gtid_position(&mut conn, TIMEOUT).await?;
     for conn in &mut conns {
-        within(DEADLINE, "a replica's copy", reached(conn, &end, DEADLINE)).await?;
+        within(TIMEOUT, "a replica's copy", wait_for_position(conn, &end, TIMEOUT)).await?;
         conn.query_drop("STOP SLAVE").await?;
     }
     println!(
@@ -122,18 +126,19 @@ async fn measure(deployment: &Deployment, replicas: &[Database], options: &Optio
             for distance in setting.distances() {
                 link.set_distance(distance.unwrap_or_default());
                 let figures =
-                    backlog(deployment, (replicas, &mut conns), (flush, workload, rows), distance).await?;
+                    measure_backlog(deployment, (replicas, &mut conns), (flush, workload, rows), distance)
+                        .await?;
                 figures.print();
                 all.push(figures);
             }
         }
     }
     if options.only.is_none() && !replicas.is_empty() {
-        lags(deployment, replicas, &mut conns).await?;
+        measure_lags(deployment, replicas, &mut conns).await?;
     }
     for target in replicas.iter().chain([&deployment.target]) {
         let diff =
-            within(DEADLINE, "compare", compare_databases(&deployment.source, target, &[SCHEMA])).await?;
+            within(TIMEOUT, "compare", compare_databases(&deployment.source, target, &[SCHEMA])).await?;
         ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
     }
     Ok(all)
@@ -149,39 +154,39 @@ async fn set_flush(deployment: &Deployment, replicas: &[Database], [log, binlog]
 
 /// Writes a backlog while the task is paused, then measures how long raft-dm and each replica take to apply
 /// it.
-async fn backlog(
+async fn measure_backlog(
     deployment: &Deployment,
     (replicas, conns): (&[Database], &mut [Conn]),
     (flush, workload, rows): (&'static str, Workload, u32),
     distance: Option<u64>,
-) -> Result<Figures> {
+) -> Result<BacklogResults> {
     // Progress goes to stderr, so that stdout contains only the results.
     let progress = |what: &str| eprintln!("{flush}, {}: {what}", workload.name());
     deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
     progress("writing the backlog");
     let rows =
-        within(DEADLINE, "write the backlog", workload::write(&deployment.source, workload, rows)).await?;
+        within(TIMEOUT, "write the backlog", workload::write(&deployment.source, workload, rows)).await?;
     let mut conn = deployment.source.conn().await?;
-    let end = position(&mut conn, DEADLINE).await?;
+    let end = gtid_position(&mut conn, TIMEOUT).await?;
     let binlog_end = binlog_end(&mut conn).await?;
     conn.disconnect().await?;
 
-    let worker = Usage::of(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
-    let target = Usage::of(deployment.target.pid()?);
+    let worker = ProcessUsage::for_pid(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
+    let target = ProcessUsage::for_pid(deployment.target.pid()?);
     let packets = format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE stream = 0 AND lane >= 0");
-    let packets = async || deployment.at_target::<u64>(&packets).await;
+    let packets = async || deployment.query_target::<u64>(&packets).await;
     let packets_before = packets().await?;
-    worker.forget_peak()?;
+    worker.reset_peak_memory()?;
     let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
     progress("applying with raft-dm");
     let began = Instant::now();
     let starting = async {
-        wait_until(DEADLINE, "the first rows", async || Ok(packets().await? > packets_before)).await?;
+        wait_until(TIMEOUT, "the first rows", async || Ok(packets().await? > packets_before)).await?;
         anyhow::Ok(began.elapsed())
     };
     let (resumed, start) = tokio::try_join!(deployment.cluster.dmctl(&["resume-task", TASK]), starting)?;
     resumed.success()?;
-    applied(deployment, binlog_end).await?;
+    wait_applied(deployment, binlog_end).await?;
     let ours = began.elapsed();
     let (worker_cpu, target_cpu) = (worker.cpu()? - worker_before, target.cpu()? - target_before);
     let peak_mib = worker.peak_mib()?;
@@ -189,15 +194,16 @@ async fn backlog(
     let mut native = Vec::new();
     let mut native_cpu = Duration::ZERO;
     for (n, conn) in conns.iter_mut().enumerate() {
-        let usage = Usage::of(replicas[n].pid()?);
+        let usage = ProcessUsage::for_pid(replicas[n].pid()?);
         let before = usage.cpu()?;
         progress("applying with the MariaDB replica");
-        native
-            .push(within(2 * DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?);
+        native.push(
+            within(2 * TIMEOUT, "MariaDB's replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?,
+        );
         native_cpu = usage.cpu()? - before;
         conn.query_drop("STOP SLAVE").await?;
     }
-    Ok(Figures {
+    Ok(BacklogResults {
         flush,
         workload,
         distance,
@@ -212,7 +218,7 @@ async fn backlog(
     })
 }
 
-impl Figures {
+impl BacklogResults {
     fn print(&self) {
         let speed = |time: &Duration| format!("{:.1}", self.rows as f64 / 1000.0 / time.as_secs_f64());
         let cpu = |time: Duration| format!("{:.1}", time.as_secs_f64() * 1e6 / self.rows as f64);
@@ -235,7 +241,7 @@ impl Figures {
 }
 
 /// Prints the lag of raft-dm with the replicas stopped, then the lag of each replica with the task paused.
-async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]) -> Result<()> {
+async fn measure_lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]) -> Result<()> {
     println!(
         "\nlag at {TPS} transactions/s, {} s, milliseconds (polled every millisecond)",
         LAG_TIME.as_secs()
@@ -248,35 +254,35 @@ async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]
     for (flush, settings) in [("durable", [1, 1]), ("relaxed", [2, 0])] {
         set_flush(deployment, replicas, settings).await?;
         let measured = lag::measure(&deployment.source, &deployment.target, TPS, LAG_TIME);
-        print(&format!("{flush}: raft-dm, 4 lanes"), &within(DEADLINE, "measure our lag", measured).await?);
+        print(&format!("{flush}: raft-dm, 4 lanes"), &within(TIMEOUT, "measure our lag", measured).await?);
         deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         for (n, conn) in conns.iter_mut().enumerate() {
             let mut source = deployment.source.conn().await?;
-            let end = position(&mut source, DEADLINE).await?;
+            let end = gtid_position(&mut source, TIMEOUT).await?;
             source.disconnect().await?;
-            within(2 * DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?;
+            within(2 * TIMEOUT, "MariaDB's replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
             let measured = lag::measure(&deployment.source, &replicas[n], TPS, LAG_TIME);
-            let lags = within(DEADLINE, "measure a replica's lag", measured).await?;
+            let lags = within(TIMEOUT, "measure a replica's lag", measured).await?;
             print(&format!("{flush}: replica, threads: {}", THREADS[n]), &lags);
         }
         for conn in conns.iter_mut() {
             let mut source = deployment.source.conn().await?;
-            let end = position(&mut source, DEADLINE).await?;
+            let end = gtid_position(&mut source, TIMEOUT).await?;
             source.disconnect().await?;
-            within(DEADLINE, "MariaDB's replica", reached(conn, &end, DEADLINE)).await?;
+            within(TIMEOUT, "MariaDB's replica", wait_for_position(conn, &end, TIMEOUT)).await?;
             conn.query_drop("STOP SLAVE").await?;
         }
         deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
         let mut source = deployment.source.conn().await?;
-        applied(deployment, binlog_end(&mut source).await?).await?;
+        wait_applied(deployment, binlog_end(&mut source).await?).await?;
         source.disconnect().await?;
     }
     // Let every replica catch up before the final comparison.
     let mut source = deployment.source.conn().await?;
-    let end = position(&mut source, DEADLINE).await?;
+    let end = gtid_position(&mut source, TIMEOUT).await?;
     source.disconnect().await?;
     for (n, conn) in conns.iter_mut().enumerate() {
-        within(DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?;
+        within(TIMEOUT, "MariaDB's replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
     }
     Ok(())
 }
@@ -284,7 +290,7 @@ async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]
 /// Returns the sequence number and the end offset of the source's last binlog file.
 pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
     let query = conn.query_first("SHOW MASTER STATUS");
-    let row: Option<Row> = within(DEADLINE, "read the binlog's end", query).await?;
+    let row: Option<Row> = within(TIMEOUT, "read the binlog's end", query).await?;
     let row = row.context("the binlog is off")?;
     let (file, pos): (Option<String>, Option<u64>) = (row.get(0), row.get(1));
     let (file, pos) = file.zip(pos).context("SHOW MASTER STATUS returned no position")?;
@@ -298,11 +304,11 @@ pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
 
 /// Waits until the worker has applied the binlog up to `end` (file number, offset). Polls its metrics,
 /// because starting `dmctl` repeatedly would distort the measurement.
-pub(super) async fn applied(deployment: &Deployment, end: (f64, f64)) -> Result<()> {
+pub(super) async fn wait_applied(deployment: &Deployment, end: (f64, f64)) -> Result<()> {
     let name = deployment.worker().await?;
     let worker = deployment.cluster.member(&name)?;
     let label = "node=\"syncer\"";
-    wait_until(DEADLINE, "the backlog to be applied", || async {
+    wait_until(TIMEOUT, "the backlog to be applied", || async {
         let file = worker.metric("dm_syncer_binlog_file", label).await?;
         Ok((file, worker.metric("dm_syncer_binlog_pos", label).await?) == end)
     })

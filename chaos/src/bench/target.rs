@@ -9,12 +9,12 @@ use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
 
 use super::{
     percentile,
-    sync::{applied, binlog_end},
-    usage::Usage,
+    sync::{binlog_end, wait_applied},
+    usage::ProcessUsage,
 };
 use crate::deployment::{Deployment, LANES, SOURCE, TASK};
 
-const DEADLINE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 const ROUNDS: usize = 3;
 /// Rows per plain INSERT: DM's default, and raft-dm's batch size.
 const STATEMENT_ROWS: [usize; 2] = [100, 1000];
@@ -31,14 +31,14 @@ pub async fn run(rows: u32) -> Result<()> {
     let deployment = Deployment::start_with((Server::MariaDb, Server::MySql84), 1, 1, options).await?;
     println!("microseconds for an UPDATE and its guard\n{:<8} {:>8} {:>8}", "", "IF", "UNION");
     for server in [&deployment.target, &deployment.source] {
-        let [branch, union] = within(DEADLINE, "measure the guards", guards(server)).await?;
+        let [branch, union] = within(TIMEOUT, "measure the guards", measure_guards(server)).await?;
         println!("{:<8} {branch:>8.1} {union:>8.1}", server.flavor().name());
     }
-    within(DEADLINE, "measure the backlogs", backlogs(&deployment, rows)).await
+    within(TIMEOUT, "measure the backlogs", measure_backlogs(&deployment, rows)).await
 }
 
 /// Returns the median microseconds for an UPDATE with each form of the row-count guard. The forms alternate.
-async fn guards(server: &Database) -> Result<[f64; 2]> {
+async fn measure_guards(server: &Database) -> Result<[f64; 2]> {
     const PAIRS: usize = 200;
     server
         .run(&[
@@ -63,7 +63,7 @@ async fn guards(server: &Database) -> Result<[f64; 2]> {
     Ok(times.map(|times| percentile(&times, 50).unwrap_or_default().as_secs_f64() * 1e6 / PAIRS as f64))
 }
 
-async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
+async fn measure_backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     let Deployment { source, target, cluster } = deployment;
     // The manual requires this privilege on TiDB.
     target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
@@ -77,9 +77,11 @@ async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     let mut task = TaskFile { target_port: tidb.port(), ..TaskFile::new(TASK, SOURCE, target, &["bench"]) };
     task.instance.push(format!("syncer-thread: {LANES}"));
     deployment.run_task(&task).await?;
-    deployment.wait_syncing(DEADLINE).await?;
-    let (worker, server) =
-        (Usage::of(cluster.member(&deployment.worker().await?)?.pid()?), Usage::of(target.pid()?));
+    deployment.wait_syncing(TIMEOUT).await?;
+    let (worker, server) = (
+        ProcessUsage::for_pid(cluster.member(&deployment.worker().await?)?.pid()?),
+        ProcessUsage::for_pid(target.pid()?),
+    );
     let all = f64::from(rows) * LANES as f64;
     println!(
         "\nthousand rows/s over {LANES} connections, 1 ms delay (microseconds of CPU per row: target, worker)"
@@ -100,7 +102,7 @@ async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
                 insert(&distant, &values, statement_rows).await?;
             } else {
                 cluster.dmctl(&["resume-task", TASK]).await?.success()?;
-                applied(deployment, end).await?;
+                wait_applied(deployment, end).await?;
             }
             let speed = all / 1e3 / began.elapsed().as_secs_f64();
             let [server, worker] = [server.cpu()? - before[0], worker.cpu()? - before[1]]

@@ -8,13 +8,13 @@ use futures::{StreamExt as _, stream};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    database, percentile,
-    usage::Usage,
+    percentile, server_options,
+    usage::ProcessUsage,
     workload::{self, SCHEMA},
 };
 
-const DEADLINE: Duration = Duration::from_secs(600);
-const BATCH: u32 = 1000;
+const TIMEOUT: Duration = Duration::from_secs(600);
+const ROWS_PER_TRANSACTION: u32 = 1000;
 const ROWS: u32 = 50_000;
 /// Each round runs every form once. The median is reported.
 const ROUNDS: u32 = 5;
@@ -61,7 +61,7 @@ impl Form {
     fn case_statement(self, rows: &[Change]) -> String {
         let last = |rows: &[Change]| rows.last().map_or(0, |(id, ..)| *id);
         let value = |when: fn(&Change) -> String| {
-            let case = |rows| format!("CASE id {} END", list(rows, " ", when));
+            let case = |rows| format!("CASE id {} END", join_changes(rows, " ", when));
             let group = |rows| format!("WHEN id<={} THEN {}", last(rows), case(rows));
             match self {
                 Self::Case => case(rows),
@@ -72,20 +72,21 @@ impl Form {
         let pad = value(|(id, _, pad)| format!("WHEN {id} THEN '{pad}'"));
         let ids = match self {
             Self::CaseOfCasesRange => format!("BETWEEN {} AND {}", last(&rows[..1]), last(rows)),
-            _ => format!("IN ({})", list(rows, ",", |(id, ..)| id.to_string())),
+            _ => format!("IN ({})", join_changes(rows, ",", |(id, ..)| id.to_string())),
         };
         format!("UPDATE t0 FORCE INDEX (PRIMARY) SET k={k},pad={pad} WHERE id {ids}")
     }
 
     async fn write(self, conn: &mut Conn, changes: &[Change]) -> Result<()> {
-        let values = || list(changes, ",", |(id, k, pad)| format!("({id},{k},'{pad}')"));
+        let values = || join_changes(changes, ",", |(id, k, pad)| format!("({id},{k},'{pad}')"));
         let sql = match self {
             Self::Case | Self::CaseOfCases | Self::CaseOfCasesRange => {
                 changes.chunks(100).map(|rows| self.case_statement(rows)).collect::<Vec<_>>().join(";")
             }
             Self::InsertAndJoin => format!("DELETE FROM n;INSERT INTO n VALUES {};{JOIN}", values()),
             Self::LoadDataAndJoin => {
-                let lines = Bytes::from(list(changes, "", |(id, k, pad)| format!("{id}\t{k}\t{pad}\n")));
+                let lines =
+                    Bytes::from(join_changes(changes, "", |(id, k, pad)| format!("{id}\t{k}\t{pad}\n")));
                 conn.set_infile_handler(async { Ok(stream::iter([Ok(lines)]).boxed()) });
                 format!("DELETE FROM n;LOAD DATA LOCAL INFILE 'rows' INTO TABLE n;{JOIN}")
             }
@@ -98,15 +99,16 @@ impl Form {
                 return Ok(conn.exec_batch("UPDATE t0 SET k = ?, pad = ? WHERE id = ?", rows).await?);
             }
             Self::Upsert => {
-                let rows =
-                    list(changes, ",", |(id, k, pad)| format!("({id},{k},'{}','{pad}')", pad.repeat(3)));
+                let rows = join_changes(changes, ",", |(id, k, pad)| {
+                    format!("({id},{k},'{}','{pad}')", pad.repeat(3))
+                });
                 format!(
                     "INSERT INTO t0 VALUES {rows} ON DUPLICATE KEY UPDATE k = VALUES(k), pad = VALUES(pad)"
                 )
             }
             Self::NoValues => {
                 let Some((first, k, pad)) = changes.first() else { return Ok(()) };
-                let (more, end) = (k - usual_k(*first), first + BATCH);
+                let (more, end) = (k - initial_k(*first), first + ROWS_PER_TRANSACTION);
                 format!(
                     "UPDATE t0 SET k = id * 7 % 100003 + {more}, pad = '{pad}' WHERE id >= {first} AND id < {end}"
                 )
@@ -116,33 +118,33 @@ impl Form {
     }
 }
 
-fn list(changes: &[Change], separator: &str, text: fn(&Change) -> String) -> String {
+fn join_changes(changes: &[Change], separator: &str, text: fn(&Change) -> String) -> String {
     changes.iter().map(text).collect::<Vec<_>>().join(separator)
 }
 
 /// Returns the value of column `k` with which row `id` is created.
-fn usual_k(id: u32) -> u32 {
+fn initial_k(id: u32) -> u32 {
     id * 7 % 100_003
 }
 
 /// Prints the server's CPU time for a row of the table of `bench-sync`, in each form.
 pub async fn run() -> Result<()> {
-    let target = Database::start(Flavor::MariaDb, database()).await?;
-    within(DEADLINE, "fill the table", workload::create(&target)).await?;
+    let target = Database::start(Flavor::MariaDb, server_options()).await?;
+    within(TIMEOUT, "fill the table", workload::create(&target)).await?;
     let mut conn = target.conn().await?;
     let session = format!(
         "USE {SCHEMA};SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;\
          CREATE TEMPORARY TABLE n (id INT NOT NULL, k INT NOT NULL, pad CHAR(60) NOT NULL) ENGINE=MEMORY DEFAULT CHARSET=latin1"
     );
     conn.query_drop(session).await?;
-    let usage = Usage::of(target.pid()?);
+    let usage = ProcessUsage::for_pid(target.pid()?);
     let mut times = Form::ALL.map(|_| Vec::new());
     let mut pass = 0;
     for _ in 0..ROUNDS {
         for (form, times) in Form::ALL.into_iter().zip(&mut times) {
             pass += 1;
             let before = usage.cpu()?;
-            within(DEADLINE, "update the table", update_all(&mut conn, form, pass)).await?;
+            within(TIMEOUT, "update the table", update_all(&mut conn, form, pass)).await?;
             times.push(usage.cpu()? - before);
             let count = format!("SELECT COUNT(*) FROM t0 WHERE k = id * 7 % 100003 + {pass}");
             ensure!(conn.query_first(count).await? == Some(ROWS), "{form:?} has not changed every row");
@@ -158,8 +160,8 @@ pub async fn run() -> Result<()> {
 
 async fn update_all(conn: &mut Conn, form: Form, pass: u32) -> Result<()> {
     let changes: Vec<Change> =
-        (1..=ROWS).map(|id| (id, usual_k(id) + pass, format!("{:032x}", id + pass))).collect();
-    for batch in changes.chunks(BATCH as usize) {
+        (1..=ROWS).map(|id| (id, initial_k(id) + pass, format!("{:032x}", id + pass))).collect();
+    for batch in changes.chunks(ROWS_PER_TRANSACTION as usize) {
         conn.query_drop("BEGIN").await?;
         form.write(conn, batch).await?;
         conn.query_drop("COMMIT").await?;

@@ -4,10 +4,10 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context, Result};
 
 /// The /proc directory of a running process.
-pub struct Usage(PathBuf);
+pub struct ProcessUsage(PathBuf);
 
-impl Usage {
-    pub fn of(pid: u32) -> Self {
+impl ProcessUsage {
+    pub fn for_pid(pid: u32) -> Self {
         Self(PathBuf::from(format!("/proc/{pid}")))
     }
 
@@ -27,17 +27,17 @@ impl Usage {
                 .and_then(|f| f.parse::<u64>().ok())
                 .context("cannot parse the CPU time in /proc/PID/stat")
         };
-        Ok(time_of(ticks(11)? + ticks(12)?))
+        Ok(ticks_to_duration(ticks(11)? + ticks(12)?))
     }
 
     /// Returns the bytes that the process has written to disk.
-    pub fn written(&self) -> Result<u64> {
+    pub fn bytes_written(&self) -> Result<u64> {
         let io = self.read("io")?;
         Ok(io.lines().find_map(|l| l.strip_prefix("write_bytes: ")).context("no write_bytes")?.parse()?)
     }
 
     /// Resets the kernel's record of the peak resident memory.
-    pub fn forget_peak(&self) -> Result<()> {
+    pub fn reset_peak_memory(&self) -> Result<()> {
         let path = self.0.join("clear_refs");
         std::fs::write(&path, "5").with_context(|| path.display().to_string())
     }
@@ -52,14 +52,16 @@ impl Usage {
 }
 
 /// Returns the idle, I/O wait and steal time of all cores since boot.
-pub fn machine() -> Result<[Duration; 3]> {
+pub fn unused_cpu_times() -> Result<[Duration; 3]> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let time = |n: usize| {
-        anyhow::Ok(time_of(stat.split_whitespace().nth(n).context("/proc/stat has too few fields")?.parse()?))
+        anyhow::Ok(ticks_to_duration(
+            stat.split_whitespace().nth(n).context("/proc/stat has too few fields")?.parse()?,
+        ))
     };
     Ok([time(4)?, time(5)?, time(8)?])
 }
 
-fn time_of(ticks: u64) -> Duration {
+fn ticks_to_duration(ticks: u64) -> Duration {
     Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }

@@ -7,11 +7,11 @@ use std::{
 
 use serde_json::Value;
 
-use super::compose::{compose, load_moves};
+use super::status_lines::{compose, load_is_progressing};
 
 /// How often a status line is printed when stdout is not a terminal.
-const LINE_EVERY: Duration = Duration::from_secs(2);
-const LOAD_LINE_EVERY: Duration = Duration::from_millis(500);
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
+const LOAD_LINE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A status display that redraws in place on a terminal, and otherwise prints a line periodically.
 pub struct Screen {
@@ -48,7 +48,7 @@ impl Screen {
             print!("{text}");
             // A closed terminal is no reason to end the demo.
             let _ = std::io::stdout().flush();
-        } else if self.line_is_due(load_moves(status)) {
+        } else if self.line_is_due(load_is_progressing(status)) {
             self.last_line = Some(Instant::now());
             println!("{}", lines.join(" | "));
         }
@@ -59,12 +59,12 @@ impl Screen {
     fn line_is_due(&mut self, loading: bool) -> bool {
         let first_rate = loading && !self.load_seen;
         self.load_seen |= loading;
-        let interval = if loading { LOAD_LINE_EVERY } else { LINE_EVERY };
+        let interval = if loading { LOAD_LINE_INTERVAL } else { LINE_INTERVAL };
         first_rate || self.last_line.is_none_or(|at| at.elapsed() >= interval)
     }
 
     /// Keeps the current frame on the screen, so that further output appears below it.
-    pub fn leave(&mut self) {
+    pub fn keep_frame(&mut self) {
         self.drawn = 0;
         self.last_line = None;
     }

@@ -16,7 +16,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 const WRITERS: i32 = 4;
 /// Longer than the source's lock wait timeout of 50 s.
-const ANSWER: Duration = Duration::from_secs(120);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Four concurrent writers, which stop when this value is dropped.
 pub struct Writers {
@@ -33,7 +33,9 @@ impl Writers {
         let pause = Duration::from_secs_f64(f64::from(WRITERS) / f64::from(per_second.max(1)));
         let mut tasks = Vec::new();
         for writer in 1..=WRITERS {
-            let conn = within(ANSWER, "connect a writer to the source", Conn::new(source.clone())).await?;
+            let conn =
+                within(TRANSACTION_TIMEOUT, "connect a writer to the source", Conn::new(source.clone()))
+                    .await?;
             let task = tokio::spawn(write(conn, writer, pause, Arc::clone(&committed), stop.clone()));
             tasks.push(AbortOnDropHandle::new(task));
         }
@@ -49,7 +51,7 @@ impl Writers {
     pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();
         for task in self.tasks {
-            within(2 * ANSWER, "stop a writer", task).await??;
+            within(2 * TRANSACTION_TIMEOUT, "stop a writer", task).await??;
         }
         Ok(self.committed.load(Ordering::Relaxed))
     }
@@ -68,14 +70,24 @@ async fn write(
     let mut serial: u64 = 0;
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         serial += 1;
-        within(ANSWER, "a writer's transaction", transaction(&mut conn, &mut rng, writer, serial)).await?;
+        within(
+            TRANSACTION_TIMEOUT,
+            "a writer's transaction",
+            commit_random_transaction(&mut conn, &mut rng, writer, serial),
+        )
+        .await?;
         committed.fetch_add(1, Ordering::Relaxed);
     }
-    within(ANSWER, "close a writer's connection", conn.disconnect()).await
+    within(TRANSACTION_TIMEOUT, "close a writer's connection", conn.disconnect()).await
 }
 
 /// Commits a random change together with a numbered row in `audit.entry`.
-async fn transaction(conn: &mut Conn, rng: &mut StdRng, writer: i32, serial: u64) -> Result<()> {
+async fn commit_random_transaction(
+    conn: &mut Conn,
+    rng: &mut StdRng,
+    writer: i32,
+    serial: u64,
+) -> Result<()> {
     let customer = rng.random_range(1..=50_000);
     let statements: Vec<String> = match rng.random_range(0..6) {
         0 => {
@@ -111,7 +123,7 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, writer: i32, serial: u64
     };
     // Retry after a deadlock or a lock wait timeout, as an application would.
     loop {
-        match run(conn, &statements, writer, serial).await {
+        match try_transaction(conn, &statements, writer, serial).await {
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1213 | 1205) => {
                 conn.query_drop("ROLLBACK").await?
             }
@@ -120,7 +132,7 @@ async fn transaction(conn: &mut Conn, rng: &mut StdRng, writer: i32, serial: u64
     }
 }
 
-async fn run(
+async fn try_transaction(
     conn: &mut Conn,
     statements: &[String],
     writer: i32,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::system::TASK;
 
-const READ: Duration = Duration::from_secs(600);
+const READ_BINLOG_TIMEOUT: Duration = Duration::from_secs(600);
 /// The column numbers in the lane table, counted from 1.
 const SOURCE: usize = 1;
 const STREAM: usize = 2;
@@ -30,8 +30,8 @@ pub struct Audit {
 
 /// Audits all binlog files of the target. They are decoded by the server's `mysqlbinlog`, which shares no
 /// code with raft-dm.
-pub async fn read(target: &Database) -> Result<Audit> {
-    let words = target.binlog_reader()?;
+pub async fn audit_binlog(target: &Database) -> Result<Audit> {
+    let words = target.mysqlbinlog_command()?;
     let (program, args) = words.split_first().context("no program")?;
     let mut command = tokio::process::Command::new(program);
     command.args(args);
@@ -43,27 +43,27 @@ pub async fn read(target: &Database) -> Result<Audit> {
         .spawn()
         .with_context(|| format!("cannot run {program}"))?;
     let mut lines = BufReader::new(child.stdout.take().context("no output")?).split(b'\n');
-    let mut lanes = Lanes::default();
+    let mut lanes = LaneAuditor::default();
     let reading = async {
         while let Some(line) = lines.next_segment().await? {
-            lanes.line(&String::from_utf8_lossy(&line));
+            lanes.parse_line(&String::from_utf8_lossy(&line));
         }
         lanes.end_row();
         let status = child.wait().await?;
         ensure!(status.success(), "cannot read the target's binlog: {status}");
         anyhow::Ok(())
     };
-    within(READ, "read the target's binlog", reading).await?;
+    within(READ_BINLOG_TIMEOUT, "read the target's binlog", reading).await?;
     Ok(lanes.audit)
 }
 
 /// Source, stream and lane.
-type Key = (String, u64, i64);
+type LaneKey = (String, u64, i64);
 /// (epoch, attempt, seq) of a row.
-type Owner = (u64, u64, u64);
+type LaneState = (u64, u64, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum RowImageClause {
     Other,
     Where,
     Set,
@@ -71,35 +71,35 @@ enum Part {
 
 /// Tracks the lane rows through the output of `mysqlbinlog`.
 #[derive(Debug)]
-struct Lanes {
+struct LaneAuditor {
     audit: Audit,
-    known: HashMap<Key, Owner>,
+    known: HashMap<LaneKey, LaneState>,
     /// Attempts that have owned a lane.
-    former: HashSet<(Key, u64)>,
+    seen_attempts: HashSet<(LaneKey, u64)>,
     table: String,
     verb: String,
-    part: Part,
+    part: RowImageClause,
     before: HashMap<usize, String>,
     after: HashMap<usize, String>,
 }
 
-impl Default for Lanes {
+impl Default for LaneAuditor {
     fn default() -> Self {
         Self {
             audit: Audit::default(),
             known: HashMap::new(),
-            former: HashSet::new(),
+            seen_attempts: HashSet::new(),
             table: format!("`dm_meta`.`{TASK}_lane`"),
             verb: String::new(),
-            part: Part::Other,
+            part: RowImageClause::Other,
             before: HashMap::new(),
             after: HashMap::new(),
         }
     }
 }
 
-impl Lanes {
-    fn line(&mut self, line: &str) {
+impl LaneAuditor {
+    fn parse_line(&mut self, line: &str) {
         let Some(text) = line.strip_prefix("### ") else {
             self.end_row();
             return;
@@ -118,15 +118,16 @@ impl Lanes {
             return;
         }
         match text.trim() {
-            "WHERE" => self.part = Part::Where,
-            "SET" => self.part = Part::Set,
+            "WHERE" => self.part = RowImageClause::Where,
+            "SET" => self.part = RowImageClause::Set,
             column => {
                 let Some((n, value)) = column.strip_prefix('@').and_then(|c| c.split_once('=')) else {
                     return;
                 };
                 let Ok(n) = n.parse::<usize>() else { return };
                 let value = value.trim_matches('\'');
-                let image = if self.part == Part::Where { &mut self.before } else { &mut self.after };
+                let image =
+                    if self.part == RowImageClause::Where { &mut self.before } else { &mut self.after };
                 image.insert(n, value.to_owned());
             }
         }
@@ -137,16 +138,18 @@ impl Lanes {
     fn end_row(&mut self) {
         let verb = std::mem::take(&mut self.verb);
         let (before, after) = (std::mem::take(&mut self.before), std::mem::take(&mut self.after));
-        self.part = Part::Other;
+        self.part = RowImageClause::Other;
         if verb.is_empty() {
             return;
         }
         self.audit.writes += 1;
         // An unreadable row image is a finding, because skipping it could hide a violation.
         let images = (verb != "INSERT INTO", verb != "DELETE FROM");
-        let read = |present: bool, image| if present { owner(image).map(Some) } else { Some(None) };
+        let read =
+            |present: bool, image| if present { parse_lane_state(image).map(Some) } else { Some(None) };
         let image = if images.1 { &after } else { &before };
-        let (Some(key), Some(old), Some(new)) = (key(image), read(images.0, &before), read(images.1, &after))
+        let (Some(key), Some(old), Some(new)) =
+            (parse_lane_key(image), read(images.0, &before), read(images.1, &after))
         else {
             self.audit
                 .findings
@@ -169,7 +172,7 @@ impl Lanes {
                     report(format!("epoch went back from {} to {}", old.0, new.0));
                 }
                 // Each takeover has its own random attempt id.
-                if new.1 != old.1 && !self.former.insert((key.clone(), new.1)) {
+                if new.1 != old.1 && !self.seen_attempts.insert((key.clone(), new.1)) {
                     report(format!("attempt {} of epoch {} reappeared", new.1, new.0));
                 }
                 // A takeover changes only the epoch and the attempt. Clearing `low` and `done` changes none
@@ -186,19 +189,19 @@ impl Lanes {
     }
 }
 
-fn key(image: &HashMap<usize, String>) -> Option<Key> {
+fn parse_lane_key(image: &HashMap<usize, String>) -> Option<LaneKey> {
     let lane = image.get(&LANE)?.split(' ').next()?.parse().ok()?;
-    Some((image.get(&SOURCE)?.clone(), unsigned(image.get(&STREAM)?)?, lane))
+    Some((image.get(&SOURCE)?.clone(), parse_unsigned(image.get(&STREAM)?)?, lane))
 }
 
-fn owner(image: &HashMap<usize, String>) -> Option<Owner> {
-    let number = |n| unsigned(image.get(&n)?);
+fn parse_lane_state(image: &HashMap<usize, String>) -> Option<LaneState> {
+    let number = |n| parse_unsigned(image.get(&n)?);
     Some((number(EPOCH)?, number(ATTEMPT)?, number(SEQ)?))
 }
 
 /// Parses an unsigned column value. `mysqlbinlog` prints a number whose highest bit is set as negative,
 /// followed by the unsigned value in parentheses.
-fn unsigned(value: &str) -> Option<u64> {
+fn parse_unsigned(value: &str) -> Option<u64> {
     let value = match value.split_once(' ') {
         Some((_, reading)) => reading.strip_prefix('(')?.strip_suffix(')')?,
         None => value,
@@ -210,7 +213,7 @@ fn unsigned(value: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn row(lane: i32, owner: Owner) -> String {
+    fn row(lane: i32, owner: LaneState) -> String {
         let (epoch, attempt, seq) = owner;
         // This is how the MySQL and MariaDB tools print a BIGINT.
         let attempt = match attempt.cast_signed() {
@@ -224,7 +227,7 @@ mod tests {
         )
     }
 
-    fn update(lane: i32, old: Owner, new: Owner) -> String {
+    fn update(lane: i32, old: LaneState, new: LaneState) -> String {
         format!(
             "### UPDATE `dm_meta`.`{TASK}_lane`\n### WHERE\n{}### SET\n{}# at 4\n",
             row(lane, old),
@@ -233,8 +236,8 @@ mod tests {
     }
 
     fn audit(text: &str) -> Audit {
-        let mut lanes = Lanes::default();
-        text.lines().for_each(|line| lanes.line(line));
+        let mut lanes = LaneAuditor::default();
+        text.lines().for_each(|line| lanes.parse_line(line));
         lanes.end_row();
         lanes.audit
     }

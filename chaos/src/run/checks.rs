@@ -8,12 +8,11 @@ use serde::Serialize;
 
 use super::{
     audit,
-    history::{ASIDE, Operators, Tasks},
-    leaks,
-    patience::CALM,
-    shards,
-    system::{Load, System, TASK},
+    history::{Operators, SIDE_TASK, TaskOperators},
+    leaks, shards,
+    system::{System, TASK, WriteLoad},
     timeline::Timeline,
+    timeouts::HEALTHY_TIMEOUT,
 };
 
 /// What the checks counted and found.
@@ -40,7 +39,7 @@ pub struct Summary {
 
 pub struct Checks<'a> {
     /// The timeout for the cluster to recover, and again for the tables to match.
-    pub patience: Duration,
+    pub timeout: Duration,
     pub system: &'a mut System,
     pub timeline: &'a Timeline,
 }
@@ -50,19 +49,19 @@ impl Checks<'_> {
     /// not run.
     pub async fn run(
         mut self,
-        load: Load,
+        load: WriteLoad,
         operators: Operators,
-        tasks: Tasks,
+        tasks: TaskOperators,
         summary: &mut Summary,
     ) -> Result<()> {
-        self.timeline.note("stopping the writers".to_owned());
+        self.timeline.record("stopping the writers".to_owned());
         for probe in load.probes {
             probe.stop().await?;
         }
         for shards in load.shards {
             shards.stop().await?;
         }
-        for definer in load.definers {
+        for definer in load.ddl_writers {
             summary.ddls += definer.stop().await?;
         }
         for writers in load.writers {
@@ -72,17 +71,17 @@ impl Checks<'_> {
         (summary.silences, summary.transfers) = (results.silences, results.transfers);
         summary.findings.extend(results.findings);
         let stopped = Instant::now();
-        if let Err(error) = self.system.whole(self.patience).await {
+        if let Err(error) = self.system.wait_healthy(self.timeout).await {
             summary.findings.push(format!("stuck: {error:#}"));
             return Ok(());
         }
-        self.equal(summary).await?;
+        self.compare_data(summary).await?;
         summary.converged = stopped.elapsed().as_secs_f64();
-        self.timeline.note(format!("compared: {} rows", summary.rows));
+        self.timeline.record(format!("compared: {} rows", summary.rows));
         let history = operators.stop().await?;
         summary.operations = history.counts();
         summary.findings.extend(history.findings());
-        let audit = audit::read(&self.system.target).await?;
+        let audit = audit::audit_binlog(&self.system.target).await?;
         summary.lane_writes = audit.writes;
         if audit.writes == 0 {
             summary
@@ -90,25 +89,25 @@ impl Checks<'_> {
                 .push("the target's binlog has no write of a lane row: nothing was audited".into());
         }
         summary.findings.extend(audit.findings);
-        self.timeline.note(format!("audited: {} writes of lane rows", summary.lane_writes));
-        self.nothing_left(summary).await
+        self.timeline.record(format!("audited: {} writes of lane rows", summary.lane_writes));
+        self.check_leaks(summary).await
     }
 
     /// Checks that all tables match, that the writers' serials and sums are intact, and that the merged table
     /// has every shard's rows.
-    async fn equal(&self, summary: &mut Summary) -> Result<()> {
-        let sources = || self.system.origins.iter().map(|origin| origin.database.opts()).collect();
+    async fn compare_data(&self, summary: &mut Summary) -> Result<()> {
+        let sources = || self.system.sources.iter().map(|origin| origin.database.opts()).collect();
         let differences = || shards::differences(sources(), self.system.target.opts());
-        let merged = wait_until(self.patience, "the merged table to be equal", || async {
+        let merged = wait_until(self.timeout, "the merged table to be equal", || async {
             Ok(differences().await?.is_empty())
         })
         .await;
         if merged.is_err() {
             summary.findings.extend(differences().await?);
         }
-        for origin in &self.system.origins {
-            let (tasks, schemas): (&[&str], &[&str]) = match origin.id == self.system.origins[0].id {
-                true => (&[TASK, ASIDE], &[&origin.schema, ASIDE]),
+        for origin in &self.system.sources {
+            let (tasks, schemas): (&[&str], &[&str]) = match origin.id == self.system.sources[0].id {
+                true => (&[TASK, SIDE_TASK], &[&origin.schema, SIDE_TASK]),
                 false => (&[TASK], &[&origin.schema]),
             };
             // A difference that remains when a task reports `synced` is a finding, so one comparison is enough.
@@ -118,13 +117,13 @@ impl Checks<'_> {
                 }
             }
             let servers = (origin.database.opts(), self.system.target.opts());
-            ledger(&origin.id, servers, schemas, summary).await?;
+            check_ledger(&origin.id, servers, schemas, summary).await?;
         }
         Ok(())
     }
 
     async fn wait_synced(&self, task: &str, source: &str) -> Result<()> {
-        wait_until(self.patience, &format!("task {task} to be synced with {source}"), || async {
+        wait_until(self.timeout, &format!("task {task} to be synced with {source}"), || async {
             let status =
                 self.system.cluster.subtask(task, source).await?.context("no worker runs the task")?;
             ensure!(status["sync"]["synced"] == true, "its status is {status}");
@@ -134,24 +133,28 @@ impl Checks<'_> {
     }
 
     /// Stops the tasks and checks that they have released their resources.
-    async fn nothing_left(&mut self, summary: &mut Summary) -> Result<()> {
-        for task in [TASK, ASIDE] {
+    async fn check_leaks(&mut self, summary: &mut Summary) -> Result<()> {
+        for task in [TASK, SIDE_TASK] {
             self.system.cluster.dmctl(&["stop-task", task]).await?.success().context("stop-task")?;
         }
-        summary.findings.extend(leaks::after_the_tasks(self.system).await?);
+        summary.findings.extend(leaks::find_after_stop_task(self.system).await?);
         Ok(())
     }
 }
 
 /// Compares these schemas of a source with the target, and checks that the ledger in the first schema is complete.
-pub async fn ledger(
+pub async fn check_ledger(
     source: &str,
     servers: (Opts, Opts),
     schemas: &[&str],
     summary: &mut Summary,
 ) -> Result<()> {
-    let diff =
-        within(CALM, "the last comparison", compare(servers.0.clone(), servers.1.clone(), schemas)).await?;
+    let diff = within(
+        HEALTHY_TIMEOUT,
+        "the last comparison",
+        compare(servers.0.clone(), servers.1.clone(), schemas),
+    )
+    .await?;
     summary.rows += diff.rows_compared;
     if !diff.is_equal() {
         summary.findings.push(format!("{source}: {diff}"));

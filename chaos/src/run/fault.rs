@@ -114,14 +114,14 @@ impl Fault {
 
     /// Returns whether rows should reach the target while the fault lasts. This includes all faults of
     /// masters, because workers replicate without them.
-    pub fn rows_go_on(self) -> bool {
+    pub fn replication_continues(self) -> bool {
         use Fault::{ConnectionsKilled, RollingRestart, TargetSlow};
-        matches!(self.part().as_str(), "leader" | "masters" | "worker" | "disk" | "clock")
+        matches!(self.component().as_str(), "leader" | "masters" | "worker" | "disk" | "clock")
             || matches!(self, TargetSlow | ConnectionsKilled | RollingRestart)
     }
 
     /// Returns whether the fault disables the leader, so that a new one is elected if it lasts.
-    pub fn meets_leader(self) -> bool {
+    pub fn affects_leader(self) -> bool {
         use Fault::{
             LeaderFreeze, LeaderKill, LeaderStop, MastersLeaderAlone, MastersLeaderDeaf, MastersLeaderMute,
         };
@@ -138,7 +138,7 @@ impl Fault {
 
     /// Returns the affected component, which is also a scenario name: the first word of the fault's name,
     /// with `follower` counted as `leader`.
-    pub fn part(self) -> String {
+    pub fn component(self) -> String {
         let name = self.name();
         match name.split_once('-') {
             Some(("follower", _)) => "leader".to_owned(),
@@ -149,13 +149,13 @@ impl Fault {
 
     /// Returns whether both faults may be active at once: they affect different components, and neither needs
     /// what the other breaks.
-    pub fn goes_with(self, other: Self) -> bool {
+    pub fn can_overlap(self, other: Self) -> bool {
         use Fault::{DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker};
         let part = |fault: Self| match fault {
             // The cluster is not expected to survive the loss of two of three masters.
             DiskFullMaster | DiskHungMaster => "masters".to_owned(),
             DiskFullWorker | DiskHungWorker => "worker".to_owned(),
-            fault => match fault.part() {
+            fault => match fault.component() {
                 part if part == "leader" => "masters".to_owned(),
                 part => part,
             },
@@ -182,7 +182,7 @@ pub struct Scenario {
 impl Scenario {
     /// Returns whether any fault needs a virtual network between the masters.
     pub fn needs_network(&self) -> bool {
-        self.faults.iter().any(|f| f.part() == "masters")
+        self.faults.iter().any(|f| f.component() == "masters")
     }
 
     /// Removes the faults that can interrupt a DDL in the MySQL server behind the TiDB stand-in, which could
@@ -198,7 +198,7 @@ impl Scenario {
 
     /// Removes the faults that need a virtual network between the masters. Fails if none remain.
     pub fn without_network(mut self) -> Result<Self> {
-        self.faults.retain(|f| f.part() != "masters");
+        self.faults.retain(|f| f.component() != "masters");
         self.faults
             .first()
             .with_context(|| format!("scenario `{}` needs network namespaces for the masters", self.name))?;
@@ -213,7 +213,7 @@ impl FromStr for Scenario {
         let all = Fault::value_variants().iter().copied();
         let faults: Vec<Fault> = match name {
             "mixed" => all.collect(),
-            name => all.filter(|f| f.part() == name || f.name() == name).collect(),
+            name => all.filter(|f| f.component() == name || f.name() == name).collect(),
         };
         let known = || {
             let names: Vec<String> = Fault::value_variants().iter().map(|f| f.name()).collect();
@@ -249,24 +249,24 @@ mod tests {
         assert!(faults("leader").unwrap().contains(&Fault::FollowerKill));
         assert!(faults("worker").unwrap().iter().all(|f| f.name().starts_with("worker-")));
         assert!(
-            Fault::WorkerKill.goes_with(Fault::LeaderKill)
-                && Fault::RollingRestart.goes_with(Fault::TargetKill)
+            Fault::WorkerKill.can_overlap(Fault::LeaderKill)
+                && Fault::RollingRestart.can_overlap(Fault::TargetKill)
         );
         assert!(
-            !Fault::WorkerKill.goes_with(Fault::WorkerMute)
-                && !Fault::WorkerStop.goes_with(Fault::RollingRestart)
+            !Fault::WorkerKill.can_overlap(Fault::WorkerMute)
+                && !Fault::WorkerStop.can_overlap(Fault::RollingRestart)
         );
         assert_eq!(faults("masters").unwrap().len(), 9);
-        assert!(Fault::MastersApart.rows_go_on() && !Fault::TargetCut.rows_go_on());
+        assert!(Fault::MastersApart.replication_continues() && !Fault::TargetCut.replication_continues());
         assert!(
-            !Fault::MastersApart.goes_with(Fault::LeaderKill)
-                && !Fault::MastersSlow.goes_with(Fault::RollingRestart)
-                && Fault::MastersLossy.goes_with(Fault::WorkerKill)
+            !Fault::MastersApart.can_overlap(Fault::LeaderKill)
+                && !Fault::MastersSlow.can_overlap(Fault::RollingRestart)
+                && Fault::MastersLossy.can_overlap(Fault::WorkerKill)
         );
         assert!(
-            !Fault::TargetPutBack.goes_with(Fault::SourcePurged)
-                && !Fault::SourcePurged.goes_with(Fault::TargetPutBack)
-                && Fault::TargetPutBack.goes_with(Fault::SourceKill)
+            !Fault::TargetPutBack.can_overlap(Fault::SourcePurged)
+                && !Fault::SourcePurged.can_overlap(Fault::TargetPutBack)
+                && Fault::TargetPutBack.can_overlap(Fault::SourceKill)
         );
         assert!(faults("nothing").unwrap_err().to_string().contains("rolling-restart"));
     }

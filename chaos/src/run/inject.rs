@@ -6,25 +6,25 @@ use dm_tests::{DataCopy, Link, Network, within};
 use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, rngs::StdRng};
 
-use super::{fault::Fault, patience::CALM, switch, system::System};
+use super::{fault::Fault, source_failover, system::System, timeouts::HEALTHY_TIMEOUT};
 
 /// How long a worker stays partitioned from the masters after it resumes from `worker-asleep`.
-const UNAWARE: Duration = Duration::from_secs(1);
+const PARTITION_AFTER_THAW: Duration = Duration::from_secs(1);
 /// The delay that the `*-slow` faults add in each direction.
-const DELAY: std::ops::Range<u64> = 5..80;
+const DELAY_MS: std::ops::Range<u64> = 5..80;
 /// Ranges from less than a lease to days.
-const JUMP: std::ops::Range<i64> = 1..200_000;
+const CLOCK_JUMP_SECONDS: std::ops::Range<i64> = 1..200_000;
 /// Share of packets that `masters-lossy` loses.
 const LOSS: std::ops::Range<f64> = 0.02..0.3;
 
 /// The action that heals a fault.
-pub enum Cure {
+pub enum HealAction {
     Restart(String),
     Thaw(String),
     /// Replaces a master that lost its disk with a new member.
     Replace(String),
     StartTarget,
-    PutBack(DataCopy),
+    RestoreTarget(DataCopy),
     ThawTarget,
     HealTarget,
     StartSource(usize),
@@ -36,7 +36,7 @@ pub enum Cure {
     Wake(usize),
     FreeDisk(String),
     ThawDisk(String),
-    SetClock(String),
+    ResetClock(String),
     Nothing,
 }
 
@@ -62,7 +62,7 @@ impl Victim {
             Self::Member(name) => name.clone(),
             Self::Session(n) => system.sessions[*n].0.clone(),
             Self::Target => "the target".to_owned(),
-            Self::Source(n) | Self::Binlogs(n, _) => system.origins[*n].id.clone(),
+            Self::Source(n) | Self::Binlogs(n, _) => system.sources[*n].id.clone(),
             Self::Links(masters) => masters.join(", "),
             Self::EveryMember => "every member".to_owned(),
         }
@@ -70,106 +70,111 @@ impl Victim {
 }
 
 /// Injects a fault and returns the action that heals it.
-pub async fn inject(system: &mut System, fault: Fault, victim: Victim, random: &mut StdRng) -> Result<Cure> {
+pub async fn inject(
+    system: &mut System,
+    fault: Fault,
+    victim: Victim,
+    random: &mut StdRng,
+) -> Result<HealAction> {
     match victim {
         Victim::Member(name) if matches!(fault, Fault::ClockMaster | Fault::ClockWorker) => {
-            let jump = random.random_range(JUMP);
+            let jump = random.random_range(CLOCK_JUMP_SECONDS);
             system.cluster.move_clock(&name, if random.random() { jump } else { -jump })?;
-            Ok(Cure::SetClock(name))
+            Ok(HealAction::ResetClock(name))
         }
-        Victim::Member(name) => member(system, name, fault).await,
+        Victim::Member(name) => inject_into_member(system, name, fault).await,
         Victim::Session(n) => {
             let proxy = &system.sessions[n].1;
             match fault {
                 Fault::WorkerAsleep => {
                     proxy.black_hole();
                     system.cluster.freeze(&system.sessions[n].0)?;
-                    return Ok(Cure::Wake(n));
+                    return Ok(HealAction::Wake(n));
                 }
                 Fault::WorkerMute => proxy.black_hole_to_client(),
                 Fault::WorkerDeaf => proxy.black_hole_to_server(),
                 _ => proxy.black_hole(),
             }
-            Ok(Cure::HealSession(n))
+            Ok(HealAction::HealSession(n))
         }
         Victim::Source(n) => {
-            let origin = &mut system.origins[n];
+            let origin = &mut system.sources[n];
             match fault {
                 Fault::SourceKill => {
                     origin.database.kill9()?;
-                    return Ok(Cure::StartSource(n));
+                    return Ok(HealAction::StartSource(n));
                 }
                 Fault::SourceStop => {
                     origin.database.stop().await?;
-                    return Ok(Cure::StartSource(n));
+                    return Ok(HealAction::StartSource(n));
                 }
                 Fault::SourceFreeze => {
                     origin.database.freeze()?;
-                    return Ok(Cure::ThawSource(n));
+                    return Ok(HealAction::ThawSource(n));
                 }
                 Fault::SourceSwitched => {
-                    switch::to_replica(&mut origin.database).await?;
-                    return Ok(Cure::Nothing);
+                    source_failover::promote_replica(&mut origin.database).await?;
+                    return Ok(HealAction::Nothing);
                 }
-                Fault::SourceSlow => origin.way.delay(Duration::from_millis(random.random_range(DELAY))),
-                Fault::SourceCut => origin.way.cut(),
-                _ => origin.way.black_hole(),
+                Fault::SourceSlow => origin.proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),
+                Fault::SourceCut => origin.proxy.cut(),
+                _ => origin.proxy.black_hole(),
             }
-            Ok(Cure::HealSource(n))
+            Ok(HealAction::HealSource(n))
         }
         Victim::Binlogs(n, first) => {
-            let origin = &system.origins[n];
+            let origin = &system.sources[n];
             origin.database.run(&[&format!("PURGE BINARY LOGS TO '{first}'")]).await?;
-            origin.way.reset_connections();
-            Ok(Cure::Nothing)
+            origin.proxy.reset_connections();
+            Ok(HealAction::Nothing)
         }
         Victim::Target => {
             let proxy = &system.to_target;
             match fault {
                 Fault::TargetKill => {
                     system.target.kill9()?;
-                    return Ok(Cure::StartTarget);
+                    return Ok(HealAction::StartTarget);
                 }
                 Fault::TargetStop => {
                     system.target.stop().await?;
-                    return Ok(Cure::StartTarget);
+                    return Ok(HealAction::StartTarget);
                 }
                 Fault::TargetPutBack => {
                     let copy = tokio::task::block_in_place(|| system.target.copy_datadir())?;
-                    return Ok(Cure::PutBack(copy));
+                    return Ok(HealAction::RestoreTarget(copy));
                 }
                 Fault::TargetFreeze => {
                     system.target.freeze()?;
-                    return Ok(Cure::ThawTarget);
+                    return Ok(HealAction::ThawTarget);
                 }
                 Fault::ConnectionsKilled => {
                     kill_connections(system).await?;
-                    return Ok(Cure::Nothing);
+                    return Ok(HealAction::Nothing);
                 }
                 Fault::TargetCut => proxy.cut(),
                 Fault::TargetMute => proxy.black_hole_to_client(),
-                Fault::TargetSlow => proxy.delay(Duration::from_millis(random.random_range(DELAY))),
+                Fault::TargetSlow => proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),
                 _ => proxy.black_hole(),
             }
-            Ok(Cure::HealTarget)
+            Ok(HealAction::HealTarget)
         }
         Victim::Links(masters) => {
-            links(system.cluster.network()?, fault, &masters, random)?;
-            Ok(Cure::HealNetwork)
+            break_links(system.cluster.network()?, fault, &masters, random)?;
+            Ok(HealAction::HealNetwork)
         }
         Victim::EveryMember => {
             for name in [system.cluster.names(true), system.cluster.names(false)].concat() {
                 system.cluster.stop(&name).await?;
                 system.cluster.restart(&name)?;
-                within(CALM, "the cluster to be ready", system.cluster.wait_ready()).await?;
+                within(HEALTHY_TIMEOUT, "the cluster to be ready", system.cluster.wait_ready()).await?;
             }
-            Ok(Cure::Nothing)
+            Ok(HealAction::Nothing)
         }
     }
 }
 
 /// Breaks the links of one master, or those between several.
-fn links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRng) -> Result<()> {
+fn break_links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRng) -> Result<()> {
     use Fault::{MastersHalfOpen, MastersLeaderDeaf, MastersLeaderMute, MastersLossy, MastersSlow};
     if let [one] = masters {
         for other in network.others(one) {
@@ -183,9 +188,11 @@ fn links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRn
         return Ok(());
     }
     let link = match fault {
-        MastersSlow => Link { delay: Duration::from_millis(random.random_range(DELAY)), ..Link::default() },
+        MastersSlow => {
+            Link { delay: Duration::from_millis(random.random_range(DELAY_MS)), ..Link::default() }
+        }
         MastersLossy => Link { loss: random.random_range(LOSS), ..Link::default() },
-        MastersHalfOpen => Link { forgets: true, ..Link::default() },
+        MastersHalfOpen => Link { drops_established: true, ..Link::default() },
         _ => Link::CUT,
     };
     for (n, one) in masters.iter().enumerate() {
@@ -197,79 +204,79 @@ fn links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRn
 }
 
 /// Kills, stops or freezes a master or a worker, or breaks its disk.
-async fn member(system: &mut System, name: String, fault: Fault) -> Result<Cure> {
+async fn inject_into_member(system: &mut System, name: String, fault: Fault) -> Result<HealAction> {
     use Fault::{
         DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker, FollowerFreeze, FollowerKill,
         FollowerReplaced, LeaderFreeze, LeaderKill, WorkerFreeze, WorkerKill,
     };
     match fault {
         DiskFullMaster | DiskFullWorker => {
-            system.may_end.insert(name.clone());
+            system.may_exit.insert(name.clone());
             system.cluster.disk(&name)?.fill()?;
-            return Ok(Cure::FreeDisk(name));
+            return Ok(HealAction::FreeDisk(name));
         }
         DiskHungMaster | DiskHungWorker => {
-            system.may_end.insert(name.clone());
+            system.may_exit.insert(name.clone());
             system.cluster.disk(&name)?.freeze()?;
-            return Ok(Cure::ThawDisk(name));
+            return Ok(HealAction::ThawDisk(name));
         }
         FollowerReplaced => {
             system.cluster.lose_disk(&name)?;
-            return Ok(Cure::Replace(name));
+            return Ok(HealAction::Replace(name));
         }
         LeaderKill | FollowerKill | WorkerKill => system.cluster.kill9(&name)?,
         LeaderFreeze | FollowerFreeze | WorkerFreeze => {
             system.cluster.freeze(&name)?;
-            return Ok(Cure::Thaw(name));
+            return Ok(HealAction::Thaw(name));
         }
         _ => system.cluster.stop(&name).await?,
     }
-    Ok(Cure::Restart(name))
+    Ok(HealAction::Restart(name))
 }
 
 /// Ends a fault.
-pub async fn heal(system: &mut System, action: Cure) -> Result<()> {
+pub async fn heal(system: &mut System, action: HealAction) -> Result<()> {
     match action {
-        Cure::Restart(name) => system.cluster.restart(&name),
-        Cure::Replace(name) => system.cluster.replace_master(&name).await,
-        Cure::Thaw(name) => system.cluster.thaw(&name),
-        Cure::StartTarget => system.target.restart().await,
-        Cure::PutBack(copy) => {
+        HealAction::Restart(name) => system.cluster.restart(&name),
+        HealAction::Replace(name) => system.cluster.replace_master(&name).await,
+        HealAction::Thaw(name) => system.cluster.thaw(&name),
+        HealAction::StartTarget => system.target.restart().await,
+        HealAction::RestoreTarget(copy) => {
             system.target.kill9()?;
             tokio::task::block_in_place(|| system.target.restore_datadir(&copy))?;
             system.target.restart().await
         }
-        Cure::ThawTarget => system.target.thaw(),
-        Cure::HealTarget => {
+        HealAction::ThawTarget => system.target.thaw(),
+        HealAction::HealTarget => {
             system.to_target.heal();
             Ok(())
         }
-        Cure::StartSource(n) => system.origins[n].database.restart().await,
-        Cure::ThawSource(n) => system.origins[n].database.thaw(),
-        Cure::HealSource(n) => {
-            system.origins[n].way.heal();
+        HealAction::StartSource(n) => system.sources[n].database.restart().await,
+        HealAction::ThawSource(n) => system.sources[n].database.thaw(),
+        HealAction::HealSource(n) => {
+            system.sources[n].proxy.heal();
             Ok(())
         }
-        Cure::HealSession(n) => {
+        HealAction::HealSession(n) => {
             system.sessions[n].1.heal();
             Ok(())
         }
-        Cure::HealNetwork => {
+        HealAction::HealNetwork => {
             system.cluster.network()?.heal();
             Ok(())
         }
-        Cure::Wake(n) => {
+        HealAction::Wake(n) => {
             let (name, proxy) = &system.sessions[n];
             system.cluster.thaw(name)?;
             // During this time, the worker does not know that it has lost its source.
-            tokio::time::sleep(UNAWARE).await;
+            tokio::time::sleep(PARTITION_AFTER_THAW).await;
             proxy.heal();
             Ok(())
         }
-        Cure::SetClock(name) => system.cluster.move_clock(&name, 0),
-        Cure::FreeDisk(name) => system.cluster.disk(&name)?.free(),
-        Cure::ThawDisk(name) => system.cluster.disk(&name)?.thaw(),
-        Cure::Nothing => Ok(()),
+        HealAction::ResetClock(name) => system.cluster.move_clock(&name, 0),
+        HealAction::FreeDisk(name) => system.cluster.disk(&name)?.free(),
+        HealAction::ThawDisk(name) => system.cluster.disk(&name)?.thaw(),
+        HealAction::Nothing => Ok(()),
     }
 }
 
@@ -277,9 +284,9 @@ pub async fn heal(system: &mut System, action: Cure) -> Result<()> {
 async fn kill_connections(system: &System) -> Result<()> {
     let mut conn = system.target.conn().await?;
     let own_id: Option<u64> =
-        within(CALM, "read the connection id", conn.query_first("SELECT CONNECTION_ID()")).await?;
+        within(HEALTHY_TIMEOUT, "read the connection id", conn.query_first("SELECT CONNECTION_ID()")).await?;
     let all: Vec<(u64, String)> = within(
-        CALM,
+        HEALTHY_TIMEOUT,
         "the target's connections",
         conn.query("SELECT id, command FROM information_schema.processlist"),
     )
@@ -288,12 +295,12 @@ async fn kill_connections(system: &System) -> Result<()> {
         if Some(id) == own_id || command == "Daemon" {
             continue;
         }
-        match within(CALM, "KILL", conn.query_drop(format!("KILL CONNECTION {id}"))).await {
+        match within(HEALTHY_TIMEOUT, "KILL", conn.query_drop(format!("KILL CONNECTION {id}"))).await {
             Ok(()) => {}
             // The connection has already closed.
             Err(e) if format!("{e:#}").contains("1094") => {}
             Err(e) => return Err(e),
         }
     }
-    within(CALM, "close a connection", conn.disconnect()).await
+    within(HEALTHY_TIMEOUT, "close a connection", conn.disconnect()).await
 }

@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::timeline::Timeline;
 
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The messages that a master logs when it gains and loses leadership.
-const BEGINS: &str = "the duties of the leader begin";
-const ENDS: &str = "the duties of the leader have ended";
+const LEADERSHIP_GAINED: &str = "the duties of the leader begin";
+const LEADERSHIP_LOST: &str = "the duties of the leader have ended";
 
 /// A master's log file, and the offset up to which it has been read.
 struct Log {
@@ -44,17 +44,17 @@ pub fn watch(
     let mut logs: Vec<Log> = logs.collect();
     async move {
         let mut leaders = Vec::new();
-        while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
+        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             for log in &mut logs {
                 // The file may not exist yet or may be rotating. The next poll retries.
                 let text = log.new_lines().unwrap_or_default();
                 for line in text.lines() {
-                    if line.contains(BEGINS) {
-                        timeline.note(format!("{} became the leader", log.master));
+                    if line.contains(LEADERSHIP_GAINED) {
+                        timeline.record(format!("{} became the leader", log.master));
                         let at = timeline.seconds(Instant::now());
                         leaders.push(NewLeader { at, master: log.master.clone() });
-                    } else if line.contains(ENDS) {
-                        timeline.note(format!("{} is no longer the leader", log.master));
+                    } else if line.contains(LEADERSHIP_LOST) {
+                        timeline.record(format!("{} is no longer the leader", log.master));
                     }
                 }
             }

@@ -6,13 +6,13 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Database, wait_until, within};
 use mysql_async::prelude::Queryable;
 
-use super::{patience::CALM, system::System};
+use super::{system::System, timeouts::HEALTHY_TIMEOUT};
 
 /// How many more file descriptors and threads a member may have than a newly started one, because it may be
 /// the leader or serve a source.
-const MORE: usize = 24;
+const RESOURCE_TOLERANCE: usize = 24;
 /// How long the kernel may take to reap processes.
-const REAPED: Duration = Duration::from_secs(30);
+const REAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The resources that a process holds.
 #[derive(Debug, Default, Clone, Copy)]
@@ -24,7 +24,7 @@ struct Held {
 }
 
 impl Held {
-    fn by(pid: u32) -> io::Result<Self> {
+    fn for_pid(pid: u32) -> io::Result<Self> {
         let mut held =
             Self { threads: fs::read_dir(format!("/proc/{pid}/task"))?.count(), ..Self::default() };
         for entry in fs::read_dir(format!("/proc/{pid}/fd"))? {
@@ -39,15 +39,15 @@ impl Held {
 
 /// Returns the leaks in the databases and the members. All tasks must be stopped. Restarts one master and one
 /// worker as a baseline.
-pub async fn after_the_tasks(system: &mut System) -> Result<Vec<String>> {
+pub async fn find_after_stop_task(system: &mut System) -> Result<Vec<String>> {
     let mut found = Vec::new();
     // A relay log follows its source with or without tasks.
-    for origin in &system.origins {
+    for origin in &system.sources {
         system.cluster.dmctl(&["stop-relay", "-s", &origin.id]).await?.success()?;
     }
-    let sources = system.origins.iter().map(|origin| (origin.id.as_str(), &origin.database));
+    let sources = system.sources.iter().map(|origin| (origin.id.as_str(), &origin.database));
     for (name, database) in sources.chain([("the target", &system.target)]) {
-        if let Err(error) = unused(name, database).await {
+        if let Err(error) = wait_no_connections(name, database).await {
             found.push(format!("{error:#}"));
         }
     }
@@ -57,26 +57,33 @@ pub async fn after_the_tasks(system: &mut System) -> Result<Vec<String>> {
         // Check this member before restarting it as the baseline, which would hide its own leaks.
         let pid = system.cluster.member(new)?.pid()?;
         let other = others.first().context("no other member")?;
-        let held = Held::by(system.cluster.member(other)?.pid()?)?;
-        found.extend(settled(new, pid, (other, held)).await.err().map(|error| format!("{error:#}")));
+        let held = Held::for_pid(system.cluster.member(other)?.pid()?)?;
+        found.extend(
+            wait_resources_released(new, pid, (other, held)).await.err().map(|error| format!("{error:#}")),
+        );
         system.cluster.stop(new).await?;
         system.cluster.restart(new)?;
-        within(CALM, "every member to be ready", system.cluster.wait_ready()).await?;
-        let fresh = Held::by(system.cluster.member(new)?.pid()?)?;
+        within(HEALTHY_TIMEOUT, "every member to be ready", system.cluster.wait_ready()).await?;
+        let fresh = Held::for_pid(system.cluster.member(new)?.pid()?)?;
         for name in others {
             let pid = system.cluster.member(name)?.pid()?;
-            found.extend(settled(name, pid, (new, fresh)).await.err().map(|error| format!("{error:#}")));
+            found.extend(
+                wait_resources_released(name, pid, (new, fresh))
+                    .await
+                    .err()
+                    .map(|error| format!("{error:#}")),
+            );
         }
     }
     Ok(found)
 }
 
 /// Waits until a member holds no more resources than `baseline`, within the tolerance.
-async fn settled(name: &str, pid: u32, (other, baseline): (&str, Held)) -> Result<()> {
-    wait_until(CALM, &format!("{name} to hold no more than it needs"), async || {
-        let held = Held::by(pid)?;
-        let fine = held.descriptors <= baseline.descriptors + MORE
-            && held.threads <= baseline.threads + MORE
+async fn wait_resources_released(name: &str, pid: u32, (other, baseline): (&str, Held)) -> Result<()> {
+    wait_until(HEALTHY_TIMEOUT, &format!("{name} to hold no more than it needs"), async || {
+        let held = Held::for_pid(pid)?;
+        let fine = held.descriptors <= baseline.descriptors + RESOURCE_TOLERANCE
+            && held.threads <= baseline.threads + RESOURCE_TOLERANCE
             && held.deleted <= baseline.deleted;
         ensure!(fine, "{name} holds {held:?}, while {other} holds {baseline:?}");
         Ok(true)
@@ -85,14 +92,14 @@ async fn settled(name: &str, pid: u32, (other, baseline): (&str, Held)) -> Resul
 }
 
 /// Waits until the database has no other client connection and no open transaction.
-async fn unused(name: &str, database: &Database) -> Result<()> {
+async fn wait_no_connections(name: &str, database: &Database) -> Result<()> {
     // Do not select the statement texts, which may contain binary data.
     const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE id <> CONNECTION_ID() \
                           AND command <> 'Daemon' AND user NOT IN ('system user', 'event_scheduler')";
     const OPEN: &str =
         "SELECT COUNT(*) FROM information_schema.innodb_trx WHERE trx_mysql_thread_id <> CONNECTION_ID()";
     let conn = tokio::sync::Mutex::new(database.conn().await?);
-    wait_until(CALM, &format!("no connection to be left at {name} after stop-task"), async || {
+    wait_until(HEALTHY_TIMEOUT, &format!("no connection to be left at {name} after stop-task"), async || {
         let mut conn = conn.lock().await;
         let others: Option<u64> = conn.query_first(OTHERS).await?;
         let open: Option<u64> = conn.query_first(OPEN).await?;
@@ -100,20 +107,20 @@ async fn unused(name: &str, database: &Database) -> Result<()> {
         Ok(true)
     })
     .await?;
-    within(CALM, "close a connection", conn.into_inner().disconnect()).await
+    within(HEALTHY_TIMEOUT, "close a connection", conn.into_inner().disconnect()).await
 }
 
 /// Returns a finding if child processes, or mounts below `dir`, remain after shutdown.
-pub async fn after_the_end(dir: &Path) -> Vec<String> {
-    let none = wait_until(REAPED, "every process and mount to be gone", async || {
-        let left = [children()?, mounts(dir)?].concat();
+pub async fn find_after_shutdown(dir: &Path) -> Vec<String> {
+    let none = wait_until(REAP_TIMEOUT, "every process and mount to be gone", async || {
+        let left = [child_processes()?, mounts_below(dir)?].concat();
         ensure!(left.is_empty(), "still present: {}", left.join(", "));
         Ok(true)
     });
     none.await.err().map(|error| format!("{error:#}")).into_iter().collect()
 }
 
-fn children() -> io::Result<Vec<String>> {
+fn child_processes() -> io::Result<Vec<String>> {
     let mut children = Vec::new();
     for entry in fs::read_dir("/proc")? {
         // The format is `pid (name) state parent ...`. A process may exit during the scan.
@@ -126,7 +133,7 @@ fn children() -> io::Result<Vec<String>> {
     Ok(children)
 }
 
-fn mounts(dir: &Path) -> io::Result<Vec<String>> {
+fn mounts_below(dir: &Path) -> io::Result<Vec<String>> {
     let dir = dir.to_string_lossy();
     let mounts = fs::read_to_string("/proc/self/mounts")?;
     let below = mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|at| at.starts_with(&*dir));
@@ -141,16 +148,19 @@ mod tests {
     async fn leaks_are_detected() {
         let scratch = dm_tests::Scratch::new("leaks").unwrap();
         let path = scratch.path().join("file");
-        let before = Held::by(std::process::id()).unwrap();
+        let before = Held::for_pid(std::process::id()).unwrap();
         let file = fs::File::create(&path).unwrap();
         fs::remove_file(&path).unwrap();
-        let held = Held::by(std::process::id()).unwrap();
+        let held = Held::for_pid(std::process::id()).unwrap();
         assert!(held.deleted > before.deleted && held.threads > 0, "{before:?} {held:?}");
         drop(file);
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
-        assert!(children().unwrap().iter().any(|c| c.starts_with(&child.id().to_string())));
+        assert!(child_processes().unwrap().iter().any(|c| c.starts_with(&child.id().to_string())));
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(!mounts(Path::new("/")).unwrap().is_empty() && mounts(scratch.path()).unwrap().is_empty());
+        assert!(
+            !mounts_below(Path::new("/")).unwrap().is_empty()
+                && mounts_below(scratch.path()).unwrap().is_empty()
+        );
     }
 }

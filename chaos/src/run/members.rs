@@ -13,13 +13,13 @@ use dm_proto::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    history::is_operators,
+    history::is_operator_source,
     masters::clients,
     timeline::{Kind, Timeline},
 };
 
-const LOOK: Duration = Duration::from_millis(50);
-const ANSWER: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records in the timeline when the leader changes, a worker goes offline or online, or a source is
 /// reassigned, until `stop` is cancelled.
@@ -29,20 +29,20 @@ pub async fn watch(
     timeline: Timeline,
     stop: CancellationToken,
 ) -> Result<()> {
-    let mut masters = clients(&security, &addresses, ANSWER)?;
-    let mut before: Option<Known> = None;
-    while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
+    let mut masters = clients(&security, &addresses, REQUEST_TIMEOUT)?;
+    let mut before: Option<MemberSnapshot> = None;
+    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         let Some(master) = masters.first_mut() else { return Ok(()) };
         let request = ListMemberRequest { leader: true, worker: true, ..ListMemberRequest::default() };
-        let result = tokio::time::timeout(ANSWER, master.list_member(request)).await;
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, master.list_member(request)).await;
         let Ok(Ok(response)) = result else {
             // A fault may have disabled this master, so try the next one.
             masters.rotate_left(1);
             continue;
         };
-        let now = Known::of(response.get_ref());
+        let now = MemberSnapshot::from_response(response.get_ref());
         if let Some(before) = &before {
-            before.note_changes(&now, &timeline);
+            before.record_changes(&now, &timeline);
         }
         before = Some(now);
     }
@@ -50,16 +50,16 @@ pub async fn watch(
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Known {
+struct MemberSnapshot {
     leader: String,
     /// Whether each worker is offline.
-    missed: BTreeMap<String, bool>,
+    offline: BTreeMap<String, bool>,
     /// The worker of each source.
     owners: BTreeMap<String, String>,
 }
 
-impl Known {
-    fn of(response: &ListMemberResponse) -> Self {
+impl MemberSnapshot {
+    fn from_response(response: &ListMemberResponse) -> Self {
         let mut known = Self::default();
         for member in response.members.iter().filter_map(|m| m.member.as_ref()) {
             match member {
@@ -67,11 +67,11 @@ impl Known {
                 Member::Worker(list) => {
                     for worker in &list.workers {
                         known
-                            .missed
+                            .offline
                             .insert(worker.name.clone(), worker.stage() == Some(WorkerStage::Offline));
                         let sources: BTreeSet<&str> =
                             worker.source.split(", ").filter(|s| !s.is_empty()).collect();
-                        for source in sources.into_iter().filter(|s| !is_operators(s)) {
+                        for source in sources.into_iter().filter(|s| !is_operator_source(s)) {
                             if worker.stage() == Some(WorkerStage::Bound) {
                                 known.owners.insert(source.to_owned(), worker.name.clone());
                             }
@@ -84,20 +84,20 @@ impl Known {
         known
     }
 
-    fn note_changes(&self, now: &Self, timeline: &Timeline) {
+    fn record_changes(&self, now: &Self, timeline: &Timeline) {
         if now.leader != self.leader && !now.leader.is_empty() {
-            timeline.note_as(Kind::Detected, format!("{} is reported as the leader", now.leader));
+            timeline.record_as(Kind::Detected, format!("{} is reported as the leader", now.leader));
         }
-        for (worker, missed) in &now.missed {
-            if self.missed.get(worker).is_some_and(|before| before != missed) {
+        for (worker, missed) in &now.offline {
+            if self.offline.get(worker).is_some_and(|before| before != missed) {
                 let (kind, what) =
                     if *missed { (Kind::Detected, "is offline") } else { (Kind::Other, "is online") };
-                timeline.note_as(kind, format!("{worker} {what}"));
+                timeline.record_as(kind, format!("{worker} {what}"));
             }
         }
         for (source, owner) in &now.owners {
             if self.owners.get(source) != Some(owner) {
-                timeline.note_as(Kind::Reassigned, format!("{source} is assigned to {owner}"));
+                timeline.record_as(Kind::Reassigned, format!("{source} is assigned to {owner}"));
             }
         }
     }
@@ -109,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(leader: &str, workers: &[(&str, &str, &str)]) -> ListMemberResponse {
+    fn list_member_response(leader: &str, workers: &[(&str, &str, &str)]) -> ListMemberResponse {
         let worker = |(name, stage, source): &(&str, &str, &str)| WorkerInfo {
             name: (*name).to_owned(),
             stage: (*stage).to_owned(),
@@ -130,11 +130,16 @@ mod tests {
     #[test]
     fn changes_are_recorded_with_their_kind() {
         let timeline = Timeline::start();
-        let before =
-            Known::of(&answer("m1", &[("w1", "bound", "source-1, operators-3"), ("w2", "free", "")]));
-        let now = Known::of(&answer("m2", &[("w1", "offline", ""), ("w2", "bound", "source-1")]));
-        before.note_changes(&now, &timeline);
-        now.note_changes(&now, &timeline);
+        let before = MemberSnapshot::from_response(&list_member_response(
+            "m1",
+            &[("w1", "bound", "source-1, operators-3"), ("w2", "free", "")],
+        ));
+        let now = MemberSnapshot::from_response(&list_member_response(
+            "m2",
+            &[("w1", "offline", ""), ("w2", "bound", "source-1")],
+        ));
+        before.record_changes(&now, &timeline);
+        now.record_changes(&now, &timeline);
         let noted: Vec<_> = timeline.events().into_iter().map(|e| (e.kind, e.what)).collect();
         let expected = [
             (Kind::Detected, "m2 is reported as the leader"),

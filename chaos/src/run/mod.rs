@@ -1,7 +1,7 @@
 //! `dm-chaos run` injects seeded random faults under write load, checks the data and writes a report.
 mod audit;
 pub(crate) mod checks;
-mod definer;
+mod ddl_writer;
 mod fault;
 mod history;
 mod inject;
@@ -11,15 +11,15 @@ pub(crate) mod masters;
 pub(crate) mod members;
 pub(crate) mod nemesis;
 mod options;
-mod pace;
 pub(crate) mod page;
-mod patience;
 pub(crate) mod report;
 pub(crate) mod samples;
 mod shards;
-mod switch;
+mod source_failover;
 mod system;
+mod throttle;
 pub(crate) mod timeline;
+mod timeouts;
 mod watch;
 
 use std::time::Duration;
@@ -32,20 +32,20 @@ use self::{
     checks::Checks,
     history::Operators,
     nemesis::Nemesis,
-    patience::CALM,
-    report::{Report, Title},
+    report::{Report, RunIdentity},
     system::System,
     timeline::Timeline,
-    watch::Watch,
+    timeouts::HEALTHY_TIMEOUT,
+    watch::Monitors,
 };
 
 pub use fault::{Fault, Scenario};
 pub use options::{Options, Sources, Target};
 
-const SETUP: Duration = Duration::from_secs(300);
-const CHECKS: Duration = Duration::from_secs(900);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(300);
+const CHECKS_TIMEOUT: Duration = Duration::from_secs(900);
 /// The checks' shorter timeout when the cluster has already failed to recover from a fault.
-const STUCK: Duration = Duration::from_secs(10);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a cluster, injects faults, runs the checks and writes the report. Returns true if there are no
 /// findings.
@@ -56,7 +56,7 @@ pub async fn run(mut options: Options) -> Result<bool> {
         options.scenario = options.scenario.behind_stand_in()?;
     }
     if options.scenario.needs_network() || !options.distances.is_empty() {
-        match within(SETUP, "start a network", System::network(options.seed)).await {
+        match within(SETUP_TIMEOUT, "start a network", System::network(options.seed)).await {
             Ok(made) => network = Some(made),
             Err(error) if !options.distances.is_empty() => {
                 return Err(error.context("--distances needs network namespaces for the masters"));
@@ -70,70 +70,77 @@ pub async fn run(mut options: Options) -> Result<bool> {
             }
         }
     }
-    let mut system = within(SETUP, "start everything", System::start(network, &options)).await?;
-    let outcome = Box::pin(chaos(&options, &mut system, skip_notice)).await;
+    let mut system = within(SETUP_TIMEOUT, "start everything", System::start(network, &options)).await?;
+    let outcome = Box::pin(inject_and_check(&options, &mut system, skip_notice)).await;
     if !matches!(outcome, Ok(true)) {
         system.cluster.keep();
         println!("==> the logs are kept in {}", system.cluster.dir().display());
     }
     let dir = system.cluster.dir().to_owned();
     drop(system);
-    let leaked = leaks::after_the_end(&dir).await;
+    let leaked = leaks::find_after_shutdown(&dir).await;
     for leaked in &leaked {
         println!("FOUND: {leaked}");
     }
     outcome.map(|fine| fine && leaked.is_empty())
 }
 
-async fn chaos(options: &Options, system: &mut System, skip_notice: Option<String>) -> Result<bool> {
+async fn inject_and_check(
+    options: &Options,
+    system: &mut System,
+    skip_notice: Option<String>,
+) -> Result<bool> {
     let timeline = Timeline::start();
     if let Some(skip_notice) = skip_notice {
-        timeline.note(skip_notice);
+        timeline.record(skip_notice);
     }
-    let load = within(SETUP, "start the writers", system.write()).await?;
-    let watch = Watch::start(system, &load, timeline.clone());
+    let load = within(SETUP_TIMEOUT, "start the writers", system.start_writers()).await?;
+    let watch = Monitors::start(system, &load, timeline.clone());
     let mut nemesis = Nemesis {
         random: StdRng::seed_from_u64(options.seed),
         timeline: timeline.clone(),
         injected: Vec::new(),
     };
     let operators = Operators::start(system, &mut nemesis.random)?;
-    let tasks = system.operate(&mut nemesis.random)?;
+    let tasks = system.start_operators(&mut nemesis.random)?;
     let faults = options.scenario.faults.iter().copied();
-    let possible = |fault: &Fault| match fault.part().as_str() {
+    let possible = |fault: &Fault| match fault.component().as_str() {
         "disk" => system.disks,
         "clock" => system.clocks,
         _ => true,
     };
     let faults: Vec<Fault> = faults.filter(possible).collect();
     let begun = tokio::time::Instant::now();
-    let (mut findings, mut timeout, mut distance) = (Vec::new(), CALM, None);
+    let (mut findings, mut timeout, mut distance) = (Vec::new(), HEALTHY_TIMEOUT, None);
     while begun.elapsed() < options.time || nemesis.injected.len() < options.faults {
         if let Some(now) =
             options.distance_at(begun.elapsed(), nemesis.injected.len()).filter(|now| distance != Some(*now))
         {
             distance = Some(now);
             system.cluster.network()?.set_round_trip(Duration::from_millis(now));
-            timeline.note(format!("the masters are {now} ms apart"));
+            timeline.record(format!("the masters are {now} ms apart"));
         }
         // Stop at the first failure to recover, because further faults would hide it.
-        if let Err(error) = nemesis.strike(system, &load, &faults).await {
-            findings.push(format!("after {}: {error:#}", nemesis.last()));
-            timeout = STUCK;
+        if let Err(error) = nemesis.run_fault_cycle(system, &load, &faults).await {
+            findings.push(format!("after {}: {error:#}", nemesis.describe_last_fault()));
+            timeout = STUCK_TIMEOUT;
             break;
         }
     }
     let (series, leaders) = watch.stop().await?;
-    nemesis.successors(&leaders);
-    let checks = Checks { system, timeline: &timeline, patience: timeout };
+    nemesis.record_successors(&leaders);
+    let checks = Checks { system, timeline: &timeline, timeout };
     let mut summary = checks::Summary::default();
     let checking = checks.run(load, operators, tasks, &mut summary);
-    if let Err(error) = Box::pin(within(CHECKS, "the checks", checking)).await {
+    if let Err(error) = Box::pin(within(CHECKS_TIMEOUT, "the checks", checking)).await {
         findings.push(format!("cannot complete the checks: {error:#}"));
     }
     findings.append(&mut summary.findings);
-    let title =
-        Title { command: options.command(), scenario: options.scenario.name.clone(), seed: options.seed };
+    let title = RunIdentity {
+        command: options.command(),
+        scenario: options.scenario.name.clone(),
+        seed: options.seed,
+    };
     let report = Report::new(title, &timeline, nemesis.injected, series, summary, findings);
     report.print();
     let written = report

@@ -9,20 +9,20 @@ use serde::Serialize;
 
 use super::{
     fault::Fault,
-    history::ASIDE,
+    history::SIDE_TASK,
     inject::{Victim, heal, inject},
     leaders::NewLeader,
-    patience::CALM,
-    system::{Load, System, TASK},
+    system::{System, TASK, WriteLoad},
     timeline::{Kind, Timeline},
+    timeouts::HEALTHY_TIMEOUT,
 };
 
-const BACK: Duration = Duration::from_secs(120);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Covers durations both shorter and longer than the lease of 3 s.
-const HOLD: std::ops::Range<u64> = 200..7000;
+const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
 /// The minimum duration of `worker-asleep`.
-const ASLEEP: Duration = Duration::from_secs(4);
-const REST: std::ops::Range<u64> = 100..2500;
+const MIN_ASLEEP_DURATION: Duration = Duration::from_secs(4);
+const FAULT_INTERVAL_MS: std::ops::Range<u64> = 100..2500;
 
 /// An injected fault and its recovery times.
 #[derive(Debug, Clone, Serialize)]
@@ -54,7 +54,7 @@ pub struct Injected {
 
 impl Injected {
     /// Creates the record of a fault that the user's commands injected and healed.
-    pub fn of_command(name: &str, injected: f64, healed: f64) -> Self {
+    pub fn from_command(name: &str, injected: f64, healed: f64) -> Self {
         Self {
             fault: name.to_owned(),
             meets_leader: false,
@@ -81,13 +81,13 @@ pub struct Nemesis {
 
 impl Nemesis {
     /// Describes the most recent fault and its victim.
-    pub fn last(&self) -> String {
+    pub fn describe_last_fault(&self) -> String {
         self.injected.last().map_or_else(|| "no fault".to_owned(), |i| format!("{} of {}", i.fault, i.whom))
     }
 
     /// Records, for each fault of the leader, how soon another master became the leader, if one did before
     /// the next fault.
-    pub fn successors(&mut self, leaders: &[NewLeader]) {
+    pub fn record_successors(&mut self, leaders: &[NewLeader]) {
         let begun: Vec<f64> = self.injected.iter().map(|i| i.injected).collect();
         for entry in self.injected.iter_mut().filter(|i| i.meets_leader) {
             let end = begun.iter().copied().find(|at| *at > entry.healed).unwrap_or(f64::INFINITY);
@@ -98,33 +98,38 @@ impl Nemesis {
 
     /// Injects one random fault, or two in different components, heals them, and waits until the cluster has
     /// recovered.
-    pub async fn strike(&mut self, system: &mut System, load: &Load, faults: &[Fault]) -> Result<()> {
+    pub async fn run_fault_cycle(
+        &mut self,
+        system: &mut System,
+        load: &WriteLoad,
+        faults: &[Fault],
+    ) -> Result<()> {
         let first = *faults
             .choose(&mut self.random)
             .context("this machine supports none of the scenario's faults")?;
         let second = faults.choose(&mut self.random).copied();
         let two = self.random.random_ratio(1, 4);
-        let hold = Duration::from_millis(self.random.random_range(HOLD));
-        let pause = Duration::from_millis(self.random.random_range(REST));
+        let hold = Duration::from_millis(self.random.random_range(FAULT_DURATION_MS));
+        let pause = Duration::from_millis(self.random.random_range(FAULT_INTERVAL_MS));
         // The freeze must outlast the lease, but after ten seconds the target would close the worker's
         // connections.
-        let hold = if first == Fault::WorkerAsleep { hold.max(ASLEEP) } else { hold };
-        let second = second.filter(|s| two && first.goes_with(*s));
+        let hold = if first == Fault::WorkerAsleep { hold.max(MIN_ASLEEP_DURATION) } else { hold };
+        let second = second.filter(|s| two && first.can_overlap(*s));
         // Choose both victims first, because the leader and the bindings cannot be queried during a
         // partition.
-        let mut chosen = vec![(first, self.choose(system, first).await?)];
+        let mut chosen = vec![(first, self.choose_victim(system, first).await?)];
         if let Some(second) = second {
-            chosen.push((second, self.choose(system, second).await?));
+            chosen.push((second, self.choose_victim(system, second).await?));
         }
         let mut open = Vec::new();
         for (fault, victim) in chosen {
             let whom = victim.name(system);
-            self.timeline.note(format!("{} of {whom}", fault.name()));
+            self.timeline.record(format!("{} of {whom}", fault.name()));
             let at = Instant::now();
             let action = inject(system, fault, victim, &mut self.random).await?;
             self.injected.push(Injected {
                 fault: fault.name(),
-                meets_leader: fault.meets_leader(),
+                meets_leader: fault.affects_leader(),
                 whom,
                 mixed: second.is_some(),
                 injected: self.timeline.seconds(at),
@@ -134,11 +139,15 @@ impl Nemesis {
                 reassigned: None,
                 fence: None,
                 successor: None,
-                counted_from: if fault.rows_go_on() && second.is_none() { "injection" } else { "healing" },
+                counted_from: if fault.replication_continues() && second.is_none() {
+                    "injection"
+                } else {
+                    "healing"
+                },
             });
             open.push((self.injected.len() - 1, at, action));
         }
-        let alone = second.is_none() && first.rows_go_on();
+        let alone = second.is_none() && first.replication_continues();
         let begun = open.first().map_or_else(Instant::now, |(_, at, _)| *at);
         let timeline = self.timeline.clone();
         let injected = &mut self.injected;
@@ -148,24 +157,24 @@ impl Nemesis {
                 heal(system, action).await?;
                 if let Some(entry) = injected.get_mut(n) {
                     entry.healed = timeline.seconds(Instant::now());
-                    timeline.note(format!("healed: {} of {}", entry.fault, entry.whom));
+                    timeline.record(format!("healed: {} of {}", entry.fault, entry.whom));
                 }
             }
             anyhow::Ok(Instant::now())
         };
         let first_row = if alone {
-            let (rows, healed) = tokio::join!(first_rows(load, begun), healing);
+            let (rows, healed) = tokio::join!(wait_for_replication(load, begun), healing);
             healed?;
             rows?
         } else {
             let healed = healing.await?;
-            first_rows(load, healed).await?
+            wait_for_replication(load, healed).await?
         };
         let fresh = if second.is_some() { 2 } else { 1 };
         for entry in self.injected.iter_mut().rev().take(fresh) {
             entry.first_row = Some(first_row.as_secs_f64());
         }
-        system.whole(CALM).await?;
+        system.wait_healthy(HEALTHY_TIMEOUT).await?;
         let events = self.timeline.events();
         for entry in self.injected.iter_mut().rev().take(fresh) {
             let first = |kind| {
@@ -175,13 +184,13 @@ impl Nemesis {
             (entry.detected, entry.reassigned, entry.fence) =
                 (first(Kind::Detected), first(Kind::Reassigned), first(Kind::Fence));
         }
-        self.timeline.note(format!("recovered; replication resumed after {} ms", first_row.as_millis()));
+        self.timeline.record(format!("recovered; replication resumed after {} ms", first_row.as_millis()));
         tokio::time::sleep(pause).await;
         Ok(())
     }
 
     /// Chooses the process, server or link that `fault` affects.
-    async fn choose(&mut self, system: &System, fault: Fault) -> Result<Victim> {
+    async fn choose_victim(&mut self, system: &System, fault: Fault) -> Result<Victim> {
         use Fault::{
             ClockMaster, ClockWorker, DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker,
             FollowerFreeze, FollowerKill, FollowerReplaced, FollowerStop, LeaderFreeze, LeaderKill,
@@ -194,12 +203,12 @@ impl Nemesis {
         Ok(match fault {
             LeaderKill | LeaderStop | LeaderFreeze => Victim::Member(system.cluster.leader().await?),
             FollowerKill | FollowerStop | FollowerFreeze | FollowerReplaced => {
-                Victim::Member(self.follower(system).await?)
+                Victim::Member(self.random_follower(system).await?)
             }
             MastersLeaderAlone | MastersLeaderMute | MastersLeaderDeaf => {
                 Victim::Links(vec![system.cluster.leader().await?])
             }
-            MastersFollowerAlone => Victim::Links(vec![self.follower(system).await?]),
+            MastersFollowerAlone => Victim::Links(vec![self.random_follower(system).await?]),
             MastersPairApart => {
                 let mut masters = system.cluster.names(true);
                 masters.remove(self.random.random_range(0..masters.len()));
@@ -208,20 +217,20 @@ impl Nemesis {
             MastersApart | MastersSlow | MastersLossy | MastersHalfOpen => {
                 Victim::Links(system.cluster.names(true))
             }
-            WorkerKill | WorkerStop | WorkerFreeze => Victim::Member(self.serving(system).await?),
+            WorkerKill | WorkerStop | WorkerFreeze => Victim::Member(self.random_bound_worker(system).await?),
             WorkerAlone | WorkerAsleep | WorkerMute | WorkerDeaf => {
-                let name = self.serving(system).await?;
+                let name = self.random_bound_worker(system).await?;
                 let n = system.sessions.iter().position(|(worker, _)| *worker == name);
                 Victim::Session(n.context("no such worker")?)
             }
             SourceKill | SourceStop | SourceFreeze | SourceSlow | SourceSwitched | SourceCut
-            | SourceSilent => Victim::Source(self.random.random_range(0..system.origins.len())),
+            | SourceSilent => Victim::Source(self.random.random_range(0..system.sources.len())),
             SourcePurged => {
-                let n = self.random.random_range(0..system.origins.len());
+                let n = self.random.random_range(0..system.sources.len());
                 // Binlog file names sort in write order, and the applied position never moves back.
                 let mut applied = applied_binlog(system, TASK, n).await?;
                 if n == 0 {
-                    applied = applied.min(applied_binlog(system, ASIDE, n).await?);
+                    applied = applied.min(applied_binlog(system, SIDE_TASK, n).await?);
                 }
                 Victim::Binlogs(n, applied)
             }
@@ -229,14 +238,16 @@ impl Nemesis {
                 let masters = system.cluster.names(true);
                 Victim::Member(masters.choose(&mut self.random).context("no master")?.clone())
             }
-            DiskFullWorker | DiskHungWorker | ClockWorker => Victim::Member(self.serving(system).await?),
+            DiskFullWorker | DiskHungWorker | ClockWorker => {
+                Victim::Member(self.random_bound_worker(system).await?)
+            }
             RollingRestart => Victim::EveryMember,
             _ => Victim::Target,
         })
     }
 
     /// Returns the name of a random master that is not the leader.
-    async fn follower(&mut self, system: &System) -> Result<String> {
+    async fn random_follower(&mut self, system: &System) -> Result<String> {
         let leader = system.cluster.leader().await?;
         let followers: Vec<String> =
             system.cluster.names(true).into_iter().filter(|name| *name != leader).collect();
@@ -244,17 +255,20 @@ impl Nemesis {
     }
 
     /// Returns the name of the worker that serves a random source.
-    async fn serving(&mut self, system: &System) -> Result<String> {
-        let n = self.random.random_range(0..system.origins.len());
-        let source = &system.origins[n].id;
-        wait_until_value(CALM, format!("{source} to be bound"), || system.cluster.bound_worker(source)).await
+    async fn random_bound_worker(&mut self, system: &System) -> Result<String> {
+        let n = self.random.random_range(0..system.sources.len());
+        let source = &system.sources[n].id;
+        wait_until_value(HEALTHY_TIMEOUT, format!("{source} to be bound"), || {
+            system.cluster.bound_worker(source)
+        })
+        .await
     }
 }
 
 /// Returns the binlog file of the task's applied position on a source, according to `query-status`.
 async fn applied_binlog(system: &System, task: &str, source: usize) -> Result<String> {
-    let id = &system.origins[source].id;
-    wait_until_value(CALM, format!("the applied position of {id}"), async || {
+    let id = &system.sources[source].id;
+    wait_until_value(HEALTHY_TIMEOUT, format!("the applied position of {id}"), async || {
         let status = system.cluster.subtask(task, id).await?.context("no worker runs the task")?;
         let position = status["sync"]["syncerBinlog"].as_str().unwrap_or_default();
         let file = position.trim_start_matches('(').split_once(',').map(|(file, _)| file.to_owned());
@@ -267,7 +281,8 @@ async fn applied_binlog(system: &System, task: &str, source: usize) -> Result<St
 
 /// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
 /// delay.
-async fn first_rows(load: &Load, from: Instant) -> Result<Duration> {
-    let times = try_join_all(load.probes.iter().map(|probe| probe.failover(from, BACK))).await?;
+async fn wait_for_replication(load: &WriteLoad, from: Instant) -> Result<Duration> {
+    let times =
+        try_join_all(load.probes.iter().map(|probe| probe.measure_failover(from, FAILOVER_TIMEOUT))).await?;
     Ok(times.into_iter().max().unwrap_or_default())
 }

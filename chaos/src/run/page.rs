@@ -30,12 +30,12 @@ pub fn page(report: &Report) -> String {
          <title>chaos: {} seed {}</title><style>{STYLE}</style>\
          <h1>{} · seed {} · {verdict}</h1><p><code>{}</code> · {}</p>\
          <p>{} transactions, {} DDLs, {} rows compared, {} lane writes audited, {} requests to masters ({} without a response), {} faults; compared {:.1} s after the last write.</p>",
-        text(&report.scenario),
+        escape_html(&report.scenario),
         report.seed,
-        text(&report.scenario),
+        escape_html(&report.scenario),
         report.seed,
-        text(&report.command),
-        text(&report.version),
+        escape_html(&report.command),
+        escape_html(&report.version),
         summary.transactions,
         summary.ddls,
         summary.rows,
@@ -48,14 +48,14 @@ pub fn page(report: &Report) -> String {
     if !report.findings.is_empty() {
         out.push_str("<h2>Findings</h2><ul class=bad>");
         for finding in &report.findings {
-            let _ = write!(out, "<li><pre>{}</pre>", text(finding));
+            let _ = write!(out, "<li><pre>{}</pre>", escape_html(finding));
         }
         out.push_str("</ul>");
     }
     out.push_str("<h2>Failover</h2><p>Times are in milliseconds. Overlapping faults are excluded.</p>");
-    figures(&mut out, "First new row on the target", &report.figures);
-    figures(&mut out, "New leader elected", &report.successors);
-    charts(&mut out, report);
+    write_percentile_table(&mut out, "First new row on the target", &report.figures);
+    write_percentile_table(&mut out, "New leader elected", &report.successors);
+    write_charts(&mut out, report);
     out.push_str("<h2>Faults</h2><table><tr><th class=n>injected<th class=n>healed<th>fault<th>affected<th class=n>detected, ms<th class=n>reassigned, ms<th class=n>fence taken, ms<th class=n>first row, ms<th>counted from");
     for i in &report.injected {
         let ms = |time: Option<f64>| time.map_or_else(String::new, |s| format!("{:.0}", s * 1000.0));
@@ -65,9 +65,9 @@ pub fn page(report: &Report) -> String {
             "<tr><td class=n>{:.3}<td class=n>{:.3}<td>{}{}<td>{}<td class=n>{}<td class=n>{}<td class=n>{}<td class=n>{first}<td>{}",
             i.injected,
             i.healed,
-            text(&i.fault),
+            escape_html(&i.fault),
             if i.mixed { " (overlapping)" } else { "" },
-            text(&i.whom),
+            escape_html(&i.whom),
             ms(i.detected),
             ms(i.reassigned),
             ms(i.fence),
@@ -76,13 +76,13 @@ pub fn page(report: &Report) -> String {
     }
     out.push_str("</table><h2>Timeline</h2><table>");
     for event in &report.events {
-        let _ = write!(out, "<tr><td class=n>{:.3}<td>{}", event.at, text(&event.what));
+        let _ = write!(out, "<tr><td class=n>{:.3}<td>{}", event.at, escape_html(&event.what));
     }
     out.push_str("</table></html>\n");
     out
 }
 
-fn figures(out: &mut String, what: &str, figures: &[Figures]) {
+fn write_percentile_table(out: &mut String, what: &str, figures: &[Figures]) {
     let _ = write!(
         out,
         "<h3>{what}</h3><table><tr><th>fault<th>counted from<th class=n>injected<th class=n>p50<th class=n>p99<th class=n>max"
@@ -98,7 +98,7 @@ fn figures(out: &mut String, what: &str, figures: &[Figures]) {
 }
 
 /// Appends charts of lag and throughput over time, with the faults shaded.
-fn charts(out: &mut String, report: &Report) {
+fn write_charts(out: &mut String, report: &Report) {
     let end = report.samples.iter().flatten().map(|s| s.at).fold(1.0, f64::max);
     type Value = fn(&Sample) -> f64;
     let charts: [(&str, &str, Value); 3] = [
@@ -119,8 +119,8 @@ fn charts(out: &mut String, report: &Report) {
                 out,
                 "<rect x='{from:.1}' y='0' width='{:.1}' height='{HEIGHT}' fill='#888' opacity='.25'><title>{} of {}</title></rect>",
                 (to - from).max(1.0),
-                text(&fault.fault),
-                text(&fault.whom)
+                escape_html(&fault.fault),
+                escape_html(&fault.whom)
             );
         }
         for (samples, colour) in report.samples.iter().zip(COLOURS.iter().cycle()) {
@@ -141,6 +141,6 @@ fn charts(out: &mut String, report: &Report) {
     }
 }
 
-fn text(raw: &str) -> String {
+fn escape_html(raw: &str) -> String {
     raw.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

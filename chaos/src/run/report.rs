@@ -27,7 +27,7 @@ pub struct Figures {
 
 /// The parameters that identify a run.
 #[derive(Debug)]
-pub struct Title {
+pub struct RunIdentity {
     /// The command line that repeats the run.
     pub command: String,
     pub scenario: String,
@@ -55,7 +55,7 @@ pub struct Report {
 
 impl Report {
     pub fn new(
-        title: Title,
+        title: RunIdentity,
         timeline: &Timeline,
         injected: Vec<Injected>,
         samples: Vec<Vec<Sample>>,

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use super::timeline::Timeline;
 use crate::probe::Gauge;
 
-const SAMPLE: Duration = Duration::from_millis(250);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Lag and throughput of one source at one moment.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -26,7 +26,7 @@ pub async fn samples(gauges: Vec<Gauge>, timeline: Timeline, stop: CancellationT
     let mut samples = vec![Vec::new(); gauges.len()];
     let mut before: Vec<(u64, u64, Instant)> =
         gauges.iter().map(|g| (g.written(), g.seen(), Instant::now())).collect();
-    while stop.run_until_cancelled(tokio::time::sleep(SAMPLE)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(SAMPLE_INTERVAL)).await.is_some() {
         for ((gauge, samples), before) in gauges.iter().zip(&mut samples).zip(&mut before) {
             let now = Instant::now();
             let (written, seen) = (gauge.written(), gauge.seen());

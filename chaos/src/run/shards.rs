@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use dm_tests::{is_ending, within};
+use dm_tests::{is_interruption, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -12,9 +12,9 @@ pub const SCHEMA: &str = "shards";
 pub const MERGED: &str = "merged.orders";
 /// Shards of each source.
 const SHARDS: u64 = 2;
-const IDS: u64 = 1_000_000;
-const REST: std::ops::Range<u64> = 5..40;
-const ANSWER: Duration = Duration::from_secs(60);
+const IDS_PER_SHARD: u64 = 1_000_000;
+const STATEMENT_INTERVAL_MS: std::ops::Range<u64> = 5..40;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The section of the task file that routes every source's shards to the merged table.
 pub const ROUTES: &str = "routes:\n  shards:\n    schema-pattern: \"shards\"\n    table-pattern: \"orders_*\"\n    \
@@ -34,12 +34,12 @@ pub async fn create(conn: &mut Conn) -> Result<()> {
 }
 
 /// The writer of one source's shards, which stops when it is dropped.
-pub struct Shards {
+pub struct ShardWriter {
     stop: CancellationToken,
     task: AbortOnDropHandle<Result<()>>,
 }
 
-impl Shards {
+impl ShardWriter {
     /// Starts the writer. `number` must be unique per source, so that ids and codes do not overlap.
     pub fn start(source: Opts, number: u64) -> Self {
         let stop = CancellationToken::new();
@@ -49,7 +49,9 @@ impl Shards {
 
     pub async fn stop(self) -> Result<()> {
         self.stop.cancel();
-        within(2 * ANSWER, "stop the shard writer", self.task).await?.context("the shard writer failed")
+        within(2 * QUERY_TIMEOUT, "stop the shard writer", self.task)
+            .await?
+            .context("the shard writer failed")
     }
 }
 
@@ -57,13 +59,13 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
     let mut conn: Option<Conn> = None;
     let mut serial = 0u64;
     loop {
-        let rest = Duration::from_millis(random.random_range(REST));
+        let rest = Duration::from_millis(random.random_range(STATEMENT_INTERVAL_MS));
         if stop.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
             break;
         }
         let mut used = match conn.take() {
             Some(conn) => conn,
-            None => match within(ANSWER, "connect to the source", Conn::new(source.clone())).await {
+            None => match within(QUERY_TIMEOUT, "connect to the source", Conn::new(source.clone())).await {
                 Ok(conn) => conn,
                 // A fault may have stopped the source.
                 Err(_) => continue,
@@ -72,7 +74,7 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
         serial += 1;
         let shard = random.random_range(0..SHARDS);
         let table = format!("{SCHEMA}.orders_{shard}");
-        let id = (number * SHARDS + shard) * IDS + serial;
+        let id = (number * SHARDS + shard) * IDS_PER_SHARD + serial;
         let sql = match random.random_range(0..8) {
             0 => format!("DELETE FROM {table} ORDER BY id LIMIT 1"),
             1 | 2 => format!(
@@ -80,36 +82,36 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
             ),
             _ => format!("INSERT INTO {table} VALUES ({id}, 'o-{id}', {serial}.25)"),
         };
-        let written = tokio::time::timeout(ANSWER, used.query_drop(sql));
+        let written = tokio::time::timeout(QUERY_TIMEOUT, used.query_drop(sql));
         match written.await.context("a statement timed out on the source")? {
             Ok(()) => conn = Some(used),
-            Err(mysql_async::Error::Server(error)) if !is_ending(&error) => {
+            Err(mysql_async::Error::Server(error)) if !is_interruption(&error) => {
                 bail!("the source rejected a statement: {error}")
             }
             Err(_) => {}
         }
     }
     if let Some(conn) = conn {
-        within(ANSWER, "close a connection", conn.disconnect()).await?;
+        within(QUERY_TIMEOUT, "close a connection", conn.disconnect()).await?;
     }
     Ok(())
 }
 
 type Orders = BTreeMap<u64, (String, String)>;
 
-async fn orders(server: Opts, tables: &[String]) -> Result<Orders> {
-    let mut conn = within(ANSWER, "connect", Conn::new(server)).await?;
+async fn read_orders(server: Opts, tables: &[String]) -> Result<Orders> {
+    let mut conn = within(QUERY_TIMEOUT, "connect", Conn::new(server)).await?;
     let mut all = Orders::new();
     for table in tables {
         let rows = conn.query(format!("SELECT id, code, CAST(amount AS CHAR) FROM {table}"));
-        let rows: Vec<(u64, String, String)> = within(ANSWER, "read the orders", rows).await?;
+        let rows: Vec<(u64, String, String)> = within(QUERY_TIMEOUT, "read the orders", rows).await?;
         for (id, code, amount) in rows {
             if all.insert(id, (code, amount)).is_some() {
                 bail!("duplicate order {id} in {table}");
             }
         }
     }
-    within(ANSWER, "close a connection", conn.disconnect()).await?;
+    within(QUERY_TIMEOUT, "close a connection", conn.disconnect()).await?;
     Ok(all)
 }
 
@@ -118,9 +120,9 @@ pub async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>
     let tables: Vec<String> = (0..SHARDS).map(|shard| format!("{SCHEMA}.orders_{shard}")).collect();
     let mut wanted = Orders::new();
     for source in sources {
-        wanted.append(&mut orders(source, &tables).await?);
+        wanted.append(&mut read_orders(source, &tables).await?);
     }
-    let found = orders(target, &[MERGED.to_owned()]).await?;
+    let found = read_orders(target, &[MERGED.to_owned()]).await?;
     let ids: std::collections::BTreeSet<u64> = wanted.keys().chain(found.keys()).copied().collect();
     let wrong = ids.into_iter().filter(|id| wanted.get(id) != found.get(id));
     Ok(wrong

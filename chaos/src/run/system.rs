@@ -9,13 +9,13 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
-use super::options::{Options, Target};
 use super::{
-    definer::Definer,
-    history::{self, ASIDE, Tasks},
-    patience::CALM,
+    ddl_writer::DdlWriter,
+    history::{self, SIDE_TASK, TaskOperators},
+    options::{Options, Target},
     shards,
-    shards::Shards,
+    shards::ShardWriter,
+    timeouts::HEALTHY_TIMEOUT,
 };
 use crate::probe::{Probe, create_table};
 
@@ -31,12 +31,12 @@ const DISK_MIB: u64 = 256;
 const TPS: u32 = 200;
 
 /// One source.
-pub struct Origin {
+pub struct SourceServer {
     pub id: String,
     pub schema: String,
     pub database: Database,
     /// The proxy through which workers reach the source.
-    pub way: Proxy,
+    pub proxy: Proxy,
 }
 
 /// Two sources, one target, three masters and three workers, with a proxy on every link that can fail. The
@@ -44,7 +44,7 @@ pub struct Origin {
 pub struct System {
     // Declared first, so that the cluster is dropped before the databases that it uses.
     pub cluster: Cluster,
-    pub origins: Vec<Origin>,
+    pub sources: Vec<SourceServer>,
     pub target: Database,
     pub to_target: Proxy,
     /// The TiDB stand-in between `to_target` and the target.
@@ -56,15 +56,15 @@ pub struct System {
     /// Whether each member's clock can be changed.
     pub clocks: bool,
     /// The members that may exit because their disk failed. `wait_healthy` restarts them.
-    pub may_end: BTreeSet<String>,
+    pub may_exit: BTreeSet<String>,
 }
 
 /// The writers and probes, with one element per source.
-pub struct Load {
+pub struct WriteLoad {
     pub writers: Vec<Workload>,
     pub probes: Vec<Probe>,
-    pub definers: Vec<Definer>,
-    pub shards: Vec<Shards>,
+    pub ddl_writers: Vec<DdlWriter>,
+    pub shards: Vec<ShardWriter>,
 }
 
 impl System {
@@ -79,7 +79,7 @@ impl System {
         let kind = options.target;
         let network = network.map(Arc::new);
         let host = network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host());
-        let disks = match Disk::check() {
+        let disks = match Disk::check_mount_permitted() {
             Ok(()) => true,
             Err(error) => {
                 println!("==> NOT TESTED: disk faults, because {error:#}");
@@ -108,7 +108,7 @@ impl System {
         };
         let to_target = Proxy::start(stand_in.as_ref().map_or(target.port(), StandIn::port)).await?;
         if let Some(distance) = options.target_distance {
-            to_target.set_distance(Duration::from_millis(distance));
+            to_target.set_round_trip(Duration::from_millis(distance));
         }
         let mut sources = Vec::new();
         for (n, server) in options.sources.0.into_iter().enumerate() {
@@ -130,7 +130,7 @@ impl System {
             }
             conn.disconnect().await?;
             let proxy = Proxy::start(database.port()).await?;
-            sources.push(Origin { id, schema, database, way: proxy });
+            sources.push(SourceServer { id, schema, database, proxy });
         }
         let options = ClusterOptions {
             masters: MASTERS,
@@ -144,14 +144,14 @@ impl System {
         let cluster = Cluster::start_with(options).await.context("cannot start the cluster")?;
         let system = Self {
             cluster,
-            origins: sources,
+            sources,
             target,
             to_target,
             _stand_in: stand_in,
             sessions,
             disks,
             clocks,
-            may_end: BTreeSet::new(),
+            may_exit: BTreeSet::new(),
         };
         system.start_task().await?;
         Ok(system)
@@ -162,17 +162,17 @@ impl System {
         // would be rejected because other sources might feed the same table.
         let mut task = TaskFile::new(TASK, "", &self.target, &[]);
         task.extra.push(shards::ROUTES.to_owned());
-        task.sources = self.origins.iter().map(|o| o.id.clone()).collect();
+        task.sources = self.sources.iter().map(|o| o.id.clone()).collect();
         task.target_port = self.to_target.port();
-        for (n, source) in self.origins.iter().enumerate() {
+        for (n, source) in self.sources.iter().enumerate() {
             let mut file = SourceFile::new(&source.id, &source.database);
-            file.port = source.way.port();
+            file.port = source.proxy.port();
             // Read one source through a relay log and the other directly.
             file.extra.push(format!("enable-relay: {}", n == 1));
             self.cluster.create_source(&file).await?;
         }
         let mut yaml = task.yaml();
-        for source in &self.origins {
+        for source in &self.sources {
             let list = "    block-allow-list: \"ours\"\n";
             let own = format!(
                 "    block-allow-list: \"{}\"\n    route-rules: [\"shards\"]\n    syncer-thread: {LANES}\n",
@@ -187,58 +187,75 @@ impl System {
         let yaml = yaml.replace("  ours:\n    do-dbs: []\n", "");
         let file = self.cluster.write(&format!("{TASK}.yaml"), &yaml)?;
         self.cluster.dmctl(&["start-task", &file.display().to_string()]).await?.success()?;
-        for source in &self.origins {
-            self.cluster.wait_subtask(CALM, (TASK, &source.id), ("Running", "Sync")).await?;
+        for source in &self.sources {
+            self.cluster.wait_subtask(HEALTHY_TIMEOUT, (TASK, &source.id), ("Running", "Sync")).await?;
         }
-        self.cluster.start_task(&self.aside()).await?;
-        self.cluster.wait_subtask(CALM, (ASIDE, &self.origins[0].id), ("Running", "Sync")).await?;
+        self.cluster.start_task(&self.side_task()).await?;
+        self.cluster
+            .wait_subtask(HEALTHY_TIMEOUT, (SIDE_TASK, &self.sources[0].id), ("Running", "Sync"))
+            .await?;
         Ok(())
     }
 
     /// Returns the configuration of the side task on the first source, which an operator stops and starts.
-    fn aside(&self) -> TaskFile {
-        let mut task = TaskFile::new(ASIDE, &self.origins[0].id, &self.target, &[ASIDE]);
+    fn side_task(&self) -> TaskFile {
+        let mut task = TaskFile::new(SIDE_TASK, &self.sources[0].id, &self.target, &[SIDE_TASK]);
         task.target_port = self.to_target.port();
         task
     }
 
     /// Starts the simulated operators who control the side task and transfer sources.
-    pub fn operate(&self, random: &mut StdRng) -> Result<Tasks> {
-        let databases = (self.origins[0].database.opts(), self.target.opts());
+    pub fn start_operators(&self, random: &mut StdRng) -> Result<TaskOperators> {
+        let databases = (self.sources[0].database.opts(), self.target.opts());
         let random = StdRng::seed_from_u64(random.random());
-        let sources = self.origins.iter().map(|source| source.id.clone()).collect();
+        let sources = self.sources.iter().map(|source| source.id.clone()).collect();
         let members = (sources, self.cluster.names(false));
-        Tasks::start(&self.cluster.master_addrs(), self.aside().yaml(), databases, members, random)
+        TaskOperators::start(
+            &self.cluster.master_addrs(),
+            self.side_task().yaml(),
+            databases,
+            members,
+            random,
+        )
     }
 
     /// Starts the writers of every source.
-    pub async fn write(&self) -> Result<Load> {
-        let mut load =
-            Load { writers: Vec::new(), probes: Vec::new(), definers: Vec::new(), shards: Vec::new() };
-        for (seed, source) in (1..).zip(&self.origins) {
+    pub async fn start_writers(&self) -> Result<WriteLoad> {
+        let mut load = WriteLoad {
+            writers: Vec::new(),
+            probes: Vec::new(),
+            ddl_writers: Vec::new(),
+            shards: Vec::new(),
+        };
+        for (seed, source) in (1..).zip(&self.sources) {
             let options = WorkloadOptions {
                 schema: source.schema.clone(),
                 tps: TPS,
                 connections: 4,
                 seed,
                 // Keep changes to the table without a key rare enough that all lanes stay busy.
-                heap_in: 10,
+                heap_one_in: 10,
                 keyless: seed % 2 == 0,
             };
             let writers = Workload::start(source.database.opts(), options).await?;
             load.probes.push(Probe::start(source.database.opts(), self.target.opts(), &source.schema).await?);
-            load.definers.push(Definer::start(source.database.opts(), &source.schema, seed, writers.held()));
+            load.ddl_writers.push(DdlWriter::start(
+                source.database.opts(),
+                &source.schema,
+                seed,
+                writers.pause_flag(),
+            ));
             load.writers.push(writers);
-            load.shards.push(Shards::start(source.database.opts(), seed));
+            load.shards.push(ShardWriter::start(source.database.opts(), seed));
         }
         Ok(load)
     }
 
     /// Returns the members that have exited after a disk fault. Fails if one of them crashed.
-    fn ended(&mut self) -> Result<Vec<String>> {
+    fn exited_members(&mut self) -> Result<Vec<String>> {
         let mut ended = Vec::new();
-        for name in &self.may_end {
-            if let Some(status) = self.cluster.member_mut(name)?.ended()? {
+        for name in &self.may_exit {
+            if let Some(status) = self.cluster.member_mut(name)?.exit_status()? {
                 // A panic or a signal is a bug, even after a disk fault.
                 ensure!(
                     status.code().is_some_and(|code| code < 100),
@@ -250,24 +267,24 @@ impl System {
         Ok(ended)
     }
 
-    async fn ready(&mut self) -> Result<()> {
+    async fn restart_exited_and_wait(&mut self) -> Result<()> {
         loop {
-            for name in self.ended()? {
+            for name in self.exited_members()? {
                 self.cluster.restart(&name)?;
             }
             match self.cluster.wait_ready().await {
                 Ok(()) => return Ok(()),
                 // Retry only if another member has exited after a disk fault.
-                Err(error) if self.ended()?.is_empty() => return Err(error),
+                Err(error) if self.exited_members()?.is_empty() => return Err(error),
                 Err(_) => {}
             }
         }
     }
 
     /// Waits until all members are ready and every subtask is replicating. `timeout` applies to each wait.
-    pub async fn whole(&mut self, timeout: Duration) -> Result<()> {
-        within(timeout, "every member to be ready", self.ready()).await?;
-        for source in &self.origins {
+    pub async fn wait_healthy(&mut self, timeout: Duration) -> Result<()> {
+        within(timeout, "every member to be ready", self.restart_exited_and_wait()).await?;
+        for source in &self.sources {
             let what = format!("the subtask of {} to run", source.id);
             wait_until(timeout, &what, || async {
                 let status =

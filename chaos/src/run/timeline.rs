@@ -44,12 +44,12 @@ impl Timeline {
     }
 
     /// Records and prints an event at the current time.
-    pub fn note(&self, what: String) {
-        self.note_as(Kind::Other, what);
+    pub fn record(&self, what: String) {
+        self.record_as(Kind::Other, what);
     }
 
     /// Records and prints an event of the given kind at the current time.
-    pub fn note_as(&self, kind: Kind, what: String) {
+    pub fn record_as(&self, kind: Kind, what: String) {
         let at = self.seconds(Instant::now());
         println!("{at:>8.3} s  {what}");
         self.events.lock().push(Event { at, kind, what });

@@ -6,12 +6,12 @@ use dm_chaos::{
     deployment::{Deployment, SOURCE, TASK},
     probe::create_table,
 };
-use dm_tests::{Authority, ClusterOptions, DatabaseOptions, Program, Scratch, pairs, replace};
+use dm_tests::{Authority, ClusterOptions, DatabaseOptions, Program, Scratch, pairs, replace_file};
 
-use crate::fixture::{LONG, dm_chaos};
+use crate::fixture::{WAIT_TIMEOUT, dm_chaos};
 
 const SCHEMA: &str = "dm_chaos";
-const FAULTS: Duration = Duration::from_secs(20);
+const ATTACK_DURATION: Duration = Duration::from_secs(20);
 
 /// Runs `dm-chaos attack` with `commands` as the fault sections of its file. Returns the exit code and the
 /// output.
@@ -21,7 +21,7 @@ async fn attack(
     commands: &str,
     patience: &str,
 ) -> Result<(Option<i32>, String)> {
-    let keys: String = (deployment.cluster.certificate("ada").iter())
+    let keys: String = (deployment.cluster.tls_args("ada").iter())
         .filter_map(|word| word.strip_prefix("--")?.split_once('='))
         .map(|(key, file)| format!("{key} = '{file}'\n"))
         .collect();
@@ -34,7 +34,7 @@ async fn attack(
     let plan = deployment.cluster.write(&format!("{name}.toml"), &plan)?;
     let (printed, out) =
         (deployment.cluster.dir().join(name), deployment.cluster.dir().join(format!("{name}-report")));
-    let minutes = (FAULTS.as_secs_f64() / 60.0).to_string();
+    let minutes = (ATTACK_DURATION.as_secs_f64() / 60.0).to_string();
     let mut process = Program::new(dm_chaos())
         .arg("attack")
         .arg(plan)
@@ -42,7 +42,7 @@ async fn attack(
         .arg(&out)
         .output_to(&printed)
         .start()?;
-    let ended = process.wait_ended(FAULTS + 4 * LONG).await;
+    let ended = process.wait_for_exit(ATTACK_DURATION + 4 * WAIT_TIMEOUT).await;
     let text = std::fs::read_to_string(&printed)?;
     println!("{text}");
     let ended = ended.with_context(|| text.clone())?;
@@ -54,9 +54,9 @@ async fn attack(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_users_own_cluster_is_attacked() -> Result<()> {
     let (authority, certificates) = (Authority::new("ours")?, Scratch::new("certificates")?);
-    replace(&certificates.path().join("ca.pem"), &authority.pem)?;
-    authority.node(certificates.path(), "node", "dm")?;
-    authority.person(certificates.path(), "ada")?;
+    replace_file(&certificates.path().join("ca.pem"), &authority.pem)?;
+    authority.write_node_certificate(certificates.path(), "node", "dm")?;
+    authority.write_client_certificate(certificates.path(), "ada")?;
     let certificates = Some(certificates.path().to_owned());
     let cluster = ClusterOptions { masters: 3, workers: 2, certificates, ..ClusterOptions::default() };
     let deployment =
@@ -67,7 +67,7 @@ async fn a_users_own_cluster_is_attacked() -> Result<()> {
     create_table(&mut conn, SCHEMA).await?;
     conn.disconnect().await?;
     deployment.start_task(&[SCHEMA]).await?;
-    deployment.wait_syncing(LONG).await?;
+    deployment.wait_syncing(WAIT_TIMEOUT).await?;
     let (mut faults, mut heal) = ("[faults]\n".to_owned(), "[heal]\n".to_owned());
     for (name, member) in
         [("leader", deployment.cluster.leader().await?), ("worker", deployment.worker().await?)]

@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Program, Running, Scratch, wait_until_value};
+use dm_tests::{ChildProcess, Program, Scratch, wait_until_value};
 
 use crate::fixture::dm_chaos;
 
 /// The demo normally takes half a minute.
-const DEADLINE: Duration = Duration::from_secs(8 * 60);
+const DEMO_TIMEOUT: Duration = Duration::from_secs(8 * 60);
 /// The timeout for a dmctl command, and for the demo's shutdown.
-const SOON: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running demo with its own temporary directory. Dropping it kills the demo and its child processes.
 struct Demo {
-    process: Running,
+    process: ChildProcess,
     output: PathBuf,
     _scratch: Scratch,
     temp: PathBuf,
@@ -40,12 +40,12 @@ impl Demo {
     }
 
     /// Adds the demo's output to an error.
-    fn explained<T>(&self, outcome: Result<T>) -> Result<T> {
+    fn attach_output<T>(&self, outcome: Result<T>) -> Result<T> {
         outcome.with_context(|| self.printed().unwrap_or_else(|e| format!("no output: {e:#}")))
     }
 
     /// Checks that the output shows the load's progress, the replication lag and both failover times.
-    fn shows_everything(&self) -> Result<()> {
+    fn check_output(&self) -> Result<()> {
         let text = self.printed()?;
         let line = |words: &[&str]| {
             let found = text.lines().find(|line| words.iter().all(|w| line.contains(w)));
@@ -71,7 +71,7 @@ impl Demo {
     }
 
     /// Checks that the demo has left only its configuration files and logs, and has printed their directory.
-    fn leaves_files(&self) -> Result<()> {
+    fn check_remaining_files(&self) -> Result<()> {
         let left: Vec<PathBuf> = entries(&self.temp)?;
         let [cluster] = left.as_slice() else { anyhow::bail!("the demo left {left:?}") };
         let text = self.printed()?;
@@ -104,16 +104,16 @@ fn number_before(text: &str, words: &str) -> Result<u64> {
 async fn demo_migrates_survives_kills_and_compares() -> Result<()> {
     let mut demo = Demo::start(&[])?;
     let outcome = async {
-        let status = demo.process.wait_ended(DEADLINE).await?;
+        let status = demo.process.wait_for_exit(DEMO_TIMEOUT).await?;
         ensure!(status.success(), "the demo exited with {status}");
         let text = demo.printed()?;
         // Stderr goes to the same file, so this also rules out later errors.
         ensure!(text.trim_end().ends_with("\nOK"), "the output does not end with OK");
-        demo.shows_everything()?;
-        demo.leaves_files()
+        demo.check_output()?;
+        demo.check_remaining_files()
     }
     .await;
-    demo.explained(outcome)
+    demo.attach_output(outcome)
 }
 
 #[tokio::test]
@@ -122,8 +122,8 @@ async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
     let outcome = async {
         let (output, process) = (demo.output.clone(), &mut demo.process);
         let began = Instant::now();
-        let typed = wait_until_value(DEADLINE, "the command to type", || {
-            let ended = process.try_ended();
+        let typed = wait_until_value(DEMO_TIMEOUT, "the command to type", || {
+            let ended = process.try_wait();
             let printed = std::fs::read_to_string(&output);
             async move {
                 // Stop waiting. The check below fails on this text, because it is not a command.
@@ -145,19 +145,19 @@ async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
             .current_dir("/")
             .kill_on_drop(true)
             .output();
-        let answer = tokio::time::timeout(SOON, shell).await.context("dmctl timed out")??;
+        let answer = tokio::time::timeout(COMMAND_TIMEOUT, shell).await.context("dmctl timed out")??;
         let members = String::from_utf8_lossy(&answer.stdout);
         ensure!(answer.status.success() && members.contains("\"m3\""), "{typed}: {answer:?}");
         ensure!(
             demo.printed()?.contains("until you press Ctrl-C"),
             "the output does not say for how long it runs"
         );
-        let status = demo.process.stop(SOON).await?;
+        let status = demo.process.stop(COMMAND_TIMEOUT).await?;
         ensure!(status.success(), "the demo exited with {status} after SIGTERM");
         ensure!(demo.printed()?.trim_end().ends_with("\nOK"), "the output does not end with OK");
-        demo.shows_everything()?;
-        demo.leaves_files()
+        demo.check_output()?;
+        demo.check_remaining_files()
     }
     .await;
-    demo.explained(outcome)
+    demo.attach_output(outcome)
 }

@@ -7,20 +7,20 @@ use dm_chaos::deployment::TASK;
 use dm_failpoints::Failpoint;
 use dm_tests::wait_until_value;
 
-use crate::fixture::{ChaosFixture, LONG};
+use crate::fixture::{ChaosFixture, WAIT_TIMEOUT};
 
 /// The failpoints at which a process has been killed.
 #[derive(Default)]
-pub struct Killed(BTreeSet<Failpoint>);
+pub struct FailpointCoverage(BTreeSet<Failpoint>);
 
-impl Killed {
+impl FailpointCoverage {
     /// Records that a process was killed at `failpoint`.
-    pub fn at(&mut self, failpoint: Failpoint) {
+    pub fn record(&mut self, failpoint: Failpoint) {
         self.0.insert(failpoint);
     }
 
     /// Fails unless a process was killed at every failpoint of `components`.
-    pub fn are_all(&self, components: &[&str]) -> Result<()> {
+    pub fn check_complete(&self, components: &[&str]) -> Result<()> {
         let all = Failpoint::ALL.iter().filter(|f| components.contains(&f.component()));
         let left: Vec<_> = all.filter(|f| !self.0.contains(f)).collect();
         ensure!(left.is_empty(), "no process was killed at {left:?}");
@@ -30,7 +30,7 @@ impl Killed {
 }
 
 /// Does nothing. This is the trigger for failpoints that normal operation reaches.
-pub async fn nothing(_: &ChaosFixture) -> Result<()> {
+pub async fn no_trigger(_: &ChaosFixture) -> Result<()> {
     Ok(())
 }
 
@@ -38,7 +38,7 @@ impl ChaosFixture {
     /// Arms failpoint `at` in `members`, runs `trigger` until one of them blocks there, then kills that
     /// member and returns its name. `next` is armed before the kill, because the others may reach it
     /// immediately.
-    pub async fn killed_at(
+    pub async fn kill_at_failpoint(
         &mut self,
         members: &[&str],
         at: Failpoint,
@@ -46,10 +46,10 @@ impl ChaosFixture {
         trigger: impl AsyncFnOnce(&Self) -> Result<()>,
     ) -> Result<String> {
         for member in members {
-            self.arm(member, at.place())?;
+            self.arm(member, at.short_name())?;
         }
         let dead = {
-            let held = self.held_one(members, at);
+            let held = self.wait_any_held(members, at);
             tokio::pin!(held);
             tokio::select! {
                 biased;
@@ -60,20 +60,20 @@ impl ChaosFixture {
             }
         };
         for (member, next) in members.iter().flat_map(|m| next.map(|next| (m, next))) {
-            self.arm(member, next.place())?;
+            self.arm(member, next.short_name())?;
         }
         self.deployment.cluster.kill9(&dead)?;
         for member in members {
-            self.disarm(member, at.place())?;
+            self.disarm(member, at.short_name())?;
         }
         println!("{dead} killed at {}", at.name());
         Ok(dead)
     }
 
     /// Waits until one of `members` blocks at the failpoint, and returns its name.
-    async fn held_one(&self, members: &[&str], at: Failpoint) -> Result<String> {
-        wait_until_value(LONG, format!("one of {members:?} to reach {}", at.name()), async || {
-            let held = members.iter().find(|m| self.hold_files(m, at.place()).1.exists());
+    async fn wait_any_held(&self, members: &[&str], at: Failpoint) -> Result<String> {
+        wait_until_value(WAIT_TIMEOUT, format!("one of {members:?} to reach {}", at.name()), async || {
+            let held = members.iter().find(|m| self.hold_files(m, at.short_name()).1.exists());
             Ok(held.map(|m| (*m).to_owned()))
         })
         .await
@@ -94,7 +94,7 @@ impl ChaosFixture {
 
     /// Runs `dmctl binlog VERB` for offset `pos` of a binlog file that is never reached, which changes only
     /// the masters' state. Returns true if the command succeeded.
-    pub async fn far_operator(&self, verb: &str, pos: u64) -> Result<bool> {
+    pub async fn change_unreachable_operator(&self, verb: &str, pos: u64) -> Result<bool> {
         let place = format!("--binlog-pos=mysql-bin.999990:{pos}");
         Ok(self.deployment.cluster.dmctl(&["binlog", verb, TASK, &place]).await?.success().is_ok())
     }

@@ -16,7 +16,7 @@ use mysql_async::prelude::Queryable as _;
 
 /// The migrated schema.
 pub const SCHEMA: &str = "work";
-pub const LONG: Duration = Duration::from_secs(90);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// A test normally takes less than a minute. After this timeout, it fails with the last log lines of its
 /// processes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(8 * 60);
@@ -63,7 +63,7 @@ impl Default for Setup {
 }
 
 /// Runs the body of a test, and fails if it takes longer than `timeout`.
-pub async fn bounded<T>(timeout: Duration, body: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn with_test_timeout<T>(timeout: Duration, body: impl Future<Output = Result<T>>) -> Result<T> {
     within(timeout, "the test", body).await
 }
 
@@ -78,24 +78,24 @@ pub struct ChaosFixture {
     /// Transactions of earlier writers, and how long they took.
     written: (u64, Duration),
     writing_since: Instant,
-    end: Instant,
-    holds: Scratch,
+    deadline: Instant,
+    failpoint_dir: Scratch,
 }
 
 impl ChaosFixture {
     /// Starts the servers, the cluster and the writers, and waits until the task replicates on all four
     /// lanes.
     pub async fn start(setup: Setup) -> Result<Self> {
-        let end = Instant::now() + TEST_TIMEOUT;
-        let holds = Scratch::new("holds")?;
-        let lease = holds.path().join("master.toml");
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        let failpoint_dir = Scratch::new("holds")?;
+        let lease = failpoint_dir.path().join("master.toml");
         std::fs::write(&lease, format!("lease-ttl = \"{}\"\n", setup.lease))?;
         for member in ["w1", "w2", "m1", "m2", "m3", "m4"] {
-            std::fs::create_dir(holds.path().join(member))?;
+            std::fs::create_dir(failpoint_dir.path().join(member))?;
         }
         let ports = [free_port(), free_port()];
         let network = if setup.network {
-            let network = within(LONG, "start a network", Network::start(setup.masters, 0)).await?;
+            let network = within(WAIT_TIMEOUT, "start a network", Network::start(setup.masters, 0)).await?;
             Some(Arc::new(network))
         } else {
             None
@@ -110,7 +110,7 @@ impl ChaosFixture {
             master_args: vec![format!("--config={}", lease.display())],
             env: vec![
                 ("RAFT_DM_BROKEN".to_owned(), setup.broken.to_owned()),
-                ("RAFT_DM_HOLD_DIR".to_owned(), holds.path().display().to_string()),
+                ("RAFT_DM_HOLD_DIR".to_owned(), failpoint_dir.path().display().to_string()),
                 ("RAFT_DM_SNAPSHOT_EVERY".to_owned(), setup.snapshot_every.to_string()),
             ],
             ..ClusterOptions::default()
@@ -132,15 +132,15 @@ impl ChaosFixture {
             load: None,
             written: (0, Duration::ZERO),
             writing_since: Instant::now(),
-            end,
-            holds,
+            deadline,
+            failpoint_dir,
         };
-        let begun = within(fixture.left(), "the beginning of the test", fixture.begin()).await;
-        fixture.explained(begun)?;
+        let begun = within(fixture.time_left(), "the beginning of the test", fixture.start_migration()).await;
+        fixture.attach_logs(begun)?;
         Ok(fixture)
     }
 
-    async fn begin(&mut self) -> Result<()> {
+    async fn start_migration(&mut self) -> Result<()> {
         for member in ["w1", "w2", "m1"] {
             let log = self.deployment.cluster.member(member)?.log_text()?;
             ensure!(
@@ -149,24 +149,24 @@ impl ChaosFixture {
                  cargo build --bins --workspace --features dm-worker/test-switches,dm-master/test-switches"
             );
         }
-        self.write().await?;
+        self.start_writers().await?;
         let cluster = &self.deployment.cluster;
         cluster.create_source(&SourceFile::new(SOURCE, &self.deployment.source)).await?;
         let mut task = TaskFile::new(TASK, SOURCE, &self.deployment.target, &[SCHEMA]);
         task.target_port = self.proxy.port();
         self.deployment.start_on_lanes(&task).await?;
-        self.deployment.wait_syncing(LONG).await?;
+        self.deployment.wait_syncing(WAIT_TIMEOUT).await?;
         // Several lanes work only while transactions arrive faster than one lane applies them.
-        wait_until(LONG, "every lane to commit", async || {
-            self.flow(300).await?;
+        wait_until(WAIT_TIMEOUT, "every lane to commit", async || {
+            self.write_and_catch_up(300).await?;
             self.deployment.all_lanes_have_committed().await
         })
         .await
     }
 
     /// Returns the time until the test's deadline.
-    pub fn left(&self) -> Duration {
-        self.end.saturating_duration_since(Instant::now())
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Returns the proxy through which the masters reach `worker`.
@@ -174,14 +174,14 @@ impl ChaosFixture {
         &self.sessions[usize::from(worker == "w2")]
     }
 
-    pub async fn write(&mut self) -> Result<()> {
+    pub async fn start_writers(&mut self) -> Result<()> {
         let options = WorkloadOptions {
             schema: SCHEMA.to_owned(),
             tps: TPS,
             connections: 4,
             seed: self.written.0,
             // Keep changes to the table without a key rare enough that all lanes stay busy.
-            heap_in: 20,
+            heap_one_in: 20,
             ..WorkloadOptions::default()
         };
         let load = Workload::start(self.deployment.source.opts(), options).await?;
@@ -191,7 +191,7 @@ impl ChaosFixture {
         Ok(())
     }
 
-    pub async fn rest(&mut self) -> Result<()> {
+    pub async fn stop_writers(&mut self) -> Result<()> {
         let load = self.load.take().context("the writers are not running")?;
         let counts = load.stop().await?;
         self.written.0 += counts.transactions;
@@ -201,16 +201,17 @@ impl ChaosFixture {
 
     /// Waits until the writers have committed `transactions` more transactions and the target has caught up
     /// with them.
-    pub async fn flow(&self, transactions: u64) -> Result<()> {
+    pub async fn write_and_catch_up(&self, transactions: u64) -> Result<()> {
         if let Some(load) = &self.load {
             let until = load.committed() + transactions;
             load.slow_down_after(transactions);
-            wait_until(LONG, "the writers to commit", async || Ok(load.committed() >= until)).await?;
+            wait_until(WAIT_TIMEOUT, "the writers to commit", async || Ok(load.committed() >= until)).await?;
         }
         let mut source = self.deployment.source.conn().await?;
-        let on_source: Vec<(u32, u64)> = within(LONG, "the source's serials", source.query(SERIALS)).await?;
+        let on_source: Vec<(u32, u64)> =
+            within(WAIT_TIMEOUT, "the source's serials", source.query(SERIALS)).await?;
         let target = tokio::sync::Mutex::new(self.deployment.target.conn().await?);
-        wait_until(LONG, "the target to catch up", async || {
+        wait_until(WAIT_TIMEOUT, "the target to catch up", async || {
             let on_target: Vec<(u32, u64)> = target.lock().await.query(SERIALS).await?;
             ensure!(
                 on_target.len() == on_source.len()
@@ -225,40 +226,38 @@ impl ChaosFixture {
     }
 
     /// Runs a query on the target and returns its first row.
-    pub async fn at_target<T>(&self, sql: &str) -> Result<Option<T>>
+    pub async fn query_target<T>(&self, sql: &str) -> Result<Option<T>>
     where
         T: mysql_async::prelude::FromRow + Send + 'static,
     {
-        self.deployment.at_target(sql).await
+        self.deployment.query_target(sql).await
     }
 
     /// Returns the (epoch, attempt) that owns the target, from the row of lane -1.
     pub async fn owner(&self) -> Result<(u64, u64)> {
         let sql = format!("SELECT epoch, attempt FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1");
-        self.at_target(&sql).await?.context("no row of lane -1")
+        self.query_target(&sql).await?.context("no row of lane -1")
     }
 
     /// Waits until the target's owner differs from `previous`, and returns the new (epoch, attempt).
-    pub async fn taken_over(&self, previous: (u64, u64)) -> Result<(u64, u64)> {
-        wait_until_value(
-            LONG,
-            "a takeover",
-            async || Ok(Some(self.owner().await?).filter(|o| *o != previous)),
-        )
+    pub async fn wait_takeover(&self, previous: (u64, u64)) -> Result<(u64, u64)> {
+        wait_until_value(WAIT_TIMEOUT, "a takeover", async || {
+            Ok(Some(self.owner().await?).filter(|o| *o != previous))
+        })
         .await
     }
 
     /// Waits until the source is bound to a worker other than `previous`, and returns its name.
-    pub async fn bound_elsewhere(&self, previous: &str) -> Result<String> {
-        wait_until_value(LONG, "the source to be bound elsewhere", async || {
+    pub async fn wait_reassigned(&self, previous: &str) -> Result<String> {
+        wait_until_value(WAIT_TIMEOUT, "the source to be bound elsewhere", async || {
             Ok(self.deployment.cluster.bound_worker(SOURCE).await?.filter(|w| w != previous))
         })
         .await
     }
 
     /// Waits for a line that contains all `texts` after byte offset `from` of a worker's log, and returns it.
-    pub async fn logged(&self, worker: &str, from: usize, texts: &[&str]) -> Result<String> {
-        wait_until_value(LONG, format!("{texts:?} in the log of {worker}"), async || {
+    pub async fn wait_log_line(&self, worker: &str, from: usize, texts: &[&str]) -> Result<String> {
+        wait_until_value(WAIT_TIMEOUT, format!("{texts:?} in the log of {worker}"), async || {
             let log = self.deployment.cluster.member(worker)?.log_text()?;
             let new = log.get(from..).unwrap_or_default();
             let found = new.lines().find(|line| texts.iter().all(|t| line.contains(t)));
@@ -275,26 +274,26 @@ impl ChaosFixture {
     /// Returns the paths of the file that arms a member's failpoint, and of the file that shows that the
     /// member is blocked there.
     pub fn hold_files(&self, member: &str, failpoint: &str) -> (PathBuf, PathBuf) {
-        let dir = self.holds.path().join(member);
+        let dir = self.failpoint_dir.path().join(member);
         (dir.join(failpoint), dir.join(format!("{failpoint}.held")))
     }
 
     /// Stops the writers, waits until all tables match, and checks the workload's invariants on the target.
     pub async fn finish(mut self, label: &str) -> Result<()> {
-        let checked = within(self.left(), "the end of the test", self.check(label)).await;
-        self.explained(checked)
+        let checked = within(self.time_left(), "the end of the test", self.check(label)).await;
+        self.attach_logs(checked)
     }
 
     async fn check(&mut self, label: &str) -> Result<()> {
-        self.rest().await?;
+        self.stop_writers().await?;
         let began = Instant::now();
-        self.flow(0).await?;
+        self.write_and_catch_up(0).await?;
         let diff = self.deployment.wait_equal(&[SCHEMA]).await?;
         ensure!(diff.is_equal(), "{diff}");
         let caught_up = began.elapsed();
         let wrong = check_workload(self.deployment.target.opts(), SCHEMA).await?;
         ensure!(wrong.is_empty(), "{wrong:?}");
-        let heap: Option<u64> = self.at_target("SELECT COUNT(*) FROM work.heap").await?;
+        let heap: Option<u64> = self.query_target("SELECT COUNT(*) FROM work.heap").await?;
         let (transactions, time) = self.written;
         let rate = transactions as f64 / time.as_secs_f64();
         println!(
@@ -306,7 +305,7 @@ impl ChaosFixture {
     }
 
     /// On an error, keeps the cluster's directories and adds the last log lines to the error.
-    pub fn explained<T>(&self, outcome: Result<T>) -> Result<T> {
+    pub fn attach_logs<T>(&self, outcome: Result<T>) -> Result<T> {
         self.deployment.cluster.attach_logs(outcome)
     }
 }

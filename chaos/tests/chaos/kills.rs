@@ -3,16 +3,16 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Pair, pairs};
 
-use crate::fixture::{ChaosFixture, Setup, bounded};
-use crate::pause::FENCED;
+use crate::fixture::{ChaosFixture, Setup, with_test_timeout};
+use crate::pause::FENCED_LOG_LINE;
 
 async fn leader_killed(servers: Pair) -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { servers, masters: 3, ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         let owner = fixture.owner().await?;
         let old = fixture.deployment.cluster.leader().await?;
         fixture.deployment.cluster.kill9(&old)?;
-        fixture.flow(600).await?;
+        fixture.write_and_catch_up(600).await?;
         let new = fixture.deployment.cluster.leader().await?;
         ensure!(new != old, "the dead {old} is still named as the leader");
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by the leader's death");
@@ -20,11 +20,11 @@ async fn leader_killed(servers: Pair) -> Result<()> {
         fixture.deployment.cluster.wait_ready().await?;
         // Kill the second leader too. The next election needs the restarted master to have caught up.
         fixture.deployment.cluster.kill9(&new)?;
-        fixture.flow(600).await?;
+        fixture.write_and_catch_up(600).await?;
         fixture.deployment.cluster.leader().await.map(drop)
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("leader killed, twice").await
 }
 
@@ -35,20 +35,20 @@ async fn leader_killed_from_mysql_57_to_80() -> Result<()> {
 
 async fn worker_killed(servers: Pair) -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { servers, ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         for _ in 0..2 {
             let (old, owner) = (fixture.deployment.worker().await?, fixture.owner().await?);
             fixture.deployment.cluster.kill9(&old)?;
-            fixture.taken_over(owner).await?;
-            fixture.bound_elsewhere(&old).await?;
-            fixture.flow(600).await?;
+            fixture.wait_takeover(owner).await?;
+            fixture.wait_reassigned(&old).await?;
+            fixture.write_and_catch_up(600).await?;
             fixture.deployment.cluster.restart(&old)?;
             fixture.deployment.cluster.wait_ready().await?;
         }
         anyhow::Ok(())
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("worker killed, twice").await
 }
 
@@ -68,28 +68,28 @@ async fn worker_killed_from_mysql_80_to_84() -> Result<()> {
 async fn worker_frozen_and_thawed_from_mysql_80_to_57() -> Result<()> {
     let mut fixture =
         ChaosFixture::start(Setup { servers: pairs::MYSQL_80_TO_57, masters: 3, ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         let (old, owner) = (fixture.deployment.worker().await?, fixture.owner().await?);
-        fixture.freeze_unaware(&old)?;
-        let new = fixture.bound_elsewhere(&old).await?;
-        let (epoch, _) = fixture.taken_over(owner).await?;
+        fixture.freeze_and_partition(&old)?;
+        let new = fixture.wait_reassigned(&old).await?;
+        let (epoch, _) = fixture.wait_takeover(owner).await?;
         ensure!(epoch > owner.0, "epoch {epoch} after {}", owner.0);
-        fixture.flow(600).await?;
+        fixture.write_and_catch_up(600).await?;
         let from = fixture.log_length(&old)?;
         fixture.deployment.cluster.thaw(&old)?;
         // The worker's connections are closed. It reconnects with its stale epoch and finds that the target
         // has a new owner.
-        fixture.refused(&old, from, FENCED).await?;
-        fixture.flow(600).await?;
+        fixture.wait_fenced(&old, from, FENCED_LOG_LINE).await?;
+        fixture.write_and_catch_up(600).await?;
         fixture.deployment.cluster.wait_ready().await?;
         ensure!(fixture.owner().await?.0 == epoch, "the thawed worker has taken the target back");
         // The worker has rejoined, so it can take the source back.
         fixture.deployment.cluster.kill9(&new)?;
-        ensure!(fixture.bound_elsewhere(&new).await? == old, "{old} doesn't serve again");
-        fixture.flow(600).await
+        ensure!(fixture.wait_reassigned(&new).await? == old, "{old} doesn't serve again");
+        fixture.write_and_catch_up(600).await
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("worker frozen and thawed").await
 }
 
@@ -98,17 +98,17 @@ async fn worker_frozen_and_thawed_from_mysql_80_to_57() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_that_receives_nothing_loses_its_source() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { lease: "2s", ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         let (old, owner) = (fixture.deployment.worker().await?, fixture.owner().await?);
         fixture.session(&old).black_hole_to_server();
-        fixture.bound_elsewhere(&old).await?;
-        let (epoch, _) = fixture.taken_over(owner).await?;
+        fixture.wait_reassigned(&old).await?;
+        let (epoch, _) = fixture.wait_takeover(owner).await?;
         ensure!(epoch > owner.0, "epoch {epoch} after {}", owner.0);
-        fixture.flow(600).await?;
+        fixture.write_and_catch_up(600).await?;
         fixture.session(&old).heal();
         fixture.deployment.cluster.wait_ready().await
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("a worker that receives nothing").await
 }

@@ -5,9 +5,9 @@ use anyhow::{Context, Result, ensure};
 use dm_chaos::deployment::{Deployment, SOURCE, TASK};
 use dm_tests::{SourceFile, TaskFile, Workload, WorkloadOptions, pairs, wait_until};
 
-const LONG: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Throttles the load, so that both kills happen before it finishes.
-const BOUND: &str = "loaders: {slow: {max-rows-per-second: 4000}}";
+const SLOW_LOADER: &str = "loaders: {slow: {max-rows-per-second: 4000}}";
 /// How many times the rows of each table are doubled.
 const DOUBLINGS: u32 = 16;
 
@@ -27,8 +27,8 @@ async fn fill(deployment: &Deployment) -> Result<()> {
 }
 
 /// Waits until the load has copied more than `more_than` bytes, and returns the bytes copied.
-async fn copied(deployment: &Deployment, more_than: u64) -> Result<u64> {
-    dm_tests::wait_until_value(LONG, "rows to be copied", || async {
+async fn wait_bytes_copied(deployment: &Deployment, more_than: u64) -> Result<u64> {
+    dm_tests::wait_until_value(WAIT_TIMEOUT, "rows to be copied", || async {
         let Some(status) = deployment.cluster.subtask(TASK, SOURCE).await? else { return Ok(None) };
         ensure!(status["unit"] != "Sync", "the load finished before both members were killed");
         let done = status["load"]["finishedBytes"].as_str().and_then(|bytes| bytes.parse::<u64>().ok());
@@ -37,31 +37,31 @@ async fn copied(deployment: &Deployment, more_than: u64) -> Result<u64> {
     .await
 }
 
-async fn everybody_dies_once(deployment: &mut Deployment) -> Result<()> {
+async fn kill_members_during_load(deployment: &mut Deployment) -> Result<()> {
     fill(deployment).await?;
     let options = WorkloadOptions { schema: "work".to_owned(), ..WorkloadOptions::default() };
     let writers = Workload::start(deployment.source.opts(), options).await?;
     deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
     let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &["shop", "work"]);
-    task.extra.push(BOUND.to_owned());
+    task.extra.push(SLOW_LOADER.to_owned());
     task.instance.push("loader-config-name: slow".to_owned());
     deployment.cluster.start_task(&task).await?;
 
-    let first = copied(deployment, 0).await?;
+    let first = wait_bytes_copied(deployment, 0).await?;
     let leader = deployment.cluster.leader().await?;
     deployment.cluster.kill9(&leader)?;
-    copied(deployment, first).await?;
+    wait_bytes_copied(deployment, first).await?;
     let worker = deployment.worker().await?;
     deployment.cluster.kill9(&worker)?;
-    wait_until(LONG, "another worker to copy", || async {
+    wait_until(WAIT_TIMEOUT, "another worker to copy", || async {
         let bound = deployment.cluster.bound_worker(SOURCE).await?;
         Ok(bound.is_some_and(|bound| bound != worker))
     })
     .await?;
-    copied(deployment, 0).await?;
+    wait_bytes_copied(deployment, 0).await?;
     // Remove the throttle, with which the load would take minutes.
     deployment.cluster.dmctl(&["limit-load", TASK]).await?.success()?;
-    deployment.wait_syncing(LONG).await?;
+    deployment.wait_syncing(WAIT_TIMEOUT).await?;
     writers.stop().await?;
     let diff = deployment.wait_equal(&["shop", "work"]).await?;
     ensure!(diff.is_equal(), "{diff}");
@@ -71,9 +71,9 @@ async fn everybody_dies_once(deployment: &mut Deployment) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_and_worker_die_while_tables_are_copied() -> Result<()> {
     let mut deployment = Deployment::start(pairs::MARIADB_TO_MARIADB, 3, 2).await?;
-    let ended = everybody_dies_once(&mut deployment).await;
+    let ended = kill_members_during_load(&mut deployment).await;
     if ended.is_err() {
         deployment.cluster.keep();
     }
-    ended.with_context(|| deployment.cluster.last_words())
+    ended.with_context(|| deployment.cluster.log_tails())
 }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_chaos::deployment::TASK;
 use dm_tests::{Link, wait_until_value};
 
-use crate::fixture::{ChaosFixture, LONG, Setup, bounded};
+use crate::fixture::{ChaosFixture, Setup, WAIT_TIMEOUT, with_test_timeout};
 
 /// The masters' `lease-ttl`. A source cannot be reassigned before it expires, and a new leader must be
 /// elected by then.
@@ -17,14 +17,14 @@ const LEASE: Duration = Duration::from_secs(3);
 #[tokio::test(flavor = "multi_thread")]
 async fn isolated_leader_is_replaced() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         let (old, owner) = (fixture.deployment.cluster.leader().await?, fixture.owner().await?);
         let network = fixture.deployment.cluster.network()?;
         let began = Instant::now();
         for other in network.others(&old) {
             network.set_both(&old, other, Link::CUT)?;
         }
-        let new = wait_until_value(LONG, "another leader", async || {
+        let new = wait_until_value(WAIT_TIMEOUT, "another leader", async || {
             Ok(Some(fixture.deployment.cluster.leader().await?).filter(|name| *name != old))
         })
         .await?;
@@ -36,11 +36,11 @@ async fn isolated_leader_is_replaced() -> Result<()> {
         ensure!(read.success().is_err(), "{old} answers as if it still led: {}", read.stdout);
         let order = fixture.deployment.cluster.dmctl_at(&old, &["pause-task", TASK]).await?;
         ensure!(order.success().is_err(), "{old} obeys as if it still led: {}", order.stdout);
-        fixture.flow(600).await?;
+        fixture.write_and_catch_up(600).await?;
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by the leader's partition");
         network.heal();
         fixture.deployment.cluster.wait_ready().await?;
-        let known = wait_until_value(LONG, format!("{old} to follow"), async || {
+        let known = wait_until_value(WAIT_TIMEOUT, format!("{old} to follow"), async || {
             let members = fixture.deployment.cluster.dmctl_at(&old, &["list-member"]).await?.success()?;
             let leader = members["members"][0]["leader"]["name"].as_str().context("no leader")?.to_owned();
             Ok(Some(leader).filter(|leader| *leader != old))
@@ -48,13 +48,13 @@ async fn isolated_leader_is_replaced() -> Result<()> {
         .await?;
         println!("healed: {old} follows {known}");
         // The rejected `pause-task` must not take effect after the partition heals.
-        fixture.deployment.wait_syncing(LONG).await?;
-        fixture.flow(600).await?;
+        fixture.deployment.wait_syncing(WAIT_TIMEOUT).await?;
+        fixture.write_and_catch_up(600).await?;
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by the healing");
         anyhow::Ok(())
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("leader alone").await
 }
 
@@ -62,7 +62,7 @@ async fn isolated_leader_is_replaced() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn replication_continues_without_a_leader() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         let owner = fixture.owner().await?;
         let network = fixture.deployment.cluster.network()?;
         let masters = fixture.deployment.cluster.names(true);
@@ -73,7 +73,7 @@ async fn replication_continues_without_a_leader() -> Result<()> {
             }
         }
         while began.elapsed() < 2 * LEASE {
-            fixture.flow(600).await?;
+            fixture.write_and_catch_up(600).await?;
         }
         for master in &masters {
             let read = fixture.deployment.cluster.dmctl_at(master, &["list-member"]).await?;
@@ -81,13 +81,13 @@ async fn replication_continues_without_a_leader() -> Result<()> {
         }
         network.heal();
         fixture.deployment.cluster.wait_ready().await?;
-        fixture.deployment.wait_syncing(LONG).await?;
-        fixture.flow(600).await?;
+        fixture.deployment.wait_syncing(WAIT_TIMEOUT).await?;
+        fixture.write_and_catch_up(600).await?;
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by a time without a leader");
         anyhow::Ok(())
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("every master alone").await
 }
 
@@ -96,7 +96,7 @@ async fn replication_continues_without_a_leader() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_partition_keeps_the_leader() -> Result<()> {
     let mut fixture = ChaosFixture::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
-    let outcome = bounded(fixture.left(), async {
+    let outcome = with_test_timeout(fixture.time_left(), async {
         let (leader, owner) = (fixture.deployment.cluster.leader().await?, fixture.owner().await?);
         let network = fixture.deployment.cluster.network()?;
         let mut others = fixture.deployment.cluster.names(true);
@@ -108,21 +108,21 @@ async fn partial_partition_keeps_the_leader() -> Result<()> {
         while began.elapsed() < 2 * LEASE {
             let by = [apart.as_str(), third, &leader];
             let members =
-                fixture.deployment.cluster.dmctl_by(&by, &["list-member", "--leader"]).await?.success();
+                fixture.deployment.cluster.dmctl_via(&by, &["list-member", "--leader"]).await?.success();
             let members = members.with_context(|| format!("{apart} asked first, after {asked} answers"))?;
             let leads = members["members"][0]["leader"]["name"].as_str();
             ensure!(leads == Some(&leader), "{leads:?} instead of {leader} leads");
             asked += 1;
-            fixture.flow(100).await?;
+            fixture.write_and_catch_up(100).await?;
         }
         println!("{leader} and {apart} apart: {asked} answers");
         network.heal();
         fixture.deployment.cluster.wait_ready().await?;
-        fixture.flow(600).await?;
+        fixture.write_and_catch_up(600).await?;
         ensure!(fixture.owner().await? == owner, "the worker was disturbed by a partition of two masters");
         anyhow::Ok(())
     })
     .await;
-    fixture.explained(outcome)?;
+    fixture.attach_logs(outcome)?;
     fixture.finish("two masters apart").await
 }

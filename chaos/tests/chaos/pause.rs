@@ -3,12 +3,12 @@
 use anyhow::Result;
 use dm_tests::wait_until;
 
-use crate::fixture::{ChaosFixture, LONG};
+use crate::fixture::{ChaosFixture, WAIT_TIMEOUT};
 
 /// Fragments of the line that a worker logs when the target's fence rejects a request.
-pub const REFUSED: &[&str] = &["request rejected by the target's fence (error 1242)", "of lane "];
+pub const REJECTED_LOG_LINE: &[&str] = &["request rejected by the target's fence (error 1242)", "of lane "];
 /// Fragments of the line that a worker logs when the target has another owner.
-pub const FENCED: &[&str] = &["another worker has taken over"];
+pub const FENCED_LOG_LINE: &[&str] = &["another worker has taken over"];
 
 impl ChaosFixture {
     /// Arms a failpoint, so that the member's first task to reach it blocks there.
@@ -18,15 +18,15 @@ impl ChaosFixture {
 
     /// Freezes a worker and partitions it from the masters. After a thaw, it acts as the source's owner until
     /// the target fences it.
-    pub fn freeze_unaware(&self, worker: &str) -> Result<()> {
+    pub fn freeze_and_partition(&self, worker: &str) -> Result<()> {
         self.session(worker).black_hole();
         self.deployment.cluster.freeze(worker)
     }
 
     /// Waits until the member blocks at the failpoint.
-    pub async fn held(&self, worker: &str, failpoint: &str) -> Result<()> {
+    pub async fn wait_held(&self, worker: &str, failpoint: &str) -> Result<()> {
         let held = self.hold_files(worker, failpoint).1;
-        wait_until(LONG, &format!("{worker} to reach {failpoint}"), async || Ok(held.exists())).await
+        wait_until(WAIT_TIMEOUT, &format!("{worker} to reach {failpoint}"), async || Ok(held.exists())).await
     }
 
     /// Releases the member that is blocked at the failpoint.
@@ -36,10 +36,10 @@ impl ChaosFixture {
 
     /// Waits until the target's rejection shows in the worker's metrics, and as `words` in its log after byte
     /// `from`. Then heals its partition from the masters.
-    pub async fn refused(&self, worker: &str, from: usize, words: &[&str]) -> Result<()> {
-        let line = self.logged(worker, from, words).await?;
+    pub async fn wait_fenced(&self, worker: &str, from: usize, words: &[&str]) -> Result<()> {
+        let line = self.wait_log_line(worker, from, words).await?;
         println!("the thawed worker: {line}");
-        wait_until(LONG, "the rejection in the metric", async || {
+        wait_until(WAIT_TIMEOUT, "the rejection in the metric", async || {
             Ok(self.deployment.cluster.member(worker)?.metric("dm_target_refused_packets_total", "").await?
                 >= 1.0)
         })

@@ -38,7 +38,7 @@ async fn run(
         .env("RAFT_DM_BROKEN", broken)
         .output_to(&printed)
         .start()?;
-    let ended = process.wait_ended(RUN_TIMEOUT).await;
+    let ended = process.wait_for_exit(RUN_TIMEOUT).await;
     let text = String::from_utf8_lossy(&std::fs::read(&printed)?).into_owned();
     let ended = ended.with_context(|| text.clone())?;
     let report = std::fs::read(out.join("report.json")).with_context(|| text.clone())?;

@@ -5,7 +5,7 @@ use dm_tests::{wait_until, within};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-use crate::fixture::{ChaosFixture, LONG};
+use crate::fixture::{ChaosFixture, WAIT_TIMEOUT};
 
 /// Locks on all rows of `accounts`, until released.
 pub struct RowLock {
@@ -15,8 +15,8 @@ pub struct RowLock {
 impl RowLock {
     /// Releases the locks.
     pub async fn release(mut self) -> Result<()> {
-        within(LONG, "release the row locks", self.conn.query_drop("ROLLBACK")).await?;
-        within(LONG, "close the connection", self.conn.disconnect()).await
+        within(WAIT_TIMEOUT, "release the row locks", self.conn.query_drop("ROLLBACK")).await?;
+        within(WAIT_TIMEOUT, "close the connection", self.conn.disconnect()).await
     }
 }
 
@@ -28,8 +28,10 @@ impl ChaosFixture {
             conn.query_drop("BEGIN").await?;
             match conn.query_drop("SELECT COUNT(*) FROM work.accounts FOR UPDATE").await {
                 Ok(()) => {
-                    wait_until(LONG, "a request to wait for a lock", async || Ok(self.waiting().await? > 0))
-                        .await?;
+                    wait_until(WAIT_TIMEOUT, "a request to wait for a lock", async || {
+                        Ok(self.count_lock_waits().await? > 0)
+                    })
+                    .await?;
                     return Ok(RowLock { conn });
                 }
                 // The lanes lock the same rows in a different order, so retry after a deadlock.
@@ -42,20 +44,20 @@ impl ChaosFixture {
 
     /// Returns the number of statements that wait for a row lock on the target. `innodb_trx` is unsuitable,
     /// because it is not refreshed while it is polled more than ten times a second.
-    pub async fn waiting(&self) -> Result<u64> {
+    pub async fn count_lock_waits(&self) -> Result<u64> {
         let sql = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
-        Ok(self.at_target::<(String, u64)>(sql).await?.unwrap_or_default().1)
+        Ok(self.query_target::<(String, u64)>(sql).await?.unwrap_or_default().1)
     }
 
     /// Returns the number of rows in `work.proof` on the target.
-    pub async fn proofs(&self) -> Result<u64> {
-        Ok(self.at_target("SELECT COUNT(*) FROM work.proof").await?.unwrap_or_default())
+    pub async fn count_marker_rows(&self) -> Result<u64> {
+        Ok(self.query_target("SELECT COUNT(*) FROM work.proof").await?.unwrap_or_default())
     }
 
     /// Waits until `work.proof` has exactly `count` rows on the target.
-    pub async fn proofs_are(&self, count: u64) -> Result<()> {
-        wait_until(LONG, &format!("{count} rows in work.proof"), async || {
-            let found = self.proofs().await?;
+    pub async fn wait_marker_rows(&self, count: u64) -> Result<()> {
+        wait_until(WAIT_TIMEOUT, &format!("{count} rows in work.proof"), async || {
+            let found = self.count_marker_rows().await?;
             ensure!(found == count, "{found} rows");
             Ok(true)
         })
@@ -63,7 +65,7 @@ impl ChaosFixture {
     }
 
     /// Inserts `count` identical rows into the source's `work.proof`, which has no key, in one transaction.
-    pub async fn prove(&self, count: usize) -> Result<()> {
+    pub async fn insert_marker_rows(&self, count: usize) -> Result<()> {
         let rows = vec!["(1, 'proof')"; count].join(", ");
         self.deployment.source.run(&[&format!("INSERT INTO work.proof VALUES {rows}")]).await
     }

@@ -6,18 +6,20 @@ use clap::{ArgAction, Command};
 
 /// Rewrites `--flag=BOOL` arguments into the form that clap accepts. A switch that is set to false is
 /// removed.
-pub fn plain_flags(words: Vec<String>, root: &Command) -> Vec<String> {
+pub fn normalise_bool_flags(words: Vec<String>, root: &Command) -> Vec<String> {
     let mut command = root;
     let mut after_separator = false;
     let mut normalised = Vec::new();
     for word in words {
         after_separator |= word == "--";
         let flag = word.split_once('=').filter(|(name, _)| name.starts_with('-') && !after_separator);
-        let value = flag.and_then(|(name, value)| Some((name, kind(root, command, name)?, truth(value)?)));
+        let value = flag.and_then(|(name, value)| {
+            Some((name, bool_flag_kind(root, command, name)?, parse_go_bool(value)?))
+        });
         match value {
-            Some((name, Kind::Plain, true)) => normalised.push(name.to_owned()),
-            Some((_, Kind::Plain, false)) => {}
-            Some((name, Kind::Valued, value)) => normalised.push(format!("{name}={value}")),
+            Some((name, BoolFlagKind::Switch, true)) => normalised.push(name.to_owned()),
+            Some((_, BoolFlagKind::Switch, false)) => {}
+            Some((name, BoolFlagKind::TakesValue, value)) => normalised.push(format!("{name}={value}")),
             None => {
                 command = command.find_subcommand(&word).unwrap_or(command);
                 normalised.push(word);
@@ -28,15 +30,15 @@ pub fn plain_flags(words: Vec<String>, root: &Command) -> Vec<String> {
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum BoolFlagKind {
     /// The flag takes no value; its presence means true.
-    Plain,
+    Switch,
     /// The flag takes `true` or `false`.
-    Valued,
+    TakesValue,
 }
 
 /// Returns how `flag` of `command` or `root` takes its value, or `None` if it is not a boolean flag.
-fn kind(root: &Command, command: &Command, flag: &str) -> Option<Kind> {
+fn bool_flag_kind(root: &Command, command: &Command, flag: &str) -> Option<BoolFlagKind> {
     let arg =
         command.get_arguments().chain(root.get_arguments()).find(|arg| match flag.strip_prefix("--") {
             Some(long) => arg.get_long() == Some(long),
@@ -44,14 +46,14 @@ fn kind(root: &Command, command: &Command, flag: &str) -> Option<Kind> {
         })?;
     let is_bool = arg.get_value_parser().type_id() == TypeId::of::<bool>();
     match arg.get_action() {
-        ArgAction::SetTrue => Some(Kind::Plain),
-        _ if is_bool => Some(Kind::Valued),
+        ArgAction::SetTrue => Some(BoolFlagKind::Switch),
+        _ if is_bool => Some(BoolFlagKind::TakesValue),
         _ => None,
     }
 }
 
 /// Parses a boolean like Go's `strconv.ParseBool`.
-fn truth(value: &str) -> Option<bool> {
+fn parse_go_bool(value: &str) -> Option<bool> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -81,7 +83,7 @@ mod tests {
         ];
         let split = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         for (typed, want) in cases {
-            assert_eq!(plain_flags(split(typed), &Root::command()), split(want), "{typed}");
+            assert_eq!(normalise_bool_flags(split(typed), &Root::command()), split(want), "{typed}");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Defines the command line. The doc comments of commands and flags are their help texts.
 
 mod booleans;
-mod older;
+mod commands;
+mod legacy;
 mod relay;
 mod validation;
-mod words;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-pub use booleans::plain_flags;
-pub use older::*;
+pub use booleans::normalise_bool_flags;
+pub use commands::*;
+pub use legacy::*;
 pub use relay::*;
 pub use validation::*;
-pub use words::*;
 
 /// Global long flags that DM's dmctl also accepts with a single dash.
-pub const ONE_DASH: [&str; 7] =
+pub const SINGLE_DASH_FLAGS: [&str; 7] =
     ["master-addr", "config", "rpc-timeout", "ssl-ca", "ssl-cert", "ssl-key", "version"];
 
 /// Manages a raft-dm cluster.
@@ -27,7 +27,7 @@ pub const ONE_DASH: [&str; 7] =
 #[command(name = "dmctl", disable_version_flag = true, infer_long_args = false)]
 pub struct Root {
     #[command(flatten)]
-    pub connection: Connection,
+    pub connection: ConnectionArgs,
     /// Comma-separated IDs of the sources to which the command applies (`source-id`)
     #[arg(short, long, global = true, value_delimiter = ',')]
     pub source: Vec<String>,
@@ -36,14 +36,14 @@ pub struct Root {
     pub version: bool,
     /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else json (`doctor`: auto).
     #[arg(long, global = true, value_enum, env = "DMCTL_OUTPUT", hide_env = true)]
-    pub output: Option<Output>,
+    pub output: Option<OutputFormat>,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
 
 /// The format in which responses are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum OutputFormat {
     /// DM's JSON, for scripts
     Json,
     /// human-readable tables
@@ -52,7 +52,7 @@ pub enum Output {
     Auto,
 }
 
-impl Output {
+impl OutputFormat {
     /// Returns true if responses are printed as tables. `Auto` depends on whether standard output is a
     /// terminal.
     pub fn is_table(self) -> bool {
@@ -62,7 +62,7 @@ impl Output {
 
 /// Flags for the connection to the masters.
 #[derive(Debug, Args)]
-pub struct Connection {
+pub struct ConnectionArgs {
     /// Comma-separated addresses of the masters. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]
     pub master_addr: Option<String>,
@@ -90,7 +90,7 @@ pub struct Connection {
 /// One command of the interactive mode, which accepts no connection or output flags.
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", no_binary_name = true, disable_version_flag = true)]
-pub struct Line {
+pub struct InteractiveLine {
     /// Comma-separated IDs of the sources to which the command applies (`source-id`)
     #[arg(short, long, global = true, value_delimiter = ',')]
     pub source: Vec<String>,
@@ -180,7 +180,7 @@ pub enum Command {
     ShardDdlLock(ShardDdlLock),
     /// Older name of `shard-ddl-lock`
     #[command(hide = true)]
-    ShowDdlLocks(TaskOnly),
+    ShowDdlLocks(TaskFilter),
     /// Older name of `shard-ddl-lock unlock`
     #[command(hide = true)]
     UnlockDdlLock(UnlockLock),
@@ -197,55 +197,55 @@ pub enum Command {
     },
     /// DM 1.0: `binlog skip`
     #[command(hide = true)]
-    SqlSkip(OldOperator),
+    SqlSkip(LegacyOperatorArgs),
     /// DM 1.0: `binlog replace`
     #[command(hide = true)]
-    SqlReplace(OldOperator),
+    SqlReplace(LegacyOperatorArgs),
     /// DM 1.0: `binlog inject`
     #[command(hide = true)]
-    SqlInject(OldOperator),
+    SqlInject(LegacyOperatorArgs),
     /// DM 1.0: `query-status`
     #[command(hide = true)]
-    QueryError(OldTask),
+    QueryError(LegacyQueryErrorArgs),
     /// DM 1.0: not needed
     #[command(hide = true)]
-    RefreshWorkerTasks(Gone),
+    RefreshWorkerTasks(RemovedCommandArgs),
     /// DM 1.0: stop, edit and start the task
     #[command(hide = true)]
-    UpdateTask(Gone),
+    UpdateTask(RemovedCommandArgs),
     /// DM 1.0: workers hold no locks
     #[command(hide = true)]
-    BreakDdlLock(Gone),
+    BreakDdlLock(RemovedCommandArgs),
     /// DM 1.0: the worker detects a change of server automatically
     #[command(hide = true)]
-    SwitchRelayMaster(Gone),
+    SwitchRelayMaster(RemovedCommandArgs),
     /// DM 1.0: stop and create the source
     #[command(hide = true)]
-    UpdateRelay(Gone),
+    UpdateRelay(RemovedCommandArgs),
     /// DM 1.0: set the start position in the source file
     #[command(hide = true)]
-    MigrateRelay(Gone),
+    MigrateRelay(RemovedCommandArgs),
     /// DM 1.0: sources are assigned to workers automatically
     #[command(hide = true)]
-    UpdateMasterConfig(Gone),
+    UpdateMasterConfig(RemovedCommandArgs),
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use clap::CommandFactory;
-    use dm_proto::config::two_dashes;
+    use dm_proto::config::normalize_long_flags;
 
     #[test]
     fn the_command_line_is_well_formed() {
         Root::command().debug_assert();
-        Line::command().debug_assert();
+        InteractiveLine::command().debug_assert();
     }
 
     #[test]
     fn global_flags_accept_a_single_dash() {
         let words = ["-master-addr=a:1", "-master-addr", "-s", "-x", "--config"].map(str::to_owned);
-        let words = two_dashes(words, |flag| ONE_DASH.contains(&flag));
+        let words = normalize_long_flags(words, |flag| SINGLE_DASH_FLAGS.contains(&flag));
         assert_eq!(words, ["--master-addr=a:1", "--master-addr", "-s", "-x", "--config"]);
     }
 }

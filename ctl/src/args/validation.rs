@@ -6,20 +6,20 @@ use clap::{Args, Subcommand, ValueEnum};
 #[derive(Debug, Args)]
 pub struct ValidationArgs {
     #[command(subcommand)]
-    pub verb: ValidationVerb,
+    pub verb: ValidationCommand,
 }
 
 /// The subcommands of `validation`.
 #[derive(Debug, Subcommand)]
-pub enum ValidationVerb {
+pub enum ValidationCommand {
     /// Start comparing every changed row
     Start {
         #[command(flatten)]
-        tasks: Tasks,
+        tasks: TaskSelection,
         /// Compare all columns (`full`), or only check that the row exists (`fast`). Default: the mode in the
         /// task file, else `full`.
         #[arg(long, value_enum)]
-        mode: Option<ModeWord>,
+        mode: Option<ValidationMode>,
         /// Also compare the rows changed since this time, such as `"2021-10-21 00:01:00"`. Default: now.
         #[arg(long, value_name = "TIME")]
         start_time: Option<String>,
@@ -27,7 +27,7 @@ pub enum ValidationVerb {
     /// Stop comparing rows; the next `start` resumes from the same position
     Stop {
         #[command(flatten)]
-        tasks: Tasks,
+        tasks: TaskSelection,
     },
     /// Show the progress of the validation and the tables that it compares
     Status {
@@ -43,14 +43,14 @@ pub enum ValidationVerb {
         task: String,
         /// Only show rows with this status
         #[arg(long, value_enum, default_value_t)]
-        error: ErrorWord,
+        error: ErrorFilter,
     },
     /// Mark a differing row as ignored
-    IgnoreError(ErrorArgs),
+    IgnoreError(ErrorSelection),
     /// Mark a differing row as fixed
-    ResolveError(ErrorArgs),
+    ResolveError(ErrorSelection),
     /// Delete the record of a differing row; the row itself is not changed
-    ClearError(ErrorArgs),
+    ClearError(ErrorSelection),
     /// Set a cutover position, which `status` shows until all earlier changes have been compared
     Update {
         /// Name of the task, or its file
@@ -67,7 +67,7 @@ pub enum ValidationVerb {
 /// Selects one task or all tasks.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["task", "all_task"]))]
-pub struct Tasks {
+pub struct TaskSelection {
     /// Name of the task, or its file
     pub task: Option<String>,
     /// Apply to all tasks
@@ -78,7 +78,7 @@ pub struct Tasks {
 /// Selects one validation error or all errors of a task.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("rows").required(true).args(["error_id", "all"]))]
-pub struct ErrorArgs {
+pub struct ErrorSelection {
     /// Name of the task, or its file
     pub task: String,
     /// ID of the error, as shown by `show-error`
@@ -90,7 +90,7 @@ pub struct ErrorArgs {
 
 /// `--mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ModeWord {
+pub enum ValidationMode {
     Full,
     Fast,
 }
@@ -104,7 +104,7 @@ pub enum TableStage {
 
 /// `--error`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum ErrorWord {
+pub enum ErrorFilter {
     All,
     Ignored,
     #[default]

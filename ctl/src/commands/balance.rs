@@ -7,21 +7,21 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::WorkerStage;
-use dm_proto::balance::even_moves;
+use dm_proto::balance::plan_even_distribution;
 use dm_proto::pb::{ListMemberRequest, PlannedMove, TransferSourceRequest, WorkerInfo, members::Member};
 use serde::Serialize;
 
 /// The JSON output of `balance-sources`.
 #[derive(Debug, Serialize)]
-struct Outcome {
+struct BalanceOutput {
     result: bool,
     msg: String,
-    moves: Vec<Move>,
+    moves: Vec<SourceTransfer>,
 }
 
 /// The transfer of one source to another worker.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Move {
+struct SourceTransfer {
     source: String,
     from: String,
     to: String,
@@ -31,7 +31,7 @@ struct Move {
 
 /// Transfers sources one at a time until they are evenly distributed, and stops at the first failure. With
 /// `dry_run`, only returns the plan.
-pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<String, Failure> {
+pub(super) async fn balance_sources(context: &mut Context, dry_run: bool) -> Result<String, Failure> {
     let request = ListMemberRequest { worker: true, ..Default::default() };
     let options = CallOptions::default();
     let response = context.masters.call(request, options, async |mut c, r| c.list_member(r).await).await?;
@@ -42,12 +42,12 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
         Some(Member::Worker(list)) => Some(list.workers),
         _ => None,
     });
-    let mut outcome = Outcome { result: true, msg: String::new(), moves: Vec::new() };
-    let moves = moves(&workers.unwrap_or_default());
+    let mut outcome = BalanceOutput { result: true, msg: String::new(), moves: Vec::new() };
+    let moves = plan_transfers(&workers.unwrap_or_default());
     let steps = moves.len();
     for (done, mut next) in moves.into_iter().enumerate() {
         if !dry_run {
-            context.progress.step(
+            context.progress.set_step(
                 done,
                 steps,
                 &format!("moving {} from {} to {}", next.source, next.from, next.to),
@@ -64,11 +64,11 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
         }
         outcome.moves.push(next);
     }
-    jsonpb::plain(&outcome)
+    jsonpb::format_struct(&outcome)
 }
 
 /// Returns the fewest transfers that distribute the sources evenly over the online workers.
-fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
+fn plan_transfers(workers: &[WorkerInfo]) -> Vec<SourceTransfer> {
     let mut sources: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for worker in workers.iter().filter(|w| w.stage() != Some(WorkerStage::Offline)) {
         // A worker has one entry per source, but masters of earlier releases list all its sources in one
@@ -76,8 +76,10 @@ fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
         let worker_sources = worker.source.split(", ").filter(|source| !source.is_empty());
         sources.entry(&worker.name).or_default().extend(worker_sources);
     }
-    let moves = even_moves(sources).into_iter();
-    moves.map(|PlannedMove { source, from, to }| Move { source, from, to, msg: String::new() }).collect()
+    let moves = plan_even_distribution(sources).into_iter();
+    moves
+        .map(|PlannedMove { source, from, to }| SourceTransfer { source, from, to, msg: String::new() })
+        .collect()
 }
 
 #[cfg(test)]
@@ -100,9 +102,9 @@ mod tests {
             worker("c", "offline", ""),
             worker("d", "bound", "6"),
         ];
-        let moves = moves(&all);
+        let moves = plan_transfers(&all);
         let planned: Vec<_> = moves.iter().map(|m| format!("{} {}{}", m.source, m.from, m.to)).collect();
         assert_eq!(planned, ["5 ab", "4 ab", "3 ad"]);
-        assert!(super::moves(&all[3..]).is_empty() && super::moves(&[]).is_empty());
+        assert!(super::plan_transfers(&all[3..]).is_empty() && super::plan_transfers(&[]).is_empty());
     }
 }

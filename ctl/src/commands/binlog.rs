@@ -1,32 +1,34 @@
 //! `binlog skip, replace, inject, revert, list`, and `handle-error`.
 
-use super::split::statements;
-use crate::args::{Binlog, BinlogVerb, HandleError};
-use crate::client::CallOptions;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::files::task_name;
-use crate::jsonpb;
+use super::sql_statements::split_statements;
+use crate::{
+    args::{Binlog, BinlogCommand, HandleError},
+    client::CallOptions,
+    context::Context,
+    failure::Failure,
+    files::resolve_task_name,
+    jsonpb,
+};
 use dm_proto::pb::{ErrorOp, HandleErrorRequest};
 
 /// Runs a `binlog` subcommand, which sets, cancels or lists binlog operators.
-pub(super) async fn operate(
+pub(super) async fn run_binlog(
     context: &mut Context,
     args: Binlog,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     let (op, task, sql) = match args.verb {
-        BinlogVerb::Skip { task } => (ErrorOp::Skip, task, Vec::new()),
-        BinlogVerb::Replace { task, sql } => (ErrorOp::Replace, task, sql),
-        BinlogVerb::Inject { task, sql } => (ErrorOp::Inject, task, sql),
-        BinlogVerb::Revert { task, more: _ } => (ErrorOp::Revert, task, Vec::new()),
-        BinlogVerb::List { task } => (ErrorOp::List, task, Vec::new()),
+        BinlogCommand::Skip { task } => (ErrorOp::Skip, task, Vec::new()),
+        BinlogCommand::Replace { task, sql } => (ErrorOp::Replace, task, sql),
+        BinlogCommand::Inject { task, sql } => (ErrorOp::Inject, task, sql),
+        BinlogCommand::Revert { task, more: _ } => (ErrorOp::Revert, task, Vec::new()),
+        BinlogCommand::List { task } => (ErrorOp::List, task, Vec::new()),
     };
-    send(context, op, task, &args.binlog_pos, &sql, sources).await
+    send_binlog_operator(context, op, task, &args.binlog_pos, &sql, sources).await
 }
 
 /// Runs `handle-error`, the older form of `binlog skip`, `replace` and `revert`.
-pub(super) async fn handle_error(
+pub(super) async fn run_handle_error(
     context: &mut Context,
     args: HandleError,
     sources: Vec<String>,
@@ -49,12 +51,12 @@ pub(super) async fn handle_error(
         };
         return Err(Failure::message(message));
     }
-    send(context, op, args.task, &args.binlog_pos, &args.sql, sources).await
+    send_binlog_operator(context, op, args.task, &args.binlog_pos, &args.sql, sources).await
 }
 
 /// Validates the position and the statements, sends the binlog operator to the masters and returns the
 /// response as JSON.
-async fn send(
+async fn send_binlog_operator(
     context: &mut Context,
     op: ErrorOp,
     task: String,
@@ -62,21 +64,22 @@ async fn send(
     sql: &[String],
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let binlog_pos = position(position_text)?;
+    let binlog_pos = parse_binlog_position(position_text)?;
     let sqls = match sql {
         [] => Vec::new(),
-        words => statements(words).map_err(Failure::message)?,
+        words => split_statements(words).map_err(Failure::message)?,
     };
-    let request = HandleErrorRequest { op: op.into(), task: task_name(task), sources, binlog_pos, sqls };
+    let request =
+        HandleErrorRequest { op: op.into(), task: resolve_task_name(task), sources, binlog_pos, sqls };
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.handle_error(r).await)
         .await?;
-    jsonpb::print(&response, "HandleErrorResponse")
+    jsonpb::format_message(&response, "HandleErrorResponse")
 }
 
 /// Validates `FILE:POSITION` and returns it without surrounding quotes. An empty text is valid.
-fn position(text: &str) -> Result<String, Failure> {
+fn parse_binlog_position(text: &str) -> Result<String, Failure> {
     let bare = text.trim().trim_matches(['"', '\'']);
     if bare.is_empty() {
         return Ok(String::new());

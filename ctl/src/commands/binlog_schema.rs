@@ -1,31 +1,31 @@
 //! `binlog-schema list, update, delete`, and `operate-schema`.
 
-use crate::args::{BinlogSchema, OperateSchema, SchemaVerb, TableArgs};
+use crate::args::{BinlogSchema, OperateSchema, SchemaCommand, TableArgs};
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::files::{read_file, task_name};
+use crate::files::{read_file, resolve_task_name};
 use crate::jsonpb;
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 
 /// Runs a `binlog-schema` subcommand, which shows, sets or deletes a stored table definition.
-pub(super) async fn operate(
+pub(super) async fn run_binlog_schema(
     context: &mut Context,
     args: BinlogSchema,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     let build_request = |op: SchemaOp, table: TableArgs| OperateSchemaRequest {
         op: op.into(),
-        task: task_name(table.task),
+        task: resolve_task_name(table.task),
         sources,
         database: table.database,
         table: table.table,
         ..Default::default()
     };
     let request = match args.verb {
-        SchemaVerb::List(table) => build_request(SchemaOp::GetSchema, table),
-        SchemaVerb::Delete(table) => build_request(SchemaOp::RemoveSchema, table),
-        SchemaVerb::Update { table, schema_file, flush, sync, from_source, from_target } => {
+        SchemaCommand::List(table) => build_request(SchemaOp::GetSchema, table),
+        SchemaCommand::Delete(table) => build_request(SchemaOp::RemoveSchema, table),
+        SchemaCommand::Update { table, schema_file, flush, sync, from_source, from_target } => {
             if from_source && from_target {
                 return Err(Failure::message("--from-source and --from-target cannot be used together"));
             }
@@ -47,11 +47,11 @@ pub(super) async fn operate(
             OperateSchemaRequest { schema, flush, sync, from_source, from_target, ..request }
         }
     };
-    send(context, request).await
+    send_schema_request(context, request).await
 }
 
 /// Runs `operate-schema`, the older form of `binlog-schema`.
-pub(super) async fn operate_old(
+pub(super) async fn run_operate_schema(
     context: &mut Context,
     args: OperateSchema,
     sources: Vec<String>,
@@ -81,7 +81,7 @@ pub(super) async fn operate_old(
     };
     let request = OperateSchemaRequest {
         op: op.into(),
-        task: task_name(args.task),
+        task: resolve_task_name(args.task),
         sources,
         database: args.database,
         table: args.table,
@@ -90,13 +90,16 @@ pub(super) async fn operate_old(
         sync: args.sync,
         ..Default::default()
     };
-    send(context, request).await
+    send_schema_request(context, request).await
 }
 
-async fn send(context: &mut Context, request: OperateSchemaRequest) -> Result<String, Failure> {
+async fn send_schema_request(
+    context: &mut Context,
+    request: OperateSchemaRequest,
+) -> Result<String, Failure> {
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_schema(r).await)
         .await?;
-    jsonpb::print(&response, "OperateSchemaResponse")
+    jsonpb::format_message(&response, "OperateSchemaResponse")
 }

@@ -14,23 +14,23 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-const SOURCES: &str = "sources";
-const TASKS: &str = "tasks";
+const SOURCES_DIR: &str = "sources";
+const TASKS_DIR: &str = "tasks";
 /// The file in DM's exports that lists the workers with relay logs for each source.
-const RELAY_WORKERS: &str = "relay_workers.json";
+const RELAY_WORKERS_FILE: &str = "relay_workers.json";
 /// The file with the format version of the export. If it is missing, as in DM's exports, the version is 1.
 const FORMAT_FILE: &str = "format.json";
-const FORMAT: u64 = 1;
+const FORMAT_VERSION: u64 = 1;
 
-const HIDDEN: &str = "******";
+const PASSWORD_PLACEHOLDER: &str = "******";
 
 /// Writes the configuration of every source and task below `dir`, and returns the messages to print.
-pub(super) async fn export(
+pub(super) async fn export_configs(
     context: &mut Context,
     dir: &Path,
     with_passwords: bool,
 ) -> Result<String, Failure> {
-    check_format(dir)?;
+    check_export_format(dir)?;
     let options = CallOptions { with_passwords, ..CallOptions::default() };
     let sources = context.masters.call((), options, async |mut c, r| c.list_source_configs(r).await).await?;
     if !sources.result {
@@ -41,16 +41,16 @@ pub(super) async fn export(
         return Err(Failure::message(tasks.msg));
     }
     // Files are written only after both calls have succeeded.
-    let mut messages = write_all(&dir.join(SOURCES), &sources.source_configs)?;
-    messages.extend(write_all(&dir.join(TASKS), &tasks.task_configs)?);
+    let mut messages = write_config_files(&dir.join(SOURCES_DIR), &sources.source_configs)?;
+    messages.extend(write_config_files(&dir.join(TASKS_DIR), &tasks.task_configs)?);
     let file = dir.join(FORMAT_FILE);
-    write(&file, &format!("{{\"format\": {FORMAT}}}\n"))
+    write_private_file(&file, &format!("{{\"format\": {FORMAT_VERSION}}}\n"))
         .map_err(|error| Failure::message(format!("cannot write {}: {error}", file.display())))?;
     let files = sources.source_configs.values().chain(tasks.task_configs.values());
-    let hidden = files.filter(|text| text.contains(HIDDEN)).count();
+    let hidden = files.filter(|text| text.contains(PASSWORD_PLACEHOLDER)).count();
     if hidden > 0 {
         messages.push(format!(
-            "[warn] {hidden} files have {HIDDEN} instead of passwords and cannot be imported, because the \
+            "[warn] {hidden} files have {PASSWORD_PLACEHOLDER} instead of passwords and cannot be imported, because the \
              masters have no `secret-key-path`. Run `config export --with-passwords` to write the \
              passwords in plaintext"
         ));
@@ -60,7 +60,7 @@ pub(super) async fn export(
 }
 
 /// Rejects an export in a newer format, which this release would import or overwrite only in part.
-fn check_format(dir: &Path) -> Result<(), Failure> {
+fn check_export_format(dir: &Path) -> Result<(), Failure> {
     let file = dir.join(FORMAT_FILE);
     if !file.exists() {
         return Ok(());
@@ -68,9 +68,9 @@ fn check_format(dir: &Path) -> Result<(), Failure> {
     let text = read_file(&file.display().to_string())?;
     let json = serde_json::from_str::<serde_json::Value>(&text).ok();
     match json.and_then(|json| json["format"].as_u64()) {
-        Some(..=FORMAT) => Ok(()),
+        Some(..=FORMAT_VERSION) => Ok(()),
         Some(format) => Err(Failure::message(format!(
-            "the export in `{}` has format {format}, but this dmctl supports formats up to {FORMAT}; it \
+            "the export in `{}` has format {format}, but this dmctl supports formats up to {FORMAT_VERSION}; it \
              was written by a later version: run that one",
             dir.display()
         ))),
@@ -83,25 +83,25 @@ fn check_format(dir: &Path) -> Result<(), Failure> {
 }
 
 /// Returns the file name for a source or task, with `%` and `/` percent-encoded.
-fn file_name(name: &str) -> String {
+fn config_file_name(name: &str) -> String {
     format!("{}.yaml", name.replace('%', "%25").replace('/', "%2F"))
 }
 
 /// Writes one file per configuration into `dir`, and renames all other YAML files to `*.yaml.old`. Returns a
 /// message for each renamed file.
-fn write_all(dir: &Path, files: &BTreeMap<String, String>) -> Result<Vec<String>, Failure> {
+fn write_config_files(dir: &Path, files: &BTreeMap<String, String>) -> Result<Vec<String>, Failure> {
     let failed = |path: &Path, error| Failure::message(format!("cannot write {}: {error}", path.display()));
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|e| failed(dir, e))?;
     let mut written = BTreeSet::new();
     for (name, text) in files {
-        let path = dir.join(file_name(name));
-        write(&path, text).map_err(|e| failed(&path, e))?;
+        let path = dir.join(config_file_name(name));
+        write_private_file(&path, text).map_err(|e| failed(&path, e))?;
         written.insert(path);
     }
     // An earlier export may contain a task that has since been removed, and an import must not start it
     // again.
     let mut messages = Vec::new();
-    for path in paths(dir)?.into_iter().filter(|path| !written.contains(path)) {
+    for path in list_yaml_files(dir)?.into_iter().filter(|path| !written.contains(path)) {
         let renamed = path.with_extension("yaml.old");
         std::fs::rename(&path, &renamed).map_err(|e| failed(&path, e))?;
         messages.push(format!(
@@ -114,19 +114,20 @@ fn write_all(dir: &Path, files: &BTreeMap<String, String>) -> Result<Vec<String>
 }
 
 /// Writes a file that only its owner can read, because configurations contain hosts and accounts.
-pub(super) fn write(file: &Path, text: &str) -> std::io::Result<()> {
+pub(super) fn write_private_file(file: &Path, text: &str) -> std::io::Result<()> {
     let mut open = std::fs::OpenOptions::new();
     open.write(true).create(true).truncate(true).mode(0o600).open(file)?.write_all(text.as_bytes())
 }
 
 /// Creates the sources of an export, then starts its tasks. Skips those that exist, and continues after a
 /// failure.
-pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, Failure> {
-    check_format(dir)?;
-    let (sources, tasks) = (files(&dir.join(SOURCES))?, files(&dir.join(TASKS))?);
+pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<String, Failure> {
+    check_export_format(dir)?;
+    let (sources, tasks) =
+        (read_config_files(&dir.join(SOURCES_DIR))?, read_config_files(&dir.join(TASKS_DIR))?);
     if sources.is_empty() && tasks.is_empty() {
         let message = format!(
-            "nothing to import: `{}` has no files in `{SOURCES}` or `{TASKS}`; specify the directory of \
+            "nothing to import: `{}` has no files in `{SOURCES_DIR}` or `{TASKS_DIR}`; specify the directory of \
              an export with --path",
             dir.display()
         );
@@ -135,12 +136,16 @@ pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, 
     let (mut messages, mut failed) = (Vec::new(), false);
     let mut note = |file: &Path, outcome: Result<String, Failure>| {
         failed |= outcome.is_err();
-        let text = outcome.unwrap_or_else(|failure| failure.texts().1.trim_end().to_owned());
+        let text = outcome.unwrap_or_else(|failure| failure.stdout_and_stderr().1.trim_end().to_owned());
         messages.push(format!("{}: {text}", file.display()));
     };
     let (progress, steps, mut done) = (context.progress.clone(), sources.len() + tasks.len(), 0);
     let mut begin = |action: &str, file: &Path| {
-        progress.step(done, steps, &format!("{action} {}", file.file_stem().unwrap_or_default().display()));
+        progress.set_step(
+            done,
+            steps,
+            &format!("{action} {}", file.file_stem().unwrap_or_default().display()),
+        );
         done += 1;
     };
     for (file, text) in sources {
@@ -153,22 +158,22 @@ pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, 
         let options = CallOptions::default();
         let response =
             context.masters.call(request, options, async |mut c, r| c.operate_source(r).await).await;
-        note(&file, response.and_then(|a| outcome(a.result, &a.msg, &a.sources)));
+        note(&file, response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
     }
     for (file, task) in tasks {
         begin("starting task", &file);
         let request = StartTaskRequest { task, ..Default::default() };
         let options = CallOptions::default();
         let response = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await;
-        note(&file, response.and_then(|a| outcome(a.result, &a.msg, &a.sources)));
+        note(&file, response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
     }
-    for source in relayed(&dir.join(RELAY_WORKERS))? {
-        progress.step(steps, steps, &format!("starting the relay log of {source}"));
+    for source in read_relay_sources(&dir.join(RELAY_WORKERS_FILE))? {
+        progress.set_step(steps, steps, &format!("starting the relay log of {source}"));
         let request = OperateRelayRequest { op: RelayOpV2::StartRelayV2.into(), source, worker: Vec::new() };
-        let (options, file) = (CallOptions::default(), format!("{RELAY_WORKERS}, {}", request.source));
+        let (options, file) = (CallOptions::default(), format!("{RELAY_WORKERS_FILE}, {}", request.source));
         let response =
             context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await;
-        note(Path::new(&file), response.and_then(|a| outcome(a.result, &a.msg, &a.sources)));
+        note(Path::new(&file), response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
     }
     if failed {
         return Err(Failure::message(format!("some files could not be imported\n{}", messages.join("\n"))));
@@ -179,7 +184,7 @@ pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, 
 
 /// Interprets the response to the import of one file. Even if `result` is true, the command may have failed
 /// for a source.
-fn outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) -> Result<String, Failure> {
+fn import_outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) -> Result<String, Failure> {
     let failed: Vec<String> =
         rows.iter().filter(|r| !r.result).map(|r| format!("{}: {}", r.source, r.msg)).collect();
     match result {
@@ -192,7 +197,7 @@ fn outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) -> Result
 }
 
 /// Returns the sources that had a relay log according to DM's export, or none if `file` does not exist.
-fn relayed(file: &Path) -> Result<Vec<String>, Failure> {
+fn read_relay_sources(file: &Path) -> Result<Vec<String>, Failure> {
     if !file.exists() {
         return Ok(Vec::new());
     }
@@ -204,14 +209,14 @@ fn relayed(file: &Path) -> Result<Vec<String>, Failure> {
 
 /// Returns the path and content of each YAML file in `dir`, sorted by name. A missing directory counts as
 /// empty.
-fn files(dir: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
-    paths(dir)?
+fn read_config_files(dir: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
+    list_yaml_files(dir)?
         .into_iter()
         .map(|path| Ok((path.clone(), read_config(&path.display().to_string())?)))
         .collect()
 }
 
-fn paths(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+fn list_yaml_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let failed = |error| Failure::message(format!("cannot read directory {}: {error}", dir.display()));
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,27 +1,27 @@
 //! `shard-ddl-lock`.
 
-use crate::args::{LockAction, TaskOnly, UnlockLock};
+use crate::args::{LockAction, TaskFilter, UnlockLock};
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::files::task_name;
+use crate::files::resolve_task_name;
 use crate::jsonpb;
 use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
 
-pub(super) async fn show(
+pub(super) async fn show_shard_locks(
     context: &mut Context,
-    args: TaskOnly,
+    args: TaskFilter,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let request = ShowDdlLocksRequest { task: args.task.map(task_name).unwrap_or_default(), sources };
+    let request = ShowDdlLocksRequest { task: args.task.map(resolve_task_name).unwrap_or_default(), sources };
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.show_ddl_locks(r).await)
         .await?;
-    jsonpb::print(&response, "ShowDDLLocksResponse")
+    jsonpb::format_message(&response, "ShowDDLLocksResponse")
 }
 
-pub(super) async fn unlock(
+pub(super) async fn unlock_shard_lock(
     context: &mut Context,
     args: UnlockLock,
     sources: Vec<String>,
@@ -43,5 +43,5 @@ pub(super) async fn unlock(
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.unlock_ddl_lock(r).await)
         .await?;
-    jsonpb::print(&response, "UnlockDDLLockResponse")
+    jsonpb::format_message(&response, "UnlockDDLLockResponse")
 }

@@ -8,19 +8,19 @@ use crate::jsonpb;
 use dm_proto::MemberKind;
 use dm_proto::pb::{LeaderOp, ListMemberRequest, OfflineMemberRequest, OperateLeaderRequest};
 
-pub(super) async fn list(context: &mut Context, args: ListMember) -> Result<String, Failure> {
+pub(super) async fn list_members(context: &mut Context, args: ListMember) -> Result<String, Failure> {
     let ListMember { leader, master, worker, name: names } = args;
     let request = ListMemberRequest { leader, master, worker, names };
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.list_member(r).await)
         .await?;
-    jsonpb::print(&response, "ListMemberResponse")
+    jsonpb::format_message(&response, "ListMemberResponse")
 }
 
 /// Removes a master or worker from the cluster. Unlike most commands, it exits with 1 if the masters reject
 /// it.
-pub(super) async fn offline(context: &mut Context, args: OfflineMember) -> Result<String, Failure> {
+pub(super) async fn offline_member(context: &mut Context, args: OfflineMember) -> Result<String, Failure> {
     let kind = if args.master { MemberKind::Master } else { MemberKind::Worker };
     let request = OfflineMemberRequest { r#type: kind.into(), name: args.name };
     let response = context
@@ -30,13 +30,13 @@ pub(super) async fn offline(context: &mut Context, args: OfflineMember) -> Resul
     if !response.result {
         return Err(Failure::message(format!("offline member failed:{}", response.msg)));
     }
-    jsonpb::print(&response, "OfflineMemberResponse")
+    jsonpb::format_message(&response, "OfflineMemberResponse")
 }
 
 /// Evicts the connected master from leadership, or cancels the eviction. Fails if several master addresses
 /// were given.
 pub(super) async fn operate_leader(context: &mut Context, op: LeaderOperation) -> Result<String, Failure> {
-    if context.masters.are_several() {
+    if context.masters.has_multiple_addresses() {
         let message = "operate-leader applies to one master: specify only its address with --master-addr";
         return Err(Failure::message(message));
     }
@@ -49,5 +49,5 @@ pub(super) async fn operate_leader(context: &mut Context, op: LeaderOperation) -
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_leader(r).await)
         .await?;
-    jsonpb::print(&response, "OperateLeaderResponse")
+    jsonpb::format_message(&response, "OperateLeaderResponse")
 }

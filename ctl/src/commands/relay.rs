@@ -9,14 +9,14 @@ use dm_proto::pb::{
     OperateRelayRequest, OperateWorkerRelayRequest, PurgeWorkerRelayRequest, RelayOp, RelayOpV2,
 };
 
-fn one(sources: Vec<String>) -> Result<String, Failure> {
+fn require_single_source(sources: Vec<String>) -> Result<String, Failure> {
     match <[String; 1]>::try_from(sources) {
         Ok([source]) => Ok(source),
         Err(_) => Err(Failure::message("specify exactly one source with -s")),
     }
 }
 
-pub(super) async fn operate(
+pub(super) async fn start_or_stop_relay(
     context: &mut Context,
     op: RelayOpV2,
     args: RelayWorkers,
@@ -28,13 +28,14 @@ pub(super) async fn operate(
             "[warn] worker names are ignored: the relay log is always on the worker that serves the source\n",
         );
     }
-    let request = OperateRelayRequest { op: op.into(), source: one(sources)?, worker: args.worker };
+    let request =
+        OperateRelayRequest { op: op.into(), source: require_single_source(sources)?, worker: args.worker };
     let options = CallOptions::default();
     let response = context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await?;
-    Ok(warning + &jsonpb::print(&response, "OperateRelayResponse")?)
+    Ok(warning + &jsonpb::format_message(&response, "OperateRelayResponse")?)
 }
 
-pub(super) async fn pause_or_resume(
+pub(super) async fn pause_or_resume_relay(
     context: &mut Context,
     op: RelayOp,
     sources: Vec<String>,
@@ -46,16 +47,16 @@ pub(super) async fn pause_or_resume(
     let options = CallOptions::default();
     let response =
         context.masters.call(request, options, async |mut c, r| c.operate_worker_relay_task(r).await).await?;
-    jsonpb::print(&response, "OperateWorkerRelayResponse")
+    jsonpb::format_message(&response, "OperateWorkerRelayResponse")
 }
 
 /// Runs `purge-relay`, which deletes the relay log files of one source that precede the given file.
-pub(super) async fn purge(
+pub(super) async fn purge_relay(
     context: &mut Context,
     args: PurgeRelay,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let sources = vec![one(sources)?];
+    let sources = vec![require_single_source(sources)?];
     let unquoted = |word: String| word.trim_matches(|c| c == '"' || c == '\'').to_owned();
     let (filename, sub_dir) = (unquoted(args.filename), unquoted(args.sub_dir));
     if filename.is_empty() {
@@ -69,5 +70,5 @@ pub(super) async fn purge(
     let options = CallOptions::default();
     let response =
         context.masters.call(request, options, async |mut c, r| c.purge_worker_relay(r).await).await?;
-    Ok(warning.to_owned() + &jsonpb::print(&response, "PurgeWorkerRelayResponse")?)
+    Ok(warning.to_owned() + &jsonpb::format_message(&response, "PurgeWorkerRelayResponse")?)
 }

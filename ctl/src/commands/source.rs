@@ -9,10 +9,10 @@ use crate::jsonpb;
 use dm_proto::config::SourceConfig;
 use dm_proto::pb::{OperateSourceRequest, SourceOp, TransferSourceRequest};
 
-pub(super) const SAMPLE: &str = include_str!("sample-source.yaml");
+pub(super) const SAMPLE_SOURCE_FILE: &str = include_str!("sample-source.yaml");
 
 /// Runs `operate-source`, which creates, updates, removes or shows sources.
-pub(super) async fn operate(
+pub(super) async fn operate_source(
     context: &mut Context,
     args: OperateSource,
     sources: Vec<String>,
@@ -54,14 +54,14 @@ pub(super) async fn operate(
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_source(r).await)
         .await?;
-    jsonpb::print(&response, "OperateSourceResponse")
+    jsonpb::format_message(&response, "OperateSourceResponse")
 }
 
-pub(super) async fn transfer(context: &mut Context, args: TransferSource) -> Result<String, Failure> {
+pub(super) async fn transfer_source(context: &mut Context, args: TransferSource) -> Result<String, Failure> {
     let request = TransferSourceRequest { source: args.source_id, worker: args.worker_id };
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.transfer_source(r).await)
         .await?;
-    jsonpb::print(&response, "TransferSourceResponse")
+    jsonpb::format_message(&response, "TransferSourceResponse")
 }

@@ -1,20 +1,16 @@
 //! `query-status`.
 
-use super::{compact, overview};
-use crate::args::QueryStatus;
-use crate::client::CallOptions;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::files::task_name;
-use crate::output::say;
-use crate::terminal::Screen;
-use crate::{jsonpb, table, view};
+use super::{overview, status_summary};
+use crate::{
+    args::QueryStatus, client::CallOptions, context::Context, failure::Failure, files::resolve_task_name,
+    jsonpb, output::write_stdout, table, terminal::Screen, view,
+};
 use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
 use std::io::IsTerminal;
 use std::time::Duration;
 
 /// Fetches the status of task `name` on `sources`. An empty name or list selects all.
-pub(super) async fn ask(
+pub(super) async fn fetch_status(
     context: &mut Context,
     name: String,
     sources: Vec<String>,
@@ -26,36 +22,41 @@ pub(super) async fn ask(
 
 /// Fetches the status and formats it as a table: the overview on a terminal, and DM's columns followed by the
 /// findings elsewhere.
-async fn table(context: &mut Context, name: &str, sources: &[String], more: bool) -> Result<String, Failure> {
-    let overview = overview::ask(&mut context.masters, name, sources, context.rpc_timeout).await?;
+async fn fetch_status_table(
+    context: &mut Context,
+    name: &str,
+    sources: &[String],
+    more: bool,
+) -> Result<String, Failure> {
+    let overview = overview::fetch_overview(&mut context.masters, name, sources, context.rpc_timeout).await?;
     // If the masters reject the name, fall back to `QueryStatus`, which reports the error in DM's wording.
     let overview = overview.filter(|overview| overview.result);
     if let Some(overview) = overview.as_ref().filter(|_| std::io::stdout().is_terminal()) {
-        return Ok(view::status(overview, more, &Screen::now()));
+        return Ok(view::render_status(overview, more, &Screen::detect()));
     }
-    let mut text = table::status(&ask(context, name.to_owned(), sources.to_vec()).await?);
+    let mut text = table::format_status(&fetch_status(context, name.to_owned(), sources.to_vec()).await?);
     if let Some(overview) = overview.filter(|overview| !overview.findings.is_empty()) {
         text.push_str(if text.is_empty() { "" } else { "\n\n" });
-        text.push_str(&view::findings_only(&overview));
+        text.push_str(&view::render_plain_findings(&overview));
     }
     Ok(text)
 }
 
 /// Returns the status table. With `--watch`, prints it periodically, including errors, until dmctl is
 /// interrupted or standard output is closed.
-pub(super) async fn show(
+pub(super) async fn show_status_table(
     context: &mut Context,
     args: QueryStatus,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let name = args.task.map(task_name).unwrap_or_default();
+    let name = args.task.map(resolve_task_name).unwrap_or_default();
     loop {
-        let text = table(context, &name, &sources, args.more).await;
+        let text = fetch_status_table(context, &name, &sources, args.more).await;
         let Some(seconds) = args.watch else { return Ok(text? + "\n") };
-        let text = text.unwrap_or_else(|failure| failure.texts().1);
+        let text = text.unwrap_or_else(|failure| failure.stdout_and_stderr().1);
         // Clears the screen.
-        let head = if Screen::now().moves_cursor { "\u{1b}[H\u{1b}[2J" } else { "" };
-        if !say(&format!("{head}{text}\n")) {
+        let head = if Screen::detect().supports_escapes { "\u{1b}[H\u{1b}[2J" } else { "" };
+        if !write_stdout(&format!("{head}{text}\n")) {
             return Ok(String::new());
         }
         tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
@@ -64,14 +65,14 @@ pub(super) async fn show(
 
 /// Fetches the status and returns it in DM's format. Without a task, a source or `--more`, returns one entry
 /// per task.
-pub(super) async fn query(
+pub(super) async fn query_status(
     context: &mut Context,
     args: QueryStatus,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let name = args.task.map(task_name).unwrap_or_default();
+    let name = args.task.map(resolve_task_name).unwrap_or_default();
     let short = name.is_empty() && sources.is_empty() && !args.more;
-    let mut response = ask(context, name, sources).await?;
+    let mut response = fetch_status(context, name, sources).await?;
     if !args.more {
         // Omit the fields that DM lacks, because scripts count words in this output.
         response
@@ -82,10 +83,10 @@ pub(super) async fn query(
     }
     // Only DM 1.0's `query-error` reaches this function with table output.
     if context.prints_tables() {
-        return Ok(table::status(&response));
+        return Ok(table::format_status(&response));
     }
     if short && response.result && response.sources.iter().all(|s| s.result) {
-        return jsonpb::plain(&compact::of(&response));
+        return jsonpb::format_struct(&status_summary::summarise_tasks(&response));
     }
-    jsonpb::print(&response, "QueryStatusListResponse")
+    jsonpb::format_message(&response, "QueryStatusListResponse")
 }

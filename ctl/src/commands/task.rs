@@ -1,13 +1,16 @@
 //! `start-task`, `check-task`, `stop-task`, `pause-task`, `resume-task`.
 
-use super::whole_source;
-use crate::args::{CheckTask, LimitLoad, StartTask, TaskArgs};
-use crate::client::CallOptions;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::files::{read_config, task_name};
-use crate::output::say;
-use crate::{jsonpb, table};
+use super::source_tasks;
+use crate::{
+    args::{CheckTask, LimitLoad, StartTask, TaskArgs},
+    client::CallOptions,
+    context::Context,
+    failure::Failure,
+    files::{read_config, resolve_task_name},
+    jsonpb,
+    output::write_stdout,
+    table,
+};
 use dm_proto::config::{TaskConfig, parse_size};
 use dm_proto::pb::{
     CheckTaskRequest, CheckTaskResponse, LimitLoadRequest, StartTaskRequest, StartTaskResponse, TaskOp,
@@ -16,73 +19,73 @@ use dm_proto::pb::{
 use std::io::IsTerminal;
 
 /// DM's dmctl prints a pre-check report that contains this fixed sentence without JSON escaping.
-const RAW_IF: &str = "fail to check synchronization configuration with type";
+const CHECK_FAILED_MARKER: &str = "fail to check synchronization configuration with type";
 
-pub(super) async fn start(
+pub(super) async fn start_task(
     context: &mut Context,
     args: StartTask,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     let task = read_config(&args.config_file)?;
     TaskConfig::check_yaml(&task)?;
-    sharding_keys_agree(&task)?;
+    check_sharding_keys(&task)?;
     let (remove_meta, start_time) = (args.remove_meta, args.start_time);
     let request = StartTaskRequest { task, sources, remove_meta, start_time, ..Default::default() };
     let options = CallOptions { adopt_meta: args.adopt_meta, ..Default::default() };
     let response = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
-    print_started(context, response)
+    format_start_response(context, response)
 }
 
 /// Runs the pre-check for a task file. Unlike `start-task`, it leaves the validation of the YAML to the
 /// master.
-pub(super) async fn check(context: &mut Context, args: CheckTask) -> Result<String, Failure> {
+pub(super) async fn check_task(context: &mut Context, args: CheckTask) -> Result<String, Failure> {
     let task = read_config(&args.config_file)?;
-    sharding_keys_agree(&task)?;
+    check_sharding_keys(&task)?;
     let request =
         CheckTaskRequest { task, err_cnt: args.error, warn_cnt: args.warn, start_time: args.start_time };
     let options = CallOptions::default();
     let response = context.masters.call(request, options, async |mut c, r| c.check_task(r).await).await?;
-    print_checked(context, response)
+    format_check_response(context, response)
 }
 
 /// Returns true if a pre-check report is printed without escaping, which is readable but not valid JSON. As
 /// in DM, this applies to a failed check; on a terminal, it applies to any report of several lines.
-fn is_raw(text: &str) -> bool {
-    text.contains(RAW_IF) || (text.contains('\n') && std::io::stdout().is_terminal())
+fn should_print_unescaped(text: &str) -> bool {
+    text.contains(CHECK_FAILED_MARKER) || (text.contains('\n') && std::io::stdout().is_terminal())
 }
 
-fn print_checked(context: &Context, mut response: CheckTaskResponse) -> Result<String, Failure> {
+fn format_check_response(context: &Context, mut response: CheckTaskResponse) -> Result<String, Failure> {
     if context.prints_tables() {
-        return Ok(table::checked(&response.msg));
+        return Ok(table::format_pre_check(&response.msg));
     }
-    if !is_raw(&response.msg) {
-        return jsonpb::print(&response, "CheckTaskResponse");
+    if !should_print_unescaped(&response.msg) {
+        return jsonpb::format_message(&response, "CheckTaskResponse");
     }
     let text = std::mem::take(&mut response.msg);
-    Ok(with_raw(&jsonpb::print(&response, "CheckTaskResponse")?, "msg", &text))
+    Ok(insert_unescaped(&jsonpb::format_message(&response, "CheckTaskResponse")?, "msg", &text))
 }
 
-fn print_started(context: &Context, mut response: StartTaskResponse) -> Result<String, Failure> {
+fn format_start_response(context: &Context, mut response: StartTaskResponse) -> Result<String, Failure> {
     if context.prints_tables() {
         let text = std::mem::take(&mut response.check_result);
-        let rows = jsonpb::print(&response, "StartTaskResponse")?;
-        return Ok(format!("{}\n{}", table::checked(&text), table::of(&rows)));
+        let rows = jsonpb::format_message(&response, "StartTaskResponse")?;
+        return Ok(format!("{}\n{}", table::format_pre_check(&text), table::json_to_tables(&rows)));
     }
-    if !is_raw(&response.check_result) {
-        return jsonpb::print(&response, "StartTaskResponse");
+    if !should_print_unescaped(&response.check_result) {
+        return jsonpb::format_message(&response, "StartTaskResponse");
     }
     let text = std::mem::take(&mut response.check_result);
-    Ok(with_raw(&jsonpb::print(&response, "StartTaskResponse")?, "checkResult", &text))
+    Ok(insert_unescaped(&jsonpb::format_message(&response, "StartTaskResponse")?, "checkResult", &text))
 }
 
 /// Inserts `text` without escaping into the empty string field `field` of `json`.
-fn with_raw(json: &str, field: &str, text: &str) -> String {
+fn insert_unescaped(json: &str, field: &str, text: &str) -> String {
     let raw = json.replacen(&format!("\"{field}\": \"\""), &format!("\"{field}\": \"{text}\""), 1);
     raw.replacen("detail: {", "   \tdetail: {", 1)
 }
 
 /// Rejects a task file whose top-level keys `is-sharding` and `shard-mode` contradict each other.
-fn sharding_keys_agree(task: &str) -> Result<(), Failure> {
+fn check_sharding_keys(task: &str) -> Result<(), Failure> {
     let value = |key: &str| {
         let text = task.lines().find_map(|line| line.strip_prefix(key)?.trim_start().strip_prefix(':'))?;
         let text = text.split('#').next().unwrap_or(text);
@@ -100,7 +103,7 @@ fn sharding_keys_agree(task: &str) -> Result<(), Failure> {
 }
 
 /// Stops, pauses or resumes the given task, or all tasks of one source if no task is given.
-pub(super) async fn operate(
+pub(super) async fn operate_task(
     context: &mut Context,
     op: TaskOp,
     args: TaskArgs,
@@ -108,18 +111,20 @@ pub(super) async fn operate(
 ) -> Result<String, Failure> {
     let Some(word) = args.task else {
         return match sources.as_slice() {
-            [source] => whole_source::operate(context, op, source.clone(), args.batch_size).await,
+            [source] => {
+                source_tasks::operate_source_tasks(context, op, source.clone(), args.batch_size).await
+            }
             _ => Err(Failure::message(
                 "can only operate one source at a time: give a task name, or exactly one `-s source`",
             )),
         };
     };
-    let name = task_name(word);
+    let name = resolve_task_name(word);
     match context.operate_task(op, name.clone(), sources).await {
-        Ok(response) => jsonpb::print(&response, "OperateTaskResponse"),
+        Ok(response) => jsonpb::format_message(&response, "OperateTaskResponse"),
         Err(failure) => {
             context.progress.clear();
-            say(&format!("can not {} task {name}\n", op.as_str_name().to_lowercase()));
+            write_stdout(&format!("can not {} task {name}\n", op.as_str_name().to_lowercase()));
             Err(failure)
         }
     }
@@ -135,14 +140,14 @@ pub(super) async fn limit_load(
         Failure::message(format!("invalid --bytes `{}`: expected a size, such as 10MiB", args.bytes))
     })?;
     let request = LimitLoadRequest {
-        task: task_name(args.task),
+        task: resolve_task_name(args.task),
         sources,
         rows_per_second: args.rows,
         bytes_per_second,
     };
     let response =
         context.masters.call(request, CallOptions::default(), async |mut c, r| c.limit_load(r).await).await?;
-    jsonpb::print(&response, "LimitLoadResponse")
+    jsonpb::format_message(&response, "LimitLoadResponse")
 }
 
 #[cfg(test)]
@@ -151,22 +156,23 @@ mod tests {
 
     #[test]
     fn failed_pre_check_report_is_printed_unescaped() {
-        let text =
-            format!("{RAW_IF}: check was failed, please see detail\n detail: {{\n\t\t\"results\": []\n\t}}");
-        assert!(is_raw(&text));
-        let response = StartTaskResponse { result: true, ..Default::default() };
-        let json = jsonpb::print(&response, "StartTaskResponse").unwrap();
-        let want = format!(
-            "\"{RAW_IF}: check was failed, please see detail\n    \tdetail: {{\n\t\t\"results\": []\n\t}}\"\n}}"
+        let text = format!(
+            "{CHECK_FAILED_MARKER}: check was failed, please see detail\n detail: {{\n\t\t\"results\": []\n\t}}"
         );
-        assert!(with_raw(&json, "checkResult", &text).ends_with(&want), "{json}");
+        assert!(should_print_unescaped(&text));
+        let response = StartTaskResponse { result: true, ..Default::default() };
+        let json = jsonpb::format_message(&response, "StartTaskResponse").unwrap();
+        let want = format!(
+            "\"{CHECK_FAILED_MARKER}: check was failed, please see detail\n    \tdetail: {{\n\t\t\"results\": []\n\t}}\"\n}}"
+        );
+        assert!(insert_unescaped(&json, "checkResult", &text).ends_with(&want), "{json}");
     }
 
     #[test]
     fn contradicting_sharding_keys_are_rejected() {
-        assert!(sharding_keys_agree("is-sharding: true\nshard-mode: \"\" # x\n").is_err());
-        assert!(sharding_keys_agree("is-sharding: false\nshard-mode: pessimistic\n").is_err());
-        assert!(sharding_keys_agree("is-sharding: true\nshard-mode: pessimistic\n").is_ok());
-        assert!(sharding_keys_agree("# is-sharding: true\nshard-mode: ''\n").is_ok());
+        assert!(check_sharding_keys("is-sharding: true\nshard-mode: \"\" # x\n").is_err());
+        assert!(check_sharding_keys("is-sharding: false\nshard-mode: pessimistic\n").is_err());
+        assert!(check_sharding_keys("is-sharding: true\nshard-mode: pessimistic\n").is_ok());
+        assert!(check_sharding_keys("# is-sharding: true\nshard-mode: ''\n").is_ok());
     }
 }

@@ -3,12 +3,12 @@
 use super::*;
 use dm_proto::pb::{self, members, sub_task_status};
 
-fn read(name: &str) -> String {
+fn read_golden(name: &str) -> String {
     let path = format!("{}/golden/{name}.json", std::env::var("CARGO_MANIFEST_DIR").unwrap());
     std::fs::read_to_string(path).unwrap().trim_end().to_owned()
 }
 
-fn status(subtask: pb::SubTaskStatus) -> pb::QueryStatusListResponse {
+fn status_response(subtask: pb::SubTaskStatus) -> pb::QueryStatusListResponse {
     let source_status = pb::SourceStatus {
         source: "mysql-replica-01".into(),
         worker: "worker1".into(),
@@ -45,7 +45,10 @@ fn formats_a_running_sync_unit() {
         status: Some(sub_task_status::Status::Sync(sync)),
         ..Default::default()
     };
-    assert_eq!(print(&status(subtask), "QueryStatusListResponse").unwrap(), read("query-status-sync"));
+    assert_eq!(
+        format_message(&status_response(subtask), "QueryStatusListResponse").unwrap(),
+        read_golden("query-status-sync")
+    );
 }
 
 #[test]
@@ -74,15 +77,15 @@ fn formats_an_error_and_a_dump_unit() {
         status: Some(sub_task_status::Status::Dump(dump)),
         ..Default::default()
     };
-    assert_eq!(print(&subtask, "SubTaskStatus").unwrap(), read("subtask-error-dump"));
+    assert_eq!(format_message(&subtask, "SubTaskStatus").unwrap(), read_golden("subtask-error-dump"));
 }
 
 #[test]
 fn findings_are_printed_only_when_there_are_any() {
     let mut subtask = pb::SubTaskStatus::default();
-    assert!(!print(&subtask, "SubTaskStatus").unwrap().contains("findings"));
+    assert!(!format_message(&subtask, "SubTaskStatus").unwrap().contains("findings"));
     subtask.findings.push(pb::ProcessError { err_code: 51102, ..Default::default() });
-    let text = print(&subtask, "SubTaskStatus").unwrap();
+    let text = format_message(&subtask, "SubTaskStatus").unwrap();
     assert!(text.contains("\"findings\": [") && text.contains("51102"), "{text}");
 }
 
@@ -114,26 +117,26 @@ fn formats_leader_masters_and_workers() {
     ];
     let members = members.map(|m| pb::Members { member: Some(m) }).to_vec();
     let response = pb::ListMemberResponse { result: true, members, ..Default::default() };
-    assert_eq!(print(&response, "ListMemberResponse").unwrap(), read("list-member"));
+    assert_eq!(format_message(&response, "ListMemberResponse").unwrap(), read_golden("list-member"));
 }
 
 #[test]
 fn formats_lists_maps_and_bytes() {
     let mut configs = pb::ListTaskConfigsResponse { result: true, ..Default::default() };
     let empty = "{\n    \"result\": true,\n    \"msg\": \"\",\n    \"taskConfigs\": {\n    }\n}";
-    assert_eq!(print(&configs, "ListTaskConfigsResponse").unwrap(), empty);
+    assert_eq!(format_message(&configs, "ListTaskConfigsResponse").unwrap(), empty);
     configs.task_configs.extend([("b".into(), "2".into()), ("a".into(), "1".into())]);
-    let full = print(&configs, "ListTaskConfigsResponse").unwrap();
+    let full = format_message(&configs, "ListTaskConfigsResponse").unwrap();
     assert!(
         full.ends_with("\"taskConfigs\": {\n        \"a\": \"1\",\n        \"b\": \"2\"\n    }\n}"),
         "{full}"
     );
     for (key, want) in [("", "null"), ("a", "\"YQ==\""), ("ab", "\"YWI=\""), ("abc", "\"YWJj\"")] {
         let response = pb::RegisterWorkerResponse { secret_key: key.into(), ..Default::default() };
-        let text = print(&response, "RegisterWorkerResponse").unwrap();
+        let text = format_message(&response, "RegisterWorkerResponse").unwrap();
         assert!(text.ends_with(&format!("\"secretKey\": {want}\n}}")), "{text}");
     }
-    let locks = print(&pb::ShowDdlLocksResponse::default(), "ShowDDLLocksResponse").unwrap();
+    let locks = format_message(&pb::ShowDdlLocksResponse::default(), "ShowDDLLocksResponse").unwrap();
     assert_eq!(locks, "{\n    \"result\": false,\n    \"msg\": \"\",\n    \"locks\": [\n    ]\n}");
-    assert_eq!(print(&pb::Members::default(), "Members").unwrap(), "{\n\n}");
+    assert_eq!(format_message(&pb::Members::default(), "Members").unwrap(), "{\n\n}");
 }

@@ -1,13 +1,13 @@
 //! `query-status` as a table.
 
-use super::{Table, visible};
+use super::{Table, escape_controls};
 use dm_proto::pb::{
     ProcessError, ProcessResult, QueryStatusListResponse, SubTaskStatus, TableLoadStatus,
     sub_task_status::Status,
 };
 
 /// Formats the status in DM's columns: one row per subtask, then one per table that is still being loaded.
-pub fn status(response: &QueryStatusListResponse) -> String {
+pub fn format_status(response: &QueryStatusListResponse) -> String {
     let mut tasks =
         Table::new(&["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "DONE", "RATE", "LEFT", "BEHIND", "NOTE"]);
     let mut tables = Table::new(&["SOURCE", "TABLE", "ROWS", "OF", "DONE", "RATE", "LEFT"]);
@@ -20,7 +20,7 @@ pub fn status(response: &QueryStatusListResponse) -> String {
                 load.tables
                     .iter()
                     .filter(|t| !t.finished)
-                    .for_each(|table| tables.push(table_row(id, table)));
+                    .for_each(|table| tables.push(table_progress_row(id, table)));
             }
         }
         if source.sub_task_status.is_empty() {
@@ -31,13 +31,13 @@ pub fn status(response: &QueryStatusListResponse) -> String {
         }
     }
     let mut out =
-        if response.msg.is_empty() { String::new() } else { format!("{}\n", visible(&response.msg)) };
+        if response.msg.is_empty() { String::new() } else { format!("{}\n", escape_controls(&response.msg)) };
     if !tasks.rows.is_empty() {
-        out.push_str(&tasks.text());
+        out.push_str(&tasks.render());
     }
     if !tables.rows.is_empty() {
         out.push('\n');
-        out.push_str(&tables.text());
+        out.push_str(&tables.render());
     }
     out.trim_end().to_owned()
 }
@@ -48,7 +48,7 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
     match &subtask.status {
         Some(Status::Load(load)) => {
             done = load.progress.clone();
-            (rate, left) = (format!("{} rows/s", load.rows_per_second), time(load.eta_seconds));
+            (rate, left) = (format!("{} rows/s", load.rows_per_second), format_duration(load.eta_seconds));
         }
         Some(Status::Dump(dump)) => {
             done = dump.progress.clone();
@@ -56,12 +56,21 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
         }
         Some(Status::Sync(sync)) => {
             rate = format!("{} rows/s", sync.recent_rps);
-            behind = if sync.synced { "0 s".to_owned() } else { time(sync.seconds_behind_master.max(1)) };
+            behind = if sync.synced {
+                "0 s".to_owned()
+            } else {
+                format_duration(sync.seconds_behind_master.max(1))
+            };
         }
         Some(Status::Msg(_) | Status::Check(_)) | None => {}
     }
-    let finding = subtask.findings.first().map(describe).unwrap_or_default();
-    let notes = [error(subtask.result.as_ref()), waits(subtask), message.to_owned(), finding];
+    let finding = subtask.findings.first().map(format_error).unwrap_or_default();
+    let notes = [
+        format_first_error(subtask.result.as_ref()),
+        describe_shard_wait(subtask),
+        message.to_owned(),
+        finding,
+    ];
     let note = notes.into_iter().find(|note| !note.is_empty()).unwrap_or_default();
     let cells = [&subtask.name, source, worker, subtask.stage().as_str_name(), subtask.unit().as_str_name()];
     let cells = cells.into_iter().map(str::to_owned);
@@ -69,12 +78,12 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
 }
 
 /// Formats the first error of `result`, or returns an empty string if there is none.
-fn error(result: Option<&ProcessResult>) -> String {
-    result.and_then(|result| result.errors.first()).map(describe).unwrap_or_default()
+fn format_first_error(result: Option<&ProcessResult>) -> String {
+    result.and_then(|result| result.errors.first()).map(format_error).unwrap_or_default()
 }
 
 /// Formats the code, message, cause and workaround of an error as one line.
-fn describe(error: &ProcessError) -> String {
+fn format_error(error: &ProcessError) -> String {
     let parts = [&error.message, &error.raw_cause, &error.workaround].map(|part| part.trim_end_matches('.'));
     let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     format!("{}: {}", error.err_code, parts.join(". "))
@@ -82,7 +91,7 @@ fn describe(error: &ProcessError) -> String {
 
 /// Describes the shard DDL lock or conflict that blocks a subtask, or returns an empty string if there is
 /// none.
-fn waits(subtask: &SubTaskStatus) -> String {
+fn describe_shard_wait(subtask: &SubTaskStatus) -> String {
     let Some(Status::Sync(sync)) = &subtask.status else { return String::new() };
     match subtask.unresolved_ddl_lock_id.as_str() {
         "" => sync.conflict_msg.clone(),
@@ -93,7 +102,7 @@ fn waits(subtask: &SubTaskStatus) -> String {
     }
 }
 
-fn table_row(source: &str, table: &TableLoadStatus) -> Vec<String> {
+fn table_progress_row(source: &str, table: &TableLoadStatus) -> Vec<String> {
     let percent = table.rows_done as f64 * 100.0 / table.rows_total.max(1) as f64;
     vec![
         source.to_owned(),
@@ -102,12 +111,12 @@ fn table_row(source: &str, table: &TableLoadStatus) -> Vec<String> {
         table.rows_total.to_string(),
         format!("{:.1} %", percent.min(99.9)),
         format!("{} rows/s", table.rows_per_second),
-        time(table.eta_seconds),
+        format_duration(table.eta_seconds),
     ]
 }
 
 /// Formats seconds as `75 s`, `12 min` or `5 h 12 min`. Returns an empty string unless they are positive.
-fn time(seconds: i64) -> String {
+fn format_duration(seconds: i64) -> String {
     match seconds {
         ..=0 => String::new(),
         1..120 => format!("{seconds} s"),
@@ -163,7 +172,7 @@ mod tests {
         };
         let response = QueryStatusListResponse { result: true, sources: vec![source], ..Default::default() };
         assert_eq!(
-            status(&response),
+            format_status(&response),
             "TASK    SOURCE  WORKER  STAGE    UNIT  DONE     RATE       LEFT   BEHIND\n\
              copy    s1      w1      Running  Load  25.00 %  50 rows/s  2 min\n\
              follow  s1      w1      Running  Sync           7 rows/s          2 h 13 min\n\n\
@@ -183,7 +192,7 @@ mod tests {
         };
         let result = ProcessResult { errors: vec![error], ..Default::default() };
         assert_eq!(
-            super::error(Some(&result)),
+            super::format_first_error(Some(&result)),
             "10006: execute \"x\". Error 1054 (42S22): Unknown column 'c'. Please add it"
         );
         let sync = SyncStatus {
@@ -196,6 +205,6 @@ mod tests {
             status: Some(Status::Sync(sync)),
             ..Default::default()
         };
-        assert_eq!(waits(&subtask), "waits at lock t-`d`.`t` with ALTER: s2 has not had it");
+        assert_eq!(describe_shard_wait(&subtask), "waits at lock t-`d`.`t` with ALTER: s2 has not had it");
     }
 }

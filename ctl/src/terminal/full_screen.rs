@@ -1,13 +1,13 @@
 //! The full-screen mode of the live view.
 
 use super::{Line, Screen};
-use crate::output::say;
+use crate::output::write_stdout;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use std::io::{self, IsTerminal};
 
 /// Switches to the alternate screen, hides the cursor and disables line wrapping.
-const ENTER: &str = "\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l";
-const LEAVE: &str = "\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l";
+const ENTER_SEQUENCE: &str = "\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l";
+const LEAVE_SEQUENCE: &str = "\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
@@ -20,7 +20,7 @@ pub enum Key {
     End,
 }
 
-const KEYS: [(Key, &[&str]); 7] = [
+const KEY_BINDINGS: [(Key, &[&str]); 7] = [
     (Key::Quit, &["q", "Q", "\u{3}"]),
     (Key::Up, &["k", "\u{1b}[A", "\u{1b}OA"]),
     (Key::Down, &["j", "\u{1b}[B", "\u{1b}OB"]),
@@ -33,8 +33,8 @@ const KEYS: [(Key, &[&str]); 7] = [
 /// A guard that keeps the terminal in full-screen mode and restores it when dropped.
 pub struct FullScreen {
     /// The terminal mode to restore, or `None` if standard input is not a terminal.
-    former: Option<Termios>,
-    drawn: String,
+    saved_mode: Option<Termios>,
+    last_frame: String,
 }
 
 impl FullScreen {
@@ -51,20 +51,20 @@ impl FullScreen {
             mode.special_codes[SpecialCodeIndex::VTIME] = 0;
             tcsetattr(&input, OptionalActions::Now, &mode)?;
         }
-        say(ENTER);
-        Ok(Self { former: saved_mode, drawn: String::new() })
+        write_stdout(ENTER_SEQUENCE);
+        Ok(Self { saved_mode, last_frame: String::new() })
     }
 
     /// Returns the keys that were pressed since the last call, without blocking.
-    pub fn keys(&self) -> io::Result<Vec<Key>> {
+    pub fn read_keys(&self) -> io::Result<Vec<Key>> {
         let mut bytes = [0; 256];
-        let read = match self.former {
+        let read = match self.saved_mode {
             Some(_) => rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut bytes))?,
             None => 0,
         };
         let key = |at: usize| {
             let begins = |text: &&str| bytes[at..read].starts_with(text.as_bytes());
-            KEYS.iter().find(|(_, texts)| texts.iter().any(begins)).map(|(key, _)| *key)
+            KEY_BINDINGS.iter().find(|(_, texts)| texts.iter().any(begins)).map(|(key, _)| *key)
         };
         Ok((0..read).filter_map(key).collect())
     }
@@ -75,18 +75,18 @@ impl FullScreen {
         let mut frame = String::new();
         for row in 0..screen.rows {
             let line = screen.fit(lines.get(row).cloned().unwrap_or_default());
-            frame.push_str(&format!("\u{1b}[{};1H\u{1b}[K{}", row + 1, line.text(screen.colour)));
+            frame.push_str(&format!("\u{1b}[{};1H\u{1b}[K{}", row + 1, line.render(screen.colour)));
         }
-        let alive = frame == self.drawn || say(&frame);
-        self.drawn = frame;
+        let alive = frame == self.last_frame || write_stdout(&frame);
+        self.last_frame = frame;
         alive
     }
 }
 
 impl Drop for FullScreen {
     fn drop(&mut self) {
-        say(LEAVE);
-        if let Some(saved_mode) = &self.former {
+        write_stdout(LEAVE_SEQUENCE);
+        if let Some(saved_mode) = &self.saved_mode {
             // This fails only if the terminal is closed.
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, saved_mode);
         }

@@ -1,7 +1,7 @@
 //! A styled line of terminal output. All text is escaped when it is added, so it cannot move the cursor or
 //! set a colour.
 
-use super::text::{beginning, visible, width};
+use super::text::{display_width, escape_controls, fitting_prefix};
 use console::Style;
 
 /// The style of a span of text on a colour terminal.
@@ -37,65 +37,65 @@ impl Tone {
 pub struct Line(Vec<(Tone, String)>);
 
 impl Line {
-    pub fn of(tone: Tone, text: impl AsRef<str>) -> Self {
-        Self::default().with(tone, text)
+    pub fn styled(tone: Tone, text: impl AsRef<str>) -> Self {
+        Self::default().with_span(tone, text)
     }
 
     pub fn plain(text: impl AsRef<str>) -> Self {
-        Self::of(Tone::Plain, text)
+        Self::styled(Tone::Plain, text)
     }
 
-    pub fn blanks(cells: usize) -> Self {
+    pub fn spaces(cells: usize) -> Self {
         Self::plain(" ".repeat(cells))
     }
 
     /// Appends `text` in the style `tone`. Escapes control characters, and replaces newlines and tabs by
     /// spaces.
     #[must_use]
-    pub fn with(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
+    pub fn with_span(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
         if !text.as_ref().is_empty() {
-            self.0.push((tone, visible(text.as_ref()).replace(['\n', '\t'], " ")));
+            self.0.push((tone, escape_controls(text.as_ref()).replace(['\n', '\t'], " ")));
         }
         self
     }
 
     #[must_use]
-    pub fn then(mut self, other: Self) -> Self {
+    pub fn append(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
     /// Applies `tone` to every span of the line.
     #[must_use]
-    pub fn toned(self, tone: Tone) -> Self {
+    pub fn restyle(self, tone: Tone) -> Self {
         Self(self.0.into_iter().map(|(_, text)| (tone, text)).collect())
     }
 
     /// Returns the width of the line in terminal cells.
     pub fn width(&self) -> usize {
-        self.0.iter().map(|(_, text)| width(text)).sum()
+        self.0.iter().map(|(_, text)| display_width(text)).sum()
     }
 
     /// Truncates the line to at most `cells` terminal cells. A truncated line ends with `mark`.
     #[must_use]
-    pub fn cut(self, cells: usize, mark: &str) -> Self {
+    pub fn truncate(self, cells: usize, mark: &str) -> Self {
         if self.width() <= cells {
             return self;
         }
-        let (mut left, mut out) = (cells.saturating_sub(width(mark)), Self::default());
+        let (mut left, mut out) = (cells.saturating_sub(display_width(mark)), Self::default());
         for (tone, text) in &self.0 {
-            let head = beginning(text, left);
-            left = left.saturating_sub(width(head));
-            out = out.with(*tone, head);
+            let head = fitting_prefix(text, left);
+            left = left.saturating_sub(display_width(head));
+            out = out.with_span(*tone, head);
             if head.len() < text.len() {
                 break;
             }
         }
-        out.with(Tone::Faint, beginning(mark, cells))
+        out.with_span(Tone::Faint, fitting_prefix(mark, cells))
     }
 
     /// Returns the printable text without trailing spaces, with colour sequences if `colour` is set.
-    pub fn text(&self, colour: bool) -> String {
+    pub fn render(&self, colour: bool) -> String {
         let spans = self.0.iter().map(|(tone, text)| match colour {
             true => tone.style().apply_to(text).to_string(),
             false => text.clone(),

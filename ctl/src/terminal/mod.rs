@@ -11,5 +11,5 @@ pub use full_screen::{FullScreen, Key};
 pub use grid::{Column, Grid};
 pub use line::{Line, Tone};
 pub use progress::Progress;
-pub use screen::{Screen, is_attended};
-pub use text::{escaped, visible, width, wrap};
+pub use screen::{Screen, is_interactive_job};
+pub use text::{display_width, escape_controls, escape_controls_in_json, wrap};

@@ -1,24 +1,24 @@
 //! Shows a spinner or a progress bar on standard error during slow commands.
 
-use super::{Line, screen::is_unicode};
+use super::{Line, screen::is_utf8_locale};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
 /// A command that finishes within this time shows no progress.
-const AFTER: Duration = Duration::from_millis(700);
-const TICK: Duration = Duration::from_millis(100);
+const DISPLAY_DELAY: Duration = Duration::from_millis(700);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-const SPINNER: &str = "{spinner:.cyan} {elapsed:>3.dim} {wide_msg}";
-const BAR: &str = "{spinner:.cyan} {elapsed:>3.dim} {bar:20.cyan} {pos}/{len} {wide_msg}";
+const SPINNER_TEMPLATE: &str = "{spinner:.cyan} {elapsed:>3.dim} {wide_msg}";
+const BAR_TEMPLATE: &str = "{spinner:.cyan} {elapsed:>3.dim} {bar:20.cyan} {pos}/{len} {wide_msg}";
 
 /// The progress of one command; clones share it.
 #[derive(Clone, Debug)]
 pub struct Progress(ProgressBar);
 
 /// Clears the progress line even if a signal cancels the command.
-struct Shown<'a>(&'a Progress);
+struct ClearOnDrop<'a>(&'a Progress);
 
-impl Drop for Shown<'_> {
+impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
         self.0.clear();
     }
@@ -27,21 +27,21 @@ impl Drop for Shown<'_> {
 impl Progress {
     /// Creates a spinner with `message`, which is hidden at first.
     pub fn new(message: &str) -> Self {
-        let progress = Self(ProgressBar::hidden().with_style(style(SPINNER)));
+        let progress = Self(ProgressBar::hidden().with_style(progress_style(SPINNER_TEMPLATE)));
         progress.0.set_message(message.to_owned());
         progress
     }
 
     /// Awaits `work`. If `visible` is set, draws the progress after a short delay and until the work
     /// finishes.
-    pub async fn during<T>(&self, visible: bool, work: impl Future<Output = T>) -> T {
+    pub async fn show_during<T>(&self, visible: bool, work: impl Future<Output = T>) -> T {
         let draw = async {
-            let _clear = Shown(self);
-            tokio::time::sleep(AFTER).await;
+            let _clear = ClearOnDrop(self);
+            tokio::time::sleep(DISPLAY_DELAY).await;
             self.0.set_draw_target(ProgressDrawTarget::stderr());
             loop {
                 self.0.tick();
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(TICK_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -51,11 +51,11 @@ impl Progress {
     }
 
     /// Shows a bar with `done` of `steps` completed, and `message` as the description of the current step.
-    pub fn step(&self, done: usize, steps: usize, message: &str) {
-        self.0.set_style(style(BAR));
+    pub fn set_step(&self, done: usize, steps: usize, message: &str) {
+        self.0.set_style(progress_style(BAR_TEMPLATE));
         self.0.set_length(steps as u64);
         self.0.set_position(done as u64);
-        self.0.set_message(Line::plain(message).text(false));
+        self.0.set_message(Line::plain(message).render(false));
     }
 
     /// Removes the progress line, so that other output can be printed.
@@ -65,9 +65,9 @@ impl Progress {
 }
 
 /// Builds the style for `template`, with Unicode or ASCII characters depending on the locale.
-fn style(template: &str) -> ProgressStyle {
+fn progress_style(template: &str) -> ProgressStyle {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
-    match is_unicode() {
+    match is_utf8_locale() {
         true => style.tick_chars("⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏ ").progress_chars("█░"),
         false => style.tick_chars("|/-\\ ").progress_chars("#."),
     }

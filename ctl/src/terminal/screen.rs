@@ -10,25 +10,36 @@ pub struct Screen {
     pub rows: usize,
     pub colour: bool,
     /// Standard output is a terminal that supports escape sequences.
-    pub moves_cursor: bool,
+    pub supports_escapes: bool,
     /// The locale is UTF-8.
     pub unicode: bool,
 }
 
 impl Screen {
     /// A pipe or a file, in which nothing is truncated, wrapped or coloured.
-    pub const PIPE: Self =
-        Self { columns: usize::MAX, rows: usize::MAX, colour: false, moves_cursor: false, unicode: false };
+    pub const PIPE: Self = Self {
+        columns: usize::MAX,
+        rows: usize::MAX,
+        colour: false,
+        supports_escapes: false,
+        unicode: false,
+    };
 
     /// Detects the current size and capabilities of standard output.
-    pub fn now() -> Self {
+    pub fn detect() -> Self {
         if !std::io::stdout().is_terminal() {
             return Self::PIPE;
         }
         let (rows, columns) = console::Term::stdout().size();
-        let moves_cursor = variable("TERM").is_some_and(|term| term != "dumb");
-        let colour = moves_cursor && variable("NO_COLOR").is_none();
-        Self { columns: columns.into(), rows: rows.into(), colour, moves_cursor, unicode: is_unicode() }
+        let supports_escapes = non_empty_env_var("TERM").is_some_and(|term| term != "dumb");
+        let colour = supports_escapes && non_empty_env_var("NO_COLOR").is_none();
+        Self {
+            columns: columns.into(),
+            rows: rows.into(),
+            colour,
+            supports_escapes,
+            unicode: is_utf8_locale(),
+        }
     }
 
     /// Returns the marker for truncated text.
@@ -38,21 +49,21 @@ impl Screen {
 
     /// Truncates `line` to the width of the screen.
     pub fn fit(&self, line: Line) -> Line {
-        line.cut(self.columns, self.ellipsis())
+        line.truncate(self.columns, self.ellipsis())
     }
 
     /// Joins the lines into printable text, without a final newline.
-    pub fn text(&self, lines: &[Line]) -> String {
-        lines.iter().map(|line| line.text(self.colour)).collect::<Vec<_>>().join("\n")
+    pub fn render(&self, lines: &[Line]) -> String {
+        lines.iter().map(|line| line.render(self.colour)).collect::<Vec<_>>().join("\n")
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+fn non_empty_env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-pub(super) fn is_unicode() -> bool {
-    let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(variable).unwrap_or_default();
+pub(super) fn is_utf8_locale() -> bool {
+    let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(non_empty_env_var).unwrap_or_default();
     locale.to_ascii_lowercase().replace('-', "").contains("utf8")
 }
 
@@ -60,7 +71,7 @@ pub(super) fn is_unicode() -> bool {
 ///
 /// A terminal alone does not imply a human reader: `ssh -t HOST COMMAND` and `docker run -t` start no job,
 /// and mix standard error into the output that a script reads.
-pub fn is_attended() -> bool {
+pub fn is_interactive_job() -> bool {
     let is_foreground_job = || {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();

@@ -2,16 +2,16 @@
 
 /// Returns true for control characters other than newline and tab, and for bidirectional marks, which can
 /// disguise the text after them.
-fn is_obeyed(c: char) -> bool {
+fn is_terminal_control(c: char) -> bool {
     let direction = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     direction || (c.is_control() && c != '\n' && c != '\t')
 }
 
 /// Replaces each terminal control character by the result of `escape` for its code point.
-fn replaced(text: &str, escape: impl Fn(u32) -> String) -> String {
+fn replace_controls(text: &str, escape: impl Fn(u32) -> String) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        match is_obeyed(c) {
+        match is_terminal_control(c) {
             true => out.push_str(&escape(c.into())),
             false => out.push(c),
         }
@@ -20,25 +20,25 @@ fn replaced(text: &str, escape: impl Fn(u32) -> String) -> String {
 }
 
 /// Escapes terminal control characters as `\u{1b}`. Newlines and tabs are kept.
-pub fn visible(text: &str) -> String {
-    replaced(text, |c| format!("\\u{{{c:x}}}"))
+pub fn escape_controls(text: &str) -> String {
+    replace_controls(text, |c| format!("\\u{{{c:x}}}"))
 }
 
 /// Escapes terminal control characters as `\u001b`, which preserves the meaning of JSON text.
-pub fn escaped(text: &str) -> String {
-    replaced(text, |c| format!("\\u{c:04x}"))
+pub fn escape_controls_in_json(text: &str) -> String {
+    replace_controls(text, |c| format!("\\u{c:04x}"))
 }
 
 /// Returns the width of `text` in terminal cells.
-pub fn width(text: &str) -> usize {
+pub fn display_width(text: &str) -> usize {
     console::measure_text_width(text)
 }
 
 /// Returns the longest prefix of `text` that fits into `cells` terminal cells.
-pub(super) fn beginning(text: &str, cells: usize) -> &str {
+pub(super) fn fitting_prefix(text: &str, cells: usize) -> &str {
     let mut taken = 0;
     let beyond = text.char_indices().find(|(_, c)| {
-        taken += width(c.encode_utf8(&mut [0; 4]));
+        taken += display_width(c.encode_utf8(&mut [0; 4]));
         taken > cells
     });
     &text[..beyond.map_or(text.len(), |(at, _)| at)]
@@ -50,14 +50,14 @@ pub fn wrap(text: &str, cells: usize) -> Vec<String> {
     // The widest character has to fit.
     let cells = cells.max(4);
     let (mut lines, mut line) = (Vec::new(), String::new());
-    for mut word in visible(text).split([' ', '\n', '\t']).filter(|word| !word.is_empty()) {
-        if !line.is_empty() && width(&line) + 1 + width(word) <= cells {
+    for mut word in escape_controls(text).split([' ', '\n', '\t']).filter(|word| !word.is_empty()) {
+        if !line.is_empty() && display_width(&line) + 1 + display_width(word) <= cells {
             line.push(' ');
             line.push_str(word);
             continue;
         }
         while !word.is_empty() {
-            let (head, rest) = word.split_at(beginning(word, cells).len());
+            let (head, rest) = word.split_at(fitting_prefix(word, cells).len());
             lines.push(std::mem::replace(&mut line, head.to_owned()));
             word = rest;
         }
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn json_keeps_its_meaning() {
-        let json = escaped("\"a\u{202e}b\"");
+        let json = escape_controls_in_json("\"a\u{202e}b\"");
         assert_eq!(
             (json.is_ascii(), serde_json::from_str::<String>(&json).unwrap()),
             (true, "a\u{202e}b".into())

@@ -1,19 +1,19 @@
 //! Renders findings: the problem, its age and the commands that fix it.
 
-use super::units::{plural, since};
-use crate::terminal::{Line, Screen, Tone, width, wrap};
+use super::format::{format_age, pluralise};
+use crate::terminal::{Line, Screen, Tone, display_width, wrap};
 use dm_proto::error_text::strip_locations;
 use dm_proto::pb::{Finding, Severity};
 
 /// A cause may quote an entire statement. The JSON output has the full text.
-const CAUSE_LINES: usize = 6;
-const BRIEF_LINES: usize = 3;
-const LABEL: usize = "CRITICAL  ".len();
-const NAME: usize = "cause  ".len();
+const MAX_CAUSE_LINES: usize = 6;
+const MAX_BRIEF_LINES: usize = 3;
+const SEVERITY_WIDTH: usize = "CRITICAL  ".len();
+const DETAIL_NAME_WIDTH: usize = "cause  ".len();
 /// On a narrower screen, the details start below the severity instead of to its right.
-const NARROW: usize = 70;
+const NARROW_SCREEN_WIDTH: usize = 70;
 
-fn label(severity: Severity) -> (&'static str, Tone) {
+fn severity_label(severity: Severity) -> (&'static str, Tone) {
     match severity {
         Severity::Critical => ("CRITICAL", Tone::Bad),
         Severity::Warning => ("WARNING", Tone::Warning),
@@ -22,62 +22,64 @@ fn label(severity: Severity) -> (&'static str, Tone) {
 }
 
 /// Counts the findings by severity, as in `1 critical, 2 warnings`. The line is empty if there are none.
-pub fn tally(findings: &[Finding]) -> Line {
+pub fn severity_counts(findings: &[Finding]) -> Line {
     let mut line = Line::default();
     for severity in [Severity::Critical, Severity::Warning, Severity::Notice] {
         let text = match (findings.iter().filter(|f| f.severity() == severity).count(), severity) {
             (0, _) => continue,
             (number, Severity::Critical) => format!("{number} critical"),
-            (number, Severity::Warning) => plural(number, "warning"),
-            (number, Severity::Notice) => plural(number, "notice"),
+            (number, Severity::Warning) => pluralise(number, "warning"),
+            (number, Severity::Notice) => pluralise(number, "notice"),
         };
         let comma = if line.width() == 0 { "" } else { ", " };
-        line = line.with(Tone::Plain, comma).with(label(severity).1, text);
+        line = line.with_span(Tone::Plain, comma).with_span(severity_label(severity).1, text);
     }
     line
 }
 
 /// Renders a finding with all its details. Commands are neither truncated nor wrapped, so that they can be
 /// copied.
-pub fn whole(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
-    let mut lines = summary(finding, now_ms, screen);
-    lines.extend(detail("cause", strip_locations(&finding.cause), CAUSE_LINES, screen));
-    lines.extend(detail("at", &finding.place, usize::MAX, screen));
-    lines.extend(detail("fix", &finding.advice, usize::MAX, screen));
-    lines.extend(finding.remedies.iter().map(|remedy| command(&remedy.command, screen)));
+pub fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
+    let mut lines = render_summary(finding, now_ms, screen);
+    lines.extend(render_detail("cause", strip_locations(&finding.cause), MAX_CAUSE_LINES, screen));
+    lines.extend(render_detail("at", &finding.place, usize::MAX, screen));
+    lines.extend(render_detail("fix", &finding.advice, usize::MAX, screen));
+    lines.extend(finding.remedies.iter().map(|remedy| render_command(&remedy.command, screen)));
     lines
 }
 
 /// Renders the summary of a finding, a shortened cause and the first remedy.
-pub fn brief(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
-    let mut lines = summary(finding, now_ms, screen);
-    lines.extend(detail("cause", strip_locations(&finding.cause), BRIEF_LINES, screen));
+pub fn render_brief_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
+    let mut lines = render_summary(finding, now_ms, screen);
+    lines.extend(render_detail("cause", strip_locations(&finding.cause), MAX_BRIEF_LINES, screen));
     if finding.cause.is_empty() || finding.remedies.is_empty() {
-        lines.extend(detail("fix", &finding.advice, BRIEF_LINES, screen));
+        lines.extend(render_detail("fix", &finding.advice, MAX_BRIEF_LINES, screen));
     }
-    lines.extend(finding.remedies.iter().take(1).flat_map(|remedy| continued(&remedy.command, screen)));
+    lines.extend(
+        finding.remedies.iter().take(1).flat_map(|remedy| render_wrapped_command(&remedy.command, screen)),
+    );
     lines
 }
 
 /// Returns the number of cells by which the details of a finding are indented.
-fn indent(screen: &Screen) -> usize {
-    if screen.columns < NARROW { 2 } else { LABEL }
+fn detail_indent(screen: &Screen) -> usize {
+    if screen.columns < NARROW_SCREEN_WIDTH { 2 } else { SEVERITY_WIDTH }
 }
 
 /// Renders the headline of a finding: its severity, summary, error code and age.
-fn summary(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
-    let (word, tone) = label(finding.severity());
+fn render_summary(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
+    let (word, tone) = severity_label(finding.severity());
     let strength = if finding.severity() == Severity::Notice { Tone::Plain } else { Tone::Strong };
-    let parts = wrap(&finding.summary, screen.columns.saturating_sub(LABEL));
+    let parts = wrap(&finding.summary, screen.columns.saturating_sub(SEVERITY_WIDTH));
     let mut lines: Vec<Line> = Vec::new();
     for part in parts {
         let head = match lines.is_empty() {
-            true => Line::of(tone, word).then(Line::blanks(LABEL - word.len())),
-            false => Line::blanks(LABEL),
+            true => Line::styled(tone, word).append(Line::spaces(SEVERITY_WIDTH - word.len())),
+            false => Line::spaces(SEVERITY_WIDTH),
         };
-        lines.push(head.with(strength, part));
+        lines.push(head.with_span(strength, part));
     }
-    let age = since(finding.since_ms, now_ms);
+    let age = format_age(finding.since_ms, now_ms);
     let notes = [
         (finding.code != 0).then(|| format!("error {}", finding.code)),
         (!age.is_empty()).then(|| format!("for {age}")),
@@ -85,19 +87,19 @@ fn summary(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let notes = notes.into_iter().flatten().collect::<Vec<_>>().join(", ");
     if !notes.is_empty() {
         let notes = format!("({notes})");
-        let head = match lines.pop_if(|last| last.width() + 1 + width(&notes) <= screen.columns) {
-            Some(last) => last.with(Tone::Plain, " "),
-            None => Line::blanks(LABEL),
+        let head = match lines.pop_if(|last| last.width() + 1 + display_width(&notes) <= screen.columns) {
+            Some(last) => last.with_span(Tone::Plain, " "),
+            None => Line::spaces(SEVERITY_WIDTH),
         };
-        lines.push(screen.fit(head.with(Tone::Faint, notes)));
+        lines.push(screen.fit(head.with_span(Tone::Faint, notes)));
     }
     lines
 }
 
 /// Renders `text` with the label `name`. Text beyond `max_lines` is removed from the middle, because the
 /// database's own error comes last.
-fn detail(name: &str, text: &str, max_lines: usize, screen: &Screen) -> Vec<Line> {
-    let available = screen.columns.saturating_sub(indent(screen) + NAME);
+fn render_detail(name: &str, text: &str, max_lines: usize, screen: &Screen) -> Vec<Line> {
+    let available = screen.columns.saturating_sub(detail_indent(screen) + DETAIL_NAME_WIDTH);
     let mut parts = wrap(text, available);
     if parts.len() > max_lines {
         let (head, omitted) = (max_lines / 2, parts.len() - max_lines);
@@ -106,19 +108,21 @@ fn detail(name: &str, text: &str, max_lines: usize, screen: &Screen) -> Vec<Line
     }
     let line = |(n, part): (usize, String)| {
         let name = if n == 0 { name } else { "" };
-        let head = Line::blanks(indent(screen)).with(Tone::Faint, name).then(Line::blanks(NAME - name.len()));
-        screen.fit(head.with(Tone::Plain, part))
+        let head = Line::spaces(detail_indent(screen))
+            .with_span(Tone::Faint, name)
+            .append(Line::spaces(DETAIL_NAME_WIDTH - name.len()));
+        screen.fit(head.with_span(Tone::Plain, part))
     };
     parts.into_iter().enumerate().map(line).collect()
 }
 
-fn command(text: &str, screen: &Screen) -> Line {
-    Line::blanks(indent(screen)).with(Tone::Faint, "$ ").with(Tone::Accent, text)
+fn render_command(text: &str, screen: &Screen) -> Line {
+    Line::spaces(detail_indent(screen)).with_span(Tone::Faint, "$ ").with_span(Tone::Accent, text)
 }
 
 /// Renders a command for a screen that does not wrap, with shell line continuations between its arguments.
-fn continued(text: &str, screen: &Screen) -> Vec<Line> {
-    let available = screen.columns.saturating_sub(indent(screen) + "$  \\".len());
+fn render_wrapped_command(text: &str, screen: &Screen) -> Vec<Line> {
+    let available = screen.columns.saturating_sub(detail_indent(screen) + "$  \\".len());
     let mut quoted = false;
     let words = text.split(|c| {
         quoted ^= c == '\'';
@@ -129,7 +133,10 @@ fn continued(text: &str, screen: &Screen) -> Vec<Line> {
         match parts.last_mut() {
             // With backslashes or double quotes, counting single quotes does not find the argument
             // boundaries, so keep one line.
-            Some(last) if width(last) + 1 + width(word) <= available || text.contains(['\\', '"']) => {
+            Some(last)
+                if display_width(last) + 1 + display_width(word) <= available
+                    || text.contains(['\\', '"']) =>
+            {
                 last.push_str(&format!(" {word}"));
             }
             Some(last) => {
@@ -140,8 +147,8 @@ fn continued(text: &str, screen: &Screen) -> Vec<Line> {
         }
     }
     let line = |(n, part): (usize, &String)| match n {
-        0 => command(part, screen),
-        _ => Line::blanks(indent(screen) + 2).with(Tone::Accent, part),
+        0 => render_command(part, screen),
+        _ => Line::spaces(detail_indent(screen) + 2).with_span(Tone::Accent, part),
     };
     parts.iter().enumerate().map(line).collect()
 }
@@ -153,9 +160,9 @@ mod tests {
     #[test]
     fn a_long_command_is_wrapped_between_arguments() {
         let screen = Screen { columns: 28, ..Screen::PIPE };
-        let lines = continued("dmctl resume-task 'my own shop' -s s1", &screen);
-        assert_eq!(screen.text(&lines), "  $ dmctl resume-task \\\n    'my own shop' -s s1");
-        let lines = continued(r#"dmctl resume-task "the big shop's task" -s s1"#, &screen);
+        let lines = render_wrapped_command("dmctl resume-task 'my own shop' -s s1", &screen);
+        assert_eq!(screen.render(&lines), "  $ dmctl resume-task \\\n    'my own shop' -s s1");
+        let lines = render_wrapped_command(r#"dmctl resume-task "the big shop's task" -s s1"#, &screen);
         assert_eq!(lines.len(), 1, "a continuation must not split a quoted name");
     }
 
@@ -165,9 +172,10 @@ mod tests {
             "startLocation: [position: (b.1, 4), gtid-set: ], endLocation: [position: (b.1, 9), gtid-set: ]";
         let cause = format!("{positions}: execute {} Error 1062", "word ".repeat(500));
         let screen = Screen { columns: 80, ..Screen::PIPE };
-        let lines = whole(&Finding { summary: "it".into(), cause, ..Default::default() }, 0, &screen);
-        let text = screen.text(&lines);
-        assert_eq!(lines.len(), 1 + CAUSE_LINES, "{text}");
+        let lines =
+            render_finding(&Finding { summary: "it".into(), cause, ..Default::default() }, 0, &screen);
+        let text = screen.render(&lines);
+        assert_eq!(lines.len(), 1 + MAX_CAUSE_LINES, "{text}");
         assert!(
             text.contains("cause  execute word") && text.contains("...") && text.ends_with("1062"),
             "{text}"

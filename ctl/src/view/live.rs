@@ -1,29 +1,32 @@
 //! Renders the screen of `dmctl top`.
 
-use super::pages::{paragraph, stacked, tasks};
-use super::units::{plural, time};
-use super::{findings, loads, members, moves};
+use super::{
+    events, findings,
+    format::{format_duration, pluralise},
+    loads, members,
+    pages::{join_blocks, paragraph, render_tasks},
+};
 use crate::terminal::{Key, Line, Screen, Tone};
 use dm_proto::pb::{ClusterEvent, GetOverviewResponse};
 use std::time::{Duration, Instant};
 
 /// The age at which the overview is marked as stale.
-const FRESH: Duration = Duration::from_secs(3);
-const TABLES: usize = 3;
-const REASON_LINES: usize = 2;
+const STALE_AGE: Duration = Duration::from_secs(3);
+const MAX_TABLES_PER_LOAD: usize = 3;
+const MAX_ERROR_LINES: usize = 2;
 
 /// The state of `dmctl top`: the latest responses and the scroll position.
 #[derive(Default)]
-pub struct Live {
+pub struct LiveView {
     /// The latest overview and the time at which it arrived.
-    pub seen: Option<(GetOverviewResponse, Instant)>,
+    pub overview: Option<(GetOverviewResponse, Instant)>,
     pub events: Vec<ClusterEvent>,
     /// The error of the latest refresh, if it failed.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     first_line: usize,
 }
 
-impl Live {
+impl LiveView {
     pub fn scroll(&mut self, key: Key, screen: &Screen) {
         let page = screen.rows.saturating_sub(4).max(1);
         self.first_line = match key {
@@ -38,13 +41,13 @@ impl Live {
     }
 
     /// Renders the entire view without scrolling, for a pipe.
-    pub fn text(&self, screen: &Screen) -> String {
-        screen.text(&stacked([self.head(screen), self.body(screen)]))
+    pub fn render_all(&self, screen: &Screen) -> String {
+        screen.render(&join_blocks([self.render_header(screen), self.render_body(screen)]))
     }
 
     /// Renders one screen: the header, the visible part of the body and the key help.
-    pub fn picture(&mut self, screen: &Screen) -> Vec<Line> {
-        let (mut lines, body) = (self.head(screen), self.body(screen));
+    pub fn render_frame(&mut self, screen: &Screen) -> Vec<Line> {
+        let (mut lines, body) = (self.render_header(screen), self.render_body(screen));
         lines.push(Line::default());
         let available = screen.rows.saturating_sub(lines.len() + 1);
         self.first_line = self.first_line.min(body.len().saturating_sub(available));
@@ -55,70 +58,73 @@ impl Live {
         }
         lines.extend(body.into_iter().skip(self.first_line).take(available));
         lines.resize(screen.rows.saturating_sub(1).max(1), Line::default());
-        lines.push(Line::of(Tone::Faint, keys));
+        lines.push(Line::styled(Tone::Faint, keys));
         lines
     }
 
     /// Returns the age of the overview if it is stale or the latest refresh failed.
-    fn stale(&self) -> Option<Duration> {
-        let age = self.seen.as_ref()?.1.elapsed();
-        (age >= FRESH || self.trouble.is_some()).then_some(age)
+    fn stale_age(&self) -> Option<Duration> {
+        let age = self.overview.as_ref()?.1.elapsed();
+        (age >= STALE_AGE || self.error.is_some()).then_some(age)
     }
 
     /// Renders the cluster summary, or a warning and the error if the data is stale.
-    fn head(&self, screen: &Screen) -> Vec<Line> {
-        let mut lines = match (&self.seen, self.stale()) {
+    fn render_header(&self, screen: &Screen) -> Vec<Line> {
+        let mut lines = match (&self.overview, self.stale_age()) {
             (None, _) => vec![Line::plain("Waiting for the first response from the masters")],
             (Some(_), Some(age)) => {
-                let text = format!("NO RESPONSE: showing the cluster as it was {} ago", time(age.as_secs()));
+                let text = format!(
+                    "NO RESPONSE: showing the cluster as it was {} ago",
+                    format_duration(age.as_secs())
+                );
                 paragraph(Tone::Bad, &text, screen)
             }
             (Some((overview, _)), None) => {
                 let found = match overview.findings.is_empty() {
-                    true => Line::of(Tone::Good, "nothing needs attention"),
-                    false => findings::tally(&overview.findings),
+                    true => Line::styled(Tone::Good, "nothing needs attention"),
+                    false => findings::severity_counts(&overview.findings),
                 };
-                let rest = format!(", {}", plural(overview.subtasks.len(), "subtask"));
-                let name = Line::of(Tone::Strong, "raft-dm").then(Line::blanks(2));
+                let rest = format!(", {}", pluralise(overview.subtasks.len(), "subtask"));
+                let name = Line::styled(Tone::Strong, "raft-dm").append(Line::spaces(2));
                 vec![
-                    name.then(found)
-                        .then(Line::blanks(2))
-                        .then(members::tally(overview))
-                        .with(Tone::Plain, rest),
+                    name.append(found)
+                        .append(Line::spaces(2))
+                        .append(members::online_counts(overview))
+                        .with_span(Tone::Plain, rest),
                 ]
             }
         };
-        let reason = paragraph(Tone::Plain, self.trouble.as_deref().unwrap_or_default(), screen);
-        lines.extend(reason.into_iter().take(REASON_LINES));
+        let reason = paragraph(Tone::Plain, self.error.as_deref().unwrap_or_default(), screen);
+        lines.extend(reason.into_iter().take(MAX_ERROR_LINES));
         lines
     }
 
     /// Renders findings, subtasks, loads, members and events, dimmed if the data is stale.
-    fn body(&self, screen: &Screen) -> Vec<Line> {
-        let Some((overview, _)) = &self.seen else { return Vec::new() };
-        let lines = stacked([
-            worst(overview, screen),
-            tasks(overview, false, screen),
-            loads::lines(overview, TABLES, screen),
-            members::workers(overview, screen),
-            members::masters(overview, screen),
-            moves::lines(&self.events, overview.now_ms, screen),
+    fn render_body(&self, screen: &Screen) -> Vec<Line> {
+        let Some((overview, _)) = &self.overview else { return Vec::new() };
+        let lines = join_blocks([
+            render_top_findings(overview, screen),
+            render_tasks(overview, false, screen),
+            loads::render_loads(overview, MAX_TABLES_PER_LOAD, screen),
+            members::render_workers(overview, screen),
+            members::render_masters(overview, screen),
+            events::render_events(&self.events, overview.now_ms, screen),
         ]);
-        match self.stale() {
-            Some(_) => lines.into_iter().map(|line| line.toned(Tone::Faint)).collect(),
+        match self.stale_age() {
+            Some(_) => lines.into_iter().map(|line| line.restyle(Tone::Faint)).collect(),
             None => lines,
         }
     }
 }
 
 /// Renders the most severe findings in up to two fifths of the screen, but always the first one.
-fn worst(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+fn render_top_findings(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let mut lines = Vec::new();
     for (shown, finding) in overview.findings.iter().enumerate() {
-        let next = findings::brief(finding, overview.now_ms, screen);
+        let next = findings::render_brief_finding(finding, overview.now_ms, screen);
         if shown > 0 && lines.len() + next.len() > screen.rows / 5 * 2 {
             let rest = overview.findings.len() - shown;
-            lines.push(Line::of(Tone::Faint, format!("and {rest} more: `dmctl doctor` shows all")));
+            lines.push(Line::styled(Tone::Faint, format!("and {rest} more: `dmctl doctor` shows all")));
             break;
         }
         lines.extend(next);

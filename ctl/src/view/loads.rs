@@ -1,6 +1,6 @@
 //! Renders the progress of full loads.
 
-use super::units::{bar, count, plural, time};
+use super::format::{format_count, format_duration, pluralise, progress_bar};
 use crate::terminal::{Column, Grid, Line, Screen, Tone};
 use dm_proto::pb::{GetOverviewResponse, LoadStatus, SubtaskState, SubtaskView};
 
@@ -13,24 +13,24 @@ const COLUMNS: [Column; 5] = [
 ];
 
 /// Renders a progress bar for each load and for up to `max_tables` of its unfinished tables.
-pub fn lines(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
+pub fn render_loads(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
     let loads = overview.subtasks.iter().filter_map(|subtask| Some((subtask, subtask.load.as_ref()?)));
-    Grid::new(COLUMNS, loads.flat_map(|(subtask, load)| rows(subtask, load, max_tables, screen)))
-        .lines(screen)
+    Grid::new(COLUMNS, loads.flat_map(|(subtask, load)| load_rows(subtask, load, max_tables, screen)))
+        .render(screen)
 }
 
 /// Returns the table rows for one load: its total, then up to `max_tables` unfinished tables.
-fn rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen: &Screen) -> Vec<[Line; 5]> {
+fn load_rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen: &Screen) -> Vec<[Line; 5]> {
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
     let row = |name: Line, percent: f64, (done, total): (i64, i64), left: i64| {
         // A load that is not running has no meaningful time estimate.
         let known = left > 0 && subtask.state() == SubtaskState::Loading;
         [
             name,
-            bar(percent, screen),
-            Line::plain(count(unsigned(done))),
-            Line::plain(count(unsigned(total.max(done)))),
-            if known { Line::plain(time(unsigned(left))) } else { Line::default() },
+            progress_bar(percent, screen),
+            Line::plain(format_count(unsigned(done))),
+            Line::plain(format_count(unsigned(total.max(done)))),
+            if known { Line::plain(format_duration(unsigned(left))) } else { Line::default() },
         ]
     };
     let percent = load.progress.trim_end_matches([' ', '%']).parse().unwrap_or(0.0);
@@ -45,13 +45,15 @@ fn rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen: &Sc
     unfinished.sort_by_key(|table| table.rows_done == 0);
     for table in unfinished.iter().take(max_tables) {
         let percent = table.rows_done as f64 * 100.0 / table.rows_total.max(1) as f64;
-        let name = Line::blanks(2).with(Tone::Faint, &table.table);
+        let name = Line::spaces(2).with_span(Tone::Faint, &table.table);
         rows.push(row(name, percent, (table.rows_done, table.rows_total), table.eta_seconds));
     }
     if unfinished.len() > max_tables {
         let mut more = <[Line; 5]>::default();
-        more[0] =
-            Line::of(Tone::Faint, format!("  and {}", plural(unfinished.len() - max_tables, "more table")));
+        more[0] = Line::styled(
+            Tone::Faint,
+            format!("  and {}", pluralise(unfinished.len() - max_tables, "more table")),
+        );
         rows.push(more);
     }
     rows

@@ -1,13 +1,13 @@
 //! Renders the masters' overview of the cluster for a terminal.
 
+mod events;
 mod findings;
+mod format;
 mod live;
 mod loads;
 mod members;
-mod moves;
 mod pages;
 mod subtasks;
-mod units;
 
-pub use live::Live;
-pub use pages::{diagnosis, findings_only, status};
+pub use live::LiveView;
+pub use pages::{render_doctor_report, render_plain_findings, render_status};

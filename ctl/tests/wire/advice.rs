@@ -6,10 +6,10 @@ use std::{
 
 use clap::{CommandFactory, Parser};
 use dm_proto::error::with_task;
-use dmctl::args::{Line, Root};
+use dmctl::args::{InteractiveLine, Root};
 
 /// The directories that contain error messages, relative to this crate.
-const SOURCES: [&str; 5] =
+const MESSAGE_DIRS: [&str; 5] =
     ["../proto/src/error", "../raft-master/src", "../worker/src", "../worker/target/src", "src"];
 
 #[test]
@@ -18,10 +18,10 @@ fn every_command_recommended_by_an_error_parses() {
     let commands: Vec<String> =
         Root::command().get_subcommands().map(|command| command.get_name().to_owned()).collect();
     let mut files = Vec::new();
-    SOURCES.iter().for_each(|dir| rust_files(&here.join(dir), &mut files));
+    MESSAGE_DIRS.iter().for_each(|dir| collect_rust_files(&here.join(dir), &mut files));
     let (mut tried, mut wrong) = (0, Vec::new());
     for file in files {
-        for command in quoted(&fs::read_to_string(&file).unwrap(), &commands) {
+        for command in quoted_commands(&fs::read_to_string(&file).unwrap(), &commands) {
             tried += 1;
             let complete = with_task(&format!("`{command}`"), "t1");
             let words = shlex::split(complete.trim_matches('`').trim_start_matches("dmctl "));
@@ -29,7 +29,7 @@ fn every_command_recommended_by_an_error_parses() {
                 wrong.push(format!("{}: {complete}: invalid quoting", file.display()));
                 continue;
             };
-            if let Err(error) = Line::try_parse_from(&words) {
+            if let Err(error) = InteractiveLine::try_parse_from(&words) {
                 let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
                 wrong.push(format!("{}: {complete}: {reason}", file.display()));
             }
@@ -39,11 +39,11 @@ fn every_command_recommended_by_an_error_parses() {
     assert!(tried > 60, "only {tried} were found: the texts have moved");
 }
 
-fn rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
+fn collect_rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            rust_files(&path, files);
+            collect_rust_files(&path, files);
         } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("advice.rs") {
             files.push(path);
         }
@@ -52,7 +52,7 @@ fn rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
 
 /// Returns the dmctl commands that `code` quotes in backticks outside comments, with their placeholders
 /// filled.
-fn quoted(code: &str, commands: &[String]) -> Vec<String> {
+fn quoted_commands(code: &str, commands: &[String]) -> Vec<String> {
     let lines = code.lines().map(str::trim_start).filter(|line| !line.starts_with("//"));
     let text = lines.map(|line| line.strip_suffix('\\').unwrap_or(line)).collect::<String>();
     let mut found = Vec::new();
@@ -63,14 +63,14 @@ fn quoted(code: &str, commands: &[String]) -> Vec<String> {
         // `config` and `binlog` alone are ordinary words, and `man` refers to the system's command.
         let is_command = name.contains('-') || (plain.contains(' ') && name != "man");
         if commands.iter().any(|c| c == name) && is_command {
-            found.push(filled(command));
+            found.push(fill_placeholders(command));
         }
     }
     found
 }
 
 /// Replaces each format placeholder, as in `stop-task {task}`, by a sample name.
-fn filled(command: &str) -> String {
+fn fill_placeholders(command: &str) -> String {
     let mut parts = command.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -1,5 +1,5 @@
 //! `binlog` and `binlog-schema`.
-use crate::{dmctl, dmctl_with, fake::FakeMaster, file};
+use crate::{dmctl, dmctl_with, fake::FakeMaster, write_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binlog_sends_its_arguments_and_prints_the_response() {
@@ -46,7 +46,7 @@ async fn invalid_binlog_arguments_are_rejected_before_any_request() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let dir = tempfile::tempdir().unwrap();
-    let file = file(&dir, "schema.sql", "CREATE TABLE t (id INT)");
+    let file = write_file(&dir, "schema.sql", "CREATE TABLE t (id INT)");
     let all: &[&[&str]] = &[
         &["binlog", "skip", "t", "-b", "b.000001"],
         &["binlog", "skip", "t", "-b", "b.000001:x"],

@@ -1,5 +1,5 @@
 //! `config`, `encrypt` and `decrypt`.
-use crate::{dmctl, dmctl_with, fake::FakeMaster, file};
+use crate::{dmctl, dmctl_with, fake::FakeMaster, write_file};
 use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,7 +95,7 @@ async fn passwords_are_encrypted_by_a_master_or_with_its_key() {
     let run = dmctl_with(&["encrypt", "no key"], Some(&address), "").await;
     assert!(run.code == 1 && run.err.contains("not initialized"), "{}", run.err);
     let dir = tempfile::tempdir().unwrap();
-    let key = file(&dir, "key", &"0f".repeat(32));
+    let key = write_file(&dir, "key", &"0f".repeat(32));
     let run = dmctl(&["encrypt", "abc", "--secret-key-path", &key]).await;
     assert!(run.code == 0 && !run.out.contains("abc"), "{} {}", run.out, run.err);
     let back = dmctl(&["decrypt", run.out.trim(), "--secret-key-path", &key]).await;

@@ -14,16 +14,17 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-const MEMBERS: &str = "{\n    \"result\": true,\n    \"msg\": \"\",\n    \"members\": [\n    ]\n}\n";
+const EMPTY_MEMBER_LIST: &str =
+    "{\n    \"result\": true,\n    \"msg\": \"\",\n    \"members\": [\n    ]\n}\n";
 
-struct Run {
+struct DmctlOutput {
     code: i32,
     out: String,
     err: String,
 }
 
 /// Runs dmctl to completion with `env` as `DM_MASTER_ADDR` and `input` on standard input.
-async fn dmctl_with(words: &[&str], env: Option<&str>, input: &str) -> Run {
+async fn dmctl_with(words: &[&str], env: Option<&str>, input: &str) -> DmctlOutput {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_dmctl"));
     command.args(words).env_remove("DM_MASTER_ADDR").kill_on_drop(true);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -37,14 +38,14 @@ async fn dmctl_with(words: &[&str], env: Option<&str>, input: &str) -> Run {
     let output = tokio::time::timeout(Duration::from_secs(60), child.wait_with_output()).await;
     let output = output.expect("dmctl did not exit").unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    Run { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+    DmctlOutput { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
 }
 
-async fn dmctl(words: &[&str]) -> Run {
+async fn dmctl(words: &[&str]) -> DmctlOutput {
     dmctl_with(words, None, "").await
 }
 
-fn file(dir: &tempfile::TempDir, name: &str, text: &str) -> String {
+fn write_file(dir: &tempfile::TempDir, name: &str, text: &str) -> String {
     let path = dir.path().join(name);
     std::fs::write(&path, text).unwrap();
     path.to_str().unwrap().to_owned()

@@ -1,13 +1,13 @@
 //! Master selection and retries.
 use crate::{
-    MEMBERS, dmctl,
+    EMPTY_MEMBER_LIST, dmctl,
     fake::{FakeMaster, NO_LEADER},
 };
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Returns a local address on which nothing listens.
-async fn refused() -> String {
+async fn unused_address() -> String {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
 
@@ -16,14 +16,14 @@ async fn dead_and_unresponsive_masters_are_skipped_quickly() {
     let master = FakeMaster::default();
     // These listeners behave like a frozen process: the kernel accepts connections, but nothing reads from
     // them.
-    let (silent, two) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), refused().await);
+    let (silent, two) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), unused_address().await);
     let (three, four) = (TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await);
     let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
     let (one, three, four) = (address(&silent), three.unwrap(), four.unwrap());
     let list = [one, two, address(&three), address(&four), master.serve().await.to_string()].join(",");
     let started = Instant::now();
     let run = dmctl(&["-master-addr", &list, "list-member"]).await;
-    assert_eq!((run.code, run.out.as_str(), run.err.as_str()), (0, MEMBERS, ""));
+    assert_eq!((run.code, run.out.as_str(), run.err.as_str()), (0, EMPTY_MEMBER_LIST, ""));
     // Dialling sequentially would take at least one connect timeout of three seconds.
     let elapsed = started.elapsed();
     println!("skipped one dead and three unresponsive masters in {elapsed:?}");
@@ -60,7 +60,7 @@ async fn request_fails_over_when_the_master_freezes() {
     });
     let list = format!("{front},{}", good.serve().await);
     let run = dmctl(&["--master-addr", &list, "list-member"]).await;
-    assert_eq!((run.code, run.out.as_str()), (0, MEMBERS), "{}", run.err);
+    assert_eq!((run.code, run.out.as_str()), (0, EMPTY_MEMBER_LIST), "{}", run.err);
     assert_eq!((frozen.calls().len(), good.calls().len()), (1, 1));
 }
 
@@ -70,7 +70,7 @@ async fn only_unavailable_is_retried_and_only_once() {
     let address = master.serve().await.to_string();
     *master.unavailable.lock() = 1;
     let run = dmctl(&["--master-addr", &address, "list-member"]).await;
-    assert_eq!((run.code, run.out.as_str(), master.calls().len()), (0, MEMBERS, 2));
+    assert_eq!((run.code, run.out.as_str(), master.calls().len()), (0, EMPTY_MEMBER_LIST, 2));
     *master.unavailable.lock() = 2;
     let run = dmctl(&["--master-addr", &address, "list-member"]).await;
     assert_eq!((run.code, master.calls().len()), (1, 4));
@@ -121,7 +121,7 @@ async fn a_retry_is_marked_as_repeated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_certificate_files_are_named_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
-    let empty = crate::file(&dir, "ca.pem", "");
+    let empty = crate::write_file(&dir, "ca.pem", "");
     for (words, expected) in [
         (vec!["--ssl-ca", &empty], "`ssl-cert`, `ssl-key` is missing"),
         (

@@ -1,11 +1,11 @@
 //! Checks the request that each command line produces.
-use crate::{MEMBERS, dmctl, dmctl_with, fake::FakeMaster, file};
+use crate::{EMPTY_MEMBER_LIST, dmctl, dmctl_with, fake::FakeMaster, write_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_carry_the_arguments() {
     let dir = tempfile::tempdir().unwrap();
-    let task = file(&dir, "task.yaml", "name: task1\ntask-mode: all\n");
-    let source = file(&dir, "source.yaml", "source-id: s1\n");
+    let task = write_file(&dir, "task.yaml", "name: task1\ntask-mode: all\n");
+    let source = write_file(&dir, "source.yaml", "source-id: s1\n");
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let all: &[(&[&str], &str)] = &[
@@ -71,7 +71,7 @@ async fn requests_carry_the_arguments() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_arguments_exit_with_1_and_send_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let bad = file(&dir, "bad.yaml", "name: t\nno-such-key: 1\n");
+    let bad = write_file(&dir, "bad.yaml", "name: t\nno-such-key: 1\n");
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let see = "Error: please check output to see error";
@@ -146,7 +146,7 @@ async fn commands_are_read_from_a_pipe_until_eof() {
     let run = dmctl_with(&["--master-addr", &address], None, lines).await;
     assert_eq!((run.code, run.err.as_str()), (0, ""));
     assert_eq!(master.calls(), ["members true false false []", "Pause a b [\"s\"]"]);
-    assert!(run.out.starts_with(MEMBERS), "{}", run.out);
+    assert!(run.out.starts_with(EMPTY_MEMBER_LIST), "{}", run.out);
     for part in [
         "fail to run: [nonsense]\nError: unknown command \"nonsense\" for \"dmctl\"\n",
         "fail to run: [list-member --master-addr x]\nError: unknown flag: --master-addr\n",

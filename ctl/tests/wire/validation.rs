@@ -1,5 +1,5 @@
 //! The requests and the output of `validation`.
-use crate::{dmctl_with, fake::FakeMaster, file};
+use crate::{dmctl_with, fake::FakeMaster, write_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_carry_only_the_given_flags() {
@@ -31,7 +31,7 @@ async fn requests_carry_only_the_given_flags() {
         assert_eq!(master.calls().last().unwrap(), want, "{words:?}");
     }
     let dir = tempfile::tempdir().unwrap();
-    let nameless = file(&dir, "nameless.yaml", "name: \"\"\ntask-mode: all\n");
+    let nameless = write_file(&dir, "nameless.yaml", "name: \"\"\ntask-mode: all\n");
     for words in [
         &["start"][..],
         &["start", "t1", "--all-task"],

@@ -7,27 +7,27 @@ use std::{
 use crate::Failpoint;
 
 /// The file content that blocks every thread instead of only the first.
-const EVERYBODY: &str = "everybody";
+const BLOCK_ALL_THREADS: &str = "everybody";
 
 /// Lets files in `dir` arm the failpoints.
 ///
 /// The first thread that reaches a failpoint while `dir/NAME` exists renames the file to `NAME.held` and
 /// blocks until that file is removed. If the file contains `everybody`, later threads block too.
-pub fn hold_in(dir: &Path) -> Result<(), String> {
+pub fn arm_from_directory(dir: &Path) -> Result<(), String> {
     for &failpoint in Failpoint::ALL {
-        let place = failpoint.place();
+        let place = failpoint.short_name();
         let (armed, held): (PathBuf, PathBuf) = (dir.join(place), dir.join(format!("{place}.held")));
-        fail::cfg_callback(failpoint.name(), move || hold(&armed, &held))
+        fail::cfg_callback(failpoint.name(), move || block_if_armed(&armed, &held))
             .map_err(|error| format!("{}: {error}", failpoint.name()))?;
     }
     Ok(())
 }
 
 /// Blocks the thread while the failpoint's file exists, to simulate a stalled process.
-fn hold(armed: &Path, held: &Path) {
+fn block_if_armed(armed: &Path, held: &Path) {
     // Only one of several threads can rename the file.
     let first = armed.exists() && std::fs::rename(armed, held).is_ok();
-    if first || std::fs::read_to_string(held).is_ok_and(|content| content == EVERYBODY) {
+    if first || std::fs::read_to_string(held).is_ok_and(|content| content == BLOCK_ALL_THREADS) {
         tracing::warn!(at = %held.display(), "held by a test");
         while held.exists() {
             std::thread::sleep(Duration::from_micros(200));

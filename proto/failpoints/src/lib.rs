@@ -10,7 +10,7 @@
 mod armed;
 
 #[cfg(feature = "failpoints")]
-pub use armed::hold_in;
+pub use armed::arm_from_directory;
 
 /// Generates the enum and its names from one list.
 macro_rules! failpoints {
@@ -192,7 +192,7 @@ impl Failpoint {
     }
 
     /// Returns the name without the component, which is also the name of the file that arms the failpoint.
-    pub fn place(self) -> &'static str {
+    pub fn short_name(self) -> &'static str {
         self.name().split_once("::").map_or(self.name(), |(_, place)| place)
     }
 }

@@ -13,13 +13,13 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
 /// Classifies a connection for eviction from a full port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ConnectionState {
     /// The client has not sent its first request, or is in the middle of a request body.
     Silent,
     /// All requests have been answered.
     Idle,
     /// A request is being processed, or the peer is a cluster member.
-    Needed,
+    InUse,
 }
 
 /// The request activity of one connection, shared by the listener, the connection and its requests.
@@ -27,12 +27,12 @@ pub enum Standing {
 pub struct Activity {
     state: Mutex<State>,
     /// Cancelled when the connection is evicted.
-    pub shed: CancellationToken,
+    pub evicted: CancellationToken,
 }
 
 #[derive(Debug)]
 struct State {
-    has_asked: bool,
+    has_sent_request: bool,
     is_member: bool,
     /// The number of requests in progress.
     requests: usize,
@@ -46,13 +46,13 @@ impl Activity {
     /// Starts tracking a newly accepted connection.
     pub fn new() -> Arc<Self> {
         let state = State {
-            has_asked: false,
+            has_sent_request: false,
             is_member: false,
             requests: 0,
             awaited_bodies: 0,
             since: Instant::now(),
         };
-        Arc::new(Self { state: Mutex::new(state), shed: CancellationToken::new() })
+        Arc::new(Self { state: Mutex::new(state), evicted: CancellationToken::new() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -60,14 +60,14 @@ impl Activity {
     }
 
     /// Returns the state of the connection and the time of its last change.
-    pub fn standing(&self) -> (Standing, Instant) {
+    pub fn connection_state(&self) -> (ConnectionState, Instant) {
         let state = self.state();
         let standing = if state.is_member || state.requests > state.awaited_bodies {
-            Standing::Needed
-        } else if state.has_asked && state.requests == 0 {
-            Standing::Idle
+            ConnectionState::InUse
+        } else if state.has_sent_request && state.requests == 0 {
+            ConnectionState::Idle
         } else {
-            Standing::Silent
+            ConnectionState::Silent
         };
         (standing, state.since)
     }
@@ -76,7 +76,7 @@ impl Activity {
     /// earlier.
     pub fn deadline(&self) -> Instant {
         let state = self.state();
-        match (state.is_member || state.requests > 0, state.has_asked) {
+        match (state.is_member || state.requests > 0, state.has_sent_request) {
             (true, _) => Instant::now() + IDLE_TIMEOUT,
             (false, true) => state.since + IDLE_TIMEOUT,
             (false, false) => state.since + FIRST_REQUEST_TIMEOUT,
@@ -84,8 +84,8 @@ impl Activity {
     }
 
     /// Returns whether the client has sent at least one request.
-    pub fn has_asked(&self) -> bool {
-        self.state().has_asked
+    pub fn has_sent_request(&self) -> bool {
+        self.state().has_sent_request
     }
 
     /// Returns whether the peer is a master or worker.
@@ -99,24 +99,24 @@ impl Activity {
     }
 
     /// Counts a request as in progress until the guard is dropped.
-    pub fn request(self: &Arc<Self>) -> Counted {
-        self.state().has_asked = true;
-        Counted::new(self, |state| &mut state.requests)
+    pub fn begin_request(self: &Arc<Self>) -> ActivityGuard {
+        self.state().has_sent_request = true;
+        ActivityGuard::new(self, |state| &mut state.requests)
     }
 
     /// Counts a request as waiting for body data until the guard is dropped.
-    pub fn awaited_body(self: &Arc<Self>) -> Counted {
-        Counted::new(self, |state| &mut state.awaited_bodies)
+    pub fn begin_body_wait(self: &Arc<Self>) -> ActivityGuard {
+        ActivityGuard::new(self, |state| &mut state.awaited_bodies)
     }
 }
 
 /// Increments a counter of an [`Activity`] for as long as it lives.
-pub struct Counted {
+pub struct ActivityGuard {
     activity: Arc<Activity>,
     counter: fn(&mut State) -> &mut usize,
 }
 
-impl Counted {
+impl ActivityGuard {
     fn new(activity: &Arc<Activity>, counter: fn(&mut State) -> &mut usize) -> Self {
         let mut state = activity.state();
         *counter(&mut state) += 1;
@@ -125,7 +125,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ActivityGuard {
     fn drop(&mut self) {
         let mut state = self.activity.state();
         *(self.counter)(&mut state) -= 1;

@@ -18,12 +18,12 @@ use tracing::info;
 use crate::{
     HostNames, Peer, Security,
     join_token::is_forwarded,
-    refusal,
-    throttle::{host_of, is_due},
+    log_throttle::{host_of, should_log},
+    reject_request,
 };
 
 /// Paths that pages in a browser may request.
-const PATHS_FOR_PAGES: [&str; 2] = ["/api/v1/", "/dashboard/"];
+const BROWSER_PATHS: [&str; 2] = ["/api/v1/", "/dashboard/"];
 
 /// Rejects callers that are not allowed or whose role is too low for the path, and adds the
 /// [`Caller`](crate::Caller) to the request's extensions.
@@ -34,7 +34,7 @@ pub struct Authentication {
     /// The host names that browsers may use.
     pub names: Arc<HostNames>,
     /// Returns the minimum role for a path. A service may require a higher one.
-    pub needs: fn(&str) -> Role,
+    pub required_role: fn(&str) -> Role,
 }
 
 impl Authentication {
@@ -49,33 +49,33 @@ impl Authentication {
         let path = request.uri().path().to_owned();
         // With DNS rebinding, a foreign page counts as same-origin. Web pages may therefore request only the
         // paths that check the host name.
-        if is_from_page(&request) && !PATHS_FOR_PAGES.iter().any(|allowed| path.starts_with(allowed)) {
+        if is_from_page(&request) && !BROWSER_PATHS.iter().any(|allowed| path.starts_with(allowed)) {
             info!(from = %peer.address, %path, "rejected a request from a web page");
             return (StatusCode::FORBIDDEN, "requests from web pages are not allowed for this path\n")
                 .into_response();
         }
-        let Self { security, names, needs } = &authentication;
+        let Self { security, names, required_role } = &authentication;
         let (parts, body) = request.into_parts();
         // For requests that change state, the service behind the path checks the `Origin` header.
         let only_reads = parts.method.is_safe() || !parts.headers.contains_key(ORIGIN);
         if only_reads
             && security.config().is_none()
-            && let Some(reason) = names.refusal(&parts)
+            && let Some(reason) = names.rejection_message(&parts)
         {
-            if is_due(host_of(&peer.address), "host") {
+            if should_log(host_of(&peer.address), "host") {
                 info!(from = %peer.address, %path, why = reason.trim_end(), "rejected a browser request for an unknown host name");
             }
             return (StatusCode::FORBIDDEN, reason).into_response();
         }
         let mut request = Request::from_parts(parts, body);
         let admitted = security.caller(&peer, request.headers()).and_then(|caller| {
-            let acts_as_member = needs(&path) == Role::Node || is_forwarded(request.headers());
+            let acts_as_member = required_role(&path) == Role::Node || is_forwarded(request.headers());
             // Members are exempt from the idle timeout, so HTTP/2 pings are needed to detect a dead one.
             if acts_as_member && caller.role == Role::Node && request.version() == Version::HTTP_2 {
                 security.admit_member(&peer);
             }
             let caller = caller.on_behalf_of(request.headers());
-            caller.must_be(needs(&path), &path)?;
+            caller.require_role(required_role(&path), &path)?;
             Ok(caller)
         });
         match admitted {
@@ -84,7 +84,7 @@ impl Authentication {
                 next.run(request).await
             }
             Err(error) => {
-                let status = refusal(&peer.address, &error);
+                let status = reject_request(&peer.address, &error);
                 let grpc = request.headers().get(CONTENT_TYPE);
                 match grpc.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
                     true => status.into_http::<Body>(),

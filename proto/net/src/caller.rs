@@ -71,7 +71,7 @@ impl Caller {
 
     /// Determines the caller's name and role from its connection. Fails if the TLS settings do not allow the
     /// peer.
-    pub fn of(peer: &Peer, tls: Option<&TlsConfig>) -> Result<Self, Error> {
+    pub fn from_peer(peer: &Peer, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let address = &peer.address;
         let rejected = |reason: String| Err(Code::CallerNotLetIn.error(reason));
         match (&peer.identity, tls) {
@@ -98,7 +98,7 @@ impl Caller {
     }
 
     /// Fails unless the caller has at least the role `needed`. `operation` names the request in the error.
-    pub fn must_be(&self, needed: Role, operation: &str) -> Result<(), Error> {
+    pub fn require_role(&self, needed: Role, operation: &str) -> Result<(), Error> {
         if self.role >= needed {
             return Ok(());
         }
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(Caller::default().on_behalf_of(&headers(&eve)), eve);
         assert_eq!(eve.clone().on_behalf_of(&headers(&ada)), eve);
         assert_eq!(Caller::default().on_behalf_of(&HeaderMap::new()), Caller::default());
-        let rejected = eve.must_be(Role::Operator, "start-task").unwrap_err();
+        let rejected = eve.require_role(Role::Operator, "start-task").unwrap_err();
         assert!(
             rejected.message.contains("`eve` has the role viewer, but start-task requires operator"),
             "{rejected}"

@@ -7,7 +7,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 /// Parses the certificates in PEM data. Fails with `make_error()` if the data is invalid or has no
 /// certificate.
-pub fn certificates(
+pub fn parse_certificates(
     pem: &[u8],
     make_error: impl Fn() -> Error,
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -25,7 +25,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> String {
 }
 
 /// Returns when the certificate expires, as time since the Unix epoch, or zero if it cannot be parsed.
-pub fn expires(certificate: &CertificateDer<'_>) -> Duration {
+pub fn expiry_time(certificate: &CertificateDer<'_>) -> Duration {
     let parsed = X509Certificate::from_der(certificate);
     let seconds = parsed.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))

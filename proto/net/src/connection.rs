@@ -12,7 +12,7 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-use crate::{Peer, expiry::Expiry, tls_error::readable};
+use crate::{Peer, expiry::Expiry, tls_error::with_tls_hint};
 
 /// A connection and the identity of its peer.
 pub struct Connection {
@@ -35,19 +35,19 @@ impl Connection {
     }
 
     /// Applies the timeouts and eviction of an incoming connection.
-    pub(crate) fn expiring(self, expiry: Expiry) -> Self {
+    pub(crate) fn with_expiry(self, expiry: Expiry) -> Self {
         Self { expiry: Some(expiry), ..self }
     }
 
     /// Fails if the connection has been evicted or has timed out.
-    fn check_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn check_expiry(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         self.expiry.as_mut().map_or(Ok(()), |expiry| expiry.check(cx))
     }
 
     /// Records the time of a successful write, and returns `written` unchanged.
-    fn note(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let (Poll::Ready(Ok(_)), Some(expiry)) = (&written, &mut self.expiry) {
-            expiry.wrote();
+            expiry.record_write();
         }
         written
     }
@@ -72,17 +72,17 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check_end(cx)?;
+        self.check_expiry(cx)?;
         // A server checks the client's certificate after the client has finished its handshake, so its error is read here.
-        Pin::new(&mut self.io).poll_read(cx, buf).map_err(readable)
+        Pin::new(&mut self.io).poll_read(cx, buf).map_err(with_tls_hint)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.check_end(cx)?;
+        self.check_expiry(cx)?;
         let written = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.note(written)
+        self.record_write(written)
     }
 
     fn poll_write_vectored(
@@ -90,9 +90,9 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check_end(cx)?;
+        self.check_expiry(cx)?;
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, parts);
-        self.note(written)
+        self.record_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -100,12 +100,12 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_end(cx)?;
+        self.check_expiry(cx)?;
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_end(cx)?;
+        self.check_expiry(cx)?;
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 
 use crate::{
-    Connection, credentials::Credentials, join_token::JoinToken, tls_error::readable, token_handshake,
+    Connection, credentials::Credentials, join_token::JoinToken, tls_error::with_tls_hint, token_handshake,
 };
 
 /// The connector that tonic uses for authenticated connections.
@@ -40,8 +40,8 @@ impl Service<Uri> for Connector {
         let connector = self.clone();
         Box::pin(async move {
             let connection = match connector {
-                Self::Tls(credentials) => encrypted(&uri, &credentials).await,
-                Self::Token(token) => with_token(&uri, &token).await,
+                Self::Tls(credentials) => connect_tls(&uri, &credentials).await,
+                Self::Token(token) => connect_with_token(&uri, &token).await,
             };
             connection.map(TokioIo::new)
         })
@@ -59,23 +59,23 @@ async fn dial(uri: &Uri, default_port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn encrypted(uri: &Uri, credentials: &Credentials) -> io::Result<Connection> {
+async fn connect_tls(uri: &Uri, credentials: &Credentials) -> io::Result<Connection> {
     let stream = dial(uri, 443).await?;
     let address = stream.peer_addr()?;
     // The name is only sent to the server; `NodeVerifier` does not compare it.
     let name = ServerName::try_from(host(uri).to_owned())
         .or_else(|_| ServerName::try_from("node"))
         .map_err(io::Error::other)?;
-    let connecting = TlsConnector::from(Arc::clone(&credentials.material().client)).connect(name, stream);
-    Ok(Connection::encrypted(connecting.await.map_err(readable)?, address.into()))
+    let connecting = TlsConnector::from(Arc::clone(&credentials.tls_context().client)).connect(name, stream);
+    Ok(Connection::encrypted(connecting.await.map_err(with_tls_hint)?, address.into()))
 }
 
 /// Connects and performs the join token handshake. If the token is optional and the server does not support
 /// the handshake, reconnects without it.
-async fn with_token(uri: &Uri, token: &JoinToken) -> io::Result<Connection> {
+async fn connect_with_token(uri: &Uri, token: &JoinToken) -> io::Result<Connection> {
     let server = uri.authority().map(ToString::to_string).unwrap_or_default();
     let mut stream = dial(uri, 80).await?;
-    if !token_handshake::offer(&mut stream, token, &server).await? {
+    if !token_handshake::client_handshake(&mut stream, token, &server).await? {
         stream = dial(uri, 80).await?;
     }
     Ok(Connection::plain(stream, server.into()))

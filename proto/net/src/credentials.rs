@@ -11,18 +11,18 @@ use dm_proto::{config::TlsConfig, error::Error};
 use parking_lot::RwLock;
 use tracing::{info, warn};
 
-use crate::material::{Files, Material};
+use crate::tls_context::{PemFiles, TlsContext};
 
-const READ_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Certificates in use.
 pub struct Credentials {
     pub config: TlsConfig,
     /// Whether the certificate must also be valid for a server.
-    serves: bool,
+    is_server: bool,
     /// The contents of the files at startup.
-    loaded: Files,
-    material: RwLock<Arc<Material>>,
+    loaded: PemFiles,
+    tls_context: RwLock<Arc<TlsContext>>,
     /// Whether the files have become invalid, so that the previous certificates remain in use.
     stale: AtomicBool,
 }
@@ -31,20 +31,14 @@ impl Credentials {
     /// Reads and validates the certificate files. With `is_server`, the certificate must also be valid for a
     /// server.
     pub fn load(config: &TlsConfig, is_server: bool) -> Result<Self, Error> {
-        let loaded = Files::read(config)?;
-        let material = RwLock::new(Arc::new(Material::new(config, &loaded, is_server)?));
-        Ok(Self {
-            config: config.clone(),
-            serves: is_server,
-            loaded,
-            material,
-            stale: AtomicBool::new(false),
-        })
+        let loaded = PemFiles::read(config)?;
+        let tls_context = RwLock::new(Arc::new(TlsContext::new(config, &loaded, is_server)?));
+        Ok(Self { config: config.clone(), is_server, loaded, tls_context, stale: AtomicBool::new(false) })
     }
 
     /// Returns the TLS configuration for a new connection.
-    pub fn material(&self) -> Arc<Material> {
-        self.material.read().clone()
+    pub fn tls_context(&self) -> Arc<TlsContext> {
+        self.tls_context.read().clone()
     }
 
     /// Returns whether the last reload failed, so that the previous certificates remain in use.
@@ -53,13 +47,13 @@ impl Credentials {
     }
 
     /// Polls the certificate files forever and reloads them for new connections. Invalid files are ignored.
-    pub async fn follow(self: &Arc<Self>) -> std::convert::Infallible {
+    pub async fn watch_files(self: &Arc<Self>) -> std::convert::Infallible {
         let mut last = Ok(self.loaded.clone());
         loop {
-            tokio::time::sleep(READ_EVERY).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let this = self.clone();
             // A hung disk must not block a runtime thread.
-            let Ok(found) = tokio::task::spawn_blocking(move || Files::read(&this.config)).await else {
+            let Ok(found) = tokio::task::spawn_blocking(move || PemFiles::read(&this.config)).await else {
                 continue;
             };
             let changed = last != found;
@@ -70,12 +64,12 @@ impl Credentials {
             let reloaded = found
                 .as_ref()
                 .map_err(Error::clone)
-                .and_then(|files| Material::new(&self.config, files, self.serves));
+                .and_then(|files| TlsContext::new(&self.config, files, self.is_server));
             last = found;
             self.stale.store(reloaded.is_err(), Ordering::Relaxed);
             match reloaded {
                 Ok(material) => {
-                    *self.material.write() = Arc::new(material);
+                    *self.tls_context.write() = Arc::new(material);
                     info!("reloaded the TLS certificates; new connections use them");
                 }
                 Err(error) if changed => {

@@ -9,16 +9,16 @@ use crate::slots::Slot;
 
 /// The time after its deadline in which a connection can close gracefully or receive more of its last
 /// response.
-pub const GRACE: Duration = Duration::from_secs(10);
+pub const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Fails the reads and writes of a connection that has been evicted or has timed out.
 pub struct Expiry {
     slot: Slot,
-    shed: Pin<Box<WaitForCancellationFutureOwned>>,
+    evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Pin<Box<Sleep>>,
-    written: Instant,
+    last_write: Instant,
     /// When the connection is closed even if it is in use.
-    end: Option<Instant>,
+    hard_deadline: Option<Instant>,
 }
 
 impl Expiry {
@@ -26,26 +26,26 @@ impl Expiry {
     /// activity.
     pub fn new(slot: Slot, max_lifetime: Option<Duration>) -> Self {
         let now = Instant::now();
-        let shed = Box::pin(slot.activity.shed.clone().cancelled_owned());
+        let evicted = Box::pin(slot.activity.evicted.clone().cancelled_owned());
         Self {
             slot,
-            shed,
+            evicted,
             timer: Box::pin(sleep_until(now)),
-            written: now,
-            end: max_lifetime.map(|max_lifetime| now + max_lifetime),
+            last_write: now,
+            hard_deadline: max_lifetime.map(|max_lifetime| now + max_lifetime),
         }
     }
 
     /// Records a successful write, which extends the deadline while a response is being sent.
-    pub fn wrote(&mut self) {
-        self.written = Instant::now();
+    pub fn record_write(&mut self) {
+        self.last_write = Instant::now();
     }
 
     /// Fails if the connection has been evicted or has timed out. Otherwise arranges for the task to be woken
     /// when that happens.
     pub fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let activity = &self.slot.activity;
-        if activity.shed.is_cancelled() || self.shed.as_mut().poll(cx).is_ready() {
+        if activity.evicted.is_cancelled() || self.evicted.as_mut().poll(cx).is_ready() {
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "the connection was closed because the port reached its connection limit",
@@ -53,8 +53,9 @@ impl Expiry {
         }
         while self.timer.as_mut().poll(cx).is_ready() {
             let deadline = activity.deadline();
-            let deadline = if activity.has_asked() { deadline.max(self.written) } else { deadline } + GRACE;
-            let deadline = self.end.map_or(deadline, |end| end.min(deadline));
+            let deadline = if activity.has_sent_request() { deadline.max(self.last_write) } else { deadline }
+                + CLOSE_GRACE_PERIOD;
+            let deadline = self.hard_deadline.map_or(deadline, |end| end.min(deadline));
             if deadline <= Instant::now() {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"));
             }

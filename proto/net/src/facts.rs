@@ -8,7 +8,7 @@ use crate::Security;
 /// Returns the version, clock, listen address and certificate status of this process.
 pub fn process_facts(security: &Security, listen: &str) -> ProcessFacts {
     let ms = |since_1970: Duration| u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
-    let health = security.health();
+    let health = security.certificate_status();
     ProcessFacts {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         now_ms: ms(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),

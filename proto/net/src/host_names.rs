@@ -22,11 +22,12 @@ pub struct HostNames {
 impl HostNames {
     /// Returns whether the request's host name is trusted: an own address, a name without a dot, or an
     /// allowed origin.
-    pub fn has(&self, parts: &Parts) -> bool {
-        let host = host(parts);
-        let name = name_in(host);
-        let allows =
-            |origin: &String| origin.split_once("://").is_some_and(|(_, host)| name_in(host) == name);
+    pub fn is_trusted(&self, parts: &Parts) -> bool {
+        let host = request_host(parts);
+        let name = host_without_port(host);
+        let allows = |origin: &String| {
+            origin.split_once("://").is_some_and(|(_, host)| host_without_port(host) == name)
+        };
         // A name without a dot belongs to the local network.
         is_own_host(host, &self.advertised)
             || (!name.is_empty() && (!name.contains('.') || self.allowed_origins.iter().any(allows)))
@@ -34,12 +35,13 @@ impl HostNames {
 
     /// Returns the error message for a browser request with an untrusted host name, or `None` if the request
     /// is allowed. Other clients may use any name, because no web page can read their responses.
-    pub(crate) fn refusal(&self, parts: &Parts) -> Option<String> {
-        if !is_from_browser(&parts.headers) || self.has(parts) {
+    pub(crate) fn rejection_message(&self, parts: &Parts) -> Option<String> {
+        if !is_from_browser(&parts.headers) || self.is_trusted(parts) {
             return None;
         }
-        let host =
-            host(parts).parse::<Authority>().map_or_else(|_| "NAME".to_owned(), |host| host.to_string());
+        let host = request_host(parts)
+            .parse::<Authority>()
+            .map_or_else(|_| "NAME".to_owned(), |host| host.to_string());
         Some(format!(
             "browser requests for the host name {host} are rejected to prevent DNS rebinding. Use \
              http://{}; or, if you control this name, add `allowed-origins = [\"http://{host}\"]` to the \
@@ -51,19 +53,19 @@ impl HostNames {
 
 /// Returns whether `host`, ignoring its port, is an IP address, `localhost` or the advertised host.
 pub fn is_own_host(host: &str, advertised: &str) -> bool {
-    let name = name_in(host);
+    let name = host_without_port(host);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    name == "localhost" || is_address || (!name.is_empty() && name == name_in(advertised))
+    name == "localhost" || is_address || (!name.is_empty() && name == host_without_port(advertised))
 }
 
 /// Returns the `Host` header or, for HTTP/2, the authority of the URI.
-fn host(parts: &Parts) -> &str {
+fn request_host(parts: &Parts) -> &str {
     let header = parts.headers.get(HOST).and_then(|value| value.to_str().ok());
     header.or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default()
 }
 
 /// Returns `host` in lower case without its port, or an empty string if it is invalid.
-fn name_in(host: &str) -> String {
+fn host_without_port(host: &str) -> String {
     host.parse::<Authority>().map(|authority| authority.host().to_lowercase()).unwrap_or_default()
 }
 
@@ -90,7 +92,7 @@ mod tests {
         let request = headers.iter().fold(request, |request, (key, value)| request.header(*key, *value));
         let allowed_origins = vec!["https://dm.example".to_owned()];
         let names = HostNames { advertised: "m1.example:8261".into(), allowed_origins };
-        names.refusal(&request.body(()).unwrap().into_parts().0)
+        names.rejection_message(&request.body(()).unwrap().into_parts().0)
     }
 
     #[test]

@@ -25,11 +25,11 @@ impl JoinToken {
 
     /// Downgrades a caller without a required token to a viewer, so that health probes and Prometheus need
     /// none. A forwarded request without the token is rejected.
-    pub fn judge(&self, caller: Caller, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
+    pub fn authorize(&self, caller: Caller, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
         if self.optional || peer.identity == PeerIdentity::JoinToken {
             return Ok(caller);
         }
-        let lacks = match shown_in(headers) {
+        let lacks = match token_from_headers(headers) {
             Some(token) if self.tokens.contains(&token) => return Ok(caller),
             Some(_) => "presented a wrong join token",
             None => "presented no join token",
@@ -50,7 +50,7 @@ pub fn is_forwarded(headers: &HeaderMap) -> bool {
 
 /// Returns the token from the `Authorization` header: a bearer token, or the Basic password of any user. HTTP
 /// clients use this instead of the handshake.
-fn shown_in(headers: &HeaderMap) -> Option<Vec<u8>> {
+fn token_from_headers(headers: &HeaderMap) -> Option<Vec<u8>> {
     let value = headers.get(AUTHORIZATION)?.as_bytes();
     let (scheme, rest) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
     if scheme.eq_ignore_ascii_case(b"bearer") {

@@ -16,9 +16,9 @@ use crate::{
     activity::FIRST_REQUEST_TIMEOUT,
     certificate::common_name,
     expiry::Expiry,
+    log_throttle::should_log,
     slots::{Slot, Slots},
-    throttle::is_due,
-    tls_error::readable,
+    tls_error::with_tls_hint,
     token_handshake,
 };
 
@@ -43,7 +43,7 @@ pub struct Listener {
     security: Security,
     slots: Arc<Slots>,
     /// An accepted connection that is waiting for a slot.
-    newcomer: Option<(TcpStream, SocketAddr)>,
+    pending: Option<(TcpStream, SocketAddr)>,
     handshakes: JoinSet<Option<Connection>>,
 }
 
@@ -53,13 +53,7 @@ impl Listener {
         if let Err(error) = SockRef::from(&tcp).listen(BACKLOG) {
             debug!(%error, "cannot raise the listen backlog");
         }
-        Self {
-            tcp,
-            security,
-            slots: Slots::by_descriptor_limit(),
-            newcomer: None,
-            handshakes: JoinSet::new(),
-        }
+        Self { tcp, security, slots: Slots::by_descriptor_limit(), pending: None, handshakes: JoinSet::new() }
     }
 
     /// Returns the next connection that has completed its handshake. This method is cancel-safe.
@@ -72,12 +66,12 @@ impl Listener {
                     Ok(None) => {}
                     Err(error) => info!(%error, "a handshake task failed"),
                 },
-                slot = self.slots.take(), if self.newcomer.is_some() => {
-                    if let Some((stream, from)) = self.newcomer.take() {
-                        self.handshakes.spawn(admit(self.security.clone(), stream, from, slot));
+                slot = self.slots.acquire(), if self.pending.is_some() => {
+                    if let Some((stream, from)) = self.pending.take() {
+                        self.handshakes.spawn(establish_connection(self.security.clone(), stream, from, slot));
                     }
                 }
-                accepted = accept(&self.tcp, &self.slots), if self.newcomer.is_none() => self.newcomer = Some(accepted),
+                accepted = accept_with_retry(&self.tcp, &self.slots), if self.pending.is_none() => self.pending = Some(accepted),
             }
         }
     }
@@ -107,19 +101,19 @@ impl axum::serve::Listener for Listener {
 }
 
 /// Accepts a TCP connection, retrying after every error.
-async fn accept(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
+async fn accept_with_retry(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
     loop {
         match tcp.accept().await {
             Ok(accepted) => return accepted,
-            Err(error) if is_of_a_silent_client(&error) => {
+            Err(error) if is_disconnect_or_timeout(&error) => {
                 debug!(%error, "a client disconnected before it was accepted")
             }
             // The usual cause is a lack of file descriptors, so wait for one to be freed.
             Err(error) => {
-                if is_due("", "accept") {
+                if should_log("", "accept") {
                     warn!(%error, "cannot accept connections; closing inactive ones and retrying");
                 }
-                slots.make_room().await;
+                slots.evict_one().await;
             }
         }
     }
@@ -127,14 +121,19 @@ async fn accept(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
 
 /// Returns whether the client merely disconnected or timed out, which is routine for probes and port
 /// scanners.
-fn is_of_a_silent_client(error: &io::Error) -> bool {
+fn is_disconnect_or_timeout(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | TimedOut | UnexpectedEof)
 }
 
 /// Sets the socket options and performs the handshake. Returns `None` if it fails or times out, or if the
 /// connection is evicted.
-async fn admit(security: Security, stream: TcpStream, from: SocketAddr, slot: Slot) -> Option<Connection> {
+async fn establish_connection(
+    security: Security,
+    stream: TcpStream,
+    from: SocketAddr,
+    slot: Slot,
+) -> Option<Connection> {
     let activity = Arc::clone(&slot.activity);
     let admitting = async {
         stream.set_nodelay(true)?;
@@ -145,10 +144,10 @@ async fn admit(security: Security, stream: TcpStream, from: SocketAddr, slot: Sl
         }
         timeout(HANDSHAKE_TIMEOUT, handshake(&security, stream, first[0], from, slot)).await?
     };
-    match activity.shed.run_until_cancelled(admitting).await? {
+    match activity.evicted.run_until_cancelled(admitting).await? {
         Ok(connection) => return Some(connection),
         // The handshake has already logged a wrong token.
-        Err(error) if is_of_a_silent_client(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
+        Err(error) if is_disconnect_or_timeout(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
             debug!(%from, %error, "a connection closed before its first request");
         }
         Err(error) => info!(error = %format!("{from}: {error}"), "rejected a connection"),
@@ -167,24 +166,25 @@ async fn handshake(
 ) -> io::Result<Connection> {
     let activity = Arc::clone(&slot.activity);
     let peer = |identity| Peer { address: from.to_string(), identity, activity: Some(activity) };
-    let Some(material) = security.material() else {
+    let Some(material) = security.tls_context() else {
         let proved = first_byte == token_handshake::MAGIC[0]
-            && token_handshake::answer(&mut stream, security.join_token(), &from.to_string()).await?;
+            && token_handshake::server_handshake(&mut stream, security.join_token(), &from.to_string())
+                .await?;
         let identity = if proved { PeerIdentity::JoinToken } else { PeerIdentity::TlsOff };
-        return Ok(Connection::plain(stream, peer(identity)).expiring(Expiry::new(slot, None)));
+        return Ok(Connection::plain(stream, peer(identity)).with_expiry(Expiry::new(slot, None)));
     };
     let unidentified = Some(UNIDENTIFIED_TIMEOUT);
     if first_byte != TLS_HANDSHAKE {
         let connection = Connection::plain(stream, peer(PeerIdentity::Unencrypted));
-        return Ok(connection.expiring(Expiry::new(slot, unidentified)));
+        return Ok(connection.with_expiry(Expiry::new(slot, unidentified)));
     }
-    let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(readable)?;
+    let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(with_tls_hint)?;
     let name = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(common_name);
     let (identity, max_lifetime) = match name {
         Some(name) => (PeerIdentity::Name(name), None),
         None => (PeerIdentity::NoCertificate, unidentified),
     };
-    Ok(Connection::encrypted(stream, peer(identity)).expiring(Expiry::new(slot, max_lifetime)))
+    Ok(Connection::encrypted(stream, peer(identity)).with_expiry(Expiry::new(slot, max_lifetime)))
 }
 
 #[cfg(test)]
@@ -201,8 +201,8 @@ mod tests {
         client.write_all(b"G").await.unwrap();
         let (stream, from) = tcp.accept().await.unwrap();
         let socket = SockRef::from(&stream).try_clone().unwrap();
-        let slot = Slots::by_descriptor_limit().take().await;
-        assert!(admit(Security::default(), stream, from, slot).await.is_some());
+        let slot = Slots::by_descriptor_limit().acquire().await;
+        assert!(establish_connection(Security::default(), stream, from, slot).await.is_some());
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(30));
     }

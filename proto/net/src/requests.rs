@@ -18,7 +18,7 @@ use tokio::time::{Sleep, sleep};
 
 use crate::{
     Peer,
-    activity::{Activity, Counted},
+    activity::{Activity, ActivityGuard},
 };
 
 /// The longest allowed pause within a request body. Streams between members have their own timeouts.
@@ -31,14 +31,14 @@ pub async fn track_request(request: Request, next: Next) -> Response {
     let Some(activity) = request.extensions().get::<Peer>().and_then(|peer| peer.activity.clone()) else {
         return next.run(request).await;
     };
-    let _served = activity.request();
+    let _served = activity.begin_request();
     next.run(request.map(|body| Body::new(TimedBody { body, activity, waiting: None }))).await
 }
 
 struct TimedBody {
     body: Body,
     activity: Arc<Activity>,
-    waiting: Option<(Counted, Pin<Box<Sleep>>)>,
+    waiting: Option<(ActivityGuard, Pin<Box<Sleep>>)>,
 }
 
 impl HttpBody for TimedBody {
@@ -56,7 +56,7 @@ impl HttpBody for TimedBody {
             return polled;
         }
         let (_, timer) =
-            waiting.get_or_insert_with(|| (activity.awaited_body(), Box::pin(sleep(BODY_TIMEOUT))));
+            waiting.get_or_insert_with(|| (activity.begin_body_wait(), Box::pin(sleep(BODY_TIMEOUT))));
         ready!(timer.as_mut().poll(cx));
         let message =
             format!("timed out after {} s waiting for the rest of the request body", BODY_TIMEOUT.as_secs());

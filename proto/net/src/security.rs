@@ -17,9 +17,9 @@ use crate::{
     connector::Connector,
     credentials::Credentials,
     join_token::JoinToken,
-    material::Material,
-    refusal,
-    throttle::{host_of, is_due},
+    log_throttle::{host_of, should_log},
+    reject_request,
+    tls_context::TlsContext,
 };
 
 /// The certificates or the join token of a process, shared between clones. The default has neither and
@@ -29,7 +29,7 @@ pub struct Security(Option<Connector>);
 
 /// The state of the certificate, for monitoring.
 #[derive(Clone, Copy, Debug)]
-pub struct Health {
+pub struct CertificateStatus {
     /// When the current certificate expires, as time since the Unix epoch.
     pub expires: Duration,
     /// Whether the files have become invalid, so that the previous certificates remain in use.
@@ -44,12 +44,12 @@ impl std::fmt::Debug for Security {
 
 impl Security {
     /// Loads the certificates of a master or worker. Fails if the files are unreadable or invalid.
-    pub fn of_node(config: Option<&TlsConfig>) -> Result<Self, Error> {
+    pub fn for_node(config: Option<&TlsConfig>) -> Result<Self, Error> {
         Self::load(config, true)
     }
 
     /// Loads the certificates of a client such as dmctl, which need not be valid for a server.
-    pub fn of_tool(config: Option<&TlsConfig>) -> Result<Self, Error> {
+    pub fn for_client(config: Option<&TlsConfig>) -> Result<Self, Error> {
         Self::load(config, false)
     }
 
@@ -91,27 +91,27 @@ impl Security {
 
     /// Authenticates a request by its connection and headers, and returns the caller.
     pub(crate) fn caller(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
-        let caller = Caller::of(peer, self.config())?;
+        let caller = Caller::from_peer(peer, self.config())?;
         match self.join_token() {
-            Some(token) => token.judge(caller, peer, headers),
+            Some(token) => token.authorize(caller, peer, headers),
             None => Ok(caller),
         }
     }
 
     /// Rejects every peer that is not a master or worker. Use it only on an HTTP/2 port with pings, because
     /// an accepted connection has no idle timeout.
-    pub fn only_nodes(&self, peer: Option<&Peer>) -> Result<(), Status> {
+    pub fn require_node(&self, peer: Option<&Peer>) -> Result<(), Status> {
         let Some(peer) = peer else {
             let unknown = || Status::unauthenticated("the connection has no known peer");
             return if self.0.is_none() { Ok(()) } else { Err(unknown()) };
         };
         let caller = self.caller(peer, &HeaderMap::new());
-        match caller.and_then(|caller| caller.must_be(Role::Node, "access to this port")) {
+        match caller.and_then(|caller| caller.require_role(Role::Node, "access to this port")) {
             Ok(()) => {
                 self.admit_member(peer);
                 Ok(())
             }
-            Err(error) => Err(Status::unauthenticated(refusal(&peer.address, &error).message())),
+            Err(error) => Err(Status::unauthenticated(reject_request(&peer.address, &error).message())),
         }
     }
 
@@ -121,7 +121,7 @@ impl Security {
         activity.set_member();
         let lacks_token =
             self.join_token().is_some_and(|token| token.optional) && peer.identity != PeerIdentity::JoinToken;
-        if lacks_token && is_due(host_of(&peer.address), "excused") {
+        if lacks_token && should_log(host_of(&peer.address), "excused") {
             warn!(from = %peer.address, "accepted a member without a join token because `join-token-optional` is set");
         }
     }
@@ -132,9 +132,9 @@ impl Security {
     }
 
     /// Returns the expiry and reload status of the certificate, or `None` without TLS.
-    pub fn health(&self) -> Option<Health> {
+    pub fn certificate_status(&self) -> Option<CertificateStatus> {
         let credentials = self.credentials()?;
-        Some(Health { expires: credentials.material().expires, stale: credentials.is_stale() })
+        Some(CertificateStatus { expires: credentials.tls_context().expires, stale: credentials.is_stale() })
     }
 
     fn credentials(&self) -> Option<&Arc<Credentials>> {
@@ -156,14 +156,14 @@ impl Security {
     }
 
     /// Returns the TLS configuration for a new connection, or `None` without TLS.
-    pub(crate) fn material(&self) -> Option<Arc<Material>> {
-        self.credentials().map(|credentials| credentials.material())
+    pub(crate) fn tls_context(&self) -> Option<Arc<TlsContext>> {
+        self.credentials().map(|credentials| credentials.tls_context())
     }
 
     /// Reloads the certificate files whenever they change. Never returns.
-    pub async fn follow(&self) -> Infallible {
+    pub async fn watch_certificates(&self) -> Infallible {
         match self.credentials() {
-            Some(credentials) => credentials.follow().await,
+            Some(credentials) => credentials.watch_files().await,
             None => std::future::pending().await,
         }
     }

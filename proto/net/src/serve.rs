@@ -21,7 +21,7 @@ use tracing::debug;
 use crate::{Peer, track_request};
 
 /// The idle time before an HTTP/2 ping, and also the timeout for its response.
-const PING: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Serves `app` until `stop` is cancelled, then closes the port and waits for the requests in progress. Each
 /// request has its [`Peer`] as an extension.
@@ -53,12 +53,16 @@ where
     let mut builder = Builder::new(TokioExecutor::new());
     // hyper's header timeout would include the idle time before the request.
     builder.http1().header_read_timeout(None);
-    builder.http2().timer(TokioTimer::new()).keep_alive_interval(PING).keep_alive_timeout(PING);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     let result = tokio::select! {
         biased;
         result = connection.as_mut() => result,
-        _ = stop.run_until_cancelled(past_deadline(&peer)) => {
+        _ = stop.run_until_cancelled(wait_for_idle_timeout(&peer)) => {
             // For HTTP/2 this sends GOAWAY: requests in flight complete, and the client reconnects for the
             // next one.
             connection.as_mut().graceful_shutdown();
@@ -71,7 +75,7 @@ where
 }
 
 /// Waits until the connection has been inactive for too long. Never returns if its activity is not tracked.
-async fn past_deadline(peer: &Peer) {
+async fn wait_for_idle_timeout(peer: &Peer) {
     let Some(activity) = &peer.activity else { return std::future::pending().await };
     while activity.deadline() > Instant::now() {
         sleep_until(activity.deadline()).await;

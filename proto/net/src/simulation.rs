@@ -17,7 +17,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// A pending connection attempt.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Io>>> + Send>>;
-type Answering = Pin<Box<dyn Future<Output = io::Result<TokioIo<Box<dyn Io>>>> + Send>>;
+type DialFuture = Pin<Box<dyn Future<Output = io::Result<TokioIo<Box<dyn Io>>>> + Send>>;
 
 static DIAL: OnceLock<fn(String) -> Connecting> = OnceLock::new();
 
@@ -43,13 +43,13 @@ pub(crate) struct Dial(fn(String) -> Connecting);
 impl Service<Uri> for Dial {
     type Response = TokioIo<Box<dyn Io>>;
     type Error = io::Error;
-    type Future = Answering;
+    type Future = DialFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, uri: Uri) -> Answering {
+    fn call(&mut self, uri: Uri) -> DialFuture {
         let connecting = (self.0)(uri.authority().map(ToString::to_string).unwrap_or_default());
         Box::pin(async move { connecting.await.map(TokioIo::new) })
     }

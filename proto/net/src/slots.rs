@@ -7,14 +7,14 @@ use tokio::{sync::Notify, time::timeout};
 use tracing::warn;
 
 use crate::{
-    activity::{Activity, Standing},
-    throttle::is_due,
+    activity::{Activity, ConnectionState},
+    log_throttle::should_log,
 };
 
 /// Bounds memory use if the file descriptor limit is high.
 const MAX_CONNECTIONS: usize = 4096;
 /// The minimum inactivity before eviction. A request may have arrived and not been read yet.
-const MIN_AGE: Duration = Duration::from_millis(100);
+const MIN_EVICTION_AGE: Duration = Duration::from_millis(100);
 
 /// The connections of one port.
 pub struct Slots {
@@ -39,18 +39,18 @@ impl Slots {
         Arc::new(Self { capacity, open: Mutex::default(), freed: Notify::new() })
     }
 
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Activity>>> {
+    fn lock_connections(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Activity>>> {
         self.open.lock()
     }
 
     /// Acquires a slot for a new connection. If the port is full, evicts an inactive connection or waits
     /// until there is one. This method is cancel-safe.
-    pub async fn take(self: &Arc<Self>) -> Slot {
+    pub async fn acquire(self: &Arc<Self>) -> Slot {
         loop {
-            if let Some(slot) = self.try_take() {
+            if let Some(slot) = self.try_acquire() {
                 return slot;
             }
-            if is_due("", "full") {
+            if should_log("", "full") {
                 warn!(
                     connections = self.capacity,
                     "a port has reached its connection limit; closing inactive connections. The limit is \
@@ -58,12 +58,12 @@ impl Slots {
                      {MAX_CONNECTIONS}"
                 );
             }
-            self.make_room().await;
+            self.evict_one().await;
         }
     }
 
-    fn try_take(self: &Arc<Self>) -> Option<Slot> {
-        let mut open = self.open();
+    fn try_acquire(self: &Arc<Self>) -> Option<Slot> {
+        let mut open = self.lock_connections();
         if open.len() >= self.capacity {
             return None;
         }
@@ -73,34 +73,34 @@ impl Slots {
     }
 
     /// Evicts an inactive connection if there is one, and waits briefly for a slot to be freed.
-    pub async fn make_room(&self) {
+    pub async fn evict_one(&self) {
         let freed = self.freed.notified();
-        if let Some(activity) = self.most_dispensable() {
-            activity.shed.cancel();
+        if let Some(activity) = self.eviction_candidate() {
+            activity.evicted.cancel();
         }
         // The caller has to poll, because there is no notification when a connection becomes idle.
-        let _ = timeout(MIN_AGE / 4, freed).await;
+        let _ = timeout(MIN_EVICTION_AGE / 4, freed).await;
     }
 
     /// Returns the oldest silent connection. If fewer than a quarter are silent, prefers the oldest idle one,
     /// or new connections would only evict each other. Returns `None` if the candidate was active too
     /// recently.
-    fn most_dispensable(&self) -> Option<Arc<Activity>> {
-        let open = self.open();
-        let states: Vec<_> = open.values().map(|activity| (activity.standing(), activity)).collect();
+    fn eviction_candidate(&self) -> Option<Arc<Activity>> {
+        let open = self.lock_connections();
+        let states: Vec<_> = open.values().map(|activity| (activity.connection_state(), activity)).collect();
         let in_state = |wanted| states.iter().filter(move |((state, _), _)| *state == wanted);
         let oldest = |wanted| in_state(wanted).min_by_key(|((_, since), _)| *since);
-        let ((_, since), activity) = match in_state(Standing::Silent).count() * 4 >= open.len() {
-            true => oldest(Standing::Silent),
-            false => oldest(Standing::Idle).or_else(|| oldest(Standing::Silent)),
+        let ((_, since), activity) = match in_state(ConnectionState::Silent).count() * 4 >= open.len() {
+            true => oldest(ConnectionState::Silent),
+            false => oldest(ConnectionState::Idle).or_else(|| oldest(ConnectionState::Silent)),
         }?;
-        (since.elapsed() >= MIN_AGE).then(|| Arc::clone(activity))
+        (since.elapsed() >= MIN_EVICTION_AGE).then(|| Arc::clone(activity))
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.open().remove(&self.id);
+        self.slots.lock_connections().remove(&self.id);
         self.slots.freed.notify_waiters();
     }
 }
@@ -116,26 +116,26 @@ mod tests {
         let slots = Arc::new(Slots { capacity: 8, open: Mutex::default(), freed: Notify::new() });
         let mut taken = Vec::new();
         for _ in 0..8 {
-            taken.push(slots.take().await);
+            taken.push(slots.acquire().await);
             advance(Duration::from_millis(1)).await;
         }
-        assert!(slots.try_take().is_none());
-        assert!(slots.most_dispensable().is_none(), "all are new");
+        assert!(slots.try_acquire().is_none());
+        assert!(slots.eviction_candidate().is_none(), "all are new");
         let activity = |n: usize| &taken[n].activity;
         let next = async || {
-            advance(MIN_AGE).await;
-            let chosen = slots.most_dispensable()?;
+            advance(MIN_EVICTION_AGE).await;
+            let chosen = slots.eviction_candidate()?;
             taken.iter().position(|slot| Arc::ptr_eq(&slot.activity, &chosen))
         };
         activity(0).set_member();
-        let mut served = vec![activity(1).request()];
-        drop(activity(2).request());
+        let mut served = vec![activity(1).begin_request()];
+        drop(activity(2).begin_request());
         assert_eq!(next().await, Some(3));
-        served.extend((3..7).map(|n| activity(n).request()));
+        served.extend((3..7).map(|n| activity(n).begin_request()));
         assert_eq!(next().await, Some(2), "one newcomer is left");
-        served.extend([2, 7].map(|n| activity(n).request()));
+        served.extend([2, 7].map(|n| activity(n).begin_request()));
         assert_eq!(next().await, None);
-        let _stalled = activity(5).awaited_body();
+        let _stalled = activity(5).begin_body_wait();
         assert_eq!(next().await, Some(5));
     }
 }

@@ -5,10 +5,10 @@ use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, 
 
 /// Replaces the message of a TLS error with one that explains what to check. Other errors are returned
 /// unchanged.
-pub fn readable(error: io::Error) -> io::Error {
+pub fn with_tls_hint(error: io::Error) -> io::Error {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let text = match tls {
-        Some(tls) => describe(tls),
+        Some(tls) => describe_tls_error(tls),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
             "the peer closed the connection; if it does not use TLS, remove `ssl-ca`, `ssl-cert` and \
              `ssl-key`"
@@ -20,16 +20,16 @@ pub fn readable(error: io::Error) -> io::Error {
 }
 
 /// Formats an error and all its causes, separated by colons.
-pub fn chain(error: &dyn std::error::Error) -> String {
+pub fn format_error_chain(error: &dyn std::error::Error) -> String {
     match error.source() {
-        Some(source) => format!("{error}: {}", chain(source)),
+        Some(source) => format!("{error}: {}", format_error_chain(source)),
         None => error.to_string(),
     }
 }
 
 /// Explains a TLS error in terms of the configuration keys. The caller must name the peer or file that "its
 /// certificate" refers to.
-pub fn describe(error: &Error) -> String {
+pub fn describe_tls_error(error: &Error) -> String {
     let text = match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the peer does not use TLS: remove `ssl-ca`, `ssl-cert` and `ssl-key`, or set them on the \

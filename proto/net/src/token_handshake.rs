@@ -11,7 +11,7 @@
 use std::io;
 
 use dm_proto::{
-    config::{JoinTokens, Proof},
+    config::{JoinTokens, TokenMac},
     error::{Code, Error},
 };
 use tokio::{
@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::{
     join_token::JoinToken,
-    throttle::{host_of, is_due},
+    log_throttle::{host_of, should_log},
 };
 
 /// Cannot be the start of HTTP or TLS. Together with the nonce it is as long as the HTTP/2 preface, so a
@@ -33,70 +33,74 @@ type Nonce = [u8; 16];
 
 /// Performs the client side of the handshake. Returns `false` if the server does not support it and the token
 /// is optional; the caller must then reconnect without the handshake.
-pub async fn offer(stream: &mut TcpStream, own: &JoinToken, server: &str) -> io::Result<bool> {
+pub async fn client_handshake(stream: &mut TcpStream, own: &JoinToken, server: &str) -> io::Result<bool> {
     let ours: Nonce = rand::random();
     stream.write_all(&[&MAGIC[..], &ours].concat()).await?;
-    if read(stream).await? != MAGIC {
+    if read_array(stream).await? != MAGIC {
         let reason = "does not support join tokens: it uses TLS, runs an earlier version, or is not a master or worker";
-        return without_token(own, server, reason).map(|()| false);
+        return allow_if_optional(own, server, reason).map(|()| false);
     }
-    let theirs: Nonce = read(stream).await?;
-    let macs = read_proofs(stream).await?;
+    let theirs: Nonce = read_array(stream).await?;
+    let macs = read_macs(stream).await?;
     // Respond even if the server is about to be rejected, so that it can log the cause too.
-    stream.write_all(&encoded(&own.tokens.prove(&challenge(b"client", ours, theirs)))).await?;
+    stream.write_all(&encode_macs(&own.tokens.sign(&challenge(b"client", ours, theirs)))).await?;
     if macs.is_empty() {
-        without_token(own, server, "has no join token")?;
+        allow_if_optional(own, server, "has no join token")?;
     } else if !own.tokens.accepts(&challenge(b"server", ours, theirs), &macs) {
-        return Err(refused(server, "has a different join token"));
+        return Err(reject_server(server, "has a different join token"));
     }
     Ok(true)
 }
 
 /// Performs the server side of the handshake. Returns `true` if the client is authenticated and `false` if
 /// this process has no token. Fails on a wrong token.
-pub async fn answer(stream: &mut TcpStream, own: Option<&JoinToken>, client: &str) -> io::Result<bool> {
-    if read(stream).await? != MAGIC {
+pub async fn server_handshake(
+    stream: &mut TcpStream,
+    own: Option<&JoinToken>,
+    client: &str,
+) -> io::Result<bool> {
+    if read_array(stream).await? != MAGIC {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "the client sent neither HTTP nor a join token handshake",
         ));
     }
-    let (theirs, ours): (Nonce, Nonce) = (read(stream).await?, rand::random());
-    let macs = own.map(|own| own.tokens.prove(&challenge(b"server", theirs, ours))).unwrap_or_default();
-    stream.write_all(&[&MAGIC[..], &ours, &encoded(&macs)].concat()).await?;
-    let macs = read_proofs(stream).await?;
+    let (theirs, ours): (Nonce, Nonce) = (read_array(stream).await?, rand::random());
+    let macs = own.map(|own| own.tokens.sign(&challenge(b"server", theirs, ours))).unwrap_or_default();
+    stream.write_all(&[&MAGIC[..], &ours, &encode_macs(&macs)].concat()).await?;
+    let macs = read_macs(stream).await?;
     let Some(own) = own else {
-        if is_due(host_of(client), "offers a token") {
+        if should_log(host_of(client), "offers a token") {
             warn!(from = %client, "a client has a join token, but this process has none: set `join-token-path`");
         }
         return Ok(false);
     };
     match own.tokens.accepts(&challenge(b"client", theirs, ours), &macs) {
         true => Ok(true),
-        false => Err(refused_as(host_of(client), client, "has a different join token")),
+        false => Err(reject_peer(host_of(client), client, "has a different join token")),
     }
 }
 
 /// Accepts a server without a token, with a warning, if the token is optional. Otherwise fails with `reason`.
-fn without_token(own: &JoinToken, server: &str, reason: &'static str) -> io::Result<()> {
+fn allow_if_optional(own: &JoinToken, server: &str, reason: &'static str) -> io::Result<()> {
     if !own.optional {
-        return Err(refused(server, reason));
+        return Err(reject_server(server, reason));
     }
-    if is_due(server, "optional") {
+    if should_log(server, "optional") {
         warn!(%server, "a member {reason}; connecting anyway because `join-token-optional` is set");
     }
     Ok(())
 }
 
-fn refused(server: &str, reason: &'static str) -> io::Error {
-    refused_as(server, server, reason)
+fn reject_server(server: &str, reason: &'static str) -> io::Error {
+    reject_peer(server, server, reason)
 }
 
 /// Logs a join token failure, throttled by `throttle_key`, and returns the error. It is logged here because
 /// most callers only retry, as if the member were down.
-fn refused_as(throttle_key: &str, address: &str, reason: &'static str) -> io::Error {
+fn reject_peer(throttle_key: &str, address: &str, reason: &'static str) -> io::Error {
     let error: Error = Code::JoinTokenRefused.error(format!("{address} {reason}"));
-    if is_due(throttle_key, reason) {
+    if should_log(throttle_key, reason) {
         warn!(%error, "rejected a connection");
     }
     io::Error::new(io::ErrorKind::PermissionDenied, error.to_string())
@@ -107,11 +111,11 @@ fn challenge(side: &[u8; 6], client_nonce: Nonce, server_nonce: Nonce) -> Vec<u8
     [&MAGIC[..], side, &client_nonce, &server_nonce].concat()
 }
 
-fn encoded(macs: &[Proof]) -> Vec<u8> {
+fn encode_macs(macs: &[TokenMac]) -> Vec<u8> {
     [&[u8::try_from(macs.len()).unwrap_or(u8::MAX)], macs.as_flattened()].concat()
 }
 
-async fn read_proofs(stream: &mut TcpStream) -> io::Result<Vec<Proof>> {
+async fn read_macs(stream: &mut TcpStream) -> io::Result<Vec<TokenMac>> {
     let count = usize::from(stream.read_u8().await?);
     if count > JoinTokens::MAX {
         return Err(io::Error::new(
@@ -119,12 +123,12 @@ async fn read_proofs(stream: &mut TcpStream) -> io::Result<Vec<Proof>> {
             "the join token handshake contains too many tokens",
         ));
     }
-    let mut macs = vec![Proof::default(); count];
+    let mut macs = vec![TokenMac::default(); count];
     stream.read_exact(macs.as_flattened_mut()).await?;
     Ok(macs)
 }
 
-async fn read<const N: usize>(stream: &mut TcpStream) -> io::Result<[u8; N]> {
+async fn read_array<const N: usize>(stream: &mut TcpStream) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     stream.read_exact(&mut bytes).await?;
     Ok(bytes)

@@ -7,7 +7,7 @@ use tokio::{net::lookup_host, time::timeout};
 use tracing::{info, warn};
 
 /// Keeps a slow DNS server from delaying startup.
-const LOOKUP: Duration = Duration::from_secs(5);
+const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A port of the process.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +73,7 @@ impl Port<'_> {
 }
 
 /// Logs the absolute path of the data directory.
-pub fn announce_data(dir: &Path) {
+pub fn log_data_dir(dir: &Path) {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     info!(path = %dir.display(), "data directory");
 }
@@ -87,7 +87,7 @@ pub fn warn_of_empty_data_dir(dir: &Path) {
 
 /// Returns whether `address` resolves only to loopback addresses. Returns `false` if the lookup fails.
 async fn is_loopback(address: &str) -> bool {
-    let Ok(Ok(mut found)) = timeout(LOOKUP, lookup_host(address)).await else { return false };
+    let Ok(Ok(mut found)) = timeout(DNS_LOOKUP_TIMEOUT, lookup_host(address)).await else { return false };
     found.all(|address: SocketAddr| address.ip().to_canonical().is_loopback())
 }
 

@@ -1,8 +1,8 @@
 //! Process infrastructure shared by dm-master, dm-worker and dmctl: logging, metrics, manual pages and signal
 //! handling.
 mod announce;
-mod line;
 mod log;
+mod log_format;
 mod manual;
 pub mod metrics;
 mod open_files;
@@ -11,7 +11,7 @@ mod process_metrics;
 mod rotating_file;
 mod signals;
 
-pub use announce::{Port, Protection, announce_data, warn_of_empty_data_dir};
+pub use announce::{Port, Protection, log_data_dir, warn_of_empty_data_dir};
 pub use log::start_log;
 pub use manual::Manual;
 pub use open_files::raise_open_files_limit;

@@ -6,7 +6,7 @@ use prometheus::{Encoder, Registry, Result, TextEncoder, core::Collector};
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     registry: Registry,
-    described: Vec<Description>,
+    descriptions: Vec<Description>,
 }
 
 /// The metadata of a metric, which is available even before the metric has a sample.
@@ -21,7 +21,7 @@ pub struct Description {
 
 impl Metrics {
     /// Creates a registry that contains the standard `process_*` metrics on Linux.
-    pub fn of_process() -> Result<Self> {
+    pub fn with_process_metrics() -> Result<Self> {
         #[cfg_attr(not(target_os = "linux"), allow(unused_mut))]
         let mut metrics = Self::default();
         #[cfg(target_os = "linux")]
@@ -34,7 +34,7 @@ impl Metrics {
         self.registry.register(Box::new(metric.clone()))?;
         let kinds = metric.collect().into_iter().map(|family| family.get_field_type());
         for (desc, kind) in metric.desc().into_iter().zip(kinds) {
-            self.described.push(Description {
+            self.descriptions.push(Description {
                 name: desc.fq_name.clone(),
                 kind: format!("{kind:?}").to_lowercase(),
                 help: desc.help.clone(),
@@ -45,12 +45,12 @@ impl Metrics {
     }
 
     /// Returns the descriptions of all metrics in registration order.
-    pub fn described(&self) -> &[Description] {
-        &self.described
+    pub fn descriptions(&self) -> &[Description] {
+        &self.descriptions
     }
 
     /// Encodes the current values in the Prometheus text format.
-    pub fn text(&self) -> Result<Vec<u8>> {
+    pub fn encode_text(&self) -> Result<Vec<u8>> {
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
         Ok(text)
@@ -68,11 +68,12 @@ mod tests {
         let lag = IntGaugeVec::new(Opts::new("lag", "Seconds behind."), &["task"]);
         let lag = metrics.add(lag.unwrap()).unwrap();
         metrics.add(IntCounter::new("starts", "Starts.").unwrap()).unwrap();
-        let names: Vec<_> = metrics.described().iter().map(|d| (d.name.as_str(), d.kind.as_str())).collect();
+        let names: Vec<_> =
+            metrics.descriptions().iter().map(|d| (d.name.as_str(), d.kind.as_str())).collect();
         assert_eq!(names, [("lag", "gauge"), ("starts", "counter")]);
-        assert_eq!(metrics.described()[0].labels, ["task"]);
-        assert!(!String::from_utf8(metrics.text().unwrap()).unwrap().contains("lag"));
+        assert_eq!(metrics.descriptions()[0].labels, ["task"]);
+        assert!(!String::from_utf8(metrics.encode_text().unwrap()).unwrap().contains("lag"));
         lag.with_label_values(&["t"]).set(7);
-        assert!(String::from_utf8(metrics.text().unwrap()).unwrap().contains("lag{task=\"t\"} 7"));
+        assert!(String::from_utf8(metrics.encode_text().unwrap()).unwrap().contains("lag{task=\"t\"} 7"));
     }
 }

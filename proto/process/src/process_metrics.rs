@@ -47,10 +47,10 @@ mod tests {
 
     #[test]
     fn process_metrics_are_described_and_have_values() {
-        let metrics = Metrics::of_process().unwrap();
+        let metrics = Metrics::with_process_metrics().unwrap();
         let value = |name: &str, kind: &str| -> f64 {
-            assert!(metrics.described().iter().any(|d| d.name == name && d.kind == kind), "{name}");
-            let text = String::from_utf8(metrics.text().unwrap()).unwrap();
+            assert!(metrics.descriptions().iter().any(|d| d.name == name && d.kind == kind), "{name}");
+            let text = String::from_utf8(metrics.encode_text().unwrap()).unwrap();
             text.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
         };
         let gauge = |name| value(name, "gauge");

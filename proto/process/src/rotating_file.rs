@@ -6,8 +6,8 @@ use std::{
 };
 
 /// The size at which a file is rotated, as in DM.
-const FULL_BYTES: u64 = 512 << 20;
-const FORMER_FILES: u32 = 7;
+const MAX_FILE_BYTES: u64 = 512 << 20;
+const MAX_ROTATED_FILES: u32 = 7;
 
 /// Appends complete lines to a file. A full file is renamed to `FILE.1`, `FILE.1` to `FILE.2` and so on, and
 /// the oldest file is dropped.
@@ -15,7 +15,7 @@ pub struct RotatingFile {
     path: PathBuf,
     file: File,
     bytes: u64,
-    full_bytes: u64,
+    max_bytes: u64,
 }
 
 impl RotatingFile {
@@ -26,24 +26,24 @@ impl RotatingFile {
         }
         let file = append_to(path)?;
         let bytes = file.metadata()?.len();
-        Ok(Self { path: path.to_owned(), file, bytes, full_bytes: FULL_BYTES })
+        Ok(Self { path: path.to_owned(), file, bytes, max_bytes: MAX_FILE_BYTES })
     }
 
     /// Returns whether `line` would take a non-empty file over the size limit.
     fn is_full(&self, line: &[u8]) -> bool {
-        self.bytes > 0 && self.bytes + line.len() as u64 > self.full_bytes
+        self.bytes > 0 && self.bytes + line.len() as u64 > self.max_bytes
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        for number in (1..FORMER_FILES).rev() {
-            rename(&self.former(number), &self.former(number + 1))?;
+        for number in (1..MAX_ROTATED_FILES).rev() {
+            rename_if_exists(&self.rotated_path(number), &self.rotated_path(number + 1))?;
         }
-        rename(&self.path, &self.former(1))?;
+        rename_if_exists(&self.path, &self.rotated_path(1))?;
         self.file = append_to(&self.path)?;
         Ok(())
     }
 
-    fn former(&self, number: u32) -> PathBuf {
+    fn rotated_path(&self, number: u32) -> PathBuf {
         let mut name = self.path.clone().into_os_string();
         name.push(format!(".{number}"));
         name.into()
@@ -78,7 +78,7 @@ fn append_to(path: &Path) -> io::Result<File> {
 }
 
 /// Renames a file, and succeeds if it does not exist.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
+fn rename_if_exists(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         renamed => renamed,
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     fn open(path: &Path) -> RotatingFile {
-        RotatingFile { full_bytes: 20, ..RotatingFile::open(path).unwrap() }
+        RotatingFile { max_bytes: 20, ..RotatingFile::open(path).unwrap() }
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub enum Consistency {
 impl Consistency {
     /// Parses the value of `--consistency`. An unknown value adds a warning and means `auto`, because earlier
     /// releases accept it.
-    pub(crate) fn of(value: &str, warnings: &mut Vec<String>) -> Self {
+    pub(crate) fn parse(value: &str, warnings: &mut Vec<String>) -> Self {
         match value.to_ascii_lowercase().as_str() {
             "auto" => Self::Auto,
             "flush" => Self::Flush,

@@ -1,7 +1,7 @@
 //! Parses the Dumpling arguments in `extra-args` of a mydumper block that affect what is copied.
 
 use super::rules::TablePattern;
-use super::{Consistency, not_yet};
+use super::{Consistency, unsupported_setting};
 use crate::error::{Code, Error};
 
 /// Selects the tables that the load copies. It does not affect binlog replication.
@@ -31,7 +31,7 @@ pub(crate) struct DumpArguments {
 }
 
 /// The short and long form of each Dumpling flag that takes a value.
-const VALUES: [(&str, &str); 13] = [
+const FLAGS_WITH_VALUE: [(&str, &str); 13] = [
     ("-B", "--database"),
     ("-T", "--tables-list"),
     ("-f", "--filter"),
@@ -50,29 +50,32 @@ const VALUES: [(&str, &str); 13] = [
 impl DumpArguments {
     /// Parses `extra-args`. Unknown arguments only add a warning, because earlier releases accept them.
     pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Self, Error> {
-        let words = split(text).map_err(|reason| invalid(format!("`extra-args`: {reason}")))?;
+        let words =
+            split_words(text).map_err(|reason| extra_args_error(format!("`extra-args`: {reason}")))?;
         let mut arguments = Self::default();
         let (mut listed, mut filters, mut has_ignored) = (Vec::new(), Vec::new(), false);
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
-            let (flag, value) = flag(&word);
-            let takes_value = VALUES.iter().any(|(_, long)| *long == flag);
+            let (flag, value) = split_flag(&word);
+            let takes_value = FLAGS_WITH_VALUE.iter().any(|(_, long)| *long == flag);
             let value = if takes_value && value.is_none() { words.next() } else { value };
             let value = value.unwrap_or_default();
             match flag.as_str() {
-                "--consistency" => arguments.consistency = Consistency::of(&value, warnings),
+                "--consistency" => arguments.consistency = Consistency::parse(&value, warnings),
                 "--no-locks" if value != "false" => arguments.consistency = Consistency::None,
                 "--where" => arguments.condition = Some(value).filter(|v| !v.trim().is_empty()),
-                "--database" => arguments.tables.databases.extend(items(&value)),
-                "--tables-list" => listed.extend(items(&value)),
-                "--filter" => filters.extend(items(&value)),
-                "--snapshot" => return Err(not_yet("`--snapshot` in `extra-args` of a mydumper block")),
+                "--database" => arguments.tables.databases.extend(split_commas(&value)),
+                "--tables-list" => listed.extend(split_commas(&value)),
+                "--filter" => filters.extend(split_commas(&value)),
+                "--snapshot" => {
+                    return Err(unsupported_setting("`--snapshot` in `extra-args` of a mydumper block"));
+                }
                 _ => has_ignored = true,
             }
         }
         let rules: Result<Vec<_>, _> = match listed.is_empty() {
-            false => listed.iter().map(|name| listed_table(name)).collect(),
-            true => filters.iter().filter(|f| !f.starts_with('#')).map(|f| filter(f)).collect(),
+            false => listed.iter().map(|name| parse_table_list_entry(name)).collect(),
+            true => filters.iter().filter(|f| !f.starts_with('#')).map(|f| parse_filter_rule(f)).collect(),
         };
         arguments.tables.rules = Some(rules?).filter(|rules| !rules.is_empty());
         if has_ignored {
@@ -86,19 +89,19 @@ impl DumpArguments {
     }
 }
 
-fn invalid(message: String) -> Error {
+fn extra_args_error(message: String) -> Error {
     Code::ConfigYaml.error(message).with_workaround("Correct `extra-args` in `mydumpers`.")
 }
 
 /// Splits an argument into the long form of its flag and the attached value, if any.
-fn flag(word: &str) -> (String, Option<String>) {
+fn split_flag(word: &str) -> (String, Option<String>) {
     if word.starts_with("--") {
         return match word.split_once('=') {
             Some((flag, value)) => (flag.to_owned(), Some(value.to_owned())),
             None => (word.to_owned(), None),
         };
     }
-    let short = VALUES.iter().find(|(short, _)| !short.is_empty() && word.starts_with(short));
+    let short = FLAGS_WITH_VALUE.iter().find(|(short, _)| !short.is_empty() && word.starts_with(short));
     match short {
         Some((short, long)) => {
             let rest = word.strip_prefix(short).unwrap_or_default();
@@ -109,26 +112,26 @@ fn flag(word: &str) -> (String, Option<String>) {
     }
 }
 
-fn items(value: &str) -> Vec<String> {
+fn split_commas(value: &str) -> Vec<String> {
     value.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
 }
 
 /// Converts a `DATABASE.TABLE` entry of `-T` to a rule that matches only that table.
-fn listed_table(name: &str) -> Result<CopyRule, Error> {
+fn parse_table_list_entry(name: &str) -> Result<CopyRule, Error> {
     let Some((schema, table)) = name.split_once('.').filter(|(s, t)| !s.is_empty() && !t.is_empty()) else {
-        return Err(invalid(format!("`--tables-list {name}`: expected DATABASE.TABLE")));
+        return Err(extra_args_error(format!("`--tables-list {name}`: expected DATABASE.TABLE")));
     };
     let exactly = |name: &str| format!("~^{}$", regex::escape(name.trim_matches('`')));
     Ok(CopyRule { copies: true, tables: TablePattern { schema: exactly(schema), table: exactly(table) } })
 }
 
 /// Parses a rule of `-f`, which uses TiDB's table filter syntax.
-fn filter(rule: &str) -> Result<CopyRule, Error> {
-    let broken = |reason: &str| invalid(format!("`--filter {rule}`: {reason}"));
+fn parse_filter_rule(rule: &str) -> Result<CopyRule, Error> {
+    let broken = |reason: &str| extra_args_error(format!("`--filter {rule}`: {reason}"));
     let (copies, patterns) = rule.strip_prefix('!').map_or((true, rule), |rest| (false, rest));
-    let (schema, rest) = pattern(patterns).map_err(broken)?;
+    let (schema, rest) = parse_name_pattern(patterns).map_err(broken)?;
     let rest = rest.strip_prefix('.').ok_or_else(|| broken("expected DATABASE.TABLE"))?;
-    let (table, rest) = pattern(rest).map_err(broken)?;
+    let (table, rest) = parse_name_pattern(rest).map_err(broken)?;
     if !rest.is_empty() {
         return Err(broken("unexpected text after the table name"));
     }
@@ -137,7 +140,7 @@ fn filter(rule: &str) -> Result<CopyRule, Error> {
 
 /// Converts the first name pattern in `text` to block-allow list syntax, and returns it with the remaining
 /// text.
-fn pattern(text: &str) -> Result<(String, &str), &'static str> {
+fn parse_name_pattern(text: &str) -> Result<(String, &str), &'static str> {
     let first = text.chars().next().ok_or("a name is missing")?;
     if matches!(first, '/' | '`' | '"') {
         let end = text.get(1..).and_then(|t| t.find(first)).ok_or("a quote is not closed")? + 1;
@@ -189,7 +192,7 @@ fn pattern(text: &str) -> Result<(String, &str), &'static str> {
 }
 
 /// Splits `text` into words at whitespace, honouring quotes and backslash escapes.
-fn split(text: &str) -> Result<Vec<String>, &'static str> {
+fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

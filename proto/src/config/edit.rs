@@ -1,5 +1,5 @@
 //! Edits individual settings of a YAML file and keeps all other settings.
-use super::node::Node;
+use super::node::YamlNode;
 use crate::error::{Code, Error};
 
 /// Limits the length of a path, because serialising an arbitrarily deep tree would overflow the stack.
@@ -13,33 +13,33 @@ pub fn with_values(
     file: &str,
     changes: impl IntoIterator<Item = (Vec<String>, Option<String>)>,
 ) -> Result<String, Error> {
-    let mut root = Node::parse(file)?;
+    let mut root = YamlNode::parse(file)?;
     for (path, value) in changes {
-        let value = value.as_deref().map(Node::parse).transpose()?;
-        if path.len() > MAX_DEPTH || set(&mut root, &path, value).is_none() {
+        let value = value.as_deref().map(YamlNode::parse).transpose()?;
+        if path.len() > MAX_DEPTH || set_at_path(&mut root, &path, value).is_none() {
             let named = path[..path.len().min(MAX_DEPTH + 1)].join(".");
             return Err(Code::ConfigYaml.error(format!(
                 "cannot set `{named}`: the path does not match the structure of the configuration"
             )));
         }
     }
-    root.text()
+    root.to_yaml()
 }
 
 /// Sets or removes the value at `path`. Returns `None` if the path does not match the structure of `node`.
-fn set(mut node: &mut Node, path: &[String], value: Option<Node>) -> Option<()> {
+fn set_at_path(mut node: &mut YamlNode, path: &[String], value: Option<YamlNode>) -> Option<()> {
     let (last, before) = path.split_last()?;
     for key in before {
-        node = match place(node, key, value.is_some())? {
-            Some(at) => child(node, at)?,
+        node = match child_index(node, key, value.is_some())? {
+            Some(at) => child_mut(node, at)?,
             None => return Some(()),
         };
     }
-    let Some(at) = place(node, last, value.is_some())? else { return Some(()) };
+    let Some(at) = child_index(node, last, value.is_some())? else { return Some(()) };
     match (value, node) {
-        (Some(value), node) => *child(node, at)? = value,
-        (None, Node::Map(entries)) => drop(entries.remove(at)),
-        (None, Node::List(items)) => drop(items.remove(at)),
+        (Some(value), node) => *child_mut(node, at)? = value,
+        (None, YamlNode::Map(entries)) => drop(entries.remove(at)),
+        (None, YamlNode::List(items)) => drop(items.remove(at)),
         (None, _) => {}
     }
     Some(())
@@ -47,22 +47,22 @@ fn set(mut node: &mut Node, path: &[String], value: Option<Node>) -> Option<()> 
 
 /// Returns the index of the child `key`, creating the child if `add` is set. Returns `Some(None)` if the
 /// child is absent, and `None` if `node` cannot have such a child.
-fn place(node: &mut Node, key: &str, add: bool) -> Option<Option<usize>> {
-    if add && *node == Node::Null {
-        *node = Node::Map(Vec::new());
+fn child_index(node: &mut YamlNode, key: &str, add: bool) -> Option<Option<usize>> {
+    if add && *node == YamlNode::Null {
+        *node = YamlNode::Map(Vec::new());
     }
     match node {
-        Node::Null => Some(None),
-        Node::Map(entries) => {
+        YamlNode::Null => Some(None),
+        YamlNode::Map(entries) => {
             if add && entries.iter().all(|(known, _)| known != key) {
-                entries.push((key.to_owned(), Node::Null));
+                entries.push((key.to_owned(), YamlNode::Null));
             }
             Some(entries.iter().position(|(known, _)| known == key))
         }
-        Node::List(items) => {
+        YamlNode::List(items) => {
             let at: usize = key.parse().ok()?;
             if add && at == items.len() {
-                items.push(Node::Null);
+                items.push(YamlNode::Null);
             }
             (at < items.len()).then_some(Some(at))
         }
@@ -70,10 +70,10 @@ fn place(node: &mut Node, key: &str, add: bool) -> Option<Option<usize>> {
     }
 }
 
-fn child(node: &mut Node, at: usize) -> Option<&mut Node> {
+fn child_mut(node: &mut YamlNode, at: usize) -> Option<&mut YamlNode> {
     match node {
-        Node::Map(entries) => entries.get_mut(at).map(|(_, value)| value),
-        Node::List(items) => items.get_mut(at),
+        YamlNode::Map(entries) => entries.get_mut(at).map(|(_, value)| value),
+        YamlNode::List(items) => items.get_mut(at),
         _ => None,
     }
 }
@@ -81,7 +81,7 @@ fn child(node: &mut Node, at: usize) -> Option<&mut Node> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::same;
+    use crate::config::is_same_config;
 
     #[test]
     fn edit_keeps_other_settings() {
@@ -91,7 +91,7 @@ mod tests {
         };
         let assert_edit = |path, value, (old, new): (&str, &str)| {
             let edited = edit(path, value).unwrap();
-            assert!(same(&edited, &file.replace(old, new)).unwrap(), "{path}: {edited}");
+            assert!(is_same_config(&edited, &file.replace(old, new)).unwrap(), "{path}: {edited}");
         };
         assert_edit("to.host", Some("\"1.10\""), ("host: h", "host: '1.10'"));
         assert_edit("to.host", None, ("host: h, ", ""));

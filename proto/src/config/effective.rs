@@ -1,13 +1,13 @@
 //! Builds the effective configuration: a source or task file with its defaults filled in.
 
 use super::{
-    node::{Node, find},
-    shown::hidden,
+    file_secrets::parse_redacted,
+    node::{YamlNode, find_value},
     yaml,
 };
 use crate::error::Error;
 
-const SOURCE: &str = "
+const SOURCE_DEFAULTS: &str = "
 enable: true
 enable-gtid: false
 enable-relay: false
@@ -16,7 +16,7 @@ filters: []
 purge: {interval: 3600, expires: 0, remain-space: 15}
 checker: {check-enable: true}
 ";
-const TASK: &str = "
+const TASK_DEFAULTS: &str = "
 ignore-checking-items: []
 meta-schema: dm_meta
 case-sensitive: false
@@ -26,7 +26,7 @@ shadow-table-rules: ['^_(.+)_(?:new|gho)$']
 trash-table-rules: ['^_(.+)_(?:ghc|del|old)$']
 ";
 /// For each unit: its section, the key of its inline block in an instance, and its defaults.
-const UNITS: [(&str, &str, &str); 3] = [
+const UNIT_DEFAULTS: [(&str, &str, &str); 3] = [
     ("mydumpers", "mydumper", "{threads: 4, chunk-filesize: '64', statement-size: 1000000, extra-args: ''}"),
     (
         "loaders",
@@ -36,21 +36,21 @@ const UNITS: [(&str, &str, &str); 3] = [
     ),
     ("syncers", "syncer", "{worker-count: 16, batch: 100, safe-mode: false, strict: false}"),
 ];
-const VALIDATOR: &str = "{mode: none, worker-count: 4, validate-interval: 10s, row-error-delay: 60s, batch-query-size: 100, \
+const VALIDATOR_DEFAULTS: &str = "{mode: none, worker-count: 4, validate-interval: 10s, row-error-delay: 60s, batch-query-size: 100, \
                          max-pending-row-size: 64MiB, max-pending-row-count: 1000000}";
 
 /// Returns a source or task file with defaults filled in and secrets redacted. The result is valid input once
 /// the password is restored.
-pub fn effective(file: &str) -> Result<String, Error> {
-    let mut node = hidden(file)?;
-    let Some(entries) = node.entries() else { return node.text() };
-    if find(entries, "mysql-instances").is_none() {
-        fill(entries, &default(SOURCE)?);
-        return node.text();
+pub fn effective_config(file: &str) -> Result<String, Error> {
+    let mut node = parse_redacted(file)?;
+    let Some(entries) = node.entries() else { return node.to_yaml() };
+    if find_value(entries, "mysql-instances").is_none() {
+        fill_defaults(entries, &parse_defaults(SOURCE_DEFAULTS)?);
+        return node.to_yaml();
     }
-    fill(entries, &default(TASK)?);
-    for (section, _, block) in UNITS.into_iter().chain([("validators", "", VALIDATOR)]) {
-        let block = default(block)?;
+    fill_defaults(entries, &parse_defaults(TASK_DEFAULTS)?);
+    for (section, _, block) in UNIT_DEFAULTS.into_iter().chain([("validators", "", VALIDATOR_DEFAULTS)]) {
+        let block = parse_defaults(block)?;
         let blocks =
             entries.iter_mut().filter(|(key, _)| key == section).filter_map(|(_, node)| node.entries());
         for (_, named_block) in blocks.flatten() {
@@ -58,40 +58,40 @@ pub fn effective(file: &str) -> Result<String, Error> {
         }
     }
     let instances = entries.iter_mut().find(|(key, _)| key == "mysql-instances");
-    if let Some((_, Node::List(instances))) = instances {
-        for instance in instances.iter_mut().filter_map(Node::entries) {
-            for (_, unit, block) in UNITS {
-                if is_missing(find(instance, &format!("{unit}-config-name"))) {
-                    fill(instance, &[(unit.to_owned(), Node::Map(default(block)?))]);
+    if let Some((_, YamlNode::List(instances))) = instances {
+        for instance in instances.iter_mut().filter_map(YamlNode::entries) {
+            for (_, unit, block) in UNIT_DEFAULTS {
+                if is_missing(find_value(instance, &format!("{unit}-config-name"))) {
+                    fill_defaults(instance, &[(unit.to_owned(), YamlNode::Map(parse_defaults(block)?))]);
                 }
             }
         }
     }
-    node.text()
+    node.to_yaml()
 }
 
-fn default(text: &str) -> Result<Vec<(String, Node)>, Error> {
-    let mut node: Node = yaml::decode(text, "the defaults")?;
+fn parse_defaults(text: &str) -> Result<Vec<(String, YamlNode)>, Error> {
+    let mut node: YamlNode = yaml::decode(text, "the defaults")?;
     Ok(node.entries().map(std::mem::take).unwrap_or_default())
 }
 
 /// Returns whether a value is absent, null or an empty string.
-fn is_missing(node: Option<&Node>) -> bool {
+fn is_missing(node: Option<&YamlNode>) -> bool {
     match node {
-        None | Some(Node::Null) => true,
-        Some(Node::Text(text)) => text.is_empty(),
+        None | Some(YamlNode::Null) => true,
+        Some(YamlNode::Text(text)) => text.is_empty(),
         Some(_) => false,
     }
 }
 
 /// Recursively adds the `defaults` that are missing from `entries`.
-fn fill(entries: &mut Vec<(String, Node)>, defaults: &[(String, Node)]) {
+fn fill_defaults(entries: &mut Vec<(String, YamlNode)>, defaults: &[(String, YamlNode)]) {
     for (key, default) in defaults {
         match entries.iter_mut().find(|(k, _)| k == key) {
             None => entries.push((key.clone(), default.clone())),
             Some((_, given)) if is_missing(Some(given)) => given.clone_from(default),
             Some((_, given)) => {
-                if let Node::Map(default) = default {
+                if let YamlNode::Map(default) = default {
                     fill_node(given, default);
                 }
             }
@@ -100,12 +100,12 @@ fn fill(entries: &mut Vec<(String, Node)>, defaults: &[(String, Node)]) {
 }
 
 /// Adds the missing `defaults` to a map node. An empty node becomes a map first.
-fn fill_node(node: &mut Node, defaults: &[(String, Node)]) {
+fn fill_node(node: &mut YamlNode, defaults: &[(String, YamlNode)]) {
     if is_missing(Some(node)) {
-        *node = Node::Map(Vec::new());
+        *node = YamlNode::Map(Vec::new());
     }
     if let Some(entries) = node.entries() {
-        fill(entries, defaults);
+        fill_defaults(entries, defaults);
     }
 }
 
@@ -130,8 +130,8 @@ mod tests {
     ];
 
     /// Returns the effective configuration with the password restored, as a script would do with `sed`.
-    fn again(file: &str) -> String {
-        let text = effective(file).unwrap();
+    fn round_trip(file: &str) -> String {
+        let text = effective_config(file).unwrap();
         assert!(text.contains("password: '******'") && !text.contains("s3cret"), "{text}");
         text.replace("password: '******'", "password: 's3cret'")
     }
@@ -139,12 +139,12 @@ mod tests {
     #[test]
     fn effective_config_is_equivalent_to_the_file() {
         for file in SOURCES {
-            let text = again(file);
+            let text = round_trip(file);
             assert_eq!(SourceConfig::parse(&text).unwrap(), SourceConfig::parse(file).unwrap(), "{text}");
             assert!(text.contains("remain-space: 15") && text.contains("check-enable: true"), "{text}");
         }
         for file in TASKS {
-            let text = again(file);
+            let text = round_trip(file);
             let parsed = |file: &str| format!("{:?}", TaskConfig::parse(file).unwrap());
             assert_eq!(parsed(&text), parsed(file), "{text}");
             assert!(text.contains("meta-schema: dm_meta") && text.contains("worker-count: 16"), "{text}");
@@ -158,7 +158,7 @@ mod tests {
                 "source-id: s\nfrom: {{host: h, port: 1, user: u, password: s3cret, security: {{{path} ssl-key-base64: a2V5}}}}\n"
             )
         };
-        assert!(!effective(&file("ssl-key: /k.pem,")).unwrap().contains("base64"));
-        assert!(effective(&file("")).unwrap().contains("ssl-key-base64: '******'"));
+        assert!(!effective_config(&file("ssl-key: /k.pem,")).unwrap().contains("base64"));
+        assert!(effective_config(&file("")).unwrap().contains("ssl-key-base64: '******'"));
     }
 }

@@ -1,6 +1,6 @@
 //! Database connection settings: `target-database` of a task and `from` of a source.
 
-use super::{DatabaseTls, Secret, SecretKey, filled, secret::HIDDEN, security::SecurityYaml};
+use super::{DatabaseTls, Secret, SecretKey, non_empty, secret::REDACTED, security::SecurityYaml};
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -23,7 +23,7 @@ pub struct Endpoint {
 }
 
 /// Returns whether parsing a task or source file failed because its password is the placeholder `******`.
-pub fn is_hidden(error: &Error) -> bool {
+pub fn is_redacted_password_error(error: &Error) -> bool {
     error.redacted_password
 }
 
@@ -64,19 +64,20 @@ impl DatabaseYaml {
         warnings: &mut Vec<String>,
     ) -> Result<(Endpoint, BTreeMap<String, String>), Error> {
         let missing = |key: &str| Code::ConfigYaml.error(format!("{block}: `{key}` is missing"));
-        let host = filled(self.host).ok_or_else(|| missing("host"))?;
+        let host = non_empty(self.host).ok_or_else(|| missing("host"))?;
         let port = self.port.filter(|p| *p != 0).ok_or_else(|| missing("port"))?;
-        let user = filled(self.user).ok_or_else(|| missing("user"))?;
+        let user = non_empty(self.user).ok_or_else(|| missing("user"))?;
         let mut password = self.password.unwrap_or_default();
-        if password.expose() == HIDDEN {
-            let message = format!("{block}: the password is {HIDDEN}, the placeholder for a redacted value");
+        if password.expose() == REDACTED {
+            let message =
+                format!("{block}: the password is {REDACTED}, the placeholder for a redacted value");
             let mut error =
                 Code::ConfigYaml.error(message).with_workaround("Replace the placeholder with the password.");
             error.redacted_password = true;
             return Err(error);
         }
         // The masters have already decrypted passwords that were encrypted with the cluster's key.
-        if let Some(plain) = SecretKey::decrypt_of_dm_7(password.expose()) {
+        if let Some(plain) = SecretKey::decrypt_with_legacy_key(password.expose()) {
             // An empty password decrypts with any key, so it does not indicate DM's key.
             if !plain.is_empty() {
                 warnings.push(format!(

@@ -1,6 +1,6 @@
 //! Binlog event filters and row expression filters.
 
-use super::filled;
+use super::non_empty;
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -92,11 +92,11 @@ impl FilterYaml {
     /// Checks the patterns and the action of the filter `name`, and returns its validated form.
     pub(crate) fn validate(self, name: &str) -> Result<FilterConfig, Error> {
         let fail = |reason: String| Code::FilterInvalid.error(format!("filter `{name}`: {reason}"));
-        let schema_pattern = filled(self.schema_pattern)
+        let schema_pattern = non_empty(self.schema_pattern)
             .ok_or_else(|| fail("`schema-pattern` is missing or empty".to_owned()))?;
-        let table_pattern = filled(self.table_pattern);
+        let table_pattern = non_empty(self.table_pattern);
         for pattern in [Some(&schema_pattern), table_pattern.as_ref()].into_iter().flatten() {
-            if let Some(reason) = super::rules::pattern_fault(pattern) {
+            if let Some(reason) = super::rules::pattern_error(pattern) {
                 return Err(fail(reason));
             }
         }
@@ -112,7 +112,7 @@ impl FilterYaml {
         if let Some(bad) = sql_patterns.iter().find(|p| regex::Regex::new(p).is_err()) {
             return Err(fail(format!("sql-pattern `{bad}` is not a regular expression")));
         }
-        let events = self.events.unwrap_or_default().iter().map(|e| event_name(e)).collect();
+        let events = self.events.unwrap_or_default().iter().map(|e| normalize_event_name(e)).collect();
         Ok(FilterConfig {
             name: name.to_owned(),
             schema_pattern,
@@ -125,14 +125,14 @@ impl FilterYaml {
 }
 
 /// Converts an event type to lower case with single spaces between words. Underscores count as spaces.
-fn event_name(text: &str) -> String {
+fn normalize_event_name(text: &str) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c == '_').filter(|word| !word.is_empty());
     words.map(str::to_lowercase).collect::<Vec<_>>().join(" ")
 }
 
 impl FilterConfig {
     /// Returns a warning if the filter skips every event or none, which is probably a mistake.
-    pub(crate) fn useless(&self) -> Option<String> {
+    pub(crate) fn misconfiguration_warning(&self) -> Option<String> {
         let name = &self.name;
         match (self.action, self.events.is_empty(), self.sql_patterns.is_empty()) {
             (FilterAction::Do, true, _) => {
@@ -151,7 +151,7 @@ impl ExpressionFilterYaml {
     /// its validated form.
     pub(crate) fn validate(self, name: &str) -> Result<ExpressionFilterConfig, Error> {
         let required = |key: &str, value: Option<String>| {
-            filled(value).ok_or_else(|| {
+            non_empty(value).ok_or_else(|| {
                 Code::ExpressionFilterPlace
                     .error(format!("expression-filter `{name}`: `{key}` is missing or empty"))
             })
@@ -160,10 +160,10 @@ impl ExpressionFilterYaml {
             name: name.to_owned(),
             schema: required("schema", self.schema)?,
             table: required("table", self.table)?,
-            insert: filled(self.insert_value_expr),
-            update_old: filled(self.update_old_value_expr),
-            update_new: filled(self.update_new_value_expr),
-            delete: filled(self.delete_value_expr),
+            insert: non_empty(self.insert_value_expr),
+            update_old: non_empty(self.update_old_value_expr),
+            update_new: non_empty(self.update_new_value_expr),
+            delete: non_empty(self.delete_value_expr),
         };
         let update = config.update_old.is_some() || config.update_new.is_some();
         let kinds = [config.insert.is_some(), update, config.delete.is_some()];

@@ -4,7 +4,7 @@ use std::{fmt, fs::File, io::Read, path::PathBuf};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use super::filled;
+use super::non_empty;
 use crate::error::{Code, Error};
 
 /// Anyone who can reach a port obtains an HMAC and can brute-force it offline, so tokens must be long.
@@ -25,7 +25,7 @@ impl JoinTokenConfig {
     /// Validates `join-token-path` and `join-token-optional`. Returns `None` if no token is configured.
     pub(crate) fn from_keys(path: Option<String>, optional: Option<bool>) -> Result<Option<Self>, Error> {
         let optional = optional.unwrap_or(false);
-        match filled(path) {
+        match non_empty(path) {
             None if optional => {
                 Err(Code::JoinTokenInvalid.error("`join-token-optional` is set without `join-token-path`"))
             }
@@ -44,7 +44,7 @@ impl JoinTokenConfig {
         };
         // The user may have entered the token itself instead of a path, and the error must not reveal it.
         let is_name = self.path.exists() || !could_be_token(&self.path.to_string_lossy());
-        let name = if is_name { self.path.display().to_string() } else { super::secret::HIDDEN.to_owned() };
+        let name = if is_name { self.path.display().to_string() } else { super::secret::REDACTED.to_owned() };
         tokens.map_err(|error| error.annotate(format!("join-token-path {name}")))
     }
 }
@@ -55,7 +55,7 @@ fn could_be_token(text: &str) -> bool {
 }
 
 /// HMAC-SHA-256 of a challenge under a token.
-pub type Proof = [u8; 32];
+pub type TokenMac = [u8; 32];
 
 /// The tokens of a token file, one per line. All are valid, which allows a token to be rotated.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ pub struct JoinTokens(Vec<Hmac<Sha256>>);
 
 impl fmt::Debug for JoinTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(super::secret::HIDDEN)
+        f.write_str(super::secret::REDACTED)
     }
 }
 
@@ -77,7 +77,7 @@ impl JoinTokens {
         if bytes.len() as u64 > MAX_FILE_BYTES {
             return Err(invalid(format!("the file is longer than {MAX_FILE_BYTES} bytes")));
         }
-        let text = text_of(bytes);
+        let text = decode_text(bytes);
         let mut tokens = Vec::new();
         for (number, line) in (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty()) {
             if !line.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -98,7 +98,7 @@ impl JoinTokens {
     }
 
     /// Returns the HMAC of `challenge` under each token.
-    pub fn prove(&self, challenge: &[u8]) -> Vec<Proof> {
+    pub fn sign(&self, challenge: &[u8]) -> Vec<TokenMac> {
         self.0
             .iter()
             .map(|token| token.clone().chain_update(challenge).finalize().into_bytes().into())
@@ -107,7 +107,7 @@ impl JoinTokens {
 
     /// Returns whether any of `macs` is the HMAC of `challenge` under one of the tokens. Compares in constant
     /// time.
-    pub fn accepts(&self, challenge: &[u8], macs: &[Proof]) -> bool {
+    pub fn accepts(&self, challenge: &[u8], macs: &[TokenMac]) -> bool {
         let verifies =
             |token: &Hmac<Sha256>, mac| token.clone().chain_update(challenge).verify_slice(mac).is_ok();
         self.0.iter().any(|token| macs.iter().any(|mac| verifies(token, mac)))
@@ -115,12 +115,12 @@ impl JoinTokens {
 
     /// Returns whether `token` is one of the tokens. Compares in constant time.
     pub fn contains(&self, token: &[u8]) -> bool {
-        Self::parse(token).is_ok_and(|given| given.0.len() == 1 && self.accepts(b"", &given.prove(b"")))
+        Self::parse(token).is_ok_and(|given| given.0.len() == 1 && self.accepts(b"", &given.sign(b"")))
     }
 }
 
 /// Decodes UTF-8, or UTF-16 as Windows may save it, and strips the byte order mark.
-fn text_of(bytes: &[u8]) -> String {
+fn decode_text(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
@@ -151,8 +151,8 @@ mod tests {
             let tokens = JoinTokens::parse(&file).unwrap();
             assert!(tokens.contains(TOKEN.as_bytes()), "{file:?}");
             assert!(!tokens.contains(format!("{TOKEN}0").as_bytes()) && !tokens.contains(b""));
-            assert!(tokens.accepts(b"one", &tokens.prove(b"one")));
-            assert!(!tokens.accepts(b"two", &tokens.prove(b"one")) && !tokens.accepts(b"one", &[]));
+            assert!(tokens.accepts(b"one", &tokens.sign(b"one")));
+            assert!(!tokens.accepts(b"two", &tokens.sign(b"one")) && !tokens.accepts(b"one", &[]));
         }
     }
 

@@ -1,8 +1,9 @@
 //! The configuration of dm-master: the raw TOML file and flags, and their validated form.
 
-use super::toml_text::{address, advertised, decode, hostname, list, origins};
+use super::toml_text::{decode, hostname, parse_address, parse_origins, parse_reachable_address, split_list};
 use super::{
-    JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config, not_yet, parse_duration,
+    JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, log_config, non_empty, parse_duration,
+    present_keys, unsupported_setting,
 };
 use crate::error::{Code, Error};
 use clap::Args;
@@ -13,9 +14,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Suits masters with a round-trip time of up to 300 ms.
-const HEARTBEAT: Duration = Duration::from_millis(150);
+const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 /// A leader failover takes seven intervals and should finish before a worker's lease expires.
-const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(300);
+const HEARTBEAT_INTERVAL_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(20)..=Duration::from_millis(300);
 
 /// The keys of `dm-master.toml`. A command-line flag overrides the key of the same name and shares its help
 /// text.
@@ -201,7 +203,7 @@ pub struct MasterConfig {
     /// Certificates and access rules. `None` means that connections are not encrypted.
     pub tls: Option<TlsConfig>,
     /// DM keys that are set but have no effect.
-    pub without_effect: Vec<&'static str>,
+    pub ignored_keys: Vec<&'static str>,
     /// `data-dir` is an empty string, often from an unset variable of a template, so the default directory is used.
     pub data_dir_is_empty: bool,
 }
@@ -263,10 +265,10 @@ impl MasterFile {
 
     /// Validates the settings and fills in defaults.
     pub fn validate(self) -> Result<MasterConfig, Error> {
-        if filled(self.v1_sources_path).is_some() {
-            return Err(not_yet("dm-master configuration: `v1-sources-path`"));
+        if non_empty(self.v1_sources_path).is_some() {
+            return Err(unsupported_setting("dm-master configuration: `v1-sources-path`"));
         }
-        let without_effect = given([
+        let ignored_keys = present_keys([
             ("rpc-rate-limit", self.rpc_rate_limit.is_some()),
             ("rpc-rate-burst", self.rpc_rate_burst.is_some()),
             ("max-txn-ops", self.max_txn_ops.is_some()),
@@ -283,25 +285,30 @@ impl MasterFile {
             roles: self.roles,
         })
         .map_err(|error| error.annotate("dm-master configuration"))?;
-        if let Some(state) = filled(self.initial_cluster_state)
+        if let Some(state) = non_empty(self.initial_cluster_state)
             && !["new", "existing"].contains(&state.as_str())
         {
             let message = format!("initial-cluster-state `{state}` is unknown; use `new` or `existing`");
             return Err(Code::MasterConfigToml.error(message));
         }
         let bad = Code::MasterAddrInvalid;
-        let listen = filled(self.master_addr).ok_or_else(|| bad.error("`master-addr` is missing"))?;
-        let master_addr = address(&listen, bad, "master-addr")?;
-        let advertise = filled(self.advertise_addr).unwrap_or_else(|| master_addr.clone());
-        let advertise_addr = advertised(&advertise, Code::AdvertiseAddrInvalid, "advertise-addr")?;
-        let peer = filled(self.peer_urls).unwrap_or_else(|| "http://127.0.0.1:8291".to_owned());
-        let peer_addr = address(&peer, bad, "peer-urls")?;
-        let peer = filled(self.advertise_peer_urls).unwrap_or(peer);
-        let advertise_peer_addr = advertised(&peer, Code::AdvertiseAddrInvalid, "advertise-peer-urls")?;
-        let name = filled(self.name).unwrap_or_else(|| format!("dm-master-{}", hostname()));
-        let initial_cluster = members(self.initial_cluster, &name, &advertise_peer_addr)?;
-        let join = list(self.join).iter().map(|a| advertised(a, bad, "join")).collect::<Result<_, _>>()?;
-        let duration = |key: &str, text: Option<String>, default: Duration| match filled(text) {
+        let listen = non_empty(self.master_addr).ok_or_else(|| bad.error("`master-addr` is missing"))?;
+        let master_addr = parse_address(&listen, bad, "master-addr")?;
+        let advertise = non_empty(self.advertise_addr).unwrap_or_else(|| master_addr.clone());
+        let advertise_addr =
+            parse_reachable_address(&advertise, Code::AdvertiseAddrInvalid, "advertise-addr")?;
+        let peer = non_empty(self.peer_urls).unwrap_or_else(|| "http://127.0.0.1:8291".to_owned());
+        let peer_addr = parse_address(&peer, bad, "peer-urls")?;
+        let peer = non_empty(self.advertise_peer_urls).unwrap_or(peer);
+        let advertise_peer_addr =
+            parse_reachable_address(&peer, Code::AdvertiseAddrInvalid, "advertise-peer-urls")?;
+        let name = non_empty(self.name).unwrap_or_else(|| format!("dm-master-{}", hostname()));
+        let initial_cluster = parse_initial_cluster(self.initial_cluster, &name, &advertise_peer_addr)?;
+        let join = split_list(self.join)
+            .iter()
+            .map(|a| parse_reachable_address(a, bad, "join"))
+            .collect::<Result<_, _>>()?;
+        let duration = |key: &str, text: Option<String>, default: Duration| match non_empty(text) {
             None => Ok(default),
             Some(text) => parse_duration(&text).ok_or_else(|| {
                 Code::MasterDurationInvalid.error(format!("`{key}` `{text}` is not a duration"))
@@ -311,8 +318,9 @@ impl MasterFile {
         if lease_ttl < Duration::from_millis(500) {
             return Err(Code::MasterDurationInvalid.error("`lease-ttl` is below 500ms"));
         }
-        let heartbeat_interval = duration("heartbeat-interval", self.heartbeat_interval, HEARTBEAT)?;
-        if !HEARTBEATS.contains(&heartbeat_interval) {
+        let heartbeat_interval =
+            duration("heartbeat-interval", self.heartbeat_interval, DEFAULT_HEARTBEAT_INTERVAL)?;
+        if !HEARTBEAT_INTERVAL_RANGE.contains(&heartbeat_interval) {
             return Err(
                 Code::MasterDurationInvalid.error("`heartbeat-interval` is not between 20ms and 300ms")
             );
@@ -320,7 +328,7 @@ impl MasterFile {
         let openapi = self.openapi.or(self.experimental.and_then(|e| e.openapi));
         Ok(MasterConfig {
             data_dir_is_empty: self.data_dir.as_deref() == Some(""),
-            data_dir: filled(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
+            data_dir: non_empty(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
             log: log_config(self.log_level, self.log_file, self.log_format, Code::MasterConfigToml)?,
             rpc_timeout: duration("rpc-timeout", self.rpc_timeout, Duration::from_secs(30))?,
             lease_ttl,
@@ -331,10 +339,10 @@ impl MasterFile {
                 Duration::from_secs(600),
             )?,
             balance_after: duration("balance-after", self.balance_after, Duration::from_secs(60))?,
-            secret_key_path: filled(self.secret_key_path).map(PathBuf::from),
+            secret_key_path: non_empty(self.secret_key_path).map(PathBuf::from),
             join_token: JoinTokenConfig::from_keys(self.join_token_path, self.join_token_optional)?,
             tls,
-            allowed_origins: origins(self.allowed_origins, Code::MasterConfigToml)?,
+            allowed_origins: parse_origins(self.allowed_origins, Code::MasterConfigToml)?,
             openapi: openapi.unwrap_or(false),
             gateway: openapi.unwrap_or(true),
             name,
@@ -344,24 +352,28 @@ impl MasterFile {
             advertise_peer_addr,
             initial_cluster,
             join,
-            without_effect,
+            ignored_keys,
         })
     }
 }
 
 /// Parses `initial-cluster` into names and peer addresses. An empty list means only this master, `name` at
 /// `peer`.
-fn members(text: Option<String>, name: &str, peer: &str) -> Result<Vec<(String, String)>, Error> {
+fn parse_initial_cluster(
+    text: Option<String>,
+    name: &str,
+    peer: &str,
+) -> Result<Vec<(String, String)>, Error> {
     let bad = Code::MasterAddrInvalid;
     let mut members: Vec<(String, String)> = Vec::new();
-    for item in list(text) {
+    for item in split_list(text) {
         let pair = item.split_once('=').filter(|(name, _)| !name.is_empty());
         let (member, url) =
             pair.ok_or_else(|| bad.error(format!("initial-cluster: `{item}` is not name=url")))?;
         if members.iter().any(|(known, _)| known == member) {
             return Err(bad.error(format!("initial-cluster: member `{member}` is listed twice")));
         }
-        members.push((member.to_owned(), advertised(url, bad, "initial-cluster")?));
+        members.push((member.to_owned(), parse_reachable_address(url, bad, "initial-cluster")?));
     }
     if members.is_empty() {
         members.push((name.to_owned(), peer.to_owned()));

@@ -9,8 +9,10 @@ mod dump_arguments;
 mod edit;
 mod effective;
 mod endpoint;
+mod file_secrets;
 mod filters;
 mod join_token;
+mod long_flags;
 pub mod master;
 mod node;
 mod quantity;
@@ -20,15 +22,13 @@ mod secret_key;
 mod security;
 #[cfg(test)]
 mod security_tests;
-mod server_check;
-mod shown;
-mod single_keys;
+mod server_verifier;
 pub mod source;
+mod source_edit;
 pub mod task;
 mod tls;
 mod tls_files;
 mod toml_text;
-mod two_dashes;
 mod units;
 mod validator;
 pub mod worker;
@@ -37,26 +37,29 @@ mod yaml;
 pub use consistency::Consistency;
 pub use dump_arguments::{CopiedTables, CopyRule};
 pub use edit::with_values;
-pub use effective::effective;
-pub use endpoint::{Endpoint, is_hidden};
+pub use effective::effective_config;
+pub use endpoint::{Endpoint, is_redacted_password_error};
+pub use file_secrets::{
+    decrypt_secrets, encrypt_secrets, is_same_config, parse_yaml_tree, redact_secrets, restore_secrets,
+    with_stored_tls, without_secrets,
+};
 pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};
-pub use join_token::{JoinTokenConfig, JoinTokens, Proof};
+pub use join_token::{JoinTokenConfig, JoinTokens, TokenMac};
+pub use long_flags::normalize_long_flags;
 pub use master::{MasterConfig, MasterFile};
 pub use quantity::{parse_duration, parse_size};
 pub use rules::{BlockAllowConfig, ExtractConfig, ExtractFrom, RouteConfig, TablePattern};
 pub use secret::Secret;
 pub use secret_key::SecretKey;
 pub use security::DatabaseTls;
-pub use shown::{decrypted, encrypted, kept, same, shown, tree, with_stored_tls, without_secrets};
-pub use single_keys::{with_flavor, with_relay};
 pub use source::{CheckerConfig, Flavor, RelayConfig, SourceConfig};
+pub use source_edit::{with_flavor, with_relay};
 pub use task::{
-    MODES_LEFT_OUT, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig, TaskMode,
+    EXCLUDED_SQL_MODES, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig, TaskMode,
     foreign_key_checks,
 };
 pub use tls::{Role, Roles, TlsConfig, TlsKeys};
 pub use tls_files::with_tls_files;
-pub use two_dashes::two_dashes;
 pub use units::{LoaderConfig, MydumperConfig, OnDuplicate, SyncerConfig};
 pub use validator::{ValidationMode, ValidatorConfig};
 pub use worker::{WorkerConfig, WorkerFile};
@@ -108,16 +111,16 @@ pub(crate) fn log_config(
 }
 
 /// Returns the names of the settings that are marked as present.
-pub(crate) fn given<const N: usize>(settings: [(&'static str, bool); N]) -> Vec<&'static str> {
+pub(crate) fn present_keys<const N: usize>(settings: [(&'static str, bool); N]) -> Vec<&'static str> {
     settings.into_iter().filter_map(|(name, given)| given.then_some(name)).collect()
 }
 
 /// Treats an empty string as unset, as DM does.
-pub(crate) fn filled(text: Option<String>) -> Option<String> {
+pub(crate) fn non_empty(text: Option<String>) -> Option<String> {
     text.filter(|t| !t.is_empty())
 }
 
 /// Returns the error for a DM setting that this version does not support.
-pub(crate) fn not_yet(setting: impl std::fmt::Display) -> Error {
+pub(crate) fn unsupported_setting(setting: impl std::fmt::Display) -> Error {
     Code::NotSupportedYet.error(format!("{setting} is not supported by this version"))
 }

@@ -5,15 +5,15 @@ use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 use serde_saphyr::Spanned;
 
-use super::{secret::HIDDEN, yaml};
+use super::{secret::REDACTED, yaml};
 use crate::error::{Code, Error};
 
 /// Keys whose values are never shown.
-const SECRETS: [&str; 2] = ["password", "ssl-key-base64"];
+const SECRET_KEYS: [&str; 2] = ["password", "ssl-key-base64"];
 
 /// Any YAML value.
 #[derive(Clone, Default, PartialEq)]
-pub(super) enum Node {
+pub(super) enum YamlNode {
     #[default]
     Null,
     Bool(bool),
@@ -21,50 +21,50 @@ pub(super) enum Node {
     Unsigned(u64),
     Float(f64),
     /// A boolean or number with its byte range in the file. It exists only during [`Self::parse`].
-    Placed(Box<Node>, Range<usize>),
+    Located(Box<YamlNode>, Range<usize>),
     Text(String),
     Secret(String),
-    List(Vec<Node>),
-    Map(Vec<(String, Node)>),
+    List(Vec<YamlNode>),
+    Map(Vec<(String, YamlNode)>),
 }
 
-impl Node {
+impl YamlNode {
     /// Parses a YAML file.
     pub(super) fn parse(file: &str) -> Result<Self, Error> {
         let mut node: Self = yaml::decode(file, "the configuration")?;
-        node.spell(file);
+        node.preserve_spelling(file);
         Ok(node)
     }
 
     /// Converts booleans and numbers to text if serialising them would change their spelling in `file`. Such
     /// a value may be a name, and `0001` is not the same name as `1`.
-    fn spell(&mut self, file: &str) {
+    fn preserve_spelling(&mut self, file: &str) {
         match self {
-            Self::Placed(value, range) => {
+            Self::Located(value, range) => {
                 let value = mem::take(&mut **value);
                 let written = file.get(range.clone()).unwrap_or_default();
-                let same = value.text().is_ok_and(|text| text.trim_end() == written);
+                let same = value.to_yaml().is_ok_and(|text| text.trim_end() == written);
                 // The range of a tagged value includes the tag.
                 let other = !same && yaml::decode(written, "a value").is_ok_and(|read: Self| read == value);
                 *self = if other { Self::Text(written.to_owned()) } else { value };
             }
-            Self::List(items) => items.iter_mut().for_each(|item| item.spell(file)),
-            Self::Map(items) => items.iter_mut().for_each(|(_, item)| item.spell(file)),
+            Self::List(items) => items.iter_mut().for_each(|item| item.preserve_spelling(file)),
+            Self::Map(items) => items.iter_mut().for_each(|(_, item)| item.preserve_spelling(file)),
             _ => {}
         }
     }
 
     /// Serialises the tree as YAML.
-    pub(super) fn text(&self) -> Result<String, Error> {
+    pub(super) fn to_yaml(&self) -> Result<String, Error> {
         // Omit the cause, which could quote a secret.
         let text = serde_saphyr::to_string(self)
             .map_err(|_| Code::ConfigYaml.error("cannot serialise the configuration as YAML"))?;
         // Use the same quotes as DM, because scripts replace the placeholder with `sed`.
-        Ok(text.replace(&format!(": \"{HIDDEN}\"\n"), &format!(": '{HIDDEN}'\n")))
+        Ok(text.replace(&format!(": \"{REDACTED}\"\n"), &format!(": '{REDACTED}'\n")))
     }
 
     /// Returns the entries in file order, or `None` if the node is not a map.
-    pub(super) fn entries(&mut self) -> Option<&mut Vec<(String, Node)>> {
+    pub(super) fn entries(&mut self) -> Option<&mut Vec<(String, YamlNode)>> {
         match self {
             Self::Map(entries) => Some(entries),
             _ => None,
@@ -72,27 +72,27 @@ impl Node {
     }
 
     /// Removes passwords and `security` blocks.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn remove_secrets(&mut self) {
         match self {
             Self::Map(items) => {
                 items.retain(|(key, value)| !matches!(value, Self::Secret(_)) && key != "security");
-                items.iter_mut().for_each(|(_, item)| item.forget());
+                items.iter_mut().for_each(|(_, item)| item.remove_secrets());
             }
-            Self::List(items) => items.iter_mut().for_each(Self::forget),
+            Self::List(items) => items.iter_mut().for_each(Self::remove_secrets),
             _ => {}
         }
     }
 
     /// Replaces each `******` with the secret at the same path in `other`, if host, port and user are
     /// unchanged.
-    pub(super) fn keep(&mut self, other: &Self) {
+    pub(super) fn restore_secrets(&mut self, other: &Self) {
         match (self, other) {
-            (Self::Secret(hidden), Self::Secret(stored)) if hidden == HIDDEN => hidden.clone_from(stored),
+            (Self::Secret(hidden), Self::Secret(stored)) if hidden == REDACTED => hidden.clone_from(stored),
             // Changing the address must not send the stored password to a different server.
             (Self::Map(items), Self::Map(others)) if same_account(items, others) => {
                 for (key, value) in items {
                     if let Some((_, other)) = others.iter().find(|(k, _)| k == key) {
-                        value.keep(other);
+                        value.restore_secrets(other);
                     }
                 }
             }
@@ -101,117 +101,118 @@ impl Node {
     }
 
     /// Replaces every secret with the result of `change`.
-    pub(super) fn change(&mut self, change: &impl Fn(&str) -> String) {
+    pub(super) fn map_secrets(&mut self, change: &impl Fn(&str) -> String) {
         match self {
             Self::Secret(secret) => *secret = change(secret),
-            Self::List(items) => items.iter_mut().for_each(|item| item.change(change)),
-            Self::Map(items) => items.iter_mut().for_each(|(_, item)| item.change(change)),
+            Self::List(items) => items.iter_mut().for_each(|item| item.map_secrets(change)),
+            Self::Map(items) => items.iter_mut().for_each(|(_, item)| item.map_secrets(change)),
             Self::Null
             | Self::Bool(_)
             | Self::Signed(_)
             | Self::Unsigned(_)
             | Self::Float(_)
-            | Self::Placed(..)
+            | Self::Located(..)
             | Self::Text(_) => {}
         }
     }
 }
 
 /// Returns the value of `key` in the entries of a map.
-pub(super) fn find<'a>(entries: &'a [(String, Node)], key: &str) -> Option<&'a Node> {
+pub(super) fn find_value<'a>(entries: &'a [(String, YamlNode)], key: &str) -> Option<&'a YamlNode> {
     entries.iter().find(|(k, _)| k == key).map(|(_, value)| value)
 }
 
 /// Returns whether two maps have the same `host`, `port` and `user`.
-fn same_account(one: &[(String, Node)], other: &[(String, Node)]) -> bool {
-    ["host", "port", "user"].iter().all(|key| find(one, key) == find(other, key))
+fn same_account(one: &[(String, YamlNode)], other: &[(String, YamlNode)]) -> bool {
+    ["host", "port", "user"].iter().all(|key| find_value(one, key) == find_value(other, key))
 }
 
-impl<'de> Deserialize<'de> for Node {
+impl<'de> Deserialize<'de> for YamlNode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Any)
+        deserializer.deserialize_any(NodeVisitor)
     }
 }
 
 /// Attaches the byte range to a boolean or number. Other nodes are returned unchanged.
-fn placed(found: Spanned<Node>) -> Node {
+fn with_location(found: Spanned<YamlNode>) -> YamlNode {
     let span = found.defined.span();
     let range = span.byte_offset().zip(span.byte_len()).and_then(|(from, length)| {
         Some(usize::try_from(from).ok()?..usize::try_from(from.checked_add(length)?).ok()?)
     });
     match (found.value, range) {
-        (value @ (Node::Bool(_) | Node::Signed(_) | Node::Unsigned(_) | Node::Float(_)), Some(range)) => {
-            Node::Placed(Box::new(value), range)
-        }
+        (
+            value @ (YamlNode::Bool(_) | YamlNode::Signed(_) | YamlNode::Unsigned(_) | YamlNode::Float(_)),
+            Some(range),
+        ) => YamlNode::Located(Box::new(value), range),
         (value, _) => value,
     }
 }
 
-struct Any;
+struct NodeVisitor;
 
-impl<'de> Visitor<'de> for Any {
-    type Value = Node;
+impl<'de> Visitor<'de> for NodeVisitor {
+    type Value = YamlNode;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value")
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Node, E> {
-        Ok(Node::Null)
+    fn visit_unit<E: de::Error>(self) -> Result<YamlNode, E> {
+        Ok(YamlNode::Null)
     }
 
-    fn visit_none<E: de::Error>(self) -> Result<Node, E> {
-        Ok(Node::Null)
+    fn visit_none<E: de::Error>(self) -> Result<YamlNode, E> {
+        Ok(YamlNode::Null)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
-        Node::deserialize(deserializer)
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<YamlNode, D::Error> {
+        YamlNode::deserialize(deserializer)
     }
 
-    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Node, E> {
-        Ok(Node::Bool(value))
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<YamlNode, E> {
+        Ok(YamlNode::Bool(value))
     }
 
-    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Node, E> {
-        Ok(Node::Signed(value))
+    fn visit_i64<E: de::Error>(self, value: i64) -> Result<YamlNode, E> {
+        Ok(YamlNode::Signed(value))
     }
 
-    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Node, E> {
-        Ok(Node::Unsigned(value))
+    fn visit_u64<E: de::Error>(self, value: u64) -> Result<YamlNode, E> {
+        Ok(YamlNode::Unsigned(value))
     }
 
-    fn visit_f64<E: de::Error>(self, value: f64) -> Result<Node, E> {
-        Ok(Node::Float(value))
+    fn visit_f64<E: de::Error>(self, value: f64) -> Result<YamlNode, E> {
+        Ok(YamlNode::Float(value))
     }
 
-    fn visit_str<E: de::Error>(self, value: &str) -> Result<Node, E> {
-        Ok(Node::Text(value.to_owned()))
+    fn visit_str<E: de::Error>(self, value: &str) -> Result<YamlNode, E> {
+        Ok(YamlNode::Text(value.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<YamlNode, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element()? {
-            list.push(placed(item));
+            list.push(with_location(item));
         }
-        Ok(Node::List(list))
+        Ok(YamlNode::List(list))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut items: A) -> Result<YamlNode, A::Error> {
         let mut map = Vec::new();
         while let Some(key) = items.next_key::<String>()? {
             // Always read a secret as text, or `0123` would lose its leading zero.
-            let value = if SECRETS.iter().any(|secret| key.eq_ignore_ascii_case(secret)) {
-                items.next_value::<Option<String>>()?.map_or(Node::Null, Node::Secret)
+            let value = if SECRET_KEYS.iter().any(|secret| key.eq_ignore_ascii_case(secret)) {
+                items.next_value::<Option<String>>()?.map_or(YamlNode::Null, YamlNode::Secret)
             } else {
-                placed(items.next_value()?)
+                with_location(items.next_value()?)
             };
             map.push((key, value));
         }
-        Ok(Node::Map(map))
+        Ok(YamlNode::Map(map))
     }
 }
 
-impl Serialize for Node {
+impl Serialize for YamlNode {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Null => serializer.serialize_unit(),
@@ -219,7 +220,7 @@ impl Serialize for Node {
             Self::Signed(value) => serializer.serialize_i64(*value),
             Self::Unsigned(value) => serializer.serialize_u64(*value),
             Self::Float(value) => serializer.serialize_f64(*value),
-            Self::Placed(value, _) => value.serialize(serializer),
+            Self::Located(value, _) => value.serialize(serializer),
             Self::Text(value) | Self::Secret(value) => serializer.serialize_str(value),
             Self::List(items) => serializer.collect_seq(items),
             Self::Map(items) => serializer.collect_map(items.iter().map(|(key, value)| (key, value))),

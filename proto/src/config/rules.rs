@@ -1,6 +1,6 @@
 //! Block-allow lists, which select the tables to replicate, and routes, which name them on the target.
 
-use super::filled;
+use super::non_empty;
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -167,7 +167,7 @@ impl BlockAllowYaml {
     pub(crate) fn validate(self, name: &str) -> Result<BlockAllowConfig, Error> {
         let fail =
             |reason: String| Code::AllowListInvalid.error(format!("block-allow-list `{name}`: {reason}"));
-        let check = |pattern: String| match pattern_fault(&pattern) {
+        let check = |pattern: String| match pattern_error(&pattern) {
             Some(reason) => Err(fail(reason)),
             None => Ok(pattern),
         };
@@ -196,13 +196,13 @@ impl RouteYaml {
     pub(crate) fn validate(self, name: &str) -> Result<RouteConfig, Error> {
         let fail = |reason: String| Code::RouteInvalid.error(format!("route `{name}`: {reason}"));
         let need = |key: &str, value: Option<String>| {
-            filled(value).ok_or_else(|| fail(format!("`{key}` is missing or empty")))
+            non_empty(value).ok_or_else(|| fail(format!("`{key}` is missing or empty")))
         };
         let schema_pattern = need("schema-pattern", self.schema_pattern)?;
         let target_schema = need("target-schema", self.target_schema)?;
-        let table_pattern = filled(self.table_pattern);
+        let table_pattern = non_empty(self.table_pattern);
         for pattern in [Some(&schema_pattern), table_pattern.as_ref()].into_iter().flatten() {
-            if let Some(reason) = pattern_fault(pattern) {
+            if let Some(reason) = pattern_error(pattern) {
                 return Err(fail(reason));
             }
         }
@@ -217,7 +217,7 @@ impl RouteYaml {
             }
             extract.push(extracted);
         }
-        let target_table = filled(self.target_table);
+        let target_table = non_empty(self.target_table);
         let name = name.to_owned();
         Ok(RouteConfig { name, schema_pattern, table_pattern, target_schema, target_table, extract })
     }
@@ -228,8 +228,8 @@ impl ExtractConfig {
     fn new(from: ExtractFrom, regexp: Option<String>, column: Option<String>) -> Result<Self, String> {
         let (block, key) = from.keys();
         let column =
-            filled(column).ok_or_else(|| format!("`target-column` of `{block}` is missing or empty"))?;
-        let regexp = filled(regexp).ok_or_else(|| format!("`{key}` of `{block}` is missing or empty"))?;
+            non_empty(column).ok_or_else(|| format!("`target-column` of `{block}` is missing or empty"))?;
+        let regexp = non_empty(regexp).ok_or_else(|| format!("`{key}` of `{block}` is missing or empty"))?;
         match regex::Regex::new(&regexp) {
             // Without a group, the value would be empty for every row.
             Ok(found) if found.captures_len() < 2 => {
@@ -242,7 +242,7 @@ impl ExtractConfig {
 }
 
 /// Returns the reason why a schema or table pattern is invalid, or `None` if it is valid.
-pub(crate) fn pattern_fault(pattern: &str) -> Option<String> {
+pub(crate) fn pattern_error(pattern: &str) -> Option<String> {
     if pattern.is_empty() {
         return Some("a pattern is empty".to_owned());
     }

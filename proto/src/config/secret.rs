@@ -11,7 +11,7 @@ use std::fmt;
 pub struct Secret(String);
 
 /// The placeholder for a redacted secret.
-pub(crate) const HIDDEN: &str = "******";
+pub(crate) const REDACTED: &str = "******";
 
 impl Secret {
     pub fn new(text: impl Into<String>) -> Self {
@@ -55,19 +55,19 @@ fn base64_digit(byte: u8) -> Option<u8> {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HIDDEN)
+        f.write_str(REDACTED)
     }
 }
 
 impl fmt::Display for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HIDDEN)
+        f.write_str(REDACTED)
     }
 }
 
 impl Serialize for Secret {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(HIDDEN)
+        serializer.serialize_str(REDACTED)
     }
 }
 

@@ -10,11 +10,11 @@ use sha2::Sha256;
 use crate::error::{Code, Error};
 
 /// The length of the initialisation vector (IV) that precedes the ciphertext.
-const VECTOR: usize = 16;
+const IV_BYTES: usize = 16;
 /// Separates the IV from the ciphertext, as in DM.
-const MARK: u8 = b'@';
+const IV_SEPARATOR: u8 = b'@';
 /// The built-in key of DM before version 8. It is public, so it is only used to decrypt.
-const KEY_OF_DM_7: &str = "a529b7665997f043a30ac8fadcb51d6aa032c226ab5b7750530b12b8c1a16a48";
+const LEGACY_DM_KEY: &str = "a529b7665997f043a30ac8fadcb51d6aa032c226ab5b7750530b12b8c1a16a48";
 
 /// The cluster's 32-byte key, stored as 64 hexadecimal digits in a file on every master.
 ///
@@ -50,62 +50,62 @@ impl SecretKey {
 
     /// Encrypts `text`. Equal plaintexts produce equal ciphertexts.
     pub fn encrypt(&self, text: &str) -> String {
-        let vector = self.vector(text.as_bytes());
+        let vector = self.derive_iv(text.as_bytes());
         let mut bytes = text.as_bytes().to_vec();
         cfb_mode::Encryptor::<Aes256>::new(&self.0.into(), &vector.into()).encrypt(&mut bytes);
-        STANDARD.encode([&vector[..], &[MARK], &bytes].concat())
+        STANDARD.encode([&vector[..], &[IV_SEPARATOR], &bytes].concat())
     }
 
     /// Decrypts the output of DM or of [`Self::encrypt`]. Returns `None` for other text. A wrong key produces
     /// `None` or garbage.
     pub fn decrypt(&self, text: &str) -> Option<String> {
-        let (plain, vector) = self.open(text)?;
+        let (plain, vector) = self.decrypt_unverified(text)?;
         // A wrong key sometimes decrypts a short password to valid UTF-8, but rarely to printable text.
-        let plausible = can_be_typed(&plain)
-            || self.vector(plain.as_bytes()) == vector
-            || Self::decrypt_of_dm_7(text).is_none();
+        let plausible = is_printable(&plain)
+            || self.derive_iv(plain.as_bytes()) == vector
+            || Self::decrypt_with_legacy_key(text).is_none();
         plausible.then_some(plain)
     }
 
     /// Decrypts a password with the built-in key of DM before version 8. Returns `None` unless the result is
     /// printable.
-    pub(crate) fn decrypt_of_dm_7(text: &str) -> Option<String> {
-        let (plain, _) = Self::parse(KEY_OF_DM_7).ok()?.open(text)?;
-        can_be_typed(&plain).then_some(plain)
+    pub(crate) fn decrypt_with_legacy_key(text: &str) -> Option<String> {
+        let (plain, _) = Self::parse(LEGACY_DM_KEY).ok()?.decrypt_unverified(text)?;
+        is_printable(&plain).then_some(plain)
     }
 
     /// Decrypts `text` only if [`Self::encrypt`] produced it with this key.
-    pub fn decrypt_own(&self, text: &str) -> Option<String> {
-        let (plain, vector) = self.open(text)?;
-        (self.vector(plain.as_bytes()) == vector).then_some(plain)
+    pub fn decrypt_verified(&self, text: &str) -> Option<String> {
+        let (plain, vector) = self.decrypt_unverified(text)?;
+        (self.derive_iv(plain.as_bytes()) == vector).then_some(plain)
     }
 
     /// Returns the plaintext and the IV, without checking that the key is correct.
-    fn open(&self, text: &str) -> Option<(String, [u8; VECTOR])> {
+    fn decrypt_unverified(&self, text: &str) -> Option<(String, [u8; IV_BYTES])> {
         let mut bytes = STANDARD.decode(text).ok()?;
-        let vector: [u8; VECTOR] = bytes.get(..VECTOR)?.try_into().ok()?;
-        if *bytes.get(VECTOR)? != MARK {
+        let vector: [u8; IV_BYTES] = bytes.get(..IV_BYTES)?.try_into().ok()?;
+        if *bytes.get(IV_BYTES)? != IV_SEPARATOR {
             return None;
         }
-        let secret = bytes.get_mut(VECTOR + 1..)?;
+        let secret = bytes.get_mut(IV_BYTES + 1..)?;
         cfb_mode::Decryptor::<Aes256>::new(&self.0.into(), &vector.into()).decrypt(secret);
         Some((String::from_utf8(secret.to_vec()).ok()?, vector))
     }
 
     /// Derives the IV from the HMAC-SHA-256 of the plaintext.
-    fn vector(&self, text: &[u8]) -> [u8; VECTOR] {
+    fn derive_iv(&self, text: &[u8]) -> [u8; IV_BYTES] {
         // Pad the key with zeros, as HMAC does.
         let mut key = [0; 64];
         key[..32].copy_from_slice(&self.0);
         let mut mac = Hmac::<Sha256>::new(&key.into());
         mac.update(text);
-        let mut vector = [0; VECTOR];
-        vector.copy_from_slice(&mac.finalize().into_bytes()[..VECTOR]);
+        let mut vector = [0; IV_BYTES];
+        vector.copy_from_slice(&mac.finalize().into_bytes()[..IV_BYTES]);
         vector
     }
 }
 
-fn can_be_typed(text: &str) -> bool {
+fn is_printable(text: &str) -> bool {
     !text.contains(char::is_control)
 }
 
@@ -125,8 +125,8 @@ mod tests {
             assert!(text.is_empty() || !secret.contains(text));
             assert_eq!(secret, right.encrypt(text));
             assert_eq!(right.decrypt(&secret).as_deref(), Some(text));
-            assert_eq!(right.decrypt_own(&secret).as_deref(), Some(text));
-            assert_eq!(wrong.decrypt_own(&secret), None);
+            assert_eq!(right.decrypt_verified(&secret).as_deref(), Some(text));
+            assert_eq!(wrong.decrypt_verified(&secret), None);
         }
         assert_ne!(right.encrypt("a"), wrong.encrypt("a"));
         for plain in ["hunter2", "", "c2hvcnQ="] {
@@ -139,20 +139,20 @@ mod tests {
     fn ciphertext_with_any_iv_is_decrypted() {
         let secret = "MDAwMDAwMDAwMDAwMDAwMEAepf1dw8oQ";
         assert_eq!(key("5").decrypt(secret).as_deref(), Some("hunter2"));
-        assert_eq!(key("5").decrypt_own(secret), None);
+        assert_eq!(key("5").decrypt_verified(secret), None);
     }
 
     /// The first text is the example of DM's manual.
     #[test]
     fn dm_7_ciphertext_is_not_decrypted_with_the_cluster_key() {
         let example = "MKxn0Qo3m3XOyjCnhEMtsUCm83EhGQDZ/T4=";
-        assert_eq!(SecretKey::decrypt_of_dm_7(example).as_deref(), Some("abc!@#123"));
-        assert_eq!(SecretKey::decrypt_of_dm_7(&key("5").encrypt("a longer password")), None);
-        let (legacy, ours) = (SecretKey::parse(KEY_OF_DM_7).unwrap(), key("5"));
+        assert_eq!(SecretKey::decrypt_with_legacy_key(example).as_deref(), Some("abc!@#123"));
+        assert_eq!(SecretKey::decrypt_with_legacy_key(&key("5").encrypt("a longer password")), None);
+        let (legacy, ours) = (SecretKey::parse(LEGACY_DM_KEY).unwrap(), key("5"));
         let mut garbled = 0;
         for password in (0..1000).map(|n| format!("{n:03}")) {
             let secret = legacy.encrypt(&password);
-            if ours.open(&secret).is_some_and(|(plain, _)| !can_be_typed(&plain)) {
+            if ours.decrypt_unverified(&secret).is_some_and(|(plain, _)| !is_printable(&plain)) {
                 garbled += 1;
                 assert_eq!(ours.decrypt(&secret), None);
             }

@@ -11,13 +11,13 @@ use rustls::{
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{Secret, secret::HIDDEN, server_check::ServerCheck};
+use super::{Secret, secret::REDACTED, server_verifier::DatabaseCertVerifier};
 use crate::error::{Code, Error};
 
 /// The TLS settings for one database: the trusted CAs and the client certificate.
 #[derive(Clone)]
 pub struct DatabaseTls {
-    material: Material,
+    material: TlsMaterial,
     client: Arc<ClientConfig>,
 }
 
@@ -30,7 +30,7 @@ impl DatabaseTls {
     /// Returns the CA, certificate and private key in PEM format, each with DM's key name. The private key is
     /// a secret.
     pub fn pem(&self) -> [(&'static str, Option<&[u8]>); 3] {
-        let Material { ca, cert, key, names: _ } = &self.material;
+        let TlsMaterial { ca, cert, key, names: _ } = &self.material;
         [
             ("ssl-ca-bytes", ca.as_deref()),
             ("ssl-cert-bytes", cert.as_deref()),
@@ -54,13 +54,13 @@ impl Eq for DatabaseTls {}
 
 impl fmt::Debug for DatabaseTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HIDDEN)
+        f.write_str(REDACTED)
     }
 }
 
 /// The PEM data and allowed names from which the client configuration is built.
 #[derive(Clone, PartialEq, Eq)]
-struct Material {
+struct TlsMaterial {
     ca: Option<Vec<u8>>,
     cert: Option<Vec<u8>>,
     key: Option<Vec<u8>>,
@@ -98,9 +98,9 @@ impl SecurityYaml {
     /// Builds the TLS client configuration. Returns `None` if all keys are empty, which is how DM's dmctl
     /// sends an unset block.
     pub(crate) fn validate(self, warnings: &mut Vec<String>) -> Result<Option<DatabaseTls>, Error> {
-        let ca = Given::new("ssl-ca", self.ssl_ca, self.ssl_ca_bytes, self.ssl_ca_base64)?;
-        let cert = Given::new("ssl-cert", self.ssl_cert, self.ssl_cert_bytes, self.ssl_cert_base64)?;
-        let key = Given::new("ssl-key", self.ssl_key, self.ssl_key_bytes, self.ssl_key_base64)?;
+        let ca = PemInput::new("ssl-ca", self.ssl_ca, self.ssl_ca_bytes, self.ssl_ca_base64)?;
+        let cert = PemInput::new("ssl-cert", self.ssl_cert, self.ssl_cert_bytes, self.ssl_cert_base64)?;
+        let key = PemInput::new("ssl-key", self.ssl_key, self.ssl_key_bytes, self.ssl_key_base64)?;
         let names = self.cert_allowed_cn.unwrap_or_default().into_iter().map(|n| n.trim().to_owned());
         let names: Vec<String> = names.filter(|n| !n.is_empty()).collect();
         if ca.is_none() && cert.is_none() && key.is_none() && names.is_empty() {
@@ -110,9 +110,11 @@ impl SecurityYaml {
         // far more build dependencies.
         #[allow(deprecated)]
         let provider = Arc::new(ring::default_provider());
-        let roots = ca.as_ref().map(Given::roots).transpose()?;
+        let roots = ca.as_ref().map(PemInput::roots).transpose()?;
         if roots.is_none() && !names.is_empty() {
-            return Err(invalid("`cert-allowed-cn` needs `ssl-ca`: without it any certificate is accepted"));
+            return Err(tls_config_error(
+                "`cert-allowed-cn` needs `ssl-ca`: without it any certificate is accepted",
+            ));
         }
         if roots.is_none() {
             warnings.push(
@@ -121,41 +123,42 @@ impl SecurityYaml {
                     .into(),
             );
         }
-        let authorities = ca.as_ref().map(Given::certificates).transpose()?.unwrap_or_default();
-        let check = ServerCheck::new(roots, authorities, names.clone(), &provider);
+        let authorities = ca.as_ref().map(PemInput::certificates).transpose()?.unwrap_or_default();
+        let check = DatabaseCertVerifier::new(roots, authorities, names.clone(), &provider);
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|e| invalid("cannot initialise TLS").with_cause(e))?
+            .map_err(|e| tls_config_error("cannot initialise TLS").with_cause(e))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(check));
         let client = match (&cert, &key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
                 let to_error = |e| {
-                    invalid(format!("{} and {} cannot be used together", cert.name, key.name)).with_cause(e)
+                    tls_config_error(format!("{} and {} cannot be used together", cert.name, key.name))
+                        .with_cause(e)
                 };
-                builder.with_client_auth_cert(cert.certificates()?, key.key()?).map_err(to_error)?
+                builder.with_client_auth_cert(cert.certificates()?, key.private_key()?).map_err(to_error)?
             }
-            (Some(one), None) => return Err(invalid(format!("{} needs `ssl-key`", one.name))),
-            (None, Some(one)) => return Err(invalid(format!("{} needs `ssl-cert`", one.name))),
+            (Some(one), None) => return Err(tls_config_error(format!("{} needs `ssl-key`", one.name))),
+            (None, Some(one)) => return Err(tls_config_error(format!("{} needs `ssl-cert`", one.name))),
         };
         let [ca, cert, key] = [ca, cert, key].map(|given| given.map(|g| g.pem));
-        Ok(Some(DatabaseTls { material: Material { ca, cert, key, names }, client: Arc::new(client) }))
+        Ok(Some(DatabaseTls { material: TlsMaterial { ca, cert, key, names }, client: Arc::new(client) }))
     }
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+fn tls_config_error(message: impl Into<String>) -> Error {
     Code::TlsInvalid.error(message)
 }
 
 /// The contents of `ssl-ca`, `ssl-cert` or `ssl-key`.
-struct Given {
+struct PemInput {
     /// Key and path, for messages.
     name: String,
     pem: Vec<u8>,
 }
 
-impl Given {
+impl PemInput {
     /// Takes the PEM data of `key` from `bytes`, or else from `base64`. Fails if only `path` is set, and
     /// returns `None` if nothing is.
     fn new(
@@ -174,16 +177,16 @@ impl Given {
         };
         let pem = match (bytes.filter(|b| !b.is_empty()), filled(base64)) {
             (Some(bytes), _) => bytes,
-            (None, Some(text)) if text.expose() == HIDDEN => {
-                let message = format!("`{key}-base64` is {HIDDEN}, the placeholder for a redacted value");
-                return Err(invalid(message)
+            (None, Some(text)) if text.expose() == REDACTED => {
+                let message = format!("`{key}-base64` is {REDACTED}, the placeholder for a redacted value");
+                return Err(tls_config_error(message)
                     .with_workaround("Remove this line and set `ssl-key` to the path of the key file."));
             }
             (None, Some(text)) => STANDARD
                 .decode(text.expose())
-                .map_err(|_| invalid(format!("`{key}-base64` is not valid base64")))?,
+                .map_err(|_| tls_config_error(format!("`{key}-base64` is not valid base64")))?,
             (None, None) if path.is_some() => {
-                return Err(invalid(format!("{name} was sent without the contents of the file"))
+                return Err(tls_config_error(format!("{name} was sent without the contents of the file"))
                     .with_workaround(
                         "Submit the configuration with `dmctl`, which includes the contents, or put them in \
                      the matching `-base64` key.",
@@ -197,7 +200,7 @@ impl Given {
     /// Parses the certificates. Fails if there are none.
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.pem).collect();
-        let none = || invalid(format!("{} contains no certificate in PEM format", self.name));
+        let none = || tls_config_error(format!("{} contains no certificate in PEM format", self.name));
         read.ok().filter(|certificates| !certificates.is_empty()).ok_or_else(none)
     }
 
@@ -205,17 +208,18 @@ impl Given {
     fn roots(&self) -> Result<RootCertStore, Error> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
-            let to_error =
-                |e| invalid(format!("{} contains an invalid CA certificate", self.name)).with_cause(e);
+            let to_error = |e| {
+                tls_config_error(format!("{} contains an invalid CA certificate", self.name)).with_cause(e)
+            };
             roots.add(certificate).map_err(to_error)?;
         }
         Ok(roots)
     }
 
-    fn key(&self) -> Result<PrivateKeyDer<'static>, Error> {
+    fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
         // Omit the cause, which could quote the key.
         PrivateKeyDer::from_pem_slice(&self.pem).map_err(|_| {
-            invalid(format!(
+            tls_config_error(format!(
                 "{} contains no private key in PEM format (keys with a passphrase are not supported)",
                 self.name
             ))

@@ -4,11 +4,13 @@ use std::fs;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 
-use super::{SecretKey, SourceConfig, TaskConfig, decrypted, encrypted, shown, with_tls_files};
+use super::{
+    SecretKey, SourceConfig, TaskConfig, decrypt_secrets, encrypt_secrets, redact_secrets, with_tls_files,
+};
 use crate::error::{Code, Error};
 
 /// Returns a self-signed certificate and its key.
-fn pair() -> (String, String) {
+fn self_signed_pair() -> (String, String) {
     let CertifiedKey { cert, signing_key } = generate_simple_self_signed(vec!["db".to_owned()]).unwrap();
     (cert.pem(), signing_key.serialize_pem())
 }
@@ -21,7 +23,7 @@ fn base64(key: &str, text: &str) -> String {
     format!("    {key}-base64: {}\n", STANDARD.encode(text))
 }
 
-fn refused(security: &str) -> Error {
+fn parse_error(security: &str) -> Error {
     let error = SourceConfig::parse(&source(security)).unwrap_err();
     assert!(error.is(Code::TlsInvalid) && error.message.starts_with("from: "), "{error}");
     error
@@ -31,13 +33,15 @@ fn refused(security: &str) -> Error {
 fn tls_files_are_read_once_and_embedded() {
     let dir = std::env::temp_dir().join(format!("dm-proto-tls-{}", std::process::id()));
     fs::create_dir_all(&dir).unwrap();
-    let (cert, key) = pair();
+    let (cert, key) = self_signed_pair();
     let path = |name: &str| dir.join(name).display().to_string();
     fs::write(path("cert"), &cert).unwrap();
     fs::write(path("key"), &key).unwrap();
     let written =
         source(&format!("    ssl-ca: {0}\n    ssl-cert: {0}\n    ssl-key: {1}\n", path("cert"), path("key")));
-    assert!(refused(&written[written.find("    ssl").unwrap()..]).message.contains("without the content"));
+    assert!(
+        parse_error(&written[written.find("    ssl").unwrap()..]).message.contains("without the content")
+    );
     let read = with_tls_files(&written).unwrap();
     fs::remove_dir_all(&dir).unwrap();
     let config = SourceConfig::parse(&read).unwrap();
@@ -51,7 +55,7 @@ fn tls_files_are_read_once_and_embedded() {
 /// DM's dmctl sends byte lists, includes every key, and leaves paths of its own machine in the file.
 #[test]
 fn block_from_dms_dmctl_is_accepted() {
-    let (cert, key) = pair();
+    let (cert, key) = self_signed_pair();
     let list = |text: &str| text.bytes().map(|b| format!("    - {b}\n")).collect::<String>();
     let file = source(&format!(
         "    ssl-ca: /elsewhere/ca.pem\n    ssl-cert: /elsewhere/cert.pem\n    ssl-key: /elsewhere/key.pem\n    cert-allowed-cn: []\n    \
@@ -69,30 +73,30 @@ fn block_from_dms_dmctl_is_accepted() {
 
 #[test]
 fn the_private_key_is_a_secret() {
-    let (cert, key) = pair();
+    let (cert, key) = self_signed_pair();
     let plain = STANDARD.encode(&key);
     let bytes: Vec<String> = key.bytes().map(|b| b.to_string()).collect();
     let certificates = base64("ssl-ca", &cert) + &base64("ssl-cert", &cert);
     let secret = SecretKey::parse(&"7".repeat(64)).unwrap();
     for written in [base64("ssl-key", &key), format!("    ssl-key-bytes: [{}]\n", bytes.join(", "))] {
         let file = source(&(certificates.clone() + &written));
-        let seen = shown(&file).unwrap();
+        let seen = redact_secrets(&file).unwrap();
         assert!(
             seen.contains("******")
                 && !seen.contains(&plain[40..80])
                 && !seen.contains(&bytes[40..60].join(", "))
         );
         assert!(SourceConfig::parse(&seen).unwrap_err().message.contains("redacted"));
-        let kept = encrypted(&file, &secret).unwrap();
+        let kept = encrypt_secrets(&file, &secret).unwrap();
         assert!(!kept.contains(&plain[40..80]) && !kept.contains(&bytes[40..60].join(", ")));
-        let back = SourceConfig::parse(&decrypted(&kept, &secret).unwrap()).unwrap();
+        let back = SourceConfig::parse(&decrypt_secrets(&kept, &secret).unwrap()).unwrap();
         assert_eq!(back.from, SourceConfig::parse(&file).unwrap().from);
     }
 }
 
 #[test]
 fn invalid_tls_input_is_rejected_with_its_key() {
-    let ((cert, key), (_, other)) = (pair(), pair());
+    let ((cert, key), (_, other)) = (self_signed_pair(), self_signed_pair());
     let [ca, cert_line, key_line] =
         [("ssl-ca", &cert), ("ssl-cert", &cert), ("ssl-key", &key)].map(|(k, v)| base64(k, v));
     for (security, expected) in [
@@ -110,7 +114,7 @@ fn invalid_tls_input_is_rejected_with_its_key() {
         ("    ssl-ca-base64: '?'\n".to_owned(), "`ssl-ca-base64` is not valid base64"),
         ("    cert-allowed-cn: [db]\n".to_owned(), "`cert-allowed-cn` needs `ssl-ca`"),
     ] {
-        let error = refused(&security);
+        let error = parse_error(&security);
         assert!(
             error.message.contains(expected) && !error.to_string().contains("hunter2"),
             "{expected}: {error}"
@@ -130,7 +134,7 @@ fn invalid_tls_input_is_rejected_with_its_key() {
 fn only_certificates_and_keys_are_read_and_only_certificates_shown() {
     let dir = std::env::temp_dir().join(format!("dm-proto-read-{}", std::process::id()));
     fs::create_dir_all(&dir).unwrap();
-    let (cert, key) = pair();
+    let (cert, key) = self_signed_pair();
     let path = |name: &str| dir.join(name).display().to_string();
     fs::write(path("secret"), "hunter2").unwrap();
     fs::write(path("key"), &key).unwrap();
@@ -144,6 +148,6 @@ fn only_certificates_and_keys_are_read_and_only_certificates_shown() {
     fs::remove_dir_all(&dir).unwrap();
     assert!(SourceConfig::parse(&read).unwrap().from.tls.is_some());
     // YAML folds long strings into several lines.
-    let seen: String = shown(&read).unwrap().split_whitespace().collect();
+    let seen: String = redact_secrets(&read).unwrap().split_whitespace().collect();
     assert!(seen.contains(&STANDARD.encode(&cert)) && seen.contains("ssl-key-base64:"), "{seen}");
 }

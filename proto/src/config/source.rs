@@ -2,7 +2,7 @@
 
 use super::endpoint::DatabaseYaml;
 use super::filters::FilterYaml;
-use super::{Endpoint, FilterConfig, filled, parse_duration};
+use super::{Endpoint, FilterConfig, non_empty, parse_duration};
 use crate::error::{Code, Error};
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
@@ -172,7 +172,7 @@ impl SourceConfig {
 
     /// Checks only key names and value types, as dmctl does before it sends the file. Returns the source ID.
     pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
-        Self::decode(yaml).map(|source| filled(source.source_id))
+        Self::decode(yaml).map(|source| non_empty(source.source_id))
     }
 
     /// Returns the JSON schema of a source file.
@@ -187,13 +187,13 @@ impl SourceConfig {
 
 impl SourceYaml {
     fn validate(self) -> Result<SourceConfig, Error> {
-        let source_id = filled(self.source_id)
+        let source_id = non_empty(self.source_id)
             .ok_or_else(|| Code::SourceConfigIdMissing.error("source: `source-id` is missing or empty"))?;
         if source_id.chars().count() > 32 {
             let message = format!("source: `source-id` `{source_id}` is longer than 32 characters");
             return Err(Code::SourceConfigIdTooLong.error(message));
         }
-        let flavor = match filled(self.flavor).map(|f| f.to_ascii_lowercase()).as_deref() {
+        let flavor = match non_empty(self.flavor).map(|f| f.to_ascii_lowercase()).as_deref() {
             None => None,
             Some("mysql") => Some(Flavor::MySql),
             Some("mariadb") => Some(Flavor::MariaDb),
@@ -202,7 +202,7 @@ impl SourceYaml {
                 return Err(Code::FlavorInvalid.error(message));
             }
         };
-        let relay_file = filled(self.relay_binlog_name);
+        let relay_file = non_empty(self.relay_binlog_name);
         if let Some(name) = &relay_file
             && !name
                 .rsplit_once('.')
@@ -216,7 +216,7 @@ impl SourceYaml {
         let mut filters = Vec::new();
         for (index, filter) in self.filters.unwrap_or_default().into_iter().enumerate() {
             let filter = filter.validate(&format!("{source_id}.filters[{index}]"))?;
-            warnings.extend(filter.useless());
+            warnings.extend(filter.misconfiguration_warning());
             filters.push(filter);
         }
         let from = self
@@ -231,8 +231,8 @@ impl SourceYaml {
             ("checker.backoff-max", checker.backoff_max != defaults.backoff_max),
             ("checker.backoff-rollback", checker.backoff_rollback != defaults.backoff_rollback),
             ("auto-fix-gtid", self.auto_fix_gtid == Some(true)),
-            ("meta-dir", filled(self.meta_dir).is_some()),
-            ("charset", filled(self.charset).is_some()),
+            ("meta-dir", non_empty(self.meta_dir).is_some()),
+            ("charset", non_empty(self.charset).is_some()),
             ("tracer", self.tracer.is_some_and(|t| !t.is_empty())),
         ];
         for (key, _) in unused.iter().filter(|(_, set)| *set) {
@@ -249,9 +249,9 @@ impl SourceYaml {
         let expires = non_negative("expires", purge.expires, 0)?;
         let relay = RelayConfig {
             enable: self.enable_relay.unwrap_or(false),
-            dir: filled(self.relay_dir).map(PathBuf::from),
+            dir: non_empty(self.relay_dir).map(PathBuf::from),
             file: relay_file,
-            gtids: filled(self.relay_binlog_gtid).map(|set| without_zeros(&set)),
+            gtids: non_empty(self.relay_binlog_gtid).map(|set| strip_empty_gtid_ranges(&set)),
             purge_interval: Duration::from_secs(non_negative("interval", purge.interval, 3600)?),
             purge_expires: (expires > 0).then(|| Duration::from_secs(expires.saturating_mul(3600))),
             purge_remain_bytes: non_negative("remain-space", purge.remain_space, 15)?.saturating_mul(1 << 30),
@@ -275,7 +275,7 @@ impl SourceYaml {
 
 impl CheckerYaml {
     fn validate(self, source: &str) -> Result<CheckerConfig, Error> {
-        let duration = |key: &str, text: Option<String>, default: u64| match filled(text) {
+        let duration = |key: &str, text: Option<String>, default: u64| match non_empty(text) {
             None => Ok(Duration::from_secs(default)),
             Some(text) => parse_duration(&text).ok_or_else(|| {
                 Code::ConfigYaml.error(format!("source `{source}`: `{key}: {text}` is not a duration"))
@@ -303,7 +303,7 @@ impl CheckerYaml {
 
 /// Removes `UUID:0` and `UUID:0-0` from a GTID set. DM writes them for a server without transactions, but
 /// MySQL rejects them.
-pub(crate) fn without_zeros(set: &str) -> String {
+pub(crate) fn strip_empty_gtid_ranges(set: &str) -> String {
     let parts = set.split(',').map(str::trim);
     let is_empty =
         |part: &&str| part.split_once(':').is_some_and(|(_, rest)| matches!(rest.trim(), "0" | "0-0"));

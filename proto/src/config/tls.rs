@@ -1,6 +1,6 @@
 //! TLS between masters, workers and clients: the trusted certificates and their roles.
 
-use super::filled;
+use super::non_empty;
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub struct Roles {
 
 impl Roles {
     /// Returns each non-empty common name with its role.
-    fn all(&self) -> impl Iterator<Item = (&str, Role)> {
+    fn assignments(&self) -> impl Iterator<Item = (&str, Role)> {
         let lists =
             [(&self.viewer, Role::Viewer), (&self.operator, Role::Operator), (&self.admin, Role::Admin)];
         let all =
@@ -99,9 +99,12 @@ impl TlsConfig {
         let names = given.iter().map(|name| name.trim().to_owned());
         // An empty name would match every certificate that has no common name.
         let nodes: Vec<String> = names.filter(|name| !name.is_empty()).collect();
-        let roles = keys.roles.filter(|roles| roles.all().next().is_some());
-        let files =
-            [("ssl-ca", filled(keys.ca)), ("ssl-cert", filled(keys.cert)), ("ssl-key", filled(keys.key))];
+        let roles = keys.roles.filter(|roles| roles.assignments().next().is_some());
+        let files = [
+            ("ssl-ca", non_empty(keys.ca)),
+            ("ssl-cert", non_empty(keys.cert)),
+            ("ssl-key", non_empty(keys.key)),
+        ];
         let missing: Vec<&str> = files.iter().filter(|(_, f)| f.is_none()).map(|(key, _)| *key).collect();
         let [(_, Some(ca)), (_, Some(cert)), (_, Some(key))] = files else {
             return match (missing.len(), nodes.is_empty() && roles.is_none()) {
@@ -131,7 +134,7 @@ impl TlsConfig {
                 );
             }
             let mut known: Vec<&str> = nodes.iter().map(String::as_str).collect();
-            for (name, role) in roles.all() {
+            for (name, role) in roles.assignments() {
                 if known.contains(&name) {
                     let role = role.as_str();
                     return bad(format!(
@@ -162,7 +165,7 @@ impl TlsConfig {
             return Some(Role::Node);
         }
         let roles = self.roles.as_ref()?;
-        roles.all().find(|(name, _)| *name == common_name).map(|(_, role)| role)
+        roles.assignments().find(|(name, _)| *name == common_name).map(|(_, role)| role)
     }
 }
 

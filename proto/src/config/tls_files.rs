@@ -8,12 +8,12 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::node::{Node, find};
+use super::node::{YamlNode, find_value};
 use crate::error::{Code, Error};
 
 /// Blocks that may have a `security` block.
-const BLOCKS: [&str; 2] = ["target-database", "from"];
-const KEYS: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
+const DATABASE_BLOCKS: [&str; 2] = ["target-database", "from"];
+const TLS_FILE_KEYS: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
 
 /// Reads the local files that the `security` block refers to, and returns `file` with their contents
 /// embedded. The text is unchanged if there is nothing to embed.
@@ -24,34 +24,35 @@ pub fn with_tls_files(file: &str) -> Result<String, Error> {
     if !file.contains("security") {
         return Ok(file.to_owned());
     }
-    let mut node = Node::parse(file)?;
-    match node.gather_tls(Some(&read))? {
-        true => node.text(),
+    let mut node = YamlNode::parse(file)?;
+    match node.embed_tls(Some(&read_pem_file))? {
+        true => node.to_yaml(),
         false => Ok(file.to_owned()),
     }
 }
 
-type Read<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
+type FileReader<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
 /// Far larger than any certificate chain.
-const LONGEST: u64 = 1 << 20;
+const MAX_PEM_FILE_BYTES: u64 = 1 << 20;
 
 /// Reads a regular file of limited size. A client supplies the path, and a device or pipe would block the
 /// master.
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+fn read_pem_file(path: &Path) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
     let mut bytes = Vec::new();
-    match File::open(path)?.take(LONGEST + 1).read_to_end(&mut bytes)? as u64 > LONGEST {
-        true => Err(io::Error::other(format!("the file is larger than {LONGEST} bytes"))),
+    match File::open(path)?.take(MAX_PEM_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_PEM_FILE_BYTES
+    {
+        true => Err(io::Error::other(format!("the file is larger than {MAX_PEM_FILE_BYTES} bytes"))),
         false => Ok(bytes),
     }
 }
 
 /// Returns only the PEM sections whose label ends with `kind`. Certificates are shown to users, so keys and
 /// other contents of the same file must not be included with them.
-fn sections(pem: &[u8], kind: &str) -> Vec<u8> {
+fn pem_sections(pem: &[u8], kind: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let mut kept = String::new();
     let mut inside = false;
@@ -70,31 +71,35 @@ fn sections(pem: &[u8], kind: &str) -> Vec<u8> {
     kept.into_bytes()
 }
 
-impl Node {
+impl YamlNode {
     /// Converts certificates and keys to the `ssl-*-base64` form, and returns whether anything changed. As in
     /// DM, a byte list takes precedence over base64, and base64 over a path. Paths are only read if `read` is
     /// set.
-    pub(super) fn gather_tls(&mut self, read: Option<Read<'_>>) -> Result<bool, Error> {
+    pub(super) fn embed_tls(&mut self, read: Option<FileReader<'_>>) -> Result<bool, Error> {
         let mut changed = false;
         for (block, database) in self.entries().into_iter().flatten() {
-            if !BLOCKS.contains(&block.as_str()) {
+            if !DATABASE_BLOCKS.contains(&block.as_str()) {
                 continue;
             }
             let security = database.entries().into_iter().flatten().find(|(key, _)| key == "security");
             let Some(entries) = security.and_then(|(_, node)| node.entries()) else { continue };
-            for key in KEYS {
-                changed |= gather(entries, key, read).map_err(|e| e.annotate(block.as_str()))?;
+            for key in TLS_FILE_KEYS {
+                changed |= embed_tls_entry(entries, key, read).map_err(|e| e.annotate(block.as_str()))?;
             }
         }
         Ok(changed)
     }
 }
 
-impl Node {
+impl YamlNode {
     /// Removes each embedded certificate or key whose file path is also set.
-    pub(super) fn name_tls_files(&mut self) {
+    pub(super) fn remove_embedded_tls(&mut self) {
         for entries in self.security_blocks() {
-            for key in KEYS.into_iter().filter(|key| path(entries, key).is_some()).collect::<Vec<_>>() {
+            for key in TLS_FILE_KEYS
+                .into_iter()
+                .filter(|key| tls_file_path(entries, key).is_some())
+                .collect::<Vec<_>>()
+            {
                 entries.retain(|(other, _)| *other != format!("{key}-base64"));
             }
         }
@@ -102,14 +107,15 @@ impl Node {
 
     /// Copies missing embedded certificates and keys from `other` if both trees have the same file path for
     /// them.
-    pub(super) fn keep_tls(&mut self, other: &Self) {
+    pub(super) fn restore_embedded_tls(&mut self, other: &Self) {
         let mut other = other.clone();
         for (entries, stored) in self.security_blocks().into_iter().zip(other.security_blocks()) {
-            for key in KEYS {
+            for key in TLS_FILE_KEYS {
                 let text_key = format!("{key}-base64");
-                let same = path(entries, key).is_some() && path(entries, key) == path(stored, key);
+                let same = tls_file_path(entries, key).is_some()
+                    && tls_file_path(entries, key) == tls_file_path(stored, key);
                 if let Some(value) =
-                    find(stored, &text_key).filter(|_| same && find(entries, &text_key).is_none())
+                    find_value(stored, &text_key).filter(|_| same && find_value(entries, &text_key).is_none())
                 {
                     entries.push((text_key, value.clone()));
                 }
@@ -118,44 +124,48 @@ impl Node {
     }
 
     /// Returns the entries of the `security` blocks under `target-database` and `from`.
-    fn security_blocks(&mut self) -> Vec<&mut Vec<(String, Node)>> {
+    fn security_blocks(&mut self) -> Vec<&mut Vec<(String, YamlNode)>> {
         let databases =
-            self.entries().into_iter().flatten().filter(|(key, _)| BLOCKS.contains(&key.as_str()));
+            self.entries().into_iter().flatten().filter(|(key, _)| DATABASE_BLOCKS.contains(&key.as_str()));
         let entries = databases.filter_map(|(_, node)| node.entries()).flatten();
         entries.filter(|(key, _)| key == "security").filter_map(|(_, node)| node.entries()).collect()
     }
 }
 
 /// Returns the file path under `key` in a `security` block, unless it is empty.
-fn path<'a>(entries: &'a [(String, Node)], key: &str) -> Option<&'a str> {
-    match find(entries, key) {
-        Some(Node::Text(path)) if !path.is_empty() => Some(path),
+fn tls_file_path<'a>(entries: &'a [(String, YamlNode)], key: &str) -> Option<&'a str> {
+    match find_value(entries, key) {
+        Some(YamlNode::Text(path)) if !path.is_empty() => Some(path),
         _ => None,
     }
 }
 
 /// Converts the byte list or the file of `key` to `<key>-base64`. Returns whether `entries` changed.
-fn gather(entries: &mut Vec<(String, Node)>, key: &str, read: Option<Read<'_>>) -> Result<bool, Error> {
+fn embed_tls_entry(
+    entries: &mut Vec<(String, YamlNode)>,
+    key: &str,
+    read: Option<FileReader<'_>>,
+) -> Result<bool, Error> {
     let (bytes_key, text_key) = (format!("{key}-bytes"), format!("{key}-base64"));
-    let text = |name: &str| match find(entries, name) {
-        Some(Node::Text(text) | Node::Secret(text)) => Some(text).filter(|text| !text.is_empty()),
+    let text = |name: &str| match find_value(entries, name) {
+        Some(YamlNode::Text(text) | YamlNode::Secret(text)) => Some(text).filter(|text| !text.is_empty()),
         _ => None,
     };
-    let bytes = match find(entries, &bytes_key) {
-        None | Some(Node::Null) => Some(Vec::new()),
-        Some(Node::List(items)) => items.iter().map(byte).collect(),
+    let bytes = match find_value(entries, &bytes_key) {
+        None | Some(YamlNode::Null) => Some(Vec::new()),
+        Some(YamlNode::List(items)) => items.iter().map(as_byte).collect(),
         Some(_) => None,
     };
     let bytes =
         bytes.ok_or_else(|| Code::TlsInvalid.error(format!("`{bytes_key}` is not a list of bytes")))?;
     let kind = if key == "ssl-key" { "PRIVATE KEY" } else { "CERTIFICATE" };
     let (found, material) = match (text(key), read) {
-        _ if !bytes.is_empty() => (sections(&bytes, kind), bytes),
+        _ if !bytes.is_empty() => (pem_sections(&bytes, kind), bytes),
         (Some(path), Some(read)) if text(&text_key).is_none() => {
             // The user may have entered the private key itself instead of a path.
             let name = if path.contains('\n') { "the configured file" } else { path };
-            let bytes = read(Path::new(path)).map_err(|e| unreadable(key, name).with_cause(e))?;
-            let found = sections(&bytes, kind);
+            let bytes = read(Path::new(path)).map_err(|e| unreadable_file_error(key, name).with_cause(e))?;
+            let found = pem_sections(&bytes, kind);
             if found.is_empty() {
                 return Err(
                     Code::TlsInvalid.error(format!("`{key}`: {name} contains no {kind} in PEM format"))
@@ -168,25 +178,25 @@ fn gather(entries: &mut Vec<(String, Node)>, key: &str, read: Option<Read<'_>>) 
     entries.retain(|(key, _)| *key != bytes_key && *key != text_key);
     let value = match found.is_empty() {
         // Validation reports the invalid data later. Treat it as a secret, because it could be a key.
-        true => Node::Secret(STANDARD.encode(material)),
-        false if key == "ssl-key" => Node::Secret(STANDARD.encode(found)),
-        false => Node::Text(STANDARD.encode(found)),
+        true => YamlNode::Secret(STANDARD.encode(material)),
+        false if key == "ssl-key" => YamlNode::Secret(STANDARD.encode(found)),
+        false => YamlNode::Text(STANDARD.encode(found)),
     };
     entries.push((text_key, value));
     Ok(true)
 }
 
-fn unreadable(key: &str, name: &str) -> Error {
+fn unreadable_file_error(key: &str, name: &str) -> Error {
     Code::TlsInvalid.error(format!("`{key}`: cannot read {name} on this machine")).with_workaround(
         "Run dmctl on the machine that has the files of the `security` block, or copy them to the same \
          path on every master.",
     )
 }
 
-fn byte(node: &Node) -> Option<u8> {
+fn as_byte(node: &YamlNode) -> Option<u8> {
     match node {
-        Node::Unsigned(n) => u8::try_from(*n).ok(),
-        Node::Signed(n) => u8::try_from(*n).ok(),
+        YamlNode::Unsigned(n) => u8::try_from(*n).ok(),
+        YamlNode::Signed(n) => u8::try_from(*n).ok(),
         _ => None,
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -
 
 /// Parses the setting `key` as `host:port`. The host may be empty. As in DM, an `http://` or `https://`
 /// prefix is ignored: only the TLS settings determine whether a connection is encrypted.
-pub(crate) fn address(text: &str, code: Code, key: &str) -> Result<String, Error> {
+pub(crate) fn parse_address(text: &str, code: Code, key: &str) -> Result<String, Error> {
     let plain = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
     let plain = plain.trim_end_matches('/');
     match plain.rsplit_once(':') {
@@ -33,8 +33,8 @@ pub(crate) fn address(text: &str, code: Code, key: &str) -> Result<String, Error
 
 /// Parses the setting `key` as `host:port`, and rejects an empty or wildcard host, which other machines
 /// cannot connect to.
-pub(crate) fn advertised(text: &str, code: Code, key: &str) -> Result<String, Error> {
-    let address = address(text, code, key)?;
+pub(crate) fn parse_reachable_address(text: &str, code: Code, key: &str) -> Result<String, Error> {
+    let address = parse_address(text, code, key)?;
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     if ["", "0.0.0.0", "[::]"].contains(&host) {
         return Err(code.error(format!("{key} `{text}` has no host that other machines can connect to")));
@@ -43,7 +43,7 @@ pub(crate) fn advertised(text: &str, code: Code, key: &str) -> Result<String, Er
 }
 
 /// Splits a comma-separated list into trimmed, non-empty items.
-pub(crate) fn list(text: Option<String>) -> Vec<String> {
+pub(crate) fn split_list(text: Option<String>) -> Vec<String> {
     let text = text.unwrap_or_default();
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
@@ -55,7 +55,7 @@ pub(crate) fn hostname() -> String {
 }
 
 /// Validates `allowed-origins` and returns them as a browser sends them: in lower case and without a path.
-pub(crate) fn origins(given: Option<Vec<String>>, code: Code) -> Result<Vec<String>, Error> {
+pub(crate) fn parse_origins(given: Option<Vec<String>>, code: Code) -> Result<Vec<String>, Error> {
     let read = |text: String| {
         let origin = text.trim().trim_end_matches('/').to_lowercase();
         let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));

@@ -1,14 +1,14 @@
 //! Settings of the units: dump (`mydumpers`), load (`loaders`), sync (`syncers`).
 
 use super::dump_arguments::DumpArguments;
-use super::{Consistency, CopiedTables, filled, not_yet, parse_duration, parse_size};
+use super::{Consistency, CopiedTables, non_empty, parse_duration, parse_size, unsupported_setting};
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
 /// The same default as in DM.
-const DUMP_DIR: &str = "./dumped_data";
+const DEFAULT_DUMP_DIR: &str = "./dumped_data";
 /// DM's defaults for keys that have no effect. Files often repeat them, so only other values cause a warning.
 const MYDUMPER_PATH: &str = "./bin/mydumper";
 const QUEUE_SIZE: u32 = 1024;
@@ -200,7 +200,7 @@ impl MydumperYaml {
         legacy_threads: u32,
         warnings: &mut Vec<String>,
     ) -> Result<MydumperConfig, Error> {
-        let size = filled(self.chunk_filesize).unwrap_or_else(|| "64".to_owned());
+        let size = non_empty(self.chunk_filesize).unwrap_or_else(|| "64".to_owned());
         // A number without a unit means MiB.
         let mebibytes = size.trim().parse::<u64>().ok().and_then(|n| n.checked_mul(1 << 20));
         let Some(file_bytes) = mebibytes.or_else(|| parse_size(&size)) else {
@@ -208,14 +208,14 @@ impl MydumperYaml {
         };
         let file_bytes = if file_bytes == 0 { u64::MAX } else { file_bytes };
         let DumpArguments { consistency, condition, tables } =
-            DumpArguments::parse(&filled(self.extra_args).unwrap_or_default(), warnings)?;
+            DumpArguments::parse(&non_empty(self.extra_args).unwrap_or_default(), warnings)?;
         let condition = condition.or(self.condition.filter(|c| !c.trim().is_empty()));
         let unused = [
             ("mydumper-path", self.mydumper_path.is_some_and(|path| path != MYDUMPER_PATH)),
             ("rows", self.rows.is_some_and(|n| n != 0)),
             ("skip-tz-utc", self.skip_tz_utc.is_some_and(|on| !on)),
         ];
-        deprecated("mydumpers", &unused, warnings);
+        warn_about_ignored_keys("mydumpers", &unused, warnings);
         let threads =
             Some(legacy_threads).filter(|n| *n > 0).or(self.threads).filter(|n| *n > 0).unwrap_or(4);
         let statement_size_bytes = self.statement_size.filter(|n| *n > 0).unwrap_or(1_000_000);
@@ -243,7 +243,7 @@ impl LoaderYaml {
         let modes = ["logical", "sql", "loader", "physical", "import-into"];
         one_of("import-mode", &self.import_mode, &modes, Code::ImportModeInvalid)?;
         if matches!(self.import_mode.as_deref(), Some("physical" | "import-into")) {
-            return Err(not_yet("`import-mode` other than `logical`"));
+            return Err(unsupported_setting("`import-mode` other than `logical`"));
         }
         let duplicate = ["replace", "error", "ignore"];
         one_of("on-duplicate-logical", &self.on_duplicate_logical, &duplicate, Code::OnDuplicateInvalid)?;
@@ -257,20 +257,20 @@ impl LoaderYaml {
         let degree = ["required", "optional", "off"];
         one_of("checksum-physical", &self.checksum_physical, &degree, Code::ChecksumPhysicalInvalid)?;
         one_of("analyze", &self.analyze, &degree, Code::AnalyzeInvalid)?;
-        let dir = filled(self.dir).unwrap_or_else(|| DUMP_DIR.to_owned());
+        let dir = non_empty(self.dir).unwrap_or_else(|| DEFAULT_DUMP_DIR.to_owned());
         if uses_dump_files && dir.contains("://") {
-            return Err(not_yet(format!("a URL as the loader's directory (`dir: {dir}`)")));
+            return Err(unsupported_setting(format!("a URL as the loader's directory (`dir: {dir}`)")));
         }
         let unused = [
-            ("dir", !uses_dump_files && dir != DUMP_DIR),
-            ("on-duplicate", filled(self.on_duplicate).is_some()),
-            ("sorting-dir-physical", filled(self.sorting_dir_physical).is_some()),
-            ("disk-quota-physical", filled(self.disk_quota_physical).is_some_and(|q| q != "0")),
+            ("dir", !uses_dump_files && dir != DEFAULT_DUMP_DIR),
+            ("on-duplicate", non_empty(self.on_duplicate).is_some()),
+            ("sorting-dir-physical", non_empty(self.sorting_dir_physical).is_some()),
+            ("disk-quota-physical", non_empty(self.disk_quota_physical).is_some_and(|q| q != "0")),
             ("range-concurrency", self.range_concurrency.is_some_and(|n| n != 0)),
-            ("compress-kv-pairs", filled(self.compress_kv_pairs).is_some()),
-            ("pd-addr", filled(self.pd_addr).is_some()),
+            ("compress-kv-pairs", non_empty(self.compress_kv_pairs).is_some()),
+            ("pd-addr", non_empty(self.pd_addr).is_some()),
         ];
-        deprecated("loaders", &unused, warnings);
+        warn_about_ignored_keys("loaders", &unused, warnings);
         let on_duplicate = match self.on_duplicate_logical.unwrap_or_default().to_ascii_lowercase().as_str() {
             "replace" => OnDuplicate::Replace,
             "ignore" => OnDuplicate::Ignore,
@@ -282,12 +282,12 @@ impl LoaderYaml {
                     .to_owned(),
             );
         }
-        let bytes = filled(self.max_bytes_per_second);
+        let bytes = non_empty(self.max_bytes_per_second);
         let max_bytes_per_second = bytes.as_deref().map_or(Some(0), parse_size).ok_or_else(|| {
             Code::ConfigYaml
                 .error(format!("`max-bytes-per-second: {}` is not a size", bytes.unwrap_or_default()))
         })?;
-        let latency = filled(self.max_target_latency);
+        let latency = non_empty(self.max_target_latency);
         let max_target_latency =
             latency.as_deref().map_or(Some(Duration::ZERO), parse_duration).ok_or_else(|| {
                 Code::ConfigYaml
@@ -315,7 +315,7 @@ impl SyncerYaml {
         warnings: &mut Vec<String>,
     ) -> Result<SyncerConfig, Error> {
         let safe_mode = self.safe_mode.unwrap_or(false);
-        if let Some(text) = filled(self.safe_mode_duration) {
+        if let Some(text) = non_empty(self.safe_mode_duration) {
             let Some(duration) = parse_duration(&text) else {
                 let message = format!("`safe-mode-duration: {text}` is not a duration");
                 return Err(Code::SafeModeDurationInvalid.error(message));
@@ -326,7 +326,7 @@ impl SyncerYaml {
             }
         }
         let unused = [
-            ("meta-file", filled(self.meta_file).is_some()),
+            ("meta-file", non_empty(self.meta_file).is_some()),
             ("queue-size", self.queue_size.is_some_and(|n| ![0, QUEUE_SIZE].contains(&n))),
             (
                 "checkpoint-flush-interval",
@@ -338,7 +338,7 @@ impl SyncerYaml {
             ("disable-detect", self.disable_detect == Some(true)),
             ("enable-ansi-quotes", self.enable_ansi_quotes == Some(true)),
         ];
-        deprecated("syncers", &unused, warnings);
+        warn_about_ignored_keys("syncers", &unused, warnings);
         let positive = |value: Option<u32>, default| value.filter(|n| *n > 0).unwrap_or(default);
         let interval = self.checkpoint_flush_interval.filter(|n| *n > 0).unwrap_or(FLUSH_INTERVAL);
         Ok(SyncerConfig {
@@ -355,7 +355,7 @@ impl SyncerYaml {
 }
 
 /// Adds a "has no effect" warning for each of `keys` that is marked as set.
-fn deprecated(section: &str, keys: &[(&str, bool)], warnings: &mut Vec<String>) {
+fn warn_about_ignored_keys(section: &str, keys: &[(&str, bool)], warnings: &mut Vec<String>) {
     for (key, _) in keys.iter().filter(|(_, set)| *set) {
         warnings.push(format!("`{key}` in `{section}` has no effect"));
     }

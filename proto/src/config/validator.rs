@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{filled, parse_duration, parse_size};
+use super::{non_empty, parse_duration, parse_size};
 use crate::error::{Code, Error};
 
 /// How changed rows are compared while a task syncs.
@@ -103,14 +103,14 @@ impl ValidatorYaml {
         let bad = |key: &str, text: &str, what: &str| {
             Code::ConfigYaml.error(format!("validator `{name}`: `{key}: {text}` is not a {what}"))
         };
-        let duration = |key: &str, text: Option<String>, default: Duration| match filled(text) {
+        let duration = |key: &str, text: Option<String>, default: Duration| match non_empty(text) {
             Some(text) => parse_duration(&text).ok_or_else(|| bad(key, &text, "duration")),
             None => Ok(default),
         };
         // These keys have no effect, but an invalid value is still reported.
         duration("check-interval", self.check_interval, Duration::ZERO)?;
         duration("meta-flush-interval", self.meta_flush_interval, Duration::ZERO)?;
-        let size = filled(self.max_pending_row_size);
+        let size = non_empty(self.max_pending_row_size);
         let max_pending_bytes = match &size {
             Some(text) => parse_size(text).ok_or_else(|| bad("max-pending-row-size", text, "size"))?,
             None => default.max_pending_bytes,

@@ -1,7 +1,7 @@
 //! The configuration of dm-worker: the raw TOML file and flags, and their validated form.
 
-use super::toml_text::{address, advertised, decode, list, origins};
-use super::{JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config};
+use super::toml_text::{decode, parse_address, parse_origins, parse_reachable_address, split_list};
+use super::{JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, log_config, non_empty, present_keys};
 use crate::error::{Code, Error};
 use clap::Args;
 use schemars::JsonSchema;
@@ -90,7 +90,7 @@ pub struct WorkerFile {
     pub config_file: Option<String>,
 }
 
-const SPOOL_LIMIT_MB: u64 = 64 << 10;
+const DEFAULT_SPOOL_LIMIT_MB: u64 = 64 << 10;
 
 /// The validated configuration of dm-worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub struct WorkerConfig {
     /// Certificates and access rules. `None` means that connections are not encrypted.
     pub tls: Option<TlsConfig>,
     /// DM keys that are set but have no effect.
-    pub without_effect: Vec<&'static str>,
+    pub ignored_keys: Vec<&'static str>,
     /// `data-dir` is an empty string, often from an unset variable of a template, so the default directory is used.
     pub data_dir_is_empty: bool,
 }
@@ -167,7 +167,7 @@ impl WorkerFile {
 
     /// Validates the settings and fills in defaults.
     pub fn validate(self) -> Result<WorkerConfig, Error> {
-        let without_effect = given([
+        let ignored_keys = present_keys([
             ("keepalive-ttl", self.keepalive_ttl.is_some()),
             ("relay-keepalive-ttl", self.relay_keepalive_ttl.is_some()),
         ]);
@@ -180,23 +180,23 @@ impl WorkerFile {
         })
         .map_err(|error| error.annotate("dm-worker configuration"))?;
         let bad = Code::WorkerAddrInvalid;
-        let listen = filled(self.worker_addr).ok_or_else(|| bad.error("`worker-addr` is missing"))?;
-        let worker_addr = address(&listen, bad, "worker-addr")?;
-        let advertise = filled(self.advertise_addr).unwrap_or_else(|| worker_addr.clone());
-        let advertise_addr = advertised(&advertise, bad, "advertise-addr")?;
-        let join: Vec<String> = list(self.join)
+        let listen = non_empty(self.worker_addr).ok_or_else(|| bad.error("`worker-addr` is missing"))?;
+        let worker_addr = parse_address(&listen, bad, "worker-addr")?;
+        let advertise = non_empty(self.advertise_addr).unwrap_or_else(|| worker_addr.clone());
+        let advertise_addr = parse_reachable_address(&advertise, bad, "advertise-addr")?;
+        let join: Vec<String> = split_list(self.join)
             .iter()
-            .map(|a| advertised(a, Code::WorkerJoin, "join"))
+            .map(|a| parse_reachable_address(a, Code::WorkerJoin, "join"))
             .collect::<Result<_, _>>()?;
         if join.is_empty() {
             return Err(Code::WorkerJoin.error("`join` is missing: it names the masters to register with"));
         }
-        let name = filled(self.name).unwrap_or_else(|| advertise_addr.clone());
+        let name = non_empty(self.name).unwrap_or_else(|| advertise_addr.clone());
         Ok(WorkerConfig {
             data_dir_is_empty: self.data_dir.as_deref() == Some(""),
-            data_dir: filled(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
-            relay_dir: filled(self.relay_dir).map(PathBuf::from),
-            spool_limit_bytes: self.spool_limit_mb.unwrap_or(SPOOL_LIMIT_MB).saturating_mul(1 << 20),
+            data_dir: non_empty(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
+            relay_dir: non_empty(self.relay_dir).map(PathBuf::from),
+            spool_limit_bytes: self.spool_limit_mb.unwrap_or(DEFAULT_SPOOL_LIMIT_MB).saturating_mul(1 << 20),
             log: log_config(self.log_level, self.log_file, self.log_format, Code::WorkerConfigToml)?,
             name,
             worker_addr,
@@ -204,8 +204,8 @@ impl WorkerFile {
             join,
             join_token: JoinTokenConfig::from_keys(self.join_token_path, self.join_token_optional)?,
             tls,
-            allowed_origins: origins(self.allowed_origins, Code::WorkerConfigToml)?,
-            without_effect,
+            allowed_origins: parse_origins(self.allowed_origins, Code::WorkerConfigToml)?,
+            ignored_keys,
         })
     }
 }
@@ -231,7 +231,7 @@ mod tests {
     fn valid_file_round_trips() {
         let text = "worker-addr = \"127.0.0.1:8262\"\njoin = \"127.0.0.1:8261, 127.0.0.1:8361\"\nkeepalive-ttl = 60\n";
         let mut config = WorkerFile::parse(text).unwrap().validate().unwrap();
-        assert_eq!(std::mem::take(&mut config.without_effect), ["keepalive-ttl"]);
+        assert_eq!(std::mem::take(&mut config.ignored_keys), ["keepalive-ttl"]);
         let again = WorkerFile::parse(&config.to_toml().unwrap()).unwrap().validate().unwrap();
         assert_eq!(again, config);
         assert_eq!(config.name, "127.0.0.1:8262");

@@ -20,8 +20,8 @@ pub fn yaml_options() -> Options {
 /// Fails if `text` is too deep or has too many values. Other errors are left to the decoder of the file.
 pub fn check_yaml_limits(text: &str) -> Result<(), Error> {
     match serde_saphyr::from_str_with_options::<IgnoredAny>(text, yaml_options()) {
-        Err(error) if matches!(cause(&error), Yaml::Budget { .. }) => {
-            Err(explain(text, "the configuration", &error))
+        Err(error) if matches!(root_cause(&error), Yaml::Budget { .. }) => {
+            Err(to_config_error(text, "the configuration", &error))
         }
         _ => Ok(()),
     }
@@ -34,8 +34,8 @@ pub(crate) type Section<T> = Option<std::collections::BTreeMap<String, Option<T>
 pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, label: &str) -> Result<T, Error> {
     let decoded: Result<Option<T>, Yaml> = serde_saphyr::from_str_with_options(text, yaml_options());
     decoded.map(Option::unwrap_or_default).map_err(|e| {
-        let mut error = explain(text, label, &e);
-        if let Some(hint) = false_blank(text) {
+        let mut error = to_config_error(text, label, &e);
+        if let Some(hint) = unicode_space_hint(text) {
             error.message.push_str(&hint);
         }
         error
@@ -44,7 +44,7 @@ pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, label: &str) -> 
 
 /// Returns a suffix for an error message if `text` contains a Unicode space that YAML does not treat as
 /// whitespace. Text copied from a web page or a document often does.
-fn false_blank(text: &str) -> Option<String> {
+fn unicode_space_hint(text: &str) -> Option<String> {
     let is_unicode_space =
         |c: &char| matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}');
     text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')).find_map(|(line, number)| {
@@ -56,16 +56,16 @@ fn false_blank(text: &str) -> Option<String> {
 }
 
 /// Returns the error inside the wrappers that only add its location.
-fn cause(error: &Yaml) -> &Yaml {
+fn root_cause(error: &Yaml) -> &Yaml {
     match error.without_snippet() {
-        Yaml::AliasError { error, .. } => cause(error),
+        Yaml::AliasError { error, .. } => root_cause(error),
         other => other,
     }
 }
 
 /// Converts a parser error to a configuration error that names the line and key in `text`.
-fn explain(text: &str, label: &str, error: &Yaml) -> Error {
-    let error = cause(error);
+fn to_config_error(text: &str, label: &str, error: &Yaml) -> Error {
+    let error = root_cause(error);
     let line = error.location().map(|l| l.line()).filter(|line| *line > 0 && *line < u64::from(u32::MAX));
     let key = line.and_then(|line| key_on_line(text, line));
     let at = line.map_or(String::new(), |line| format!("line {line}: "));
@@ -166,12 +166,12 @@ mod tests {
             indented,
             format!("k0: &a0 x\n{aliases}"),
         ] {
-            let parsed = crate::config::tree(&text).map(drop);
+            let parsed = crate::config::parse_yaml_tree(&text).map(drop);
             for error in [parsed.unwrap_err(), check_yaml_limits(&text).unwrap_err()] {
                 assert!(error.message.contains("more than 16 levels"), "{}", error.message);
             }
         }
-        assert!(crate::config::tree(&("- ".repeat(MAX_DEPTH) + "x")).is_ok());
+        assert!(crate::config::parse_yaml_tree(&("- ".repeat(MAX_DEPTH) + "x")).is_ok());
         assert!(check_yaml_limits("a: [").is_ok());
     }
 

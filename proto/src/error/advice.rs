@@ -14,7 +14,7 @@ pub fn shell_word(name: &str) -> Cow<'_, str> {
 }
 
 /// The dmctl commands that take a task name.
-const OF_A_TASK: [&str; 11] = [
+const TASK_COMMANDS: [&str; 11] = [
     "resume-task",
     "pause-task",
     "stop-task",
@@ -40,8 +40,8 @@ pub fn with_task(workaround: &str, task: &str) -> String {
         let command = part.strip_prefix("dmctl ").unwrap_or(part);
         let quoted = i % 2 == 1 && i < closed;
         match *part {
-            part if quoted && OF_A_TASK.contains(&command) => format!("{part} {word}"),
-            part if quoted && lacks_file(command) => format!("{part} {file}"),
+            part if quoted && TASK_COMMANDS.contains(&command) => format!("{part} {word}"),
+            part if quoted && lacks_task_file(command) => format!("{part} {file}"),
             part => part.to_owned(),
         }
     };
@@ -49,7 +49,7 @@ pub fn with_task(workaround: &str, task: &str) -> String {
 }
 
 /// Returns whether `command` is `start-task` without a task file.
-fn lacks_file(command: &str) -> bool {
+fn lacks_task_file(command: &str) -> bool {
     let mut words = command.split(' ');
     words.next() == Some("start-task") && words.all(|word| word.starts_with("--"))
 }

@@ -115,7 +115,7 @@ impl Error {
     }
 
     /// Returns the error's code, or `None` if this version does not know its number.
-    pub fn case(&self) -> Option<Code> {
+    pub fn known_code(&self) -> Option<Code> {
         Code::from_number(self.code)
     }
 
@@ -130,7 +130,7 @@ impl Error {
     }
 
     /// Returns whether the error persists until the operator intervenes.
-    pub fn needs_person(&self) -> bool {
+    pub fn needs_intervention(&self) -> bool {
         self.verdict == Verdict::NeedsPerson
     }
 }

@@ -22,16 +22,16 @@ use crate::{
     fatal::FatalFlag,
     identity::Identity,
     network::{Channels, Purpose, hello, peer_client},
-    removal::Removal,
+    removal::RemovalDetector,
     state::AppliedState,
     types::{Membership, TypeConfig},
 };
 
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How often a voter checks that it is still in the membership.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between log lines that explain why this member has not joined yet.
-const LOG_EVERY: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Brings this member into its cluster, and keeps its addresses in the membership up to date.
 pub struct Bootstrap<M: Machine> {
@@ -42,7 +42,7 @@ pub struct Bootstrap<M: Machine> {
     pub join: Vec<String>,
     pub timeout: Duration,
     /// Timeout of a join request, which waits until this member has caught up.
-    pub admission: Duration,
+    pub admission_timeout: Duration,
     /// Time within which a running cluster contacts every address in its membership, including previously
     /// unreachable ones.
     pub contact_time: Duration,
@@ -52,7 +52,7 @@ pub struct Bootstrap<M: Machine> {
 enum Progress {
     Done,
     /// The step must be retried, for the given reason.
-    Again(String),
+    Retry(String),
 }
 
 impl<M: Machine> Bootstrap<M> {
@@ -60,14 +60,14 @@ impl<M: Machine> Bootstrap<M> {
     /// the cluster.
     pub async fn run(self) {
         let mut logged: Option<std::time::Instant> = None;
-        let mut removal = Removal {
+        let mut removal = RemovalDetector {
             identity: self.identity.clone(),
             channels: self.channels.clone(),
             configured: self.configured_addresses().cloned().collect(),
             timeout: self.timeout,
-            silence: self.contact_time,
-            asked: None,
-            told: false,
+            leader_timeout: self.contact_time,
+            last_poll: None,
+            reported_once: false,
         };
         loop {
             let step = match self.step().await {
@@ -78,13 +78,13 @@ impl<M: Machine> Bootstrap<M> {
                 return self.fatal_flag.raise(removed);
             }
             let pause = match step {
-                Progress::Done => CHECK_EVERY,
-                Progress::Again(reason) => {
-                    if logged.is_none_or(|at| at.elapsed() > LOG_EVERY) {
+                Progress::Done => MEMBERSHIP_CHECK_INTERVAL,
+                Progress::Retry(reason) => {
+                    if logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
                         logged = Some(std::time::Instant::now());
                         tracing::info!(why = %reason, "not a member of a cluster yet");
                     }
-                    PAUSE
+                    RETRY_DELAY
                 }
             };
             tokio::time::sleep(pause).await;
@@ -130,22 +130,22 @@ impl<M: Machine> Bootstrap<M> {
             }
             // This member's addresses have changed, and those of the other members may have changed too.
             if metrics.current_leader.is_none() {
-                self.find_moved(membership).await;
+                self.discover_moved_members(membership).await;
             }
             let mut others: Vec<_> = membership.nodes().map(|(_, node)| node.peer_addr.clone()).collect();
             others.extend(self.configured_addresses().cloned());
             others.push(self.identity.node.peer_addr.clone());
-            return self.ask_to_join(others).await;
+            return self.request_join(others).await;
         }
         if self.identity.was_voter() {
-            return Ok(Progress::Again(
+            return Ok(Progress::Retry(
                 "this member is not in its local copy of the membership; waiting for the leader to report \
                  whether it was removed"
                     .into(),
             ));
         }
         if !self.join.is_empty() {
-            return self.ask_to_join(self.join.clone()).await;
+            return self.request_join(self.join.clone()).await;
         }
         self.found_cluster().await
     }
@@ -157,12 +157,12 @@ impl<M: Machine> Bootstrap<M> {
 
     /// Probes the configured addresses for members whose address differs from the one in the membership. When
     /// all addresses change at once, there is no leader that could update the membership.
-    async fn find_moved(&self, membership: &Membership) {
+    async fn discover_moved_members(&self, membership: &Membership) {
         for addr in self.configured_addresses() {
             let Ok(hello) = hello(&self.identity, &self.channels, addr, self.timeout).await else { continue };
             let ours = self.identity.cluster_id().is_some_and(|own| own == hello.cluster_id);
             if let Some(node) = membership.get_node(&hello.node_id).filter(|_| ours) {
-                self.channels.moved(hello.node_id, &node.peer_addr, addr);
+                self.channels.record_move(hello.node_id, &node.peer_addr, addr);
             }
         }
     }
@@ -175,7 +175,7 @@ impl<M: Machine> Bootstrap<M> {
         for (name, addr) in self.initial_cluster.iter().filter(|(name, _)| *name != self.identity.node.name) {
             let hello = match hello(&self.identity, &self.channels, addr, self.timeout).await {
                 Ok(hello) => hello,
-                Err(status) => return Ok(Progress::Again(format!("{name} at {addr}: {}", status.message()))),
+                Err(status) => return Ok(Progress::Retry(format!("{name} at {addr}: {}", status.message()))),
             };
             let node = codec::node_from_pb(hello.node.unwrap_or_default());
             let own = self.identity.cluster_id();
@@ -189,7 +189,7 @@ impl<M: Machine> Bootstrap<M> {
             if hello.initialized {
                 // The cluster was founded with this member but cannot reach it: the membership may hold an
                 // outdated address.
-                return self.ask_to_join(self.configured_addresses().cloned().collect()).await;
+                return self.request_join(self.configured_addresses().cloned().collect()).await;
             }
             if let Some(own) = &own
                 && !hello.cluster_id.is_empty()
@@ -201,19 +201,19 @@ impl<M: Machine> Bootstrap<M> {
                 )));
             }
             if node.name != *name || hello.bootstrap_digest != self.identity.digest {
-                return Ok(Progress::Again(format!(
+                return Ok(Progress::Retry(format!(
                     "master `{}` at {addr} has a different initial-cluster; it must be the same on all \
                      members",
                     node.name
                 )));
             }
             if own.is_none() && !hello.cluster_id.is_empty() && founder {
-                return Ok(Progress::Again(format!("{name} is joining cluster {}", hello.cluster_id)));
+                return Ok(Progress::Retry(format!("{name} is joining cluster {}", hello.cluster_id)));
             }
             nodes.insert(hello.node_id, node);
         }
         if !founder {
-            return Ok(Progress::Again("waiting for the first member of initial-cluster".into()));
+            return Ok(Progress::Retry("waiting for the first member of initial-cluster".into()));
         }
         if self.identity.cluster_id().is_none() {
             // With a previous data directory, this member may have founded a cluster that still runs, with
@@ -223,7 +223,7 @@ impl<M: Machine> Bootstrap<M> {
             // may be one of them, and may have been wiped since.
             let listens = nodes.len() == 1 || self.identity.forget_misdirected();
             let listen = if listens { self.contact_time } else { Duration::ZERO };
-            if let Some(cluster_id) = self.identity.misdirected_call(listen).await {
+            if let Some(cluster_id) = self.identity.wait_for_misdirected_request(listen).await {
                 return Err(FatalError::Refused(format!(
                     "members of cluster {cluster_id} expect a different data directory at {}. {}. See \
                      docs/recovery.md if a majority is lost",
@@ -233,7 +233,7 @@ impl<M: Machine> Bootstrap<M> {
             }
         }
         let fresh = format!("{:032x}", rand::random::<u128>());
-        let adopted = self.identity.adopt(&fresh).await;
+        let adopted = self.identity.adopt_cluster(&fresh).await;
         adopted.map_err(|error| FatalError::Storage(format!("cannot store the cluster id: {error}")))?;
         for (name, listed) in &self.initial_cluster {
             let mismatched = nodes.values().find(|node| node.name == *name && node.peer_addr != *listed);
@@ -249,11 +249,11 @@ impl<M: Machine> Bootstrap<M> {
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(FatalError::Engine(format!("cannot initialise the cluster: {error}"))),
         }
-        Ok(Progress::Again("waiting for the first election".into()))
+        Ok(Progress::Retry("waiting for the first election".into()))
     }
 
     /// Sends a join request to each of `addrs` in turn, following redirects to the leader.
-    async fn ask_to_join(&self, mut addrs: Vec<String>) -> Result<Progress, FatalError> {
+    async fn request_join(&self, mut addrs: Vec<String>) -> Result<Progress, FatalError> {
         let mut reason = "no other member is configured".to_owned();
         let mut next = 0;
         // A response may add the leader's address to the list. At most 32 addresses are tried.
@@ -273,11 +273,12 @@ impl<M: Machine> Bootstrap<M> {
             };
             let mut client = peer_client(channel.clone());
             // Wait longer than the leader's own timeout, whose error is more specific.
-            let response = tokio::time::timeout(self.admission + self.timeout, client.join(request)).await;
+            let response =
+                tokio::time::timeout(self.admission_timeout + self.timeout, client.join(request)).await;
             match response {
                 Err(_) => reason = format!("the join request to {addr} timed out"),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                    match tokio::time::timeout(self.timeout, peers_behind(channel)).await {
+                    match tokio::time::timeout(self.timeout, fetch_peer_addresses(channel)).await {
                         Ok(Ok(peers)) => {
                             reason = format!("{addr} lists no master to join through");
                             let new: Vec<_> =
@@ -290,7 +291,7 @@ impl<M: Machine> Bootstrap<M> {
                 }
                 // This response is from the leader, so there is no point in trying other members.
                 Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-                    return Ok(Progress::Again(status.message().to_owned()));
+                    return Ok(Progress::Retry(status.message().to_owned()));
                 }
                 Ok(Err(status)) => reason = format!("{addr}: {}", status.message()),
                 Ok(Ok(response)) => {
@@ -302,10 +303,10 @@ impl<M: Machine> Bootstrap<M> {
                         return Err(FatalError::Refused(format!("{}{more}", response.refused)));
                     }
                     if !response.cluster_id.is_empty() {
-                        let adopted = self.identity.adopt(&response.cluster_id).await;
+                        let adopted = self.identity.adopt_cluster(&response.cluster_id).await;
                         adopted
                             .map_err(|e| FatalError::Storage(format!("cannot store the cluster id: {e}")))?;
-                        return Ok(Progress::Again("admitted; waiting for the membership to arrive".into()));
+                        return Ok(Progress::Retry("admitted; waiting for the membership to arrive".into()));
                     }
                     reason = format!("{addr} is not the leader");
                     if !response.leader_peer_addr.is_empty() && !addrs.contains(&response.leader_peer_addr) {
@@ -314,14 +315,14 @@ impl<M: Machine> Bootstrap<M> {
                 }
             }
         }
-        Ok(Progress::Again(reason))
+        Ok(Progress::Retry(reason))
     }
 }
 
 /// Fetches the masters' peer addresses through a master's client port. Operators know the client ports, so
 /// `--join` accepts them. The list is fetched on every attempt, because the cluster may start after the new
 /// member.
-async fn peers_behind(channel: Channel) -> Result<Vec<String>, Status> {
+async fn fetch_peer_addresses(channel: Channel) -> Result<Vec<String>, Status> {
     let request = ListMemberRequest { master: true, ..Default::default() };
     let mut peers = Vec::new();
     for section in MasterClient::new(channel).list_member(request).await?.into_inner().members {

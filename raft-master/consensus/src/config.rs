@@ -38,10 +38,10 @@ pub struct ConsensusConfig {
     pub request_timeout: Duration,
     /// The process exits if a log append takes longer than this: a leader that cannot write must not stay
     /// leader.
-    pub append_bound: Duration,
+    pub append_timeout: Duration,
     /// Terminates the process with the given exit code. It is called if the process is still running a few
     /// seconds after a fatal error. `None` if the process runs more than this member.
-    pub last_resort: Option<fn(u8)>,
+    pub force_exit: Option<fn(u8)>,
     /// Number of log entries between snapshots.
     pub snapshot_every: u64,
     /// Number of entries kept in the log after a snapshot covers them, for followers that lag slightly.
@@ -72,8 +72,8 @@ impl ConsensusConfig {
             election_max: Duration::ZERO,
             peer_timeout: Duration::from_secs(2),
             request_timeout: Duration::from_secs(5),
-            append_bound: Duration::from_secs(10),
-            last_resort: None,
+            append_timeout: Duration::from_secs(10),
+            force_exit: None,
             snapshot_every: 5000,
             log_keep: 1000,
             max_command: 4 << 20,
@@ -94,7 +94,7 @@ impl ConsensusConfig {
 
     /// Returns the time after which an unacknowledged heartbeat counts as lost. It covers the round trip and
     /// the follower's disk. Two consecutive timeouts fit into the lease.
-    pub(crate) fn heartbeat_deadline(&self) -> Duration {
+    pub(crate) fn heartbeat_timeout(&self) -> Duration {
         (self.election_max / 2).min(self.election_min * 3 / 4)
     }
 

@@ -9,12 +9,12 @@ use dm_failpoints::{Failpoint, hold};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use crate::{StartError, disk, later::Later, store::Sentinel};
+use crate::{StartError, disk, later_version::LaterVersion, store::Sentinel};
 
 const MEMBER_FILE: &str = "member.json";
 const FORMAT: u32 = 1;
 /// The workaround for a data directory that must not be used.
-pub const REMEDY: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
+pub const REJOIN_ADVICE: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
  it with --join and without --initial-cluster, which gives it a new id. If a majority of the members \
  refuse to start, or this is the only member, see docs/recovery.md.";
 
@@ -64,7 +64,7 @@ impl DataDir {
             let what = format!("{what} {}", path.display());
             move |error: io::Error| StartError::io(what, error)
         };
-        disk::make_private_dir(path).map_err(io("cannot create the data directory"))?;
+        disk::create_private_dir(path).map_err(io("cannot create the data directory"))?;
         let lock = File::create(path.join("lock")).map_err(io("cannot lock the data directory"))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| StartError::InUse(path.display().to_string()))?;
@@ -77,7 +77,8 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(StartError::io("cannot read member.json", error)),
         };
-        let refused = |what: String| StartError::Refused(format!("{what} in {}. {REMEDY}", path.display()));
+        let refused =
+            |what: String| StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", path.display()));
         let remains =
             ["sentinel", "log", "snapshots", "recovering"].iter().find(|part| path.join(part).exists());
         let member = match (text, remains) {
@@ -86,7 +87,7 @@ impl DataDir {
             }
             (None, None) => None,
             (Some(text), _) => {
-                Later::check_json(MEMBER_FILE, &text, FORMAT)
+                LaterVersion::check_json(MEMBER_FILE, &text, FORMAT)
                     .map_err(|later| io("cannot read")(later.into()))?;
                 let member: MemberFile = serde_json::from_slice(&text)
                     .map_err(|error| refused(format!("member.json is damaged ({error})")))?;
@@ -124,7 +125,7 @@ impl DataDir {
     pub fn open_read_only(path: &Path) -> Result<Self, StartError> {
         let io = |error| StartError::io(format!("cannot read {}", path.display()), error);
         let member = fs::read(path.join(MEMBER_FILE)).map_err(io)?;
-        Later::check_json(MEMBER_FILE, &member, FORMAT).map_err(|later| io(later.into()))?;
+        LaterVersion::check_json(MEMBER_FILE, &member, FORMAT).map_err(|later| io(later.into()))?;
         let member = serde_json::from_slice(&member).map_err(|error| io(error.into()))?;
         let lock = File::open(path.join("lock")).map_err(io)?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
@@ -171,7 +172,7 @@ impl DataDir {
     }
 
     /// Durably records the cluster that this directory belongs to.
-    pub fn adopt(&mut self, cluster_id: &str) -> io::Result<()> {
+    pub fn set_cluster_id(&mut self, cluster_id: &str) -> io::Result<()> {
         self.update(MemberFile { cluster_id: Some(cluster_id.to_owned()), ..self.member.clone() })
     }
 
@@ -218,7 +219,7 @@ impl Drop for DataDir {
 fn write_member_file(path: &Path, member: &MemberFile) -> io::Result<()> {
     let text = serde_json::to_vec_pretty(member).map_err(io::Error::other)?;
     hold(Failpoint::BeforeMemberFile);
-    disk::replace(path, MEMBER_FILE, &[&text, b"\n"])?;
+    disk::replace_atomically(path, MEMBER_FILE, &[&text, b"\n"])?;
     hold(Failpoint::AfterMemberFile);
     Ok(())
 }
@@ -238,7 +239,7 @@ mod tests {
         drop(first);
         let mut again = DataDir::open(dir.path(), "m1").unwrap();
         assert_eq!(again.member().node_id, id);
-        again.adopt("c").unwrap();
+        again.set_cluster_id("c").unwrap();
         drop(again);
         assert!(matches!(DataDir::open(dir.path(), "m2"), Err(StartError::Refused(_))));
         assert_eq!(DataDir::open(dir.path(), "m1").unwrap().member().cluster_id.as_deref(), Some("c"));

@@ -9,7 +9,7 @@ use std::{
 use dm_failpoints::{Failpoint, hold};
 
 /// Access for the owner alone: the log and snapshots hold the passwords of sources and targets.
-const PRIVATE: u32 = 0o700;
+const OWNER_ONLY_MODE: u32 = 0o700;
 
 /// Runs disk operations on a thread that may block.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
@@ -22,11 +22,11 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
 }
 
 /// Creates a directory that only its owner can access, unless it exists.
-pub fn make_private_dir(dir: &Path) -> io::Result<()> {
+pub fn create_private_dir(dir: &Path) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent)?;
     }
-    match DirBuilder::new().mode(PRIVATE).create(dir) {
+    match DirBuilder::new().mode(OWNER_ONLY_MODE).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
         other => other,
     }
@@ -36,7 +36,7 @@ pub fn make_private_dir(dir: &Path) -> io::Result<()> {
 pub fn make_private(dir: &Path) -> io::Result<()> {
     match fs::metadata(dir)?.permissions().mode() & 0o077 {
         0 => Ok(()),
-        _ => fs::set_permissions(dir, Permissions::from_mode(PRIVATE)),
+        _ => fs::set_permissions(dir, Permissions::from_mode(OWNER_ONLY_MODE)),
     }
 }
 
@@ -54,7 +54,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Replaces the content of `dir/name`. After a crash the file has either the whole old or the whole new content.
-pub fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
+pub fn replace_atomically(dir: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
     for part in parts {

@@ -2,7 +2,7 @@
 //!
 //! The key is part of the checksum, so a value that is found under another key counts as damaged. Every format keeps this frame: that
 //! is how a later format is told from a flipped bit.
-use crate::later::Later;
+use crate::later_version::LaterVersion;
 
 /// The body is a message of `peer.proto`, or a part of one.
 const FORMAT: u8 = 1;
@@ -10,7 +10,7 @@ const OVERHEAD: usize = 5;
 
 /// Why a stored value cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum EnvelopeError {
     /// The value is shorter than the envelope's header.
     #[error("value too short")]
     Short,
@@ -22,11 +22,13 @@ pub enum Damage {
     Format(u8),
 }
 
-impl Damage {
+impl EnvelopeError {
     /// Returns the error for the value named `what` if the value is intact but has a later format.
-    pub fn later(&self, what: &str) -> Option<Later> {
+    pub fn to_later_version(&self, what: &str) -> Option<LaterVersion> {
         match *self {
-            Self::Format(found) if found > FORMAT => Some(Later::format(what, found.into(), FORMAT.into())),
+            Self::Format(found) if found > FORMAT => {
+                Some(LaterVersion::format(what, found.into(), FORMAT.into()))
+            }
             _ => None,
         }
     }
@@ -50,15 +52,15 @@ pub fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies the checksum and format of a value stored under `key`, and returns its body.
-pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], Damage> {
-    let (head, body) = value.split_at_checked(OVERHEAD).ok_or(Damage::Short)?;
-    let [format, crc @ ..] = head else { return Err(Damage::Short) };
+pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
+    let (head, body) = value.split_at_checked(OVERHEAD).ok_or(EnvelopeError::Short)?;
+    let [format, crc @ ..] = head else { return Err(EnvelopeError::Short) };
     if crc != checksum(key, *format, body).to_be_bytes() {
-        return Err(Damage::Checksum);
+        return Err(EnvelopeError::Checksum);
     }
     match *format {
         FORMAT => Ok(body),
-        other => Err(Damage::Format(other)),
+        other => Err(EnvelopeError::Format(other)),
     }
 }
 
@@ -70,12 +72,12 @@ mod tests {
     fn every_single_bit_flip_is_found() {
         let value = seal(b"key", b"some body");
         assert_eq!(open(b"key", &value), Ok(&b"some body"[..]));
-        assert_eq!(open(b"kez", &value), Err(Damage::Checksum));
+        assert_eq!(open(b"kez", &value), Err(EnvelopeError::Checksum));
         for bit in 0..value.len() * 8 {
             let mut bad = value.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             assert!(open(b"key", &bad).is_err(), "bit {bit}");
         }
-        assert_eq!(open(b"key", &value[..4]), Err(Damage::Short));
+        assert_eq!(open(b"key", &value[..4]), Err(EnvelopeError::Short));
     }
 }

@@ -1,5 +1,5 @@
 //! Error types, whose variants tell the caller what to do next.
-use crate::{Member, later::Later};
+use crate::{Member, later_version::LaterVersion};
 
 /// Exit code for "this data directory must not be used as it is" (`EX_CONFIG`): restarting does not help.
 pub const EXIT_REFUSED: u8 = 78;
@@ -45,7 +45,7 @@ impl StartError {
     /// Wraps the I/O error of the operation `what`. Returns `Refused` if the cause is data written by a later
     /// version.
     pub(crate) fn io(what: impl Into<String>, source: std::io::Error) -> Self {
-        match Later::caused(&source) {
+        match LaterVersion::is_cause_of(&source) {
             true => Self::Refused(format!("{}: {source}", what.into())),
             false => Self::Io { what: what.into(), source },
         }

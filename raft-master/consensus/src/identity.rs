@@ -61,12 +61,12 @@ impl Identity {
     }
 
     /// Records that a request from a leader of this cluster has just arrived.
-    pub fn leader_called(&self) {
+    pub fn record_leader_contact(&self) {
         *self.last_leader_call.lock() = Some(Instant::now());
     }
 
     /// Returns whether a leader of this cluster contacted this member in the last `within`.
-    pub fn hears_leader(&self, within: Duration) -> bool {
+    pub fn has_leader_contact(&self, within: Duration) -> bool {
         let heard = *self.last_leader_call.lock();
         heard.is_some_and(|at| at.elapsed() < within)
     }
@@ -94,14 +94,14 @@ impl Identity {
 
     /// Records durably that this member belongs to a cluster, unless it belongs to one already. Returns the
     /// cluster that it belongs to.
-    pub async fn adopt(self: &Arc<Self>, cluster_id: &str) -> std::io::Result<String> {
+    pub async fn adopt_cluster(self: &Arc<Self>, cluster_id: &str) -> std::io::Result<String> {
         let (this, wanted) = (self.clone(), cluster_id.to_owned());
         let adopt = move || {
             let mut dir = this.dir();
             if let Some(known) = dir.member().cluster_id.clone() {
                 return Ok(known);
             }
-            dir.adopt(&wanted)?;
+            dir.set_cluster_id(&wanted)?;
             this.store.save_cluster(&wanted)?;
             tracing::info!(cluster_id = %wanted, "this member now belongs to a cluster");
             this.cluster.send_replace(Some(wanted.clone()));
@@ -124,7 +124,7 @@ impl Identity {
     /// Rejects a request unless it comes from this cluster and is meant for this data directory. A member
     /// without a cluster adopts the cluster of the first caller that knows its random id: the founder with
     /// the same initial-cluster list, or the leader that received its join request.
-    pub async fn admit(self: &Arc<Self>, header: Option<pb::Header>) -> Result<(), Status> {
+    pub async fn check_header(self: &Arc<Self>, header: Option<pb::Header>) -> Result<(), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("the Raft request has no header"))?;
         if header.to_node != self.node_id {
             self.misdirected.send_replace(Some(header.cluster_id));
@@ -138,9 +138,10 @@ impl Identity {
         }
         let own = match self.cluster_id() {
             Some(own) => own,
-            None => {
-                self.adopt(&header.cluster_id).await.map_err(|error| Status::internal(error.to_string()))?
-            }
+            None => self
+                .adopt_cluster(&header.cluster_id)
+                .await
+                .map_err(|error| Status::internal(error.to_string()))?,
         };
         if own != header.cluster_id {
             return Err(Status::failed_precondition(format!(
@@ -153,7 +154,7 @@ impl Identity {
 
     /// Waits up to `within` for a request that is meant for another data directory, and returns the sender's
     /// cluster id. An earlier request also counts.
-    pub async fn misdirected_call(&self, within: Duration) -> Option<String> {
+    pub async fn wait_for_misdirected_request(&self, within: Duration) -> Option<String> {
         let mut misdirected = self.misdirected.subscribe();
         let called = tokio::time::timeout(within, misdirected.wait_for(Option::is_some)).await;
         called.ok()?.ok()?.clone()

@@ -5,22 +5,22 @@
 
 mod admission;
 mod bootstrap;
-mod change;
 mod codec;
 mod config;
 mod consensus;
 mod data_dir;
 mod disk;
-mod distance;
 mod envelope;
 mod error;
 mod fatal;
 mod identity;
-mod joint;
-mod later;
+mod joint_membership;
+mod latency;
+mod later_version;
 mod leadership;
 mod machine;
 mod member;
+mod membership;
 mod network;
 mod preflight;
 mod recover;
@@ -46,7 +46,7 @@ pub mod internals {
     pub use crate::{
         data_dir::DataDir,
         fatal::FatalFlag,
-        snapshot::SnapshotFolder,
+        snapshot::SnapshotDir,
         state::AppliedState,
         store::LogStore,
         types::{Command, Entry, LogId, TypeConfig, Vote, log_id},

@@ -6,12 +6,12 @@ use std::io;
 use crate::{ConsensusConfig, Machine, StartError, data_dir::DataDir, disk, recover::replay};
 
 /// The directory for the copy. It is inside the data directory because the log contains passwords.
-const SCRATCH: &str = "preflight";
+const SCRATCH_DIR: &str = "preflight";
 
 /// Rejects a data directory that a later version has written to, and leaves `machine` unchanged. Other
 /// problems are left to the normal start-up, which also rejects a later format if there was no space to copy
 /// the log for this check.
-pub fn check<M: Machine>(config: &ConsensusConfig, machine: &mut M) -> Result<(), StartError> {
+pub fn check_stored_formats<M: Machine>(config: &ConsensusConfig, machine: &mut M) -> Result<(), StartError> {
     #[cfg(feature = "simulation")]
     if config.memory_log.is_some() {
         return Ok(());
@@ -22,7 +22,7 @@ pub fn check<M: Machine>(config: &ConsensusConfig, machine: &mut M) -> Result<()
         Ok(_) | Err(StartError::Io { .. }) => return Ok(()),
         Err(error) => return Err(error),
     };
-    let scratch = dir.path().join(SCRATCH);
+    let scratch = dir.path().join(SCRATCH_DIR);
     let io = |error: io::Error| StartError::io(format!("cannot remove {}", scratch.display()), error);
     // A process that was killed during start-up may have left a copy behind.
     disk::remove_dir(&scratch).map_err(io)?;

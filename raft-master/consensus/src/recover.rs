@@ -7,8 +7,8 @@ use crate::{
     ConsensusConfig, Machine, StartError,
     data_dir::DataDir,
     disk,
-    later::Later,
-    snapshot::SnapshotFolder,
+    later_version::LaterVersion,
+    snapshot::SnapshotDir,
     store::{Sentinel, entries_after},
     types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, log_id},
 };
@@ -60,10 +60,10 @@ pub fn replay<M: Machine>(
     let io = |what: &'static str| move |error| StartError::io(format!("{what} of {}", path.display()), error);
     let refused = |what: String| StartError::Refused(format!("cannot read {}: {what}", path.display()));
     let acknowledged = match Sentinel::open_read_only(&path.join("sentinel")) {
-        Err(error) if Later::caused(&error) => return Err(refused(error.to_string())),
+        Err(error) if LaterVersion::is_cause_of(&error) => return Err(refused(error.to_string())),
         sentinel => sentinel.map(|sentinel| sentinel.tail()),
     };
-    let snapshots = SnapshotFolder::new(path.join("snapshots"));
+    let snapshots = SnapshotDir::new(path.join("snapshots"));
     let (stored, mut problems) = snapshots.newest().map_err(io("cannot read the snapshots"))?;
     let mut last = None;
     if let Some(stored) = stored {
@@ -71,7 +71,7 @@ pub fn replay<M: Machine>(
         last = stored.meta.last_log_id;
     }
     // Opening sled's files changes them.
-    copy(&path.join("log"), &scratch.join("log")).map_err(io("cannot copy the Raft log"))?;
+    copy_dir(&path.join("log"), &scratch.join("log")).map_err(io("cannot copy the Raft log"))?;
     let mut unknown = None;
     let tail = acknowledged.as_ref().ok().copied().flatten();
     let read = entries_after(&scratch.join("log"), (last, tail), |entry| {
@@ -89,7 +89,7 @@ pub fn replay<M: Machine>(
     }
     match read {
         Ok(()) => {}
-        Err(error) if Later::caused(&error) => return Err(refused(error.to_string())),
+        Err(error) if LaterVersion::is_cause_of(&error) => return Err(refused(error.to_string())),
         Err(damage) => problems.push(damage.to_string()),
     }
     match acknowledged {
@@ -117,8 +117,8 @@ pub fn create_recovered<M: Machine>(
     let config = config.clone().validated()?;
     let path = &config.data_dir;
     let io = |error| StartError::io(format!("cannot create the data directory {}", path.display()), error);
-    disk::make_private_dir(path).map_err(io)?;
-    if let Some(part) = PARTS.iter().find(|part| path.join(part).exists()) {
+    disk::create_private_dir(path).map_err(io)?;
+    if let Some(part) = DATA_DIR_ENTRIES.iter().find(|part| path.join(part).exists()) {
         let message = format!(
             "{} already contains `{part}` of a member; specify an empty data directory",
             path.display()
@@ -135,13 +135,13 @@ pub fn create_recovered<M: Machine>(
     let alone = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]))
         .map_err(|error| StartError::Engine(error.to_string()))?;
     let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, alone) };
-    SnapshotFolder::new(unfinished.join("snapshots"))
+    SnapshotDir::new(unfinished.join("snapshots"))
         .write(&meta, cluster_id, &machine.snapshot())
         .map_err(io)?;
-    dir.adopt(cluster_id).map_err(io)?;
+    dir.set_cluster_id(cluster_id).map_err(io)?;
     drop(dir);
     // `member.json` comes last: a member refuses a directory without it.
-    for part in PARTS {
+    for part in DATA_DIR_ENTRIES {
         fs::rename(unfinished.join(part), path.join(part)).map_err(io)?;
         disk::sync_dir(path).map_err(io)?;
     }
@@ -149,15 +149,15 @@ pub fn create_recovered<M: Machine>(
 }
 
 /// The parts of a data directory; `member.json` comes last.
-const PARTS: [&str; 4] = ["log", "snapshots", "sentinel", "member.json"];
+const DATA_DIR_ENTRIES: [&str; 4] = ["log", "snapshots", "sentinel", "member.json"];
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    disk::make_private_dir(to)?;
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    disk::create_private_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let to = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &to)?
+            copy_dir(&entry.path(), &to)?
         } else {
             fs::copy(entry.path(), to).map(drop)?
         }

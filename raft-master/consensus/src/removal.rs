@@ -12,11 +12,11 @@ use crate::{
     types::TypeConfig,
 };
 
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds out whether this member was removed from the cluster.
 #[derive(Debug)]
-pub struct Removal {
+pub struct RemovalDetector {
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
     /// Peer addresses of other members in this member's configuration.
@@ -24,28 +24,29 @@ pub struct Removal {
     /// Timeout of a request to another member.
     pub timeout: Duration,
     /// Time without contact from a leader after which polling starts.
-    pub silence: Duration,
+    pub leader_timeout: Duration,
     /// When the other members were last polled.
-    pub asked: Option<Instant>,
+    pub last_poll: Option<Instant>,
     /// Whether a leader has already reported that it does not know this member. Only the second report
     /// counts, because the leader may be about to lose that membership change.
-    pub told: bool,
+    pub reported_once: bool,
 }
 
-impl Removal {
+impl RemovalDetector {
     /// Polls the other members while no leader contacts this member. Returns a fatal error once its removal
     /// is certain.
     pub async fn check(&mut self, metrics: &RaftMetrics<TypeConfig>) -> Option<FatalError> {
         let identity = &self.identity;
-        let in_contact = identity.hears_leader(self.silence) || metrics.state == ServerState::Leader;
+        let in_contact =
+            identity.has_leader_contact(self.leader_timeout) || metrics.state == ServerState::Leader;
         if !identity.was_voter() || in_contact {
-            (self.asked, self.told) = (None, false);
+            (self.last_poll, self.reported_once) = (None, false);
             return None;
         }
-        if self.asked.is_some_and(|at| at.elapsed() < ASK_EVERY) {
+        if self.last_poll.is_some_and(|at| at.elapsed() < POLL_INTERVAL) {
             return None;
         }
-        self.asked = Some(Instant::now());
+        self.last_poll = Some(Instant::now());
         let own = identity.cluster_id()?;
         let membership = metrics.membership_config.membership();
         let others = membership.nodes().filter(|(id, _)| **id != identity.node_id);
@@ -58,8 +59,8 @@ impl Removal {
             if !hello.leads || hello.cluster_id != own {
                 continue;
             }
-            if hello.knows_you || !std::mem::replace(&mut self.told, true) {
-                self.told &= !hello.knows_you;
+            if hello.knows_you || !std::mem::replace(&mut self.reported_once, true) {
+                self.reported_once &= !hello.knows_you;
                 return None;
             }
             let leader = hello.node.unwrap_or_default().name;

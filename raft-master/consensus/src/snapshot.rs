@@ -11,30 +11,30 @@ use prost::Message;
 
 use crate::{
     codec, disk,
-    later::Later,
+    later_version::LaterVersion,
     types::{LogId, SnapshotData, SnapshotMeta},
 };
 
 /// The file signature. Its last character is the format version.
 const MAGIC: &[u8; 8] = b"RDMSNAP1";
 const SUFFIX: &str = ".snapshot";
-const GENERATIONS: usize = 2;
+const KEPT_GENERATIONS: usize = 2;
 
 /// The directory of snapshot files.
 #[derive(Debug, Clone)]
-pub struct SnapshotFolder {
+pub struct SnapshotDir {
     path: PathBuf,
 }
 
 /// A snapshot that was read from disk and verified.
 #[derive(Debug)]
-pub struct Stored {
+pub struct StoredSnapshot {
     pub meta: SnapshotMeta,
     pub cluster_id: String,
     pub data: SnapshotData,
 }
 
-impl SnapshotFolder {
+impl SnapshotDir {
     pub fn new(path: PathBuf) -> Self {
         Self { path }
     }
@@ -46,9 +46,9 @@ impl SnapshotFolder {
         let crc = crc32fast::hash(&header).to_be_bytes();
         let name = file_name(meta.last_log_id.as_ref());
         hold(Failpoint::BeforeSnapshot);
-        disk::replace(&self.path, &name, &[MAGIC, &length, &crc, &header, data])?;
+        disk::replace_atomically(&self.path, &name, &[MAGIC, &length, &crc, &header, data])?;
         hold(Failpoint::AfterSnapshot);
-        for (_, path) in self.files()?.into_iter().skip(GENERATIONS) {
+        for (_, path) in self.files()?.into_iter().skip(KEPT_GENERATIONS) {
             fs::remove_file(path)?;
         }
         Ok(())
@@ -56,10 +56,10 @@ impl SnapshotFolder {
 
     /// Returns the newest intact snapshot and the problems of any newer ones. Fails on a snapshot of a later
     /// format.
-    pub fn newest(&self) -> io::Result<(Option<Stored>, Vec<String>)> {
+    pub fn newest(&self) -> io::Result<(Option<StoredSnapshot>, Vec<String>)> {
         let mut problems = Vec::new();
         for (name, path) in self.files()? {
-            match read(&path) {
+            match read_snapshot(&path) {
                 Ok(stored) => return Ok((Some(stored), problems)),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     problems.push(format!("{name}: {error}"));
@@ -92,7 +92,7 @@ fn file_name(id: Option<&LogId>) -> String {
 }
 
 /// Reads and verifies a snapshot file. Corruption is reported as `InvalidData`.
-fn read(path: &Path) -> io::Result<Stored> {
+fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
     let bytes = SnapshotData::from(fs::read(path)?);
     let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let word = |at: usize| {
@@ -104,7 +104,7 @@ fn read(path: &Path) -> io::Result<Stored> {
         Some(format) if format == known => {}
         Some(format) if format > known && format.is_ascii_digit() => {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            return Err(Later::format(&name, (format - b'0').into(), (known - b'0').into()).into());
+            return Err(LaterVersion::format(&name, (format - b'0').into(), (known - b'0').into()).into());
         }
         _ => return Err(bad("not a snapshot file")),
     }
@@ -118,7 +118,7 @@ fn read(path: &Path) -> io::Result<Stored> {
     check_data(&header, &data).map_err(bad)?;
     let cluster_id = header.cluster_id.clone();
     let meta = codec::snapshot_meta_from_pb(header).map_err(|error| bad(&error.to_string()))?;
-    Ok(Stored { meta, cluster_id, data })
+    Ok(StoredSnapshot { meta, cluster_id, data })
 }
 
 /// Checks the length and checksum of snapshot data against its header.
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn two_generations_are_kept_and_damage_falls_back() {
         let dir = tempfile::tempdir().unwrap();
-        let snapshots = SnapshotFolder::new(dir.path().to_owned());
+        let snapshots = SnapshotDir::new(dir.path().to_owned());
         assert!(snapshots.newest().unwrap().0.is_none());
         for index in [5, 50, 500] {
             snapshots.write(&meta(index), "c", format!("data {index}").as_bytes()).unwrap();
@@ -165,7 +165,7 @@ mod tests {
             fs::write(&files[0].1, &bad).unwrap();
             if (b'2'..=b'9').contains(&bad[7]) {
                 // No checksum covers the format's digit.
-                assert!(Later::caused(&snapshots.newest().unwrap_err()), "bit {bit}");
+                assert!(LaterVersion::is_cause_of(&snapshots.newest().unwrap_err()), "bit {bit}");
                 continue;
             }
             let (stored, problems) = snapshots.newest().unwrap();

@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::{
     FatalError, Machine, StartError,
-    data_dir::REMEDY,
+    data_dir::REJOIN_ADVICE,
     disk,
     fatal::FatalFlag,
-    snapshot::SnapshotFolder,
+    snapshot::SnapshotDir,
     types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
@@ -28,7 +28,7 @@ struct Shared<M> {
     inner: RwLock<Inner<M>>,
     /// Index of the last applied entry.
     applied: watch::Sender<u64>,
-    folder: SnapshotFolder,
+    snapshots: SnapshotDir,
     /// Held while snapshot files are read or written.
     files: Mutex<()>,
     cluster_id: watch::Receiver<Option<String>>,
@@ -57,7 +57,7 @@ impl<M: Machine> AppliedState<M> {
     /// Restores `machine` from the newest intact snapshot. Fails unless the snapshot covers `purged`, the
     /// last entry that was removed from the log.
     pub fn open(
-        snapshots: SnapshotFolder,
+        snapshots: SnapshotDir,
         mut machine: M,
         purged: Option<LogId>,
         cluster_id: watch::Receiver<Option<String>>,
@@ -71,7 +71,7 @@ impl<M: Machine> AppliedState<M> {
         let snapshot_end = stored.as_ref().and_then(|stored| stored.meta.last_log_id);
         if snapshot_end < purged {
             return Err(StartError::Refused(format!(
-                "the Raft log begins after entry {:?}, but the snapshot ends at entry {:?} ({}). {REMEDY}",
+                "the Raft log begins after entry {:?}, but the snapshot ends at entry {:?} ({}). {REJOIN_ADVICE}",
                 purged.map(|id| id.index),
                 snapshot_end.map(|id| id.index),
                 if problems.is_empty() { "a snapshot is missing".into() } else { problems.join("; ") },
@@ -82,7 +82,7 @@ impl<M: Machine> AppliedState<M> {
             let known = cluster_id.borrow().clone();
             if known.as_deref().unwrap_or_default() != stored.cluster_id {
                 return Err(StartError::Refused(format!(
-                    "the Raft snapshot belongs to another cluster. {REMEDY}"
+                    "the Raft snapshot belongs to another cluster. {REJOIN_ADVICE}"
                 )));
             }
             machine.restore(&stored.data).map_err(|error| StartError::Refused(error.to_string()))?;
@@ -95,9 +95,7 @@ impl<M: Machine> AppliedState<M> {
             membership: inner_meta.last_membership,
         });
         let files = Mutex::new(());
-        Ok(Self {
-            shared: Arc::new(Shared { inner, applied, folder: snapshots, files, cluster_id, fatal_flag }),
-        })
+        Ok(Self { shared: Arc::new(Shared { inner, applied, snapshots, files, cluster_id, fatal_flag }) })
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner<M>> {
@@ -119,13 +117,13 @@ impl<M: Machine> AppliedState<M> {
         self.shared.applied.subscribe()
     }
 
-    fn publish(&self, id: Option<LogId>) {
+    fn publish_applied_index(&self, id: Option<LogId>) {
         let index = id.map_or(0, |id| id.index);
         self.shared.applied.send_if_modified(|applied| std::mem::replace(applied, index) != index);
     }
 
     /// Applies one log entry and returns its response. An unsupported command raises a fatal error.
-    fn apply_one(
+    fn apply_entry(
         &self,
         index: LogId,
         payload: &EntryPayload<crate::types::Command, u64, crate::types::PeerNode>,
@@ -151,21 +149,22 @@ impl<M: Machine> AppliedState<M> {
     }
 
     /// Runs an operation on snapshot files on a thread that may block.
-    async fn on_files<R: Send + 'static>(
+    async fn with_snapshot_dir<R: Send + 'static>(
         &self,
-        work: impl FnOnce(&SnapshotFolder) -> io::Result<R> + Send + 'static,
+        work: impl FnOnce(&SnapshotDir) -> io::Result<R> + Send + 'static,
     ) -> io::Result<R> {
         let shared = self.shared.clone();
         let work = move || {
             let _one_at_a_time = shared.files.lock();
-            work(&shared.folder)
+            work(&shared.snapshots)
         };
         disk::blocking(work).await?
     }
 
-    async fn store(&self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+    async fn write_snapshot(&self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let cluster_id = self.shared.cluster_id.borrow().clone().unwrap_or_default();
-        let written = self.on_files(move |snapshots| snapshots.write(&meta, &cluster_id, &data)).await;
+        let written =
+            self.with_snapshot_dir(move |snapshots| snapshots.write(&meta, &cluster_id, &data)).await;
         if let Err(error) = &written {
             self.shared.fatal_flag.raise(FatalError::Storage(format!("cannot write a snapshot: {error}")));
         }
@@ -175,7 +174,7 @@ impl<M: Machine> AppliedState<M> {
 
 impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Builder<M>;
+    type SnapshotBuilder = SnapshotBuilder<M>;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let inner = self.read();
@@ -189,8 +188,8 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             hold(Failpoint::BeforeApply);
-            let response = self.apply_one(entry.log_id, &entry.payload)?;
-            self.publish(Some(entry.log_id));
+            let response = self.apply_entry(entry.log_id, &entry.payload)?;
+            self.publish_applied_index(Some(entry.log_id));
             hold(Failpoint::AfterApply);
             if let Some(responder) = responder {
                 responder.send(response);
@@ -201,11 +200,11 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
 
     /// Copies the state immediately, so that the snapshot matches its metadata even if more entries are
     /// applied before it is written.
-    async fn get_snapshot_builder(&mut self) -> Builder<M> {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<M> {
         let inner = self.read();
         let meta =
             SnapshotMeta { last_log_id: inner.last_applied, last_membership: inner.membership.clone() };
-        Builder { meta, data: SnapshotData::from(inner.machine.snapshot()), state: self.clone() }
+        SnapshotBuilder { meta, data: SnapshotData::from(inner.machine.snapshot()), state: self.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
@@ -219,32 +218,32 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
             inner.last_applied = meta.last_log_id;
             inner.membership = meta.last_membership.clone();
         }
-        self.publish(meta.last_log_id);
+        self.publish_applied_index(meta.last_log_id);
         hold(Failpoint::HalfInstall);
-        self.store(meta.clone(), data).await?;
+        self.write_snapshot(meta.clone(), data).await?;
         hold(Failpoint::AfterInstall);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let (stored, _) = self.on_files(SnapshotFolder::newest).await?;
+        let (stored, _) = self.with_snapshot_dir(SnapshotDir::newest).await?;
         Ok(stored.map(|stored| Snapshot { meta: stored.meta, snapshot: stored.data }))
     }
 }
 
 /// A copy of the state, ready to be written.
 #[derive(Debug)]
-pub struct Builder<M> {
+pub struct SnapshotBuilder<M> {
     state: AppliedState<M>,
     meta: SnapshotMeta,
     data: SnapshotData,
 }
 
-impl<M: Machine> RaftSnapshotBuilder<TypeConfig> for Builder<M> {
+impl<M: Machine> RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder<M> {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        self.state.store(self.meta.clone(), self.data.clone()).await?;
+        self.state.write_snapshot(self.meta.clone(), self.data.clone()).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: self.data.clone() })
     }
 }

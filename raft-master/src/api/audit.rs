@@ -5,22 +5,25 @@ use dm_proto::{
     raft::{AuditEntry, AuditedAction},
 };
 
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Returns the last `request.limit` audit log entries in chronological order, or all entries if the limit is
 /// 0.
-pub async fn handle(ctx: LeaderContext, request: ShowAuditRequest) -> Result<ShowAuditResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: ShowAuditRequest,
+) -> Result<ShowAuditResponse, HandlerError> {
     let limit =
         if request.limit == 0 { usize::MAX } else { usize::try_from(request.limit).unwrap_or(usize::MAX) };
     let commands = ctx.state(|state| {
         let entries = state.audit.iter();
         let older = entries.len().saturating_sub(limit);
-        entries.skip(older).map(shown).collect()
+        entries.skip(older).map(to_audited_command).collect()
     });
     Ok(ShowAuditResponse { result: true, msg: String::new(), commands })
 }
 
-fn shown(entry: &AuditEntry) -> AuditedCommand {
+fn to_audited_command(entry: &AuditEntry) -> AuditedCommand {
     let AuditedAction { who, what: command } = entry.action.clone().unwrap_or_default();
     let outcome = match entry.code {
         0 => "done".to_owned(),

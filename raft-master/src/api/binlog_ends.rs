@@ -2,23 +2,23 @@
 //! position.
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_proto::{status::end_not_known, worker::SourceReport};
+use dm_proto::{status::unconfirmed_sync_message, worker::SourceReport};
 use tokio::time::Instant;
 
 use crate::{context::LeaderContext, status::ObservedSource};
 
 /// The minimum time that a status request waits for a source.
-const WAIT: Duration = Duration::from_millis(250);
+const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// A slow source gets twice its last response time, up to this limit.
-const LONGEST: Duration = Duration::from_secs(2);
+const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A status request does not wait for a worker whose last report is older than this. Workers report every
 /// second.
-const SILENT: Duration = Duration::from_millis(1500);
+const MAX_REPORT_AGE: Duration = Duration::from_millis(1500);
 
 /// The binlog end requests that were sent for one status request.
 pub struct BinlogEnds {
     /// The request ID by source. It is `None` if the worker's version does not support the request.
-    asked: BTreeMap<String, Option<u64>>,
+    request_ids: BTreeMap<String, Option<u64>>,
 }
 
 impl BinlogEnds {
@@ -31,7 +31,11 @@ impl BinlogEnds {
 
     /// Requests the end positions of those `sources` whose binlog `task` replicates, and waits briefly for
     /// the responses. An empty `task` selects all tasks.
-    pub async fn ask(ctx: &LeaderContext, sources: impl IntoIterator<Item = &String>, task: &str) -> Self {
+    pub async fn request(
+        ctx: &LeaderContext,
+        sources: impl IntoIterator<Item = &String>,
+        task: &str,
+    ) -> Self {
         let started = Instant::now();
         let mut observed = ctx.leader.workers.changes();
         let (mut request_ids, mut pending) = (BTreeMap::new(), Vec::new());
@@ -43,12 +47,12 @@ impl BinlogEnds {
             if !report.subtasks.iter().any(|s| s.sync.is_some() && follows(&s.task)) {
                 continue;
             }
-            let id = ctx.leader.workers.ask(&observation, source);
+            let id = ctx.leader.workers.request_binlog_end(&observation, source);
             request_ids.insert(source.clone(), id);
-            let silent = observation.report.as_ref().is_none_or(|(_, at)| at.elapsed() > SILENT);
+            let silent = observation.report.as_ref().is_none_or(|(_, at)| at.elapsed() > MAX_REPORT_AGE);
             if let Some(id) = id.filter(|_| !silent) {
                 let took = Duration::from_millis(report.end.as_ref().map_or(0, |end| end.took_ms));
-                let deadline = started + (took * 2).clamp(WAIT, LONGEST);
+                let deadline = started + (took * 2).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
                 pending.push((source, binding, id, deadline));
             }
         }
@@ -57,12 +61,12 @@ impl BinlogEnds {
             let now = Instant::now();
             pending.retain(|(source, binding, id, deadline)| {
                 let answered = ctx.owner(binding).is_none_or(|observation| {
-                    observation.source(source, binding.epoch).is_none_or(|r| answers(r, *id))
+                    observation.source(source, binding.epoch).is_none_or(|r| answers_request(r, *id))
                 });
                 !answered && now < *deadline
             });
             let Some(deadline) = pending.iter().map(|(.., deadline)| *deadline).min() else {
-                return Self { asked: request_ids };
+                return Self { request_ids };
             };
             let _ = tokio::time::timeout_at(deadline, observed.changed()).await;
         }
@@ -71,7 +75,7 @@ impl BinlogEnds {
     /// Checks that `report` is based on the end position that this request fetched. The error is a note for
     /// the status, and is empty if no task replicates the binlog.
     fn check(&self, source: &str, report: &SourceReport, age: Duration) -> Result<(), String> {
-        match self.asked.get(source) {
+        match self.request_ids.get(source) {
             None => Err(String::new()),
             Some(None) => Err(format!(
                 "`synced` is false because it cannot be confirmed: the worker of source {source} runs an \
@@ -79,9 +83,9 @@ impl BinlogEnds {
             )),
             Some(Some(id)) => {
                 let end = report.end.as_ref();
-                match answers(report, *id) && end.is_some_and(|end| end.error.is_empty()) {
+                match answers_request(report, *id) && end.is_some_and(|end| end.error.is_empty()) {
                     true => Ok(()),
-                    false => Err(end_not_known(source, end, age)),
+                    false => Err(unconfirmed_sync_message(source, end, age)),
                 }
             }
         }
@@ -89,6 +93,6 @@ impl BinlogEnds {
 }
 
 /// Returns true if `report` contains the response to binlog end request `id` or to a later one.
-fn answers(report: &SourceReport, id: u64) -> bool {
+fn answers_request(report: &SourceReport, id: u64) -> bool {
     report.end.as_ref().is_some_and(|end| end.question >= id)
 }

@@ -10,16 +10,16 @@ use tokio::time::timeout;
 
 use super::{
     forward::MAX_MESSAGE_BYTES,
-    rows::{bad, row},
+    source_results::{source_failure, source_result},
     tables,
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Runs a `binlog-schema` operation and returns one result per source.
 pub async fn handle(
     ctx: LeaderContext,
     request: OperateSchemaRequest,
-) -> Result<OperateSchemaResponse, Problem> {
+) -> Result<OperateSchemaResponse, HandlerError> {
     let refused = |msg: String| OperateSchemaResponse { result: false, msg, sources: Vec::new() };
     let op = match SchemaOp::try_from(request.op) {
         Ok(SchemaOp::GetSchema) => DefinitionOp::DefinitionShow,
@@ -38,13 +38,13 @@ pub async fn handle(
     if request.sources.is_empty() {
         return Ok(refused("must specify at least one source".into()));
     }
-    let rows = request.sources.iter().map(|source| one(&ctx, &request, op, source));
+    let rows = request.sources.iter().map(|source| operate_on_source(&ctx, &request, op, source));
     Ok(OperateSchemaResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 
 /// Has the source's worker show, set or remove the tracked definition of a table. Records changes in the
 /// audit log.
-async fn one(
+async fn operate_on_source(
     ctx: &LeaderContext,
     request: &OperateSchemaRequest,
     op: DefinitionOp,
@@ -53,15 +53,15 @@ async fn one(
     let revision = ctx.state(|state| state.subtask(&request.task, source).map(|s| s.revision));
     let Some(task_revision) = revision else {
         let message = format!("task {} has no source {source}", request.task);
-        return bad(Error::new(Code::TaskNotFound, message).to_string(), source, "");
+        return source_failure(Error::new(Code::TaskNotFound, message).to_string(), source, "");
     };
     let binding = ctx.binding(source);
     let owner = binding
         .as_ref()
         .and_then(|b| ctx.owner(b))
-        .and_then(|observation| Some((observation.channel?, observation.sent)));
+        .and_then(|observation| Some((observation.channel?, observation.sent_revision)));
     let (Some(binding), Some((channel, sent))) = (binding, owner) else {
-        return bad(format!("source {source} relevant worker-client not found"), source, "");
+        return source_failure(format!("source {source} relevant worker-client not found"), source, "");
     };
     // Use the revision of the last assignment. A higher one would make the worker reject the session's pings.
     let authority = ctx.leader.authority(sent);
@@ -81,13 +81,13 @@ async fn one(
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let worker = &binding.worker;
-    let rpc_timeout = ctx.node.settings.timing.rpc;
+    let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     let no_response = |cause: String| {
         let message = format!(
             "dm-worker {worker} did not respond to the binlog-schema request for task {}",
             request.task
         );
-        bad(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
+        source_failure(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
     };
     match timeout(rpc_timeout, client.definition(worker_request)).await {
         Ok(Ok(response)) => {
@@ -95,11 +95,11 @@ async fn one(
             if response.error.is_none() && op != DefinitionOp::DefinitionShow {
                 let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
                 let (task, schema, table) = (&request.task, &request.database, &request.table);
-                ctx.note(&format!("binlog-schema {word} {task} {schema} {table} on {source}")).await;
+                ctx.record_audit(&format!("binlog-schema {word} {task} {schema} {table} on {source}")).await;
             }
             match response.error {
-                Some(error) => bad(Error::from(error).to_string(), source, worker),
-                None => row(true, response.text, source, worker),
+                Some(error) => source_failure(Error::from(error).to_string(), source, worker),
+                None => source_result(true, response.text, source, worker),
             }
         }
         Ok(Err(status)) => no_response(status.message().to_owned()),

@@ -9,34 +9,38 @@ use tokio::time::timeout;
 use tonic::{Code as GrpcCode, transport::Channel};
 
 use super::forward::MAX_MESSAGE_BYTES;
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// A check could not be run, so nothing is known about the database.
 #[derive(Debug)]
-pub struct NotRun(pub Error);
+pub struct CheckNotRun(pub Error);
 
 /// Runs a pre-check on `worker` within the RPC timeout, and returns its items.
-pub async fn run(ctx: &LeaderContext, worker: &str, request: CheckRequest) -> Result<Vec<CheckItem>, NotRun> {
+pub async fn run_on_worker(
+    ctx: &LeaderContext,
+    worker: &str,
+    request: CheckRequest,
+) -> Result<Vec<CheckItem>, CheckNotRun> {
     let source = request.source_id.clone();
     let Some(channel) = ctx.leader.workers.get(worker).and_then(|observation| observation.channel) else {
         let message =
             format!("cannot check source {source}: dm-worker {worker} is not connected to the leader");
-        return Err(NotRun(Error::new(Code::WorkerTimeout, message)));
+        return Err(CheckNotRun(Error::new(Code::WorkerTimeout, message)));
     };
-    let rpc_timeout = ctx.node.settings.timing.rpc;
-    match timeout(rpc_timeout, client(channel).check(request)).await {
+    let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
+    match timeout(rpc_timeout, worker_client(channel).check(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner().items),
         Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => {
-            Err(NotRun(Error::new(Code::CheckFailed, status.message())))
+            Err(CheckNotRun(Error::new(Code::CheckFailed, status.message())))
         }
-        Ok(Err(status)) => Err(NotRun(
+        Ok(Err(status)) => Err(CheckNotRun(
             Error::new(
                 Code::WorkerTimeout,
                 format!("cannot check source {source}: the request to dm-worker {worker} failed"),
             )
             .with_cause(status.message()),
         )),
-        Err(_) => Err(NotRun(Error::new(
+        Err(_) => Err(CheckNotRun(Error::new(
             Code::WorkerTimeout,
             format!(
                 "cannot check source {source}: dm-worker {worker} did not respond within {} s",
@@ -56,19 +60,19 @@ pub struct CheckedSource {
 }
 
 /// Name of the item whose message is the flavor.
-const FLAVOR: &str = "flavor";
+const FLAVOR_ITEM: &str = "flavor";
 
 /// Checks that `worker` can connect to a source, and that the source's settings and privileges allow
 /// replication.
-pub async fn source(
+pub async fn check_source(
     ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
     config: &str,
-) -> Result<CheckedSource, Problem> {
-    let items = no_failure(ctx, worker, source_id, config, |_| true).await?;
+) -> Result<CheckedSource, HandlerError> {
+    let items = run_source_checks(ctx, worker, source_id, config, |_| true).await?;
     let is_reported =
-        |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR && i.message == flavor.as_str());
+        |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR_ITEM && i.message == flavor.as_str());
     let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(is_reported);
     let warnings = items.into_iter().filter(|item| item.state() == CheckState::Warning);
     let warnings = warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect();
@@ -77,7 +81,7 @@ pub async fn source(
 
 /// The items whose result can depend on the worker: the connection, and the privileges, which can differ by
 /// host. The other items check server settings.
-const PER_WORKER: [&str; 6] = [
+const WORKER_SPECIFIC_ITEMS: [&str; 6] = [
     "source_config",
     "source_connection",
     "version",
@@ -88,31 +92,33 @@ const PER_WORKER: [&str; 6] = [
 
 /// Checks that `worker` can connect to an existing source with sufficient privileges. Ignores the server's
 /// settings.
-pub async fn reaches(
+pub async fn check_source_access(
     ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
     config: &str,
-) -> Result<(), Problem> {
-    no_failure(ctx, worker, source_id, config, |item| PER_WORKER.contains(&item.name.as_str()))
-        .await
-        .map(drop)
+) -> Result<(), HandlerError> {
+    run_source_checks(ctx, worker, source_id, config, |item| {
+        WORKER_SPECIFIC_ITEMS.contains(&item.name.as_str())
+    })
+    .await
+    .map(drop)
 }
 
 /// Checks a source on `worker` and returns the items that `is_relevant` selects. Fails if any of them failed.
-async fn no_failure(
+async fn run_source_checks(
     ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
     config: &str,
     is_relevant: impl Fn(&CheckItem) -> bool,
-) -> Result<Vec<CheckItem>, Problem> {
+) -> Result<Vec<CheckItem>, HandlerError> {
     let request = CheckRequest {
         source_id: source_id.to_owned(),
         source_config: config.to_owned(),
         ..CheckRequest::default()
     };
-    let mut items = run(ctx, worker, request).await.map_err(|NotRun(error)| error)?;
+    let mut items = run_on_worker(ctx, worker, request).await.map_err(|CheckNotRun(error)| error)?;
     items.retain(is_relevant);
     match first_failure(&items) {
         Some(error) => Err(error.annotate(format!("source {source_id}")).into()),
@@ -120,7 +126,7 @@ async fn no_failure(
     }
 }
 
-fn client(channel: Channel) -> WorkerSessionClient<Channel> {
+fn worker_client(channel: Channel) -> WorkerSessionClient<Channel> {
     WorkerSessionClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)

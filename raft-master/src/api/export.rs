@@ -10,21 +10,21 @@ use dm_proto::{
 };
 
 use super::tasks::stored_config;
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Returns the exported file of each task, by task name.
-pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse, Problem> {
+pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse, HandlerError> {
     let names: Vec<String> = ctx.state(|state| state.tasks.keys().cloned().collect());
     let found = names.into_iter().filter_map(|name| stored_config(&ctx, &name).map(|config| (name, config)));
-    let task_configs = exported(&ctx, found)?;
+    let task_configs = export_files(&ctx, found)?;
     Ok(ListTaskConfigsResponse { result: true, msg: String::new(), task_configs })
 }
 
 /// Returns the exported file of each source, by source ID.
-pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResponse, Problem> {
+pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResponse, HandlerError> {
     let found: Vec<_> =
         ctx.state(|state| state.sources.iter().map(|(id, s)| (id.clone(), s.config.clone())).collect());
-    let mut source_configs = exported(&ctx, found.into_iter())?;
+    let mut source_configs = export_files(&ctx, found.into_iter())?;
     for (id, config) in &mut source_configs {
         *config = with_relay_state(&ctx, id, config);
     }
@@ -42,17 +42,17 @@ pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> Stri
 
 /// Prepares stored files for export. Passwords are encrypted or masked unless the caller passed
 /// `--with-passwords`.
-fn exported(
+fn export_files(
     ctx: &LeaderContext,
     configs: impl Iterator<Item = (String, Arc<str>)>,
 ) -> Result<BTreeMap<String, String>, Error> {
     let vault = &ctx.node.settings.vault;
     let with_passwords = ctx.call.flag(WITH_PASSWORDS);
-    configs.map(|(name, config)| Ok((name, vault.exported(&config, with_passwords)?))).collect()
+    configs.map(|(name, config)| Ok((name, vault.export(&config, with_passwords)?))).collect()
 }
 
 /// Encrypts a password for use in a configuration file.
-pub async fn encrypt(ctx: LeaderContext, request: EncryptRequest) -> Result<EncryptResponse, Problem> {
+pub async fn encrypt(ctx: LeaderContext, request: EncryptRequest) -> Result<EncryptResponse, HandlerError> {
     let ciphertext = ctx.node.settings.vault.encrypt(&request.plaintext)?;
     Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })
 }

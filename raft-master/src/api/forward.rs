@@ -16,7 +16,7 @@ use tonic::{
 };
 use tracing::{debug, info};
 
-use crate::{call::Call, context::LeaderContext, node::Node, problem::Problem};
+use crate::{call::Call, context::LeaderContext, handler_error::HandlerError, node::Node};
 
 /// Client of another master.
 pub type Client = MasterClient<Channel>;
@@ -27,15 +27,15 @@ pub type Forwarded<A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>>
 /// leader.
 const MAX_HOPS: u32 = 3;
 /// The time limit of a call, including all retries.
-const CALL_DEADLINE: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a call waits for a leader if none has responded recently, so that dmctl fails within a second.
-const SHORT_PATIENCE: Duration = Duration::from_millis(800);
-const PAUSE: Duration = Duration::from_millis(25);
+const SHORT_LEADER_TIMEOUT: Duration = Duration::from_millis(800);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// The size limit of requests and responses between masters.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// A response message of the master service.
-pub trait Answer {
+pub trait ServiceResponse {
     /// Builds the response to a request that was rejected with `msg`.
     fn rejected(msg: String) -> Self;
 }
@@ -54,7 +54,7 @@ pub struct Forwarder {
     node: Arc<Node>,
     channels: Mutex<BTreeMap<String, Channel>>,
     /// When a leader last responded to a call that this master received.
-    leader_answered: Mutex<Instant>,
+    last_leader_response: Mutex<Instant>,
 }
 
 /// Outcome of one attempt.
@@ -64,7 +64,7 @@ enum Attempt<T> {
     NoLeader {
         reason: String,
         /// Whether the call may have taken effect.
-        perhaps_done: bool,
+        maybe_applied: bool,
     },
     /// Retrying is useless: the hop limit is reached, or the presumed leader has already waited for a leader.
     GaveUp,
@@ -72,20 +72,20 @@ enum Attempt<T> {
 
 impl<T> Attempt<T> {
     /// Creates the outcome of an attempt that no master started to execute.
-    fn not_begun(reason: impl Into<String>) -> Self {
-        Self::NoLeader { reason: reason.into(), perhaps_done: false }
+    fn not_started(reason: impl Into<String>) -> Self {
+        Self::NoLeader { reason: reason.into(), maybe_applied: false }
     }
 
     /// Creates the outcome of an attempt that ended without a response and may have taken effect.
     fn interrupted(reason: impl Into<String>) -> Self {
-        Self::NoLeader { reason: reason.into(), perhaps_done: true }
+        Self::NoLeader { reason: reason.into(), maybe_applied: true }
     }
 }
 
 impl Forwarder {
     /// Creates the forwarder of `node`.
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, channels: Mutex::default(), leader_answered: Mutex::new(Instant::now()) }
+        Self { node, channels: Mutex::default(), last_leader_response: Mutex::new(Instant::now()) }
     }
 
     /// Runs `handle` if this master leads, otherwise `forward` with a client of the leader. Retries after an
@@ -99,8 +99,8 @@ impl Forwarder {
     ) -> Result<Response<A>, Status>
     where
         Q: Clone,
-        A: Answer,
-        H: Future<Output = Result<R, Problem>> + Send,
+        A: ServiceResponse,
+        H: Future<Output = Result<R, HandlerError>> + Send,
         R: Into<Reply<A>>,
     {
         let mut call = Call::new(request.metadata(), caller);
@@ -110,23 +110,23 @@ impl Forwarder {
         loop {
             let attempt = async {
                 match LeaderContext::open(&self.node).await {
-                    Ok(ctx) => serve_here(ctx.for_call(&call), message.clone(), &handle).await,
-                    Err(Problem::NotLeader) => self.forward(&call, &message, &forward).await,
-                    Err(problem) => Attempt::not_begun(format!("{problem:?}")),
+                    Ok(ctx) => serve_locally(ctx.for_call(&call), message.clone(), &handle).await,
+                    Err(HandlerError::NotLeader) => self.forward(&call, &message, &forward).await,
+                    Err(problem) => Attempt::not_started(format!("{problem:?}")),
                 }
             };
-            let left = CALL_DEADLINE.saturating_sub(started.elapsed());
+            let left = CALL_TIMEOUT.saturating_sub(started.elapsed());
             let (reason, maybe_applied) = match tokio::time::timeout(left, attempt).await {
                 Err(_) => {
                     let message = "the request timed out on the master; the operation may still take effect";
                     return Err(Status::unknown(Error::new(Code::StageNotReached, message).to_string()));
                 }
                 Ok(Attempt::Answered(response)) => {
-                    *self.leader_answered.lock() = Instant::now();
+                    *self.last_leader_response.lock() = Instant::now();
                     return response;
                 }
-                Ok(Attempt::GaveUp) => return Err(no_leader()),
-                Ok(Attempt::NoLeader { reason, perhaps_done: maybe_applied }) => (reason, maybe_applied),
+                Ok(Attempt::GaveUp) => return Err(no_leader_error()),
+                Ok(Attempt::NoLeader { reason, maybe_applied }) => (reason, maybe_applied),
             };
             if call.hops > 0 {
                 // Leave the retry to the master that forwarded the call. A retry from here could take effect
@@ -134,26 +134,26 @@ impl Forwarder {
                 return Err(Status::unavailable(reason));
             }
             let since = *without_leader.get_or_insert_with(Instant::now);
-            if self.node.stopping.is_cancelled() || since.elapsed() >= self.patience(since) {
+            if self.node.stopping.is_cancelled() || since.elapsed() >= self.leader_timeout(since) {
                 info!(%reason, "request failed because no leader is available");
-                return Err(no_leader());
+                return Err(no_leader_error());
             }
             debug!(%reason, "no leader yet");
             if maybe_applied {
-                call.mark_repeated();
+                call.mark_retry();
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Returns how long a call waits for a leader. If a leader responded recently, an election is probably in
     /// progress. Otherwise, the quorum is probably lost and the call fails within a second.
-    fn patience(&self, since: Instant) -> Duration {
-        let answered = *self.leader_answered.lock();
-        let election_timeout = self.node.settings.timing.election_patience;
+    fn leader_timeout(&self, since: Instant) -> Duration {
+        let answered = *self.last_leader_response.lock();
+        let election_timeout = self.node.settings.timing.leader_wait_timeout;
         match since.saturating_duration_since(answered) < election_timeout * 5 {
             true => election_timeout,
-            false => election_timeout.min(SHORT_PATIENCE),
+            false => election_timeout.min(SHORT_LEADER_TIMEOUT),
         }
     }
 
@@ -167,14 +167,14 @@ impl Forwarder {
         let mut leadership = self.node.consensus.leadership();
         let now = leadership.borrow_and_update().clone();
         let Some(leader) = now.leader.filter(|_| !now.is_leader) else {
-            return Attempt::not_begun("no leader is known");
+            return Attempt::not_started("no leader is known");
         };
         if call.hops >= MAX_HOPS {
             return Attempt::GaveUp;
         }
         let channel = match self.channel(&leader) {
             Ok(channel) => channel,
-            Err(error) => return Attempt::not_begun(error.to_string()),
+            Err(error) => return Attempt::not_started(error.to_string()),
         };
         let client = MasterClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -186,7 +186,7 @@ impl Forwarder {
             biased;
             response = response => match response {
                 // The leader died or was replaced, before or during the call.
-                Err(status) if status.code() == tonic::Code::Unavailable || is_transport(&status) => {
+                Err(status) if status.code() == tonic::Code::Unavailable || is_transport_error(&status) => {
                     Attempt::interrupted(format!("{}: {status}", leader.client_addr))
                 }
                 Err(status) if has_code(status.message(), Code::NotLeader) => match self.still_leads(&leader) {
@@ -228,35 +228,35 @@ impl Forwarder {
 
 /// Runs the handler on this master. A rejection becomes a response, and any other error makes the call
 /// eligible for a retry.
-async fn serve_here<Q, A, H, R>(
+async fn serve_locally<Q, A, H, R>(
     ctx: LeaderContext,
     message: Q,
     handle: impl Fn(LeaderContext, Q) -> H,
 ) -> Attempt<A>
 where
-    A: Answer,
-    H: Future<Output = Result<R, Problem>> + Send,
+    A: ServiceResponse,
+    H: Future<Output = Result<R, HandlerError>> + Send,
     R: Into<Reply<A>>,
 {
-    let end = ctx.leader.end.clone();
+    let end = ctx.leader.cancel.clone();
     // A handler must not continue after this master has lost leadership.
     tokio::select! {
         () = end.cancelled() => Attempt::interrupted("this master lost leadership"),
         response = Box::pin(handle(ctx, message)) => match response {
             Ok(reply) => Attempt::Answered(Ok(reply.into().0)),
-            Err(Problem::Refused(error)) => Attempt::Answered(Ok(Response::new(A::rejected(error.to_string())))),
+            Err(HandlerError::Refused(error)) => Attempt::Answered(Ok(Response::new(A::rejected(error.to_string())))),
             Err(problem) => Attempt::interrupted(format!("{problem:?}")),
         },
     }
 }
 
 /// Returns true if the status comes from a failed connection rather than from the remote master.
-fn is_transport(status: &Status) -> bool {
+fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
 /// Returns DM's error for a call that found no leader.
-fn no_leader() -> Status {
+fn no_leader_error() -> Status {
     let error = Error::new(Code::NotLeader, "master is not leader, and can't forward request to leader");
     Status::unknown(error.to_string())
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dm_net::Caller;
 use dm_proto::{
-    config::{Role, SourceConfig, TaskConfig, effective, shown},
+    config::{Role, SourceConfig, TaskConfig, effective_config, redact_secrets},
     error::{Code, Error},
     pb::{
         CfgType, GetCfgRequest, GetCfgResponse, GetMasterCfgRequest, GetMasterCfgResponse,
@@ -15,16 +15,16 @@ use dm_proto::{
 use tokio::time::timeout;
 
 use super::{TASK_TEMPLATE, export::with_relay_state, subtask_toml::subtask_toml, tasks::stored_config};
-use crate::{context::LeaderContext, leader::dial, node::Node, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError, leader::dial, node::Node};
 
 /// Responds with the requested configuration, without its secrets.
-pub async fn handle(ctx: LeaderContext, request: GetCfgRequest) -> Result<GetCfgResponse, Problem> {
-    let cfg = find(&ctx, request).await?;
+pub async fn handle(ctx: LeaderContext, request: GetCfgRequest) -> Result<GetCfgResponse, HandlerError> {
+    let cfg = find_config(&ctx, request).await?;
     Ok(GetCfgResponse { result: true, msg: String::new(), cfg })
 }
 
 /// Returns the configuration of the requested task, template, source or member, without its secrets.
-async fn find(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Error> {
+async fn find_config(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Error> {
     let kind = request.r#type();
     let name = request.name;
     let (found, missing) = match kind {
@@ -37,17 +37,17 @@ async fn find(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Err
             ctx.state(|state| state.sources.get(&name).map(|s| s.config.clone())),
             Error::new(Code::SourceNotFound, "source not found"),
         ),
-        CfgType::MasterType => return master(ctx, &name).await,
-        CfgType::WorkerType => return worker(ctx, &name).await,
+        CfgType::MasterType => return fetch_master_config(ctx, &name).await,
+        CfgType::WorkerType => return fetch_worker_config(ctx, &name).await,
         CfgType::InvalidType => {
             return Err(Error::new(Code::InvalidOperation, "invalid config op 'InvalidType'"));
         }
     };
     let text = ctx.open_config(&found.ok_or(missing)?)?;
     match kind {
-        CfgType::SourceType => effective(&with_relay_state(ctx, &name, &text)),
-        CfgType::TaskType => effective(&text),
-        _ => shown(&text),
+        CfgType::SourceType => effective_config(&with_relay_state(ctx, &name, &text)),
+        CfgType::TaskType => effective_config(&text),
+        _ => redact_secrets(&text),
     }
 }
 
@@ -55,7 +55,7 @@ async fn find(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Err
 pub async fn subtasks(
     ctx: LeaderContext,
     request: GetSubTaskCfgRequest,
-) -> Result<GetSubTaskCfgResponse, Problem> {
+) -> Result<GetSubTaskCfgResponse, HandlerError> {
     let found: Vec<(String, Arc<str>, Arc<str>)> = ctx.state(|state| {
         let subtasks = state.tasks.get(&request.name).into_iter().flat_map(|task| &task.subtasks);
         let files = subtasks.filter_map(|(id, subtask)| {
@@ -66,7 +66,7 @@ pub async fn subtasks(
     if found.is_empty() {
         return Err(Error::new(Code::TaskNotFound, "task not found").into());
     }
-    let secrets = ctx.call.caller.must_be(Role::Admin, "seeing passwords").is_ok();
+    let secrets = ctx.call.caller.require_role(Role::Admin, "seeing passwords").is_ok();
     let file = |(id, task, source): &(String, Arc<str>, Arc<str>)| {
         let source = SourceConfig::parse(&ctx.open_config(source)?)?;
         let subtask = TaskConfig::parse(&ctx.open_config(task)?)?.subtask(id);
@@ -88,7 +88,7 @@ pub async fn this_master(node: &Arc<Node>, _: &Caller, _: GetMasterCfgRequest) -
     GetMasterCfgResponse { cfg: settings.file.clone(), process: Some(process) }
 }
 
-async fn master(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
+async fn fetch_master_config(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     let settings = &ctx.node.settings;
     if name == settings.name {
         return Ok(settings.file.clone());
@@ -100,19 +100,19 @@ async fn master(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
             .with_cause(cause)
     };
     let fetch = async {
-        let channel = dial(&settings.security, &member.client_addr, settings.timing.dial)
+        let channel = dial(&settings.security, &member.client_addr, settings.timing.connect_timeout)
             .await
             .map_err(|e| fetch_error(e.to_string()))?;
         let response = MasterClient::new(channel).get_master_cfg(GetMasterCfgRequest {}).await;
         response.map_err(|status| fetch_error(status.message().to_owned()))
     };
-    match timeout(settings.timing.dial * 2, fetch).await {
+    match timeout(settings.timing.connect_timeout * 2, fetch).await {
         Ok(response) => Ok(response?.into_inner().cfg),
         Err(_) => Err(fetch_error("the request timed out".to_owned())),
     }
 }
 
-async fn worker(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
+async fn fetch_worker_config(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     if !ctx.state(|state| state.workers.contains_key(name)) {
         return Err(Error::new(Code::WorkerUnknown, "worker not found"));
     }
@@ -124,7 +124,9 @@ async fn worker(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     let channel = ctx.leader.workers.get(name).and_then(|observation| observation.channel);
     let mut client =
         WorkerClient::new(channel.ok_or_else(|| fetch_error("the worker is not connected to the leader"))?);
-    match timeout(ctx.node.settings.timing.dial * 2, client.get_worker_cfg(GetWorkerCfgRequest {})).await {
+    match timeout(ctx.node.settings.timing.connect_timeout * 2, client.get_worker_cfg(GetWorkerCfgRequest {}))
+        .await
+    {
         Ok(response) => Ok(response.map_err(|status| fetch_error(status.message()))?.into_inner().cfg),
         Err(_) => Err(fetch_error("the request timed out")),
     }

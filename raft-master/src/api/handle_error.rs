@@ -11,13 +11,16 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{
-    rows::{bad, row},
-    wait::{Expected, wait_for},
+    source_results::{source_failure, source_result},
+    wait::{ExpectedReport, wait_for_reports},
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Sets, reverts or lists binlog operators. A worker applies an operator when it reaches the event.
-pub async fn handle(ctx: LeaderContext, request: HandleErrorRequest) -> Result<HandleErrorResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: HandleErrorRequest,
+) -> Result<HandleErrorResponse, HandlerError> {
     let sources = operate(&ctx, &request).await?;
     Ok(HandleErrorResponse { result: true, msg: String::new(), sources })
 }
@@ -26,15 +29,18 @@ pub async fn handle(ctx: LeaderContext, request: HandleErrorRequest) -> Result<H
 async fn operate(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
-) -> Result<Vec<CommonWorkerResponse>, Problem> {
+) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     let op = ErrorOp::try_from(request.op).unwrap_or(ErrorOp::InvalidErrorOp);
     let position = match request.binlog_pos.is_empty() {
         true => None,
         false => Some(parse_position(&request.binlog_pos)?),
     };
-    let sources = sources(ctx, request)?;
+    let sources = selected_sources(ctx, request)?;
     if op == ErrorOp::List {
-        return Ok(sources.iter().map(|id| list(ctx, &request.task, id, position.as_ref())).collect());
+        return Ok(sources
+            .iter()
+            .map(|id| list_operators(ctx, &request.task, id, position.as_ref()))
+            .collect());
     }
     let kind = match op {
         ErrorOp::Skip => Some(OperatorKind::OperatorSkip),
@@ -46,24 +52,24 @@ async fn operate(
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
-    let all = sources.iter().map(|source| one(ctx, request, kind, source, position.as_ref()));
+    let all = sources.iter().map(|source| operate_on_source(ctx, request, kind, source, position.as_ref()));
     join_all(all).await.into_iter().collect()
 }
 
 /// Sets a binlog operator on one source and waits until the worker has received it. Reverts the operator if
 /// `kind` is `None`. `position` defaults to the event at which the subtask has stopped.
-async fn one(
+async fn operate_on_source(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
     kind: Option<OperatorKind>,
     source: &str,
     position: Option<&(String, u64)>,
-) -> Result<CommonWorkerResponse, Problem> {
+) -> Result<CommonWorkerResponse, HandlerError> {
     let task = &request.task;
     let worker = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
     let stopped = stop_point(ctx, task, source).await;
     let Some((file, pos)) = position.cloned().or_else(|| stopped.clone().map(|s| (s.file, s.pos))) else {
-        return Ok(bad(format!("source '{source}' has no error"), source, &worker));
+        return Ok(source_failure(format!("source '{source}' has no error"), source, &worker));
     };
     let Some(kind) = kind else {
         let remove = RemoveOperator {
@@ -77,17 +83,21 @@ async fn one(
             let subtask = state.subtask(task, source);
             subtask.is_some_and(|s| s.operators.at(&file, pos).is_some())
         });
-        if !is_pending && !ctx.call.is_repeated() {
+        if !is_pending && !ctx.call.is_retry() {
             let message = format!(
                 "no binlog operator is pending at {file}:{pos}; list the pending operators with `dmctl \
                  binlog list {}`",
                 shell_word(task)
             );
-            return Ok(bad(Error::new(Code::InvalidOperation, message).to_string(), source, &worker));
+            return Ok(source_failure(
+                Error::new(Code::InvalidOperation, message).to_string(),
+                source,
+                &worker,
+            ));
         }
         ctx.propose(Body::RemoveOperator(remove)).await?;
         info!(%task, %source, %file, pos, "reverted a binlog operator");
-        return Ok(row(true, String::new(), source, &worker));
+        return Ok(source_result(true, String::new(), source, &worker));
     };
     // The GTID identifies the event even after the source has switched to another server.
     let gtid = stopped.filter(|s| s.file == file && s.pos == pos).map(|s| s.gtid).unwrap_or_default();
@@ -102,21 +112,31 @@ async fn one(
     let set = SetOperator { task: task.clone(), source_id: source.to_owned(), operator: Some(operator) };
     match ctx.propose(Body::SetOperator(set)).await {
         Ok(_) => {}
-        Err(Problem::Refused(error)) => return Ok(bad(error.to_string(), source, &worker)),
+        Err(HandlerError::Refused(error)) => return Ok(source_failure(error.to_string(), source, &worker)),
         Err(problem) => return Err(problem),
     }
     info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "set a binlog operator");
     let Some(received) = ctx.state(|state| {
         let subtask = state.subtask(task, source)?;
-        Some(Expected::Received { revision: subtask.revision, resume_serial: subtask.resume_serial })
+        Some(ExpectedReport::Received { revision: subtask.revision, resume_serial: subtask.resume_serial })
     }) else {
-        return Ok(bad(format!("task {task} was stopped while the command was running"), source, &worker));
+        return Ok(source_failure(
+            format!("task {task} was stopped while the command was running"),
+            source,
+            &worker,
+        ));
     };
-    let rows = wait_for(ctx, task, vec![(source.to_owned(), received)], ctx.node.settings.timing.rpc).await?;
+    let rows = wait_for_reports(
+        ctx,
+        task,
+        vec![(source.to_owned(), received)],
+        ctx.node.settings.timing.rpc_timeout,
+    )
+    .await?;
     Ok(match rows.into_iter().next() {
         Some(response) if !response.result => {
             // The next owner of the source receives the operator.
-            row(
+            source_result(
                 true,
                 format!("the binlog operator is stored, but no worker has received it yet: {}", response.msg),
                 source,
@@ -124,7 +144,7 @@ async fn one(
             )
         }
         Some(response) => response,
-        None => row(true, String::new(), source, &worker),
+        None => source_result(true, String::new(), source, &worker),
     })
 }
 
@@ -154,7 +174,7 @@ async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<Sto
 }
 
 /// Lists the pending binlog operators of a subtask at or after `position`, as JSON in the result's message.
-fn list(
+fn list_operators(
     ctx: &LeaderContext,
     task: &str,
     source: &str,
@@ -166,9 +186,9 @@ fn list(
         let operators = subtask.into_iter().flat_map(|s| s.operators.iter());
         let wanted =
             operators.filter(|o| position.is_none_or(|from| !is_before((o.file.as_str(), o.pos), from)));
-        wanted.map(|o| listed(task, o)).collect()
+        wanted.map(|o| operator_json(task, o)).collect()
     });
-    row(true, serde_json::Value::Array(pending).to_string(), source, &worker)
+    source_result(true, serde_json::Value::Array(pending).to_string(), source, &worker)
 }
 
 /// Compares binlog positions. A longer file name is later, because the sequence number can gain digits.
@@ -177,7 +197,7 @@ fn is_before((file, pos): (&str, u64), other: &(String, u64)) -> bool {
 }
 
 /// Formats a binlog operator as DM does: with DM's enum numbers and without empty fields.
-fn listed(task: &str, operator: &ErrorOperator) -> serde_json::Value {
+fn operator_json(task: &str, operator: &ErrorOperator) -> serde_json::Value {
     let op = match operator.kind() {
         OperatorKind::OperatorSkip => ErrorOp::Skip,
         OperatorKind::OperatorReplace => ErrorOp::Replace,
@@ -207,7 +227,7 @@ fn parse_position(text: &str) -> Result<(String, u64), Error> {
 }
 
 /// Returns the sources in the request, or all sources of the task. Fails if the task or a source is unknown.
-fn sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result<Vec<String>, Problem> {
+fn selected_sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result<Vec<String>, HandlerError> {
     let task = &request.task;
     let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
@@ -260,6 +280,6 @@ mod tests {
         let want: serde_json::Value =
             serde_json::from_str(r#"{"op":1,"task":"task1","binlogPos":"(mysql-bin.000001, 2345)"}"#)
                 .unwrap();
-        assert_eq!(listed("task1", &operator), want);
+        assert_eq!(operator_json("task1", &operator), want);
     }
 }

@@ -3,7 +3,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use dm_proto::{
     CheckState,
-    config::{TaskConfig, kept},
+    config::{TaskConfig, restore_secrets},
     error::Scope,
     pb::{CheckLine, InspectTaskRequest, InspectTaskResponse, TableRoute},
     worker::CheckItem,
@@ -13,30 +13,33 @@ use futures::future::join_all;
 use super::{
     check::is_failure,
     tables,
-    tasks::{check_sources_exist, check_start_time, owners, pre_check, stored_config},
+    tasks::{check_sources_exist, check_start_time, pre_check, stored_config, wait_for_owners},
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// The number of tables that a response lists. Further tables are only counted.
 const MAX_TABLES: usize = 10_000;
 
 /// Runs the pre-check of a task file. Returns the results, failures first, and the table mapping.
-pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<InspectTaskResponse, Problem> {
-    let mut file = ctx.read(&request.task)?;
+pub async fn handle(
+    ctx: LeaderContext,
+    request: InspectTaskRequest,
+) -> Result<InspectTaskResponse, HandlerError> {
+    let mut file = ctx.resolve_config(&request.task)?;
     let name = TaskConfig::check_yaml(&file)?.unwrap_or_default();
     if let Some(stored) = stored_config(&ctx, &name) {
-        file = kept(&file, &ctx.open_config(&stored)?)?;
+        file = restore_secrets(&file, &ctx.open_config(&stored)?)?;
     }
     let config = TaskConfig::parse(&file)?;
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     check_sources_exist(&ctx, &sources)?;
     check_start_time(&config, &request.start_time)?;
-    let owners = owners(&ctx, &sources).await?;
+    let owners = wait_for_owners(&ctx, &sources).await?;
     let items = pre_check(&ctx, &name, &file, (request.remove_meta, &request.start_time), &owners).await?;
     let mut response = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
-    response.lines = items.into_iter().map(line).collect();
-    response.lines.extend(config.warnings.into_iter().map(|text| warning("task_config", text)));
-    let listed = join_all(sources.iter().map(|id| tables::ask(&ctx, file.clone(), id))).await;
+    response.lines = items.into_iter().map(to_check_line).collect();
+    response.lines.extend(config.warnings.into_iter().map(|text| warning_line("task_config", text)));
+    let listed = join_all(sources.iter().map(|id| tables::fetch_tables(&ctx, file.clone(), id))).await;
     for (source, listed) in sources.iter().zip(listed) {
         match listed.and_then(|(_, listed)| listed.error.map_or(Ok(listed.tables), |error| Err(error.into())))
         {
@@ -51,7 +54,7 @@ pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<I
                     target_table: t.target_table,
                 }));
             }
-            Err(error) => response.lines.push(warning("table_map", error.message.clone())),
+            Err(error) => response.lines.push(warning_line("table_map", error.message.clone())),
         }
     }
     // All sources report the same results for the target.
@@ -61,12 +64,12 @@ pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<I
     Ok(response)
 }
 
-fn warning(name: &str, message: String) -> CheckLine {
+fn warning_line(name: &str, message: String) -> CheckLine {
     CheckLine { name: name.to_owned(), state: CheckState::Warning.into(), message, ..Default::default() }
 }
 
-fn line(item: CheckItem) -> CheckLine {
-    let setting = setting(&item).into_iter().map(str::to_owned).collect();
+fn to_check_line(item: CheckItem) -> CheckLine {
+    let setting = related_setting(&item).into_iter().map(str::to_owned).collect();
     let state = item.state().into();
     let message = match item.error.filter(|error| !error.raw_cause.is_empty()) {
         Some(error) => format!("{}: {}", item.message, error.raw_cause),
@@ -76,7 +79,7 @@ fn line(item: CheckItem) -> CheckLine {
 }
 
 /// Returns the path of keys to the task setting that the operator would change to fix `item`.
-fn setting(item: &CheckItem) -> Vec<&str> {
+fn related_setting(item: &CheckItem) -> Vec<&str> {
     if let Some(path) = item.rule_path() {
         return path;
     }

@@ -6,15 +6,18 @@ use dm_proto::{
 };
 use tracing::info;
 
-use super::rows::good;
-use crate::{context::LeaderContext, problem::Problem};
+use super::source_results::source_success;
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// The first cluster version that supports the command.
-const SINCE: u64 = 3;
+const MIN_CLUSTER_VERSION: u64 = 3;
 
 /// Commits the rate limit of a task's load. Workers receive it with their next assignment.
-pub async fn handle(ctx: LeaderContext, request: LimitLoadRequest) -> Result<LimitLoadResponse, Problem> {
-    ctx.requires(SINCE)?;
+pub async fn handle(
+    ctx: LeaderContext,
+    request: LimitLoadRequest,
+) -> Result<LimitLoadResponse, HandlerError> {
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     let (rows_per_second, bytes_per_second) = (request.rows_per_second, request.bytes_per_second);
     let set = SetLoadLimit {
         task: request.task.clone(),
@@ -29,6 +32,6 @@ pub async fn handle(ctx: LeaderContext, request: LimitLoadRequest) -> Result<Lim
         chosen.cloned().collect()
     });
     let worker = |id: &str| ctx.binding(id).map(|b| b.worker).unwrap_or_default();
-    let sources = sources.iter().map(|id| good(id, &worker(id))).collect();
+    let sources = sources.iter().map(|id| source_success(id, &worker(id))).collect();
     Ok(LimitLoadResponse { result: true, msg: String::new(), sources })
 }

@@ -14,38 +14,41 @@ use dm_proto::{
 };
 use dm_state::Condition;
 
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// How long a new leader waits for the first contact with masters and workers.
-const SETTLE: Duration = Duration::from_millis(500);
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Lists the leader, the masters and the workers, in this order. A request without a filter selects all
 /// three.
-pub async fn handle(ctx: LeaderContext, request: ListMemberRequest) -> Result<ListMemberResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: ListMemberRequest,
+) -> Result<ListMemberResponse, HandlerError> {
     let all = !(request.leader || request.master || request.worker);
     let selected = |name: &str| request.names.is_empty() || request.names.iter().any(|n| n == name);
     let mut sections = Vec::new();
     if all || request.leader {
-        sections.push(members::Member::Leader(leader(&ctx, selected)));
+        sections.push(members::Member::Leader(leader_section(&ctx, selected)));
     }
     if all || request.master {
         // Only a new leader waits. Later, a master that does not respond is considered down.
-        let wait = SETTLE.saturating_sub(ctx.leader.began.elapsed());
-        let responsive = ctx.node.consensus.heard_members(wait).await;
+        let wait = FIRST_CONTACT_TIMEOUT.saturating_sub(ctx.leader.started_at.elapsed());
+        let responsive = ctx.node.consensus.reachable_members(wait).await;
         let members = ctx.node.consensus.members().into_iter().filter(|m| selected(&m.name));
         let scheme = ctx.node.settings.security.scheme();
-        let masters = members.map(|m| master(m, scheme, &responsive)).collect();
+        let masters = members.map(|m| master_info(m, scheme, &responsive)).collect();
         sections.push(members::Member::Master(ListMasterMember { masters, ..Default::default() }));
     }
     if all || request.worker {
         wait_for_workers(&ctx).await;
-        sections.push(members::Member::Worker(workers(&ctx, selected)?));
+        sections.push(members::Member::Worker(worker_section(&ctx, selected)?));
     }
     let members = sections.into_iter().map(|member| Members { member: Some(member) }).collect();
     Ok(ListMemberResponse { result: true, msg: String::new(), members })
 }
 
-fn leader(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> ListLeaderMember {
+fn leader_section(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> ListLeaderMember {
     let settings = &ctx.node.settings;
     match selected(&settings.name) {
         true => ListLeaderMember {
@@ -59,7 +62,7 @@ fn leader(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> ListLeaderMem
 
 /// Builds the `list-member` entry of a master. `responsive` holds the IDs of the masters that acknowledge the
 /// leader's heartbeats.
-fn master(member: Member, scheme: &str, responsive: &BTreeSet<u64>) -> MasterInfo {
+fn master_info(member: Member, scheme: &str, responsive: &BTreeSet<u64>) -> MasterInfo {
     MasterInfo {
         alive: responsive.contains(&member.id),
         peer_ur_ls: vec![format!("{scheme}://{}", member.peer_addr)],
@@ -71,7 +74,7 @@ fn master(member: Member, scheme: &str, responsive: &BTreeSet<u64>) -> MasterInf
 
 /// Waits after an election until every worker has reported or counts as dead.
 async fn wait_for_workers(ctx: &LeaderContext) {
-    let deadline = tokio::time::Instant::now() + SETTLE;
+    let deadline = tokio::time::Instant::now() + FIRST_CONTACT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -84,7 +87,10 @@ async fn wait_for_workers(ctx: &LeaderContext) {
 }
 
 /// Builds the `list-member` entries of the selected workers, one for each bound source.
-fn workers(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> Result<ListWorkerMember, Problem> {
+fn worker_section(
+    ctx: &LeaderContext,
+    selected: impl Fn(&str) -> bool,
+) -> Result<ListWorkerMember, HandlerError> {
     let now = Instant::now();
     let workers = ctx.state(|state| {
         let selected = state.workers.iter().filter(|(name, _)| selected(name));

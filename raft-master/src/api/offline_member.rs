@@ -11,16 +11,16 @@ use dm_proto::{
 use dm_state::Condition;
 use tracing::info;
 
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Removes a master or an offline worker from the cluster.
 pub async fn handle(
     ctx: LeaderContext,
     request: OfflineMemberRequest,
-) -> Result<OfflineMemberResponse, Problem> {
+) -> Result<OfflineMemberResponse, HandlerError> {
     match MemberKind::parse(&request.r#type) {
-        Some(MemberKind::Worker) => worker(&ctx, &request.name).await?,
-        Some(MemberKind::Master) => master(&ctx, &request.name).await?,
+        Some(MemberKind::Worker) => remove_worker(&ctx, &request.name).await?,
+        Some(MemberKind::Master) => remove_master(&ctx, &request.name).await?,
         None => {
             let message = format!("unknown member type `{}`: expected `master` or `worker`", request.r#type);
             return Err(Error::new(Code::InvalidOperation, message).into());
@@ -29,7 +29,7 @@ pub async fn handle(
     Ok(OfflineMemberResponse { result: true, msg: String::new() })
 }
 
-async fn worker(ctx: &LeaderContext, name: &str) -> Result<(), Problem> {
+async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let Some(worker) = ctx.state(|state| state.workers.get(name).cloned()) else {
         return Err(Error::new(Code::WorkerUnknown, format!("dm-worker with name {name} not exists")).into());
     };
@@ -45,7 +45,7 @@ async fn worker(ctx: &LeaderContext, name: &str) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn master(ctx: &LeaderContext, name: &str) -> Result<(), Problem> {
+async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let Some(member) = ctx.node.consensus.members().into_iter().find(|m| m.name == name) else {
         return Err(
             Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists")).into()
@@ -54,12 +54,12 @@ async fn master(ctx: &LeaderContext, name: &str) -> Result<(), Problem> {
     match ctx.node.consensus.remove_member(member.id).await {
         Ok(()) => {
             info!(master = %name, "removed the master");
-            ctx.note(&format!("offline-member --master --name {name}")).await;
+            ctx.record_audit(&format!("offline-member --master --name {name}")).await;
             Ok(())
         }
-        Err(MembershipError::NotLeader { .. }) => Err(Problem::NotLeader),
+        Err(MembershipError::NotLeader { .. }) => Err(HandlerError::NotLeader),
         Err(MembershipError::Rejected(reason)) => Err(Error::new(Code::InvalidOperation, reason).into()),
-        Err(MembershipError::Unknown(reason)) => Err(Problem::Unknown(reason)),
-        Err(MembershipError::Fatal(reason)) => Err(Problem::Stopping(reason)),
+        Err(MembershipError::Unknown(reason)) => Err(HandlerError::Unknown(reason)),
+        Err(MembershipError::Fatal(reason)) => Err(HandlerError::Stopping(reason)),
     }
 }

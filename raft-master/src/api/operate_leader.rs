@@ -26,7 +26,8 @@ pub async fn handle(
     let word = if evict { "evict" } else { "cancel-evict" };
     let note = async |outcome: &str| {
         if node.leads() {
-            node.note(who, &format!("operate-leader {word} of {}{outcome}", node.settings.name)).await;
+            node.record_audit(who, &format!("operate-leader {word} of {}{outcome}", node.settings.name))
+                .await;
         }
     };
     // Only the leader can write to the audit log, so write the entry before stepping down.

@@ -10,23 +10,26 @@ use dm_state::Binding;
 use tracing::info;
 
 use super::{
-    tasks::{check_enabled, lock_task},
-    wait::{Expected, wait_for},
+    tasks::{check_sources_enabled, lock_task},
+    wait::{ExpectedReport, wait_for_reports},
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// The first cluster version in which a task can be removed together with its checkpoint.
-const FORGET_SINCE: u64 = 5;
+const FORGET_META_MIN_VERSION: u64 = 5;
 
 /// Stops, pauses or resumes a task, and reports a rejection in the response.
-pub async fn handle(ctx: LeaderContext, request: OperateTaskRequest) -> Result<OperateTaskResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: OperateTaskRequest,
+) -> Result<OperateTaskResponse, HandlerError> {
     let mut response = OperateTaskResponse { op: request.op, ..Default::default() };
     match operate(&ctx, &request).await {
         Ok(rows) => {
             response.result = true;
             response.sources = rows;
         }
-        Err(Problem::Refused(error)) => response.msg = error.to_string(),
+        Err(HandlerError::Refused(error)) => response.msg = error.to_string(),
         Err(problem) => return Err(problem),
     }
     Ok(response)
@@ -37,7 +40,7 @@ pub async fn handle(ctx: LeaderContext, request: OperateTaskRequest) -> Result<O
 async fn operate(
     ctx: &LeaderContext,
     request: &OperateTaskRequest,
-) -> Result<Vec<CommonWorkerResponse>, Problem> {
+) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     let task = &request.name;
     let op = TaskOp::try_from(request.op).unwrap_or(TaskOp::InvalidOp);
     if !matches!(op, TaskOp::Stop | TaskOp::Delete | TaskOp::Pause | TaskOp::Resume) {
@@ -48,47 +51,48 @@ async fn operate(
     let stops = matches!(op, TaskOp::Stop | TaskOp::Delete);
     let mut request = request.clone();
     let mut rows = Vec::new();
-    if stops && ctx.call.is_repeated() {
+    if stops && ctx.call.is_retry() {
         // An earlier attempt may have stopped some subtasks and lost its response.
-        let (remaining, gone) = stopped_before(ctx, &request);
+        let (remaining, gone) = partition_by_subtask(ctx, &request);
         let index = ctx.node.state(|_, index| index);
         let stopped = |id: String| {
             let writer = ctx.binding(&id);
-            (id, Expected::Stopped { index, writer })
+            (id, ExpectedReport::Stopped { index, writer })
         };
         let gone = gone.into_iter().map(stopped).collect();
-        rows = wait_for(ctx, task, gone, ctx.node.settings.timing.rpc).await?;
+        rows = wait_for_reports(ctx, task, gone, ctx.node.settings.timing.rpc_timeout).await?;
         if remaining.is_empty() {
             return Ok(rows);
         }
         request.sources = remaining;
     }
-    let sources = sources(ctx, &request)?;
+    let sources = selected_sources(ctx, &request)?;
     let expected = match op {
         TaskOp::Pause => set_stage(ctx, task, &sources, Stage::Paused).await?,
         TaskOp::Resume => {
-            check_enabled(ctx, task, &sources)?;
+            check_sources_enabled(ctx, task, &sources)?;
             set_stage(ctx, task, &sources, Stage::Running).await?
         }
         _ => {
             let forget = ctx.call.flag(FORGET_META);
             if forget {
-                ctx.requires(FORGET_SINCE)?;
+                ctx.require_cluster_version(FORGET_META_MIN_VERSION)?;
             }
             let remove = RemoveSubtasks { task: task.clone(), sources: sources.clone(), forget };
-            let writers: Vec<Option<Binding>> = sources.iter().map(|id| writer(ctx, task, id)).collect();
+            let writers: Vec<Option<Binding>> = sources.iter().map(|id| sole_writer(ctx, task, id)).collect();
             let index = ctx.propose(Body::RemoveSubtasks(remove)).await?.index;
-            let expected = |(id, writer): (&String, _)| (id.clone(), Expected::Stopped { index, writer });
+            let expected =
+                |(id, writer): (&String, _)| (id.clone(), ExpectedReport::Stopped { index, writer });
             sources.iter().zip(writers).map(expected).collect()
         }
     };
     info!(%task, op = op.as_str_name(), ?sources, "committed a task operation");
-    rows.extend(wait_for(ctx, task, expected, ctx.node.settings.timing.rpc).await?);
+    rows.extend(wait_for_reports(ctx, task, expected, ctx.node.settings.timing.rpc_timeout).await?);
     Ok(rows)
 }
 
 /// Splits the requested sources into those that still have the task and those that no longer do.
-fn stopped_before(ctx: &LeaderContext, request: &OperateTaskRequest) -> (Vec<String>, Vec<String>) {
+fn partition_by_subtask(ctx: &LeaderContext, request: &OperateTaskRequest) -> (Vec<String>, Vec<String>) {
     ctx.state(|state| {
         let has = |id: &String| state.tasks.get(&request.name).is_some_and(|t| t.subtasks.contains_key(id));
         if request.sources.is_empty() {
@@ -100,7 +104,7 @@ fn stopped_before(ctx: &LeaderContext, request: &OperateTaskRequest) -> (Vec<Str
 }
 
 /// Returns the sources in the request, or all sources of the task. Fails if the task or a source is unknown.
-fn sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result<Vec<String>, Problem> {
+fn selected_sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result<Vec<String>, HandlerError> {
     let task = &request.name;
     let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
@@ -123,7 +127,7 @@ fn sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result<Vec<Stri
 
 /// Returns the source's binding if its worker is certain to be the only writer of the subtask. Until its
 /// takeover, a previous owner that is cut off from the masters may still write.
-fn writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
+fn sole_writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
     let binding = ctx.binding(source)?;
     let created = ctx.state(|state| {
         let subtask = state.subtask(task, source);
@@ -144,7 +148,7 @@ async fn set_stage(
     task: &str,
     sources: &[String],
     stage: Stage,
-) -> Result<Vec<(String, Expected)>, Problem> {
+) -> Result<Vec<(String, ExpectedReport)>, HandlerError> {
     let command = SetStage { task: task.to_owned(), sources: sources.to_vec(), stage: stage.into() };
     ctx.propose(Body::SetStage(command)).await?;
     Ok(ctx.state(|state| {
@@ -152,8 +156,8 @@ async fn set_stage(
         let expected = sources.iter().filter_map(|id| {
             let s = subtasks?.get(id).filter(|s| s.desired != Stage::Stopped)?;
             let expected = match stage {
-                Stage::Paused => Expected::Paused { revision: s.revision },
-                _ => Expected::Running { revision: s.revision, resume_serial: s.resume_serial },
+                Stage::Paused => ExpectedReport::Paused { revision: s.revision },
+                _ => ExpectedReport::Running { revision: s.revision, resume_serial: s.resume_serial },
             };
             Some((id.clone(), expected))
         });

@@ -5,15 +5,15 @@ use dm_proto::{
     pb::{GetHistoryRequest, GetHistoryResponse, GetOverviewRequest, GetOverviewResponse},
 };
 
-use super::query_status::first_reports;
-use crate::{context::LeaderContext, node::now_ms, overview, problem::Problem};
+use super::query_status::wait_for_first_reports;
+use crate::{context::LeaderContext, handler_error::HandlerError, node::now_ms, overview};
 
 /// Returns the overview, filtered by task and sources. It uses the workers' last reports and queries no
 /// database.
-pub async fn present(
+pub async fn get_overview(
     ctx: LeaderContext,
     request: GetOverviewRequest,
-) -> Result<GetOverviewResponse, Problem> {
+) -> Result<GetOverviewResponse, HandlerError> {
     let GetOverviewRequest { task, sources } = request;
     if !task.is_empty() && !ctx.state(|state| state.tasks.contains_key(&task)) {
         return Err(Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")).into());
@@ -21,8 +21,8 @@ pub async fn present(
     if let Some(id) = sources.iter().find(|id| !ctx.state(|state| state.sources.contains_key(*id))) {
         return Err(Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists")).into());
     }
-    first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
-    let mut response = overview::of(&ctx).await;
+    wait_for_first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
+    let mut response = overview::build_overview(&ctx).await;
     if task.is_empty() && sources.is_empty() {
         return Ok(response);
     }
@@ -42,6 +42,9 @@ pub async fn present(
 }
 
 /// Returns the recorded lag and throughput samples and cluster events.
-pub async fn past(ctx: LeaderContext, request: GetHistoryRequest) -> Result<GetHistoryResponse, Problem> {
+pub async fn get_history(
+    ctx: LeaderContext,
+    request: GetHistoryRequest,
+) -> Result<GetHistoryResponse, HandlerError> {
     Ok(ctx.node.history.read(&request, now_ms()))
 }

@@ -11,7 +11,7 @@ use dm_proto::{
         self, ProcessResult, QueryStatusListRequest, QueryStatusListResponse, QueryStatusResponse,
         SourceStatus,
     },
-    status::not_started,
+    status::not_started_status,
     worker::Stage,
 };
 use dm_state::Binding;
@@ -20,37 +20,42 @@ use tonic::Response;
 use super::{binlog_ends::BinlogEnds, forward::Reply};
 use crate::{
     context::LeaderContext,
-    leader::{shards_too_large, too_old},
-    problem::Problem,
+    handler_error::HandlerError,
+    leader::{oversized_shards_message, workers_too_old_error},
     status::ObservedSource,
 };
 
 /// How long a new leader waits for the first reports.
-const FIRST_REPORTS: Duration = Duration::from_secs(1);
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the status of the selected sources and subtasks. The response metadata has the age of the oldest
 /// report used.
 pub async fn handle(
     ctx: LeaderContext,
     request: QueryStatusListRequest,
-) -> Result<Reply<QueryStatusListResponse>, Problem> {
-    let sources = match chosen_sources(&ctx, &request) {
+) -> Result<Reply<QueryStatusListResponse>, HandlerError> {
+    let sources = match selected_sources(&ctx, &request) {
         Ok(sources) => sources,
-        Err(msg) => return Ok(reply(QueryStatusListResponse { msg, ..Default::default() }, Duration::ZERO)),
+        Err(msg) => {
+            return Ok(with_report_age(
+                QueryStatusListResponse { msg, ..Default::default() },
+                Duration::ZERO,
+            ));
+        }
     };
-    first_reports(&ctx, &sources).await?;
-    let ends = BinlogEnds::ask(&ctx, &sources, &request.name).await;
+    wait_for_first_reports(&ctx, &sources).await?;
+    let ends = BinlogEnds::request(&ctx, &sources, &request.name).await;
     let mut oldest = Duration::ZERO;
     let mut rows = Vec::new();
     for source in &sources {
-        let (row, age) = status(&ctx, &ends, source, &request.name)?;
+        let (row, age) = source_status(&ctx, &ends, source, &request.name)?;
         oldest = oldest.max(age);
         rows.push(row);
     }
-    Ok(reply(QueryStatusListResponse { result: true, msg: String::new(), sources: rows }, oldest))
+    Ok(with_report_age(QueryStatusListResponse { result: true, msg: String::new(), sources: rows }, oldest))
 }
 
-fn reply(answer: QueryStatusListResponse, oldest: Duration) -> Reply<QueryStatusListResponse> {
+fn with_report_age(answer: QueryStatusListResponse, oldest: Duration) -> Reply<QueryStatusListResponse> {
     let mut response = Response::new(answer);
     let oldest_ms = u64::try_from(oldest.as_millis()).unwrap_or(u64::MAX);
     response.metadata_mut().insert(OLDEST_REPORT_MS, oldest_ms.into());
@@ -58,7 +63,10 @@ fn reply(answer: QueryStatusListResponse, oldest: Duration) -> Reply<QueryStatus
 }
 
 /// Returns the sources that the request selects, or DM's message if a source or the task does not exist.
-fn chosen_sources(ctx: &LeaderContext, request: &QueryStatusListRequest) -> Result<BTreeSet<String>, String> {
+fn selected_sources(
+    ctx: &LeaderContext,
+    request: &QueryStatusListRequest,
+) -> Result<BTreeSet<String>, String> {
     // A source without a task and without a live worker has no status.
     let is_served = |binding: Option<&Binding>| binding.is_some_and(|binding| !ctx.is_dead(binding));
     ctx.state(|state| {
@@ -89,8 +97,11 @@ fn chosen_sources(ctx: &LeaderContext, request: &QueryStatusListRequest) -> Resu
 }
 
 /// Waits briefly until the live worker of each source has sent this leader a report.
-pub(super) async fn first_reports(ctx: &LeaderContext, sources: &BTreeSet<String>) -> Result<(), Problem> {
-    let deadline = tokio::time::Instant::now() + FIRST_REPORTS;
+pub(super) async fn wait_for_first_reports(
+    ctx: &LeaderContext,
+    sources: &BTreeSet<String>,
+) -> Result<(), HandlerError> {
+    let deadline = tokio::time::Instant::now() + FIRST_REPORT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -108,26 +119,26 @@ pub(super) async fn first_reports(ctx: &LeaderContext, sources: &BTreeSet<String
 
 /// Returns the status of one source with its subtasks, and the age of the report. An empty `task` selects all
 /// tasks.
-fn status(
+fn source_status(
     ctx: &LeaderContext,
     ends: &BinlogEnds,
     source: &str,
     task: &str,
-) -> Result<(QueryStatusResponse, Duration), Problem> {
+) -> Result<(QueryStatusResponse, Duration), HandlerError> {
     let task_names: Vec<String> = ctx.state(|state| {
         let tasks = state.tasks_of(source).map(|(name, _)| name.clone());
         tasks.filter(|name| task.is_empty() || name == task).collect()
     });
     let observed = ctx.state(|state| ObservedSource::capture(ctx, state, source));
     let (mut response, age) = match observed.filter(|observed| observed.is_alive) {
-        Some(observed) => bound(ctx, ends, observed, task, task_names),
+        Some(observed) => bound_status(ctx, ends, observed, task, task_names),
         None => {
-            let mut response = unbound(source, task_names);
-            if let Some(pause) = ctx.leader.move_limit.pause(source, Instant::now()) {
+            let mut response = unbound_status(source, task_names);
+            if let Some(pause) = ctx.leader.move_limit.throttle_reason(source, Instant::now()) {
                 response.msg = format!("{}; {pause}", response.msg);
             }
             let live = ctx.leader.workers.live(Instant::now());
-            if let Some(error) = ctx.state(|state| too_old(state, source, &live)) {
+            if let Some(error) = ctx.state(|state| workers_too_old_error(state, source, &live)) {
                 response.msg = format!("{}; {error}", response.msg);
             }
             (response, Duration::ZERO)
@@ -145,7 +156,7 @@ fn status(
 }
 
 /// Builds DM's status entry for a source that has no live worker.
-fn unbound(source: &str, task_names: Vec<String>) -> QueryStatusResponse {
+fn unbound_status(source: &str, task_names: Vec<String>) -> QueryStatusResponse {
     let messages = task_names.iter().map(|task| {
         format!(
             "can't find task={task} from dm-worker for source={source}, please use dmctl list-member to check if \
@@ -164,12 +175,12 @@ fn unbound(source: &str, task_names: Vec<String>) -> QueryStatusResponse {
             worker: "source not bound".into(),
             ..Default::default()
         }),
-        sub_task_status: task_names.iter().map(|task| not_started(task, false)).collect(),
+        sub_task_status: task_names.iter().map(|task| not_started_status(task, false)).collect(),
     }
 }
 
 /// Builds the status entry of a source from its worker's report, and returns it with the age of that report.
-fn bound(
+fn bound_status(
     ctx: &LeaderContext,
     ends: &BinlogEnds,
     mut observed: ObservedSource<'_>,
@@ -197,13 +208,13 @@ fn bound(
         let subtask = observed.subtask(name);
         let shards = subtask.and_then(|subtask| subtask.report.shards.as_ref());
         if let Some(remark) =
-            shards.and_then(|s| shards_too_large(s, ctx.node.settings.consensus.max_command))
+            shards.and_then(|s| oversized_shards_message(s, ctx.node.settings.consensus.max_command))
         {
             remarks.push(format!("task {name}: {remark}"));
         }
         response.sub_task_status.push(match subtask {
             Some(subtask) => subtask.into(),
-            None => not_started(name, true),
+            None => not_started_status(name, true),
         });
     }
     if tasks.is_empty() {
@@ -227,7 +238,7 @@ fn bound(
     let error = observed.report().and_then(|s| s.error.as_ref());
     if let (Some(error), Some(status)) = (error, &mut response.source_status) {
         response.msg = Error::from(error.clone()).to_string();
-        if let Some(remark) = ctx.leader.unreachable.remark(source) {
+        if let Some(remark) = ctx.leader.unreachable.last_search_result(source) {
             response.msg = format!("{}; {remark}", response.msg);
         }
         status.result = Some(ProcessResult { errors: vec![error.clone().into()], ..Default::default() });

@@ -10,20 +10,21 @@ use dm_proto::{
 use dm_state::Condition;
 use tracing::info;
 
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// How long a registration waits to learn whether the current holder of the name is alive. A worker that was
 /// just killed may still count as live, and a new leader may not have contacted it yet.
-const SETTLE: Duration = Duration::from_secs(1);
-const TICK: Duration = Duration::from_millis(50);
+const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Registers a worker process, to which the leader then connects. Rejects a worker of another cluster and a
 /// name that is in use.
 pub async fn handle(
     ctx: LeaderContext,
     request: RegisterWorkerRequest,
-) -> Result<RegisterWorkerResponse, Problem> {
-    let incarnation = ctx.call.text(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+) -> Result<RegisterWorkerResponse, HandlerError> {
+    let incarnation =
+        ctx.call.metadata_value(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
     if incarnation == 0 {
         let message = format!(
             "cannot register the worker: the request lacks the metadata `{INCARNATION}`, which every raft-dm \
@@ -40,7 +41,7 @@ pub async fn handle(
         );
         return Err(Error::new(Code::WorkerAddrInvalid, message).into());
     }
-    let (cluster, leader) = (ctx.call.text(CLUSTER), &ctx.leader);
+    let (cluster, leader) = (ctx.call.metadata_value(CLUSTER), &ctx.leader);
     if let Some(other) =
         cluster.filter(|c| *c != leader.cluster_id && !leader.former_clusters.iter().any(|f| f == c))
     {
@@ -54,10 +55,10 @@ pub async fn handle(
     let other = known.filter(|w| w.address != request.address && w.incarnation != incarnation);
     if let Some(other) = other {
         let holder = format!("dm-worker with name {} already exists at {}", request.name, other.address);
-        match holder_of(&ctx, &request.name).await {
-            Holder::Gone => {}
-            Holder::Lives => return Err(Error::new(Code::WorkerNameTaken, holder).into()),
-            Holder::Unknown => {
+        match probe_name_holder(&ctx, &request.name).await {
+            NameHolder::Gone => {}
+            NameHolder::Alive => return Err(Error::new(Code::WorkerNameTaken, holder).into()),
+            NameHolder::Unknown => {
                 let message = format!(
                     "{holder}, and the leader does not know yet whether that process is still running"
                 );
@@ -79,33 +80,33 @@ pub async fn handle(
 }
 
 /// The liveness of the process that is registered under a worker name.
-enum Holder {
+enum NameHolder {
     Gone,
-    Lives,
+    Alive,
     /// The process has not reported to this leader, but its lease has not expired. Giving its name to another
     /// worker would move its sources unnecessarily.
     Unknown,
 }
 
 /// Determines whether the process that is registered as `worker` is still running.
-async fn holder_of(ctx: &LeaderContext, worker: &str) -> Holder {
-    let deadline = tokio::time::Instant::now() + SETTLE;
+async fn probe_name_holder(ctx: &LeaderContext, worker: &str) -> NameHolder {
+    let deadline = tokio::time::Instant::now() + NAME_CONFLICT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
     // A worker that registered a moment ago may not be among the observed workers, and would count as dead.
     ctx.state(|state| ctx.leader.workers.set_registered(state, Instant::now()));
     loop {
         observed.mark_unchanged();
         let holder = match ctx.leader.workers.condition(worker, Instant::now()) {
-            Condition::Dead | Condition::Released => return Holder::Gone,
-            Condition::Live | Condition::Leaving => Holder::Lives,
-            Condition::Unknown => Holder::Unknown,
+            Condition::Dead | Condition::Released => return NameHolder::Gone,
+            Condition::Live | Condition::Leaving => NameHolder::Alive,
+            Condition::Unknown => NameHolder::Unknown,
         };
         let now = tokio::time::Instant::now();
         if now >= deadline {
             return holder;
         }
         // A lease expires without a notification, so poll as well.
-        let tick = (now + TICK).min(deadline);
+        let tick = (now + POLL_INTERVAL).min(deadline);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;
     }
 }

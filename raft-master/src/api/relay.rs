@@ -15,20 +15,20 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::info;
 
-use super::rows::{bad, good, row, worker_errors};
-use crate::{context::LeaderContext, problem::Problem};
+use super::source_results::{source_failure, source_result, source_success, worker_errors};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// The first cluster version that supports the commands.
-const SINCE: u64 = 6;
+const MIN_CLUSTER_VERSION: u64 = 6;
 /// How long to wait for the worker to report the new stage. The worker first looks up the positions of the
 /// source's tasks.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Enables or disables the relay log of a source (`start-relay`, `stop-relay`).
-pub async fn operate(
+pub async fn start_or_stop(
     ctx: LeaderContext,
     request: OperateRelayRequest,
-) -> Result<OperateRelayResponse, Problem> {
+) -> Result<OperateRelayResponse, HandlerError> {
     let stage = match RelayOpV2::try_from(request.op) {
         Ok(RelayOpV2::StartRelayV2) => Stage::Running,
         Ok(RelayOpV2::StopRelayV2) => Stage::Stopped,
@@ -37,13 +37,13 @@ pub async fn operate(
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
-    let mut other_results = elsewhere(&ctx, &request, stage)?;
+    let mut other_results = non_owner_results(&ctx, &request, stage)?;
     let mut sources = Vec::new();
     // A stop request that names only other workers leaves the owner's relay log running.
     let affects_owner =
         stage != Stage::Stopped || other_results.len() < request.worker.len() || request.worker.is_empty();
     if affects_owner {
-        let row = set(&ctx, &request.source, stage).await?;
+        let row = set_relay_stage(&ctx, &request.source, stage).await?;
         // DM returns results only for the workers that the request names.
         if !row.result || request.worker.contains(&row.worker) {
             sources.push(row);
@@ -55,7 +55,7 @@ pub async fn operate(
 
 /// Returns an explanatory result for each named worker that does not own the source. In DM, such a worker
 /// could keep a relay log too.
-fn elsewhere(
+fn non_owner_results(
     ctx: &LeaderContext,
     request: &OperateRelayRequest,
     stage: Stage,
@@ -79,7 +79,7 @@ fn elsewhere(
             ),
             _ => format!("the relay log is kept by the source's worker, not by {worker}: {owned}"),
         };
-        Ok(row(true, msg, source, worker))
+        Ok(source_result(true, msg, source, worker))
     });
     rows.collect()
 }
@@ -88,7 +88,7 @@ fn elsewhere(
 pub async fn pause_or_resume(
     ctx: LeaderContext,
     request: OperateWorkerRelayRequest,
-) -> Result<OperateWorkerRelayResponse, Problem> {
+) -> Result<OperateWorkerRelayResponse, HandlerError> {
     let mut response = OperateWorkerRelayResponse { op: request.op, ..Default::default() };
     let stage = match RelayOp::try_from(request.op) {
         Ok(RelayOp::PauseRelay) => Stage::Paused,
@@ -101,15 +101,15 @@ pub async fn pause_or_resume(
     };
     // As in DM, change nothing if any source has no relay log.
     for source in &request.sources {
-        if let Err(error) = check_started(&ctx, source) {
+        if let Err(error) = check_relay_enabled(&ctx, source) {
             response.msg = error.to_string();
             return Ok(response);
         }
     }
     for source in &request.sources {
-        response.sources.push(match set(&ctx, source, stage).await {
+        response.sources.push(match set_relay_stage(&ctx, source, stage).await {
             Ok(row) => row,
-            Err(Problem::Refused(error)) => bad(error.to_string(), source, ""),
+            Err(HandlerError::Refused(error)) => source_failure(error.to_string(), source, ""),
             Err(problem) => return Err(problem),
         });
     }
@@ -118,9 +118,9 @@ pub async fn pause_or_resume(
 }
 
 /// Fails if the source does not exist or its relay log is not enabled.
-fn check_started(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
+fn check_relay_enabled(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
     let stored = ctx.state(|state| state.sources.get(source).map(|s| (s.config.clone(), s.relay)));
-    let (config, desired) = stored.ok_or_else(|| unknown(source))?;
+    let (config, desired) = stored.ok_or_else(|| source_not_found(source))?;
     let enabled = match desired {
         Some(desired) => desired.desired() != Stage::Stopped,
         None => SourceConfig::parse(&ctx.open_config(&config)?)?.relay.enable,
@@ -132,15 +132,19 @@ fn check_started(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
     }
 }
 
-fn unknown(source: &str) -> Error {
+fn source_not_found(source: &str) -> Error {
     Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
 }
 
 /// Commits the desired stage of a relay log and waits until the worker reports it.
-async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWorkerResponse, Problem> {
-    ctx.requires(SINCE)?;
+async fn set_relay_stage(
+    ctx: &LeaderContext,
+    source: &str,
+    stage: Stage,
+) -> Result<CommonWorkerResponse, HandlerError> {
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     if !ctx.state(|state| state.sources.contains_key(source)) {
-        return Err(unknown(source).into());
+        return Err(source_not_found(source).into());
     }
     let set = SetRelay { source_id: source.to_owned(), stage: stage.into() };
     ctx.propose(Body::SetRelay(set)).await?;
@@ -152,7 +156,7 @@ async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWo
         observed.mark_unchanged();
         let binding = ctx.binding(source).filter(|b| !ctx.is_dead(b));
         let Some(binding) = binding else {
-            return Ok(row(
+            return Ok(source_result(
                 true,
                 "the source has no worker; the change takes effect when it gets one".into(),
                 source,
@@ -161,22 +165,24 @@ async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWo
         };
         let owner = ctx.owner(&binding);
         if let Some(report) = owner.as_ref().and_then(|o| o.source(source, binding.epoch))
-            && let Some(row) = judge(report.relay.as_ref(), stage, serial.unwrap_or_default())
+            && let Some(row) = relay_outcome(report.relay.as_ref(), stage, serial.unwrap_or_default())
         {
-            let row =
-                row.map_or_else(|e| bad(e, source, &binding.worker), |()| good(source, &binding.worker));
+            let row = row.map_or_else(
+                |e| source_failure(e, source, &binding.worker),
+                |()| source_success(source, &binding.worker),
+            );
             return Ok(row);
         }
         if timeout_at(deadline, observed.changed()).await.is_err() {
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
-            return Ok(bad(error.to_string(), source, &binding.worker));
+            return Ok(source_failure(error.to_string(), source, &binding.worker));
         }
     }
 }
 
 /// Returns whether the relay log has reached `stage` or failed, or `None` while the change is in progress.
 /// Ignores reports from before resume number `serial`.
-fn judge(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Result<(), String>> {
+fn relay_outcome(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Result<(), String>> {
     let Some(relay) = relay else { return (stage == Stage::Stopped).then_some(Ok(())) };
     if stage == Stage::Stopped || relay.resume_serial < serial {
         return None;
@@ -193,18 +199,18 @@ fn judge(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Resul
 pub async fn purge(
     ctx: LeaderContext,
     request: PurgeWorkerRelayRequest,
-) -> Result<PurgeWorkerRelayResponse, Problem> {
+) -> Result<PurgeWorkerRelayResponse, HandlerError> {
     if request.filename.is_empty() || request.sources.is_empty() {
         let message = "purge-relay requires a source (-s) and the first relay log file to keep (-f)";
         let msg = Error::new(Code::InvalidOperation, message).to_string();
         return Ok(PurgeWorkerRelayResponse { msg, ..Default::default() });
     }
-    let rows = request.sources.iter().map(|source| purge_one(&ctx, &request, source));
+    let rows = request.sources.iter().map(|source| purge_source(&ctx, &request, source));
     Ok(PurgeWorkerRelayResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 
 /// Sends the purge request to the worker of one source, and records a success in the audit log.
-async fn purge_one(
+async fn purge_source(
     ctx: &LeaderContext,
     request: &PurgeWorkerRelayRequest,
     source: &str,
@@ -213,9 +219,9 @@ async fn purge_one(
     let owner = binding
         .as_ref()
         .and_then(|b| ctx.owner(b))
-        .and_then(|observation| Some((observation.channel?, observation.sent)));
+        .and_then(|observation| Some((observation.channel?, observation.sent_revision)));
     let (Some(binding), Some((channel, sent))) = (binding, owner) else {
-        return bad(format!("source {source} relevant worker-client not found"), source, "");
+        return source_failure(format!("source {source} relevant worker-client not found"), source, "");
     };
     let (worker, file) = (&binding.worker, &request.filename);
     let order = PurgeRelayOrder {
@@ -228,15 +234,15 @@ async fn purge_one(
         let message = format!(
             "dm-worker {worker} did not respond to the request to purge the relay log of source {source}"
         );
-        bad(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
+        source_failure(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
     };
-    let rpc_timeout = ctx.node.settings.timing.rpc;
+    let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, WorkerSessionClient::new(channel).purge_relay(order)).await {
         Ok(Ok(response)) => match response.into_inner().error {
-            Some(error) => bad(Error::from(error).to_string(), source, worker),
+            Some(error) => source_failure(Error::from(error).to_string(), source, worker),
             None => {
-                ctx.note(&format!("purge-relay {source} before {file}")).await;
-                good(source, worker)
+                ctx.record_audit(&format!("purge-relay {source} before {file}")).await;
+                source_success(source, worker)
             }
         },
         Ok(Err(status)) => no_response(status.message().to_owned()),

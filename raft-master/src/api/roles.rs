@@ -55,8 +55,8 @@ pub fn authorize<Q>(request: &Request<Q>, needed: Role, command: &str) -> Result
     // The authentication layer of the port has stored the caller.
     let caller = request.extensions().get::<Caller>().cloned();
     let caller = caller.ok_or_else(|| Status::internal("the request has no authenticated caller"))?;
-    match caller.must_be(needed, command) {
+    match caller.require_role(needed, command) {
         Ok(()) => Ok(caller),
-        Err(error) => Err(dm_net::refusal(&caller.name, &error)),
+        Err(error) => Err(dm_net::reject_request(&caller.name, &error)),
     }
 }

@@ -5,8 +5,8 @@ use dm_proto::pb::{master_server::Master, *};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    audit, binlog_schema, check_task, diagnose, export,
-    forward::{Answer, Forwarder},
+    audit, binlog_schema, check_task, doctor, export,
+    forward::{Forwarder, ServiceResponse},
     get_cfg, handle_error, inspect_task, limit_load, list_member, offline_member, operate_document,
     operate_leader, operate_source, operate_task, overview, query_status, register, relay,
     roles::{self, authorize},
@@ -50,7 +50,7 @@ macro_rules! rpcs {
             })*
         }
 
-        $(impl Answer for $response {
+        $(impl ServiceResponse for $response {
             fn rejected(msg: String) -> Self {
                 Self { msg, ..Self::default() }
             }
@@ -71,13 +71,13 @@ rpcs! {
         get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse, viewer("config"), get_cfg::subtasks;
         get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse, viewer("validation status"), validation::status;
         show_audit(ShowAuditRequest) -> ShowAuditResponse, viewer("audit"), audit::handle;
-        get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::present;
-        get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::past;
+        get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview;
+        get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::get_history;
 
         start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
         check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
         inspect_task(InspectTaskRequest) -> InspectTaskResponse, operator("check-task"), inspect_task::handle;
-        diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), diagnose::handle;
+        diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), doctor::handle;
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
         limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;
@@ -86,13 +86,13 @@ rpcs! {
         operate_document(OperateDocumentRequest) -> OperateDocumentResponse, document("changing a template"), operate_document::handle;
         unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse, operator("shard-ddl-lock unlock"), unlock_lock::handle;
         transfer_source(TransferSourceRequest) -> TransferSourceResponse, operator("transfer-source"), transfer_source::handle;
-        operate_relay(OperateRelayRequest) -> OperateRelayResponse, operator("start-relay, stop-relay"), relay::operate;
+        operate_relay(OperateRelayRequest) -> OperateRelayResponse, operator("start-relay, stop-relay"), relay::start_or_stop;
         operate_worker_relay_task(OperateWorkerRelayRequest) -> OperateWorkerRelayResponse, operator("pause-relay, resume-relay"), relay::pause_or_resume;
         purge_worker_relay(PurgeWorkerRelayRequest) -> PurgeWorkerRelayResponse, operator("purge-relay"), relay::purge;
-        get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse, operator("validation show-error"), validation::errors;
+        get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse, operator("validation show-error"), validation::list_errors;
         start_validation(StartValidationRequest) -> StartValidationResponse, operator("validation start"), validation::start;
         stop_validation(StopValidationRequest) -> StopValidationResponse, operator("validation stop"), validation::stop;
-        operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse, operator("validation ignore-error, resolve-error, clear-error"), validation::judge;
+        operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse, operator("validation ignore-error, resolve-error, clear-error"), validation::operate_errors;
         update_validation(UpdateValidationRequest) -> UpdateValidationResponse, operator("validation update"), validation::update;
 
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;

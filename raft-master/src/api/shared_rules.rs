@@ -5,7 +5,7 @@ use dm_proto::{CheckState, worker::CheckItem};
 
 /// Merges the pre-check items of all sources. A warning that a rule matches nothing is kept once, and only if
 /// the rule matches nothing on every source.
-pub fn merge(items: Vec<CheckItem>) -> Vec<CheckItem> {
+pub fn merge_rule_warnings(items: Vec<CheckItem>) -> Vec<CheckItem> {
     let has_rule = |item: &CheckItem| !item.rule.is_empty();
     let used: HashSet<String> = items
         .iter()
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn a_shared_rule_is_reported_only_if_it_matches_on_no_source() {
-        let merged = merge(vec![
+        let merged = merge_rule_warnings(vec![
             item("success", "", "map"),
             item("warning", "a", "s1: a matches nothing"),
             item("warning", "b", "s1: b matches nothing"),

@@ -2,18 +2,18 @@
 use dm_proto::{
     config::{ShardMode, TaskConfig},
     error::shell_word,
-    normal_ddl,
+    normalise_ddl,
     pb::{DdlLock, ShowDdlLocksRequest, ShowDdlLocksResponse},
 };
 use dm_state::{Shard, ShardLock};
 
-use crate::{context::LeaderContext, leader::listed_locks, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError, leader::listed_locks};
 
 /// Lists the shard DDL locks from the replicated state, with advice for those at which shards are waiting.
 pub async fn handle(
     ctx: LeaderContext,
     request: ShowDdlLocksRequest,
-) -> Result<ShowDdlLocksResponse, Problem> {
+) -> Result<ShowDdlLocksResponse, HandlerError> {
     let mut locks = ctx.state(|state| listed_locks(state, &request.task));
     if !request.sources.is_empty() {
         let wanted = |shard: &Shard| request.sources.contains(&shard.source_id);
@@ -21,14 +21,14 @@ pub async fn handle(
     }
     let msg = match locks.is_empty() {
         true => "no DDL lock exists".to_owned(),
-        false => locks.iter().filter_map(advice).collect::<Vec<_>>().join("; "),
+        false => locks.iter().filter_map(unlock_advice).collect::<Vec<_>>().join("; "),
     };
-    let locks = locks.iter().map(|lock| shown(lock, mode(&ctx, &lock.task))).collect();
+    let locks = locks.iter().map(|lock| to_dm_lock(lock, shard_mode(&ctx, &lock.task))).collect();
     Ok(ShowDdlLocksResponse { result: true, msg, locks })
 }
 
 /// Returns the shard mode of a task, or pessimistic if its configuration cannot be read.
-pub(super) fn mode(ctx: &LeaderContext, task: &str) -> ShardMode {
+pub(super) fn shard_mode(ctx: &LeaderContext, task: &str) -> ShardMode {
     let config = ctx.state(|state| {
         state.tasks.get(task).and_then(|t| t.subtasks.values().next()).map(|subtask| subtask.config.clone())
     });
@@ -37,7 +37,7 @@ pub(super) fn mode(ctx: &LeaderContext, task: &str) -> ShardMode {
 }
 
 /// Formats the name of a shard as DM does.
-pub(super) fn named(shard: &Shard) -> String {
+pub(super) fn shard_name(shard: &Shard) -> String {
     if shard.table.is_empty() {
         return shard.source_id.clone();
     }
@@ -45,7 +45,7 @@ pub(super) fn named(shard: &Shard) -> String {
 }
 
 /// Converts a lock to DM's message, which lists sources in pessimistic mode and tables in optimistic mode.
-fn shown(lock: &ShardLock, mode: ShardMode) -> DdlLock {
+fn to_dm_lock(lock: &ShardLock, mode: ShardMode) -> DdlLock {
     let pessimistic = mode == ShardMode::Pessimistic;
     let ids = |shards: &[Shard]| {
         let mut ids: Vec<String> = shards.iter().map(|s| s.source_id.clone()).collect();
@@ -61,24 +61,26 @@ fn shown(lock: &ShardLock, mode: ShardMode) -> DdlLock {
             synced.retain(|id| !unsynced.contains(id));
             (synced, unsynced)
         }
-        false => (lock.synced.iter().map(named).collect(), lock.unsynced.iter().map(named).collect()),
+        false => {
+            (lock.synced.iter().map(shard_name).collect(), lock.unsynced.iter().map(shard_name).collect())
+        }
     };
     DdlLock {
         id: lock.id(),
         task: lock.task.clone(),
         mode: mode.as_str().to_owned(),
-        owner: if pessimistic { lock.owner.source_id.clone() } else { named(&lock.owner) },
-        dd_ls: lock.ddls.iter().map(|ddl| normal_ddl(ddl)).collect(),
+        owner: if pessimistic { lock.owner.source_id.clone() } else { shard_name(&lock.owner) },
+        dd_ls: lock.ddls.iter().map(|ddl| normalise_ddl(ddl)).collect(),
         synced,
         unsynced,
     }
 }
 
 /// Describes why shards are waiting at the lock and how to unlock it. Returns `None` if no shard is waiting.
-fn advice(lock: &ShardLock) -> Option<String> {
+fn unlock_advice(lock: &ShardLock) -> Option<String> {
     let waiting = lock.at_ddl.iter().filter(|s| s.waits());
     let waiting: Vec<String> =
-        waiting.map(|s| format!("{} is waiting: {}", named(&s.shard), s.reason)).collect();
+        waiting.map(|s| format!("{} is waiting: {}", shard_name(&s.shard), s.reason)).collect();
     if waiting.is_empty() {
         return None;
     }

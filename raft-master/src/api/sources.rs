@@ -4,7 +4,7 @@ use std::time::Duration;
 use dm_proto::error::{Code, Error};
 use tokio::time::Instant;
 
-use crate::{context::LeaderContext, leader::OperationLock, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError, leader::OperationLock};
 
 /// How long to wait for another operation on sources to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,11 +17,11 @@ pub async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
 }
 
 /// The warning for a source that no worker could check.
-pub const UNCHECKED: &str = "no dm-worker is online, so the source is not checked yet";
+pub const UNCHECKED_WARNING: &str = "no dm-worker is online, so the source is not checked yet";
 
 /// Returns a live worker to check a source: the worker `name`, or any worker if `name` is empty. Returns
 /// `None` if there is none. Waits up to one lease, because sessions are still being opened after an election.
-pub async fn checking_worker(ctx: &LeaderContext, name: &str) -> Result<Option<String>, Problem> {
+pub async fn find_worker_for_check(ctx: &LeaderContext, name: &str) -> Result<Option<String>, HandlerError> {
     let mut changes = ctx.leader.workers.changes();
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     loop {

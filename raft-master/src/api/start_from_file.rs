@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::{TaskConfig, is_hidden},
+    config::{TaskConfig, is_redacted_password_error},
     error::{Code, Error},
     metadata::ADOPT_META,
     pb::{CommonWorkerResponse, StartTaskRequest, StartTaskResponse},
@@ -13,36 +13,36 @@ use dm_state::SHARDS_SINCE;
 use tracing::info;
 
 use super::{
-    check_text::{self, Most},
-    rows::{bad, good},
+    check_report::{self, ReportLimits},
+    source_results::{source_failure, source_success},
     tasks::{
-        STOPPED_SINCE, check_enabled, check_sources_exist, check_start_time, is_begun_by_start, lock_task,
-        owners, pre_check, stored_config,
+        STORED_TASK_MIN_VERSION, check_sources_enabled, check_sources_exist, check_start_time, lock_task,
+        pre_check, start_recreates_subtask, stored_config, wait_for_owners,
     },
-    wait::{Expected, wait_for},
+    wait::{ExpectedReport, wait_for_reports},
 };
-use crate::{context::LeaderContext, node::now_ms, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError, node::now_ms};
 
 /// Starts a task from its file. The response contains the pre-check report even if the start is rejected.
 pub async fn start_from_file(
     ctx: LeaderContext,
     request: StartTaskRequest,
-) -> Result<StartTaskResponse, Problem> {
+) -> Result<StartTaskResponse, HandlerError> {
     let mut response = StartTaskResponse::default();
-    match start(&ctx, &request, &mut response.check_result).await {
+    match check_and_start(&ctx, &request, &mut response.check_result).await {
         Ok(outcome) => {
             response.result = outcome.result;
             response.sources = outcome.rows;
             response.msg = outcome.warnings.join("; ");
         }
-        Err(Problem::Refused(error)) => response.msg = error.to_string(),
+        Err(HandlerError::Refused(error)) => response.msg = error.to_string(),
         Err(problem) => return Err(problem),
     }
     Ok(response)
 }
 
 /// The result of a start that was not rejected with an error.
-struct Outcome {
+struct StartOutcome {
     result: bool,
     rows: Vec<CommonWorkerResponse>,
     /// Warnings about the file, such as settings without effect.
@@ -51,13 +51,13 @@ struct Outcome {
 
 /// Parses the task file, runs the pre-check, commits the task and waits until it runs. Writes the pre-check
 /// report to `check_text`.
-async fn start(
+async fn check_and_start(
     ctx: &LeaderContext,
     request: &StartTaskRequest,
     check_text: &mut String,
-) -> Result<Outcome, Problem> {
-    let file = ctx.read(&request.task)?;
-    let config = TaskConfig::parse(&file).map_err(|error| hidden_and_there(ctx, &file, error))?;
+) -> Result<StartOutcome, HandlerError> {
+    let file = ctx.resolve_config(&request.task)?;
+    let config = TaskConfig::parse(&file).map_err(|error| prefer_task_exists_error(ctx, &file, error))?;
     let configured: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     let requested: BTreeSet<String> = match request.sources.is_empty() {
         true => configured.clone(),
@@ -65,20 +65,20 @@ async fn start(
     };
     let foreign: Vec<CommonWorkerResponse> = requested
         .difference(&configured)
-        .map(|id| bad("source not found in task's config", id, ""))
+        .map(|id| source_failure("source not found in task's config", id, ""))
         .collect();
     if !foreign.is_empty() {
-        return Ok(Outcome { result: false, rows: foreign, warnings: Vec::new() });
+        return Ok(StartOutcome { result: false, rows: foreign, warnings: Vec::new() });
     }
     check_start_time(&config, &request.start_time)?;
     let task = config.name.clone();
     let _lock = lock_task(ctx, &task).await?;
     check_sources_exist(ctx, &requested)?;
     if !request.stopped {
-        check_enabled(ctx, &task, &requested)?;
+        check_sources_enabled(ctx, &task, &requested)?;
     }
     if config.subtasks.iter().any(|s| s.shard_mode.is_some()) {
-        ctx.requires(SHARDS_SINCE)?;
+        ctx.require_cluster_version(SHARDS_SINCE)?;
     }
     if !request.stored.is_empty() {
         check_unchanged(ctx, &task, &request.task)?;
@@ -86,14 +86,14 @@ async fn start(
     let resets_position = request.remove_meta || !request.start_time.is_empty();
     // Any start recreates a subtask that was only stored. A paused subtask is recreated only if the stored
     // task is started from a new position.
-    let is_recreated = |stage| is_begun_by_start(stage, resets_position && !request.stored.is_empty());
+    let is_recreated = |stage| start_recreates_subtask(stage, resets_position && !request.stored.is_empty());
     let replaces = !request.stopped
         && ctx.state(|state| {
             let subtasks = state.tasks.get(&task).map(|t| &t.subtasks);
             requested.iter().filter_map(|id| subtasks?.get(id)).any(|s| is_recreated(s.desired))
         });
     if request.stopped || replaces {
-        ctx.requires(STOPPED_SINCE)?;
+        ctx.require_cluster_version(STORED_TASK_MIN_VERSION)?;
     }
     let command = StartTask {
         task: task.clone(),
@@ -105,35 +105,35 @@ async fn start(
         stopped: request.stopped,
         replaces,
     };
-    if !is_repetition(ctx, &command, is_recreated)? {
-        let owners = owners(ctx, &requested).await?;
+    if !is_retried_start(ctx, &command, is_recreated)? {
+        let owners = wait_for_owners(ctx, &requested).await?;
         let items = pre_check(ctx, &task, &file, (request.remove_meta, &request.start_time), &owners).await?;
-        let report = check_text::verdict(&items, Most::default());
+        let report = check_report::build_report(&items, ReportLimits::default());
         *check_text = report.text;
         if !report.passed {
-            return Ok(Outcome { result: false, rows: Vec::new(), warnings: Vec::new() });
+            return Ok(StartOutcome { result: false, rows: Vec::new(), warnings: Vec::new() });
         }
         ctx.propose(Body::StartTask(command)).await?;
         info!(%task, sources = ?requested, stopped = request.stopped, "started the task");
     } else {
-        check_text::PASSED.clone_into(check_text);
+        check_report::PASSED.clone_into(check_text);
     }
-    let (expected, created_at_ms) = expected(ctx, &task, &requested);
+    let (expected, created_at_ms) = expected_reports(ctx, &task, &requested);
     let mut rows: Vec<CommonWorkerResponse> = match request.stopped {
-        true => requested.iter().map(|id| good(id, "")).collect(),
-        false => wait_for(ctx, &task, expected, ctx.node.settings.timing.rpc).await?,
+        true => requested.iter().map(|id| source_success(id, "")).collect(),
+        false => wait_for_reports(ctx, &task, expected, ctx.node.settings.timing.rpc_timeout).await?,
     };
     for row in rows.iter_mut().filter(|row| row.result && row.msg.is_empty()) {
-        row.msg = taken_over(ctx, &task, &row.source, resets_position);
+        row.msg = takeover_notice(ctx, &task, &row.source, resets_position);
     }
     ctx.leader.answered.record(&task, created_at_ms, now_ms());
-    Ok(Outcome { result: true, rows, warnings: config.warnings })
+    Ok(StartOutcome { result: true, rows, warnings: config.warnings })
 }
 
 /// Replaces a masked-password `error` with an "already exists" error if the task exists. An import contains
 /// the files of all tasks, possibly without passwords, and skips existing tasks.
-fn hidden_and_there(ctx: &LeaderContext, file: &str, error: Error) -> Error {
-    let name = TaskConfig::check_yaml(file).ok().flatten().filter(|_| is_hidden(&error));
+fn prefer_task_exists_error(ctx: &LeaderContext, file: &str, error: Error) -> Error {
+    let name = TaskConfig::check_yaml(file).ok().flatten().filter(|_| is_redacted_password_error(&error));
     match name.filter(|name| ctx.state(|state| state.tasks.contains_key(name))) {
         Some(name) => Error::new(
             Code::SubtaskExists,
@@ -144,7 +144,7 @@ fn hidden_and_there(ctx: &LeaderContext, file: &str, error: Error) -> Error {
 }
 
 /// Returns a notice if this start took the task over from another cluster, otherwise an empty string.
-fn taken_over(ctx: &LeaderContext, task: &str, source: &str, resets_position: bool) -> String {
+fn takeover_notice(ctx: &LeaderContext, task: &str, source: &str, resets_position: bool) -> String {
     let adopts = ctx.state(|state| {
         let subtask = state.subtask(task, source);
         subtask.map(|s| s.adopts.clone()).unwrap_or_default()
@@ -171,11 +171,11 @@ fn check_unchanged(ctx: &LeaderContext, task: &str, file: &str) -> Result<(), Er
 
 /// Returns true if an earlier attempt of this start has already created the task. Fails if the task exists
 /// for another reason.
-fn is_repetition(
+fn is_retried_start(
     ctx: &LeaderContext,
     command: &StartTask,
     is_recreated: impl Fn(Stage) -> bool,
-) -> Result<bool, Problem> {
+) -> Result<bool, HandlerError> {
     let (taken, same, at) = ctx.state(|state| {
         let subtasks = state.tasks.get(&command.task).map(|t| &t.subtasks);
         let existing =
@@ -187,7 +187,7 @@ fn is_repetition(
         let same = command.sources.iter().all(|id| {
             existing(id).is_some_and(|s| {
                 *s.config == command.config
-                    && s.begins_as(command)
+                    && s.has_same_start_point(command)
                     && (s.desired == Stage::Stopped) == command.stopped
             })
         });
@@ -197,7 +197,7 @@ fn is_repetition(
     if taken.is_empty() {
         return Ok(false);
     }
-    if same && (ctx.call.is_repeated() || ctx.leader.answered.is_repetition(&command.task, at, now_ms())) {
+    if same && (ctx.call.is_retry() || ctx.leader.answered.is_retry(&command.task, at, now_ms())) {
         return Ok(true);
     }
     let message =
@@ -205,16 +205,19 @@ fn is_repetition(
     Err(Error::new(Code::SubtaskExists, message).into())
 }
 
-type Waits = (Vec<(String, Expected)>, u64);
+type ExpectedReports = (Vec<(String, ExpectedReport)>, u64);
 
 /// Returns the report to wait for from each started subtask, and the creation time of the newest subtask.
-fn expected(ctx: &LeaderContext, task: &str, sources: &BTreeSet<String>) -> Waits {
+fn expected_reports(ctx: &LeaderContext, task: &str, sources: &BTreeSet<String>) -> ExpectedReports {
     ctx.state(|state| {
         let subtasks = state.tasks.get(task).map(|t| &t.subtasks);
         let subtask = |id: &String| subtasks.and_then(|s| s.get(id));
         let waits = sources.iter().filter_map(|id| {
             let s = subtask(id)?;
-            Some((id.clone(), Expected::Running { revision: s.revision, resume_serial: s.resume_serial }))
+            Some((
+                id.clone(),
+                ExpectedReport::Running { revision: s.revision, resume_serial: s.resume_serial },
+            ))
         });
         let at = sources.iter().filter_map(subtask).map(|s| s.created_at_ms).max().unwrap_or(0);
         (waits.collect(), at)

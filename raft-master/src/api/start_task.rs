@@ -10,19 +10,22 @@ use dm_proto::{
 use super::{
     operate_task,
     start_from_file::start_from_file,
-    tasks::{is_begun_by_start, stored_config},
+    tasks::{start_recreates_subtask, stored_config},
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Starts a task. For a stored task, it starts the subtasks that have never run and resumes the paused ones.
-pub async fn handle(ctx: LeaderContext, request: StartTaskRequest) -> Result<StartTaskResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: StartTaskRequest,
+) -> Result<StartTaskResponse, HandlerError> {
     if request.stored.is_empty() {
         return start_from_file(ctx, request).await;
     }
-    let plan = parts(&ctx, &request)?;
+    let plan = plan_start(&ctx, &request)?;
     let mut response = StartTaskResponse { result: true, ..Default::default() };
-    if !plan.begin.is_empty() {
-        let file = StartTaskRequest { task: plan.file, sources: plan.begin, ..request.clone() };
+    if !plan.start.is_empty() {
+        let file = StartTaskRequest { task: plan.file, sources: plan.start, ..request.clone() };
         response = start_from_file(ctx.clone(), file).await?;
     }
     if response.result && !plan.resume.is_empty() {
@@ -37,15 +40,15 @@ pub async fn handle(ctx: LeaderContext, request: StartTaskRequest) -> Result<Sta
 }
 
 /// The stored task file, and the sources on which the task is started or resumed.
-struct Parts {
+struct StartPlan {
     file: String,
-    begin: Vec<String>,
+    start: Vec<String>,
     resume: Vec<String>,
 }
 
 /// Decides for each selected source of a stored task whether to start or resume it. Rejects a new start
 /// position for a running subtask.
-fn parts(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<Parts, Error> {
+fn plan_start(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<StartPlan, Error> {
     let task = &request.stored;
     let missing = || Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist"));
     let config = stored_config(ctx, task).ok_or_else(missing)?;
@@ -61,9 +64,9 @@ fn parts(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<Parts, Error
     let selected = stages.into_iter().filter(|(id, _)| requested.is_empty() || requested.contains(id));
     let resets_position = request.remove_meta || !request.start_time.is_empty();
     let (begin, resume): (Vec<_>, Vec<_>) =
-        selected.partition(|(_, stage)| is_begun_by_start(*stage, resets_position));
+        selected.partition(|(_, stage)| start_recreates_subtask(*stage, resets_position));
     // An earlier attempt of this call may have started the subtasks.
-    if resets_position && !ctx.call.is_repeated() && !resume.is_empty() {
+    if resets_position && !ctx.call.is_retry() && !resume.is_empty() {
         let sources: Vec<&str> = resume.iter().map(|(id, _)| id.as_str()).collect();
         let message = format!(
             "cannot restart task {task} from a new position while it is running on sources [{}]",
@@ -72,5 +75,5 @@ fn parts(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<Parts, Error
         return Err(Error::new(Code::InvalidOperation, message).with_workaround("Run `pause-task` first."));
     }
     let names = |part: Vec<(String, Stage)>| part.into_iter().map(|(id, _)| id).collect();
-    Ok(Parts { file: ctx.open_config(&config)?, begin: names(begin), resume: names(resume) })
+    Ok(StartPlan { file: ctx.open_config(&config)?, start: names(begin), resume: names(resume) })
 }

@@ -9,7 +9,7 @@ use dm_proto::{
 use serde_json::{Map, Value, json};
 
 /// Replaces a password that the caller may not see.
-const HIDDEN: &str = "******";
+const MASKED_PASSWORD: &str = "******";
 
 /// Formats a subtask and its source connection as DM's TOML. Unless `secrets` is set, passwords are masked
 /// and private keys omitted.
@@ -46,9 +46,9 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
         "flavor": source.flavor.map_or("", Flavor::as_str),
         "meta-schema": subtask.meta_schema,
         "timezone": subtask.timezone.as_deref().unwrap_or_default(),
-        "from": endpoint(&source.from, secrets),
-        "to": endpoint(&subtask.target, secrets),
-        "route-rules": subtask.routes.iter().map(route).collect::<Vec<_>>(),
+        "from": endpoint_section(&source.from, secrets),
+        "to": endpoint_section(&subtask.target, secrets),
+        "route-rules": subtask.routes.iter().map(route_section).collect::<Vec<_>>(),
         "filter-rules": filters.collect::<Vec<_>>(),
         "block-allow-list": {
             "do-dbs": list.do_dbs,
@@ -83,10 +83,10 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
 }
 
 /// Builds the `from` or `to` section. It contains the password and the private key only if `secrets` is set.
-fn endpoint(database: &Endpoint, secrets: bool) -> Value {
+fn endpoint_section(database: &Endpoint, secrets: bool) -> Value {
     let password = match secrets || database.password.is_empty() {
         true => database.password.expose(),
-        false => HIDDEN,
+        false => MASKED_PASSWORD,
     };
     let mut section = json!({
         "host": database.host, "port": database.port, "user": database.user, "password": password,
@@ -102,7 +102,7 @@ fn endpoint(database: &Endpoint, secrets: bool) -> Value {
     section
 }
 
-fn route(route: &RouteConfig) -> Value {
+fn route_section(route: &RouteConfig) -> Value {
     let mut rule = json!({
         "schema-pattern": route.schema_pattern,
         "table-pattern": route.table_pattern.as_deref().unwrap_or_default(),

@@ -11,19 +11,19 @@ use tokio::time::timeout;
 
 use super::{
     forward::MAX_MESSAGE_BYTES,
-    rows::{bad, row},
+    source_results::{source_failure, source_result},
 };
 use crate::context::LeaderContext;
 
 /// Lists schemas, the tables of one schema, or tables with their targets, as JSON in the result's message.
 /// Without a task, it covers the whole source.
 pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &str) -> CommonWorkerResponse {
-    let (worker, response) = match of_stored_task(ctx, &request.task, source).await {
+    let (worker, response) = match fetch_task_tables(ctx, &request.task, source).await {
         Ok(answered) => answered,
-        Err(error) => return bad(error.to_string(), source, ""),
+        Err(error) => return source_failure(error.to_string(), source, ""),
     };
     if let Some(error) = response.error {
-        return bad(Error::from(error).to_string(), source, &worker);
+        return source_failure(Error::from(error).to_string(), source, &worker);
     }
     let list = match request.op() {
         SchemaOp::ListSchema if request.task.is_empty() => json!(response.schemas),
@@ -32,12 +32,12 @@ pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &
             let tables = response.tables.iter().filter(|t| t.schema == request.database);
             json!(tables.map(|t| &t.table).collect::<Vec<_>>())
         }
-        _ => json!(response.tables.iter().map(target).collect::<Vec<_>>()),
+        _ => json!(response.tables.iter().map(table_target_json).collect::<Vec<_>>()),
     };
-    row(true, list.to_string(), source, &worker)
+    source_result(true, list.to_string(), source, &worker)
 }
 
-fn target(t: &TableTarget) -> serde_json::Value {
+fn table_target_json(t: &TableTarget) -> serde_json::Value {
     json!({
         "source_schema": t.schema,
         "source_table": t.table,
@@ -47,22 +47,26 @@ fn target(t: &TableTarget) -> serde_json::Value {
 }
 
 /// Calls [`fetch_tables`] with the stored file of task `name`, or for all tables if `name` is empty.
-async fn of_stored_task(
+async fn fetch_task_tables(
     ctx: &LeaderContext,
     name: &str,
     source: &str,
 ) -> Result<(String, TablesResponse), Error> {
     if name.is_empty() || !ctx.state(|state| state.sources.contains_key(source)) {
-        return ask(ctx, String::new(), source).await;
+        return fetch_tables(ctx, String::new(), source).await;
     }
     let missing = || Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"));
     let stored = ctx.state(|state| Some(state.subtask(name, source)?.config.clone())).ok_or_else(missing)?;
-    ask(ctx, ctx.open_config(&stored)?, source).await
+    fetch_tables(ctx, ctx.open_config(&stored)?, source).await
 }
 
 /// Fetches the tables that the task file `task` replicates from `source`, or all tables if `task` is empty.
 /// Also returns the name of the worker that listed them.
-pub async fn ask(ctx: &LeaderContext, task: String, source: &str) -> Result<(String, TablesResponse), Error> {
+pub async fn fetch_tables(
+    ctx: &LeaderContext,
+    task: String,
+    source: &str,
+) -> Result<(String, TablesResponse), Error> {
     let stored = ctx.state(|state| state.sources.get(source).map(|s| s.config.clone()));
     let stored = stored.ok_or_else(|| {
         Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
@@ -87,7 +91,7 @@ pub async fn ask(ctx: &LeaderContext, task: String, source: &str) -> Result<(Str
             format!("cannot list the tables of source {source}: the request to dm-worker {worker} failed");
         Error::new(Code::WorkerTimeout, message).with_cause(cause)
     };
-    let rpc_timeout = ctx.node.settings.timing.rpc;
+    let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, client.tables(request)).await {
         Ok(Ok(response)) => Ok((worker, response.into_inner())),
         Ok(Err(status)) => Err(request_error(status.message().to_owned())),

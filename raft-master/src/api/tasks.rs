@@ -11,13 +11,13 @@ use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use super::{
-    check::{self, NotRun},
+    check::{self, CheckNotRun},
     shared_rules,
 };
-use crate::{context::LeaderContext, leader::OperationLock, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError, leader::OperationLock};
 
 /// The first cluster version in which a task can be stored first and started later.
-pub const STOPPED_SINCE: u64 = 5;
+pub const STORED_TASK_MIN_VERSION: u64 = 5;
 /// How long to wait for another operation on the same task to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,7 @@ pub fn stored_config(ctx: &LeaderContext, task: &str) -> Option<Arc<str>> {
 
 /// Returns true if a start recreates a subtask in `stage` instead of resuming it. `resets_position` is true
 /// if the start requests a new position. A running subtask is never recreated.
-pub fn is_begun_by_start(stage: Stage, resets_position: bool) -> bool {
+pub fn start_recreates_subtask(stage: Stage, resets_position: bool) -> bool {
     stage == Stage::Stopped || (resets_position && stage == Stage::Paused)
 }
 
@@ -58,7 +58,7 @@ pub fn check_sources_exist(ctx: &LeaderContext, sources: &BTreeSet<String>) -> R
 }
 
 /// Fails if any of the task's `sources` is disabled.
-pub fn check_enabled<'a>(
+pub fn check_sources_enabled<'a>(
     ctx: &LeaderContext,
     task: &str,
     sources: impl IntoIterator<Item = &'a String>,
@@ -95,10 +95,10 @@ pub fn check_start_time(config: &TaskConfig, start_time: &str) -> Result<(), Err
 
 /// Returns the binding of each source once its worker is connected. Fails if a source has no connected worker
 /// after one lease.
-pub async fn owners(
+pub async fn wait_for_owners(
     ctx: &LeaderContext,
     sources: &BTreeSet<String>,
-) -> Result<Vec<(String, Binding)>, Problem> {
+) -> Result<Vec<(String, Binding)>, HandlerError> {
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut changes = ctx.leader.workers.changes();
     loop {
@@ -156,7 +156,7 @@ pub async fn pre_check(
     task: &str,
     (remove_meta, start_time): (bool, &str),
     owners: &[(String, Binding)],
-) -> Result<Vec<CheckItem>, Problem> {
+) -> Result<Vec<CheckItem>, HandlerError> {
     let running = &running_subtasks(ctx, name);
     let checks = owners.iter().map(|(id, binding)| async move {
         let stored = ctx.state(|state| state.sources.get(id).map(|s| s.config.clone()).unwrap_or_default());
@@ -171,8 +171,8 @@ pub async fn pre_check(
             start_time: start_time.to_owned(),
             running: running.clone(),
         };
-        let items = check::run(ctx, &binding.worker, request).await;
-        items.map_err(|NotRun(error)| Problem::Refused(error))
+        let items = check::run_on_worker(ctx, &binding.worker, request).await;
+        items.map_err(|CheckNotRun(error)| HandlerError::Refused(error))
     });
-    Ok(shared_rules::merge(try_join_all(checks).await?.into_iter().flatten().collect()))
+    Ok(shared_rules::merge_rule_warnings(try_join_all(checks).await?.into_iter().flatten().collect()))
 }

@@ -14,34 +14,34 @@ use tracing::info;
 
 use super::{
     check,
-    wait::{Expected, wait_for},
+    wait::{ExpectedReport, wait_for_reports},
 };
 use crate::{
-    audit::person,
+    audit::caller_display_name,
     context::LeaderContext,
-    history::Announced,
-    leader::{Observation, OperationLock, too_old},
+    handler_error::HandlerError,
+    history::AnnouncedMove,
+    leader::{Observation, OperationLock, workers_too_old_error},
     node::now_ms,
-    problem::Problem,
 };
 
 /// How long to wait for another operation on the source to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the previous worker to drain. The worker abandons pending writes after 10 s.
-const DRAIN: Duration = Duration::from_secs(15);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the subtasks to run on the new worker. The source has already moved by then.
-const RUNS: Duration = Duration::from_secs(30);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Transfers a source. The previous worker applies what it has read, stores its checkpoint and releases the
 /// source before the new worker starts.
 pub async fn handle(
     ctx: LeaderContext,
     request: TransferSourceRequest,
-) -> Result<TransferSourceResponse, Problem> {
+) -> Result<TransferSourceResponse, HandlerError> {
     let (source_id, worker) = (&request.source, &request.worker);
     let _lock = lock_source(&ctx, source_id).await?;
-    let incarnation = check_worker(&ctx, source_id, worker).await?;
-    let msg = hand_over(&ctx, source_id, worker, incarnation, EventCause::Transferred).await?;
+    let incarnation = check_destination_worker(&ctx, source_id, worker).await?;
+    let msg = move_source(&ctx, source_id, worker, incarnation, EventCause::Transferred).await?;
     Ok(TransferSourceResponse { result: true, msg })
 }
 
@@ -55,41 +55,46 @@ pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<Operati
 
 /// Checks that `worker` is online, supports the source's checkpoint format and can connect to the source.
 /// Returns its incarnation. The current owner keeps running meanwhile.
-pub async fn check_worker(ctx: &LeaderContext, source_id: &str, worker: &str) -> Result<u64, Problem> {
+pub async fn check_destination_worker(
+    ctx: &LeaderContext,
+    source_id: &str,
+    worker: &str,
+) -> Result<u64, HandlerError> {
     let Some(config) = ctx.state(|state| state.sources.get(source_id).map(|s| s.config.clone())) else {
         let message = format!("source config with ID {source_id} not exists");
         return Err(Error::new(Code::SourceNotFound, message).into());
     };
-    let incarnation = online(ctx, worker).await?;
-    if let Some(error) = ctx.state(|state| too_old(state, source_id, &[worker.to_owned()])) {
+    let incarnation = wait_until_online(ctx, worker).await?;
+    if let Some(error) = ctx.state(|state| workers_too_old_error(state, source_id, &[worker.to_owned()])) {
         return Err(error.into());
     }
     if ctx.binding(source_id).is_none_or(|b| b.worker != worker) {
-        check::reaches(ctx, worker, source_id, &ctx.open_config(&config)?).await?;
+        check::check_source_access(ctx, worker, source_id, &ctx.open_config(&config)?).await?;
     }
     Ok(incarnation)
 }
 
 /// Drains the source's current worker and binds the source to `worker`. Returns warnings for the operator.
 /// The caller must hold the source's lock.
-pub async fn hand_over(
+pub async fn move_source(
     ctx: &LeaderContext,
     source_id: &str,
     worker: &str,
     incarnation: u64,
     cause: EventCause,
-) -> Result<String, Problem> {
+) -> Result<String, HandlerError> {
     if ctx.binding(source_id).is_some_and(|b| b.worker == worker) {
         return Ok(String::new());
     }
     let reservation = ctx.leader.reserved.reserve(source_id);
     let previous = ctx.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
     let started = Instant::now();
-    ctx.node
-        .history
-        .announce(source_id, Announced { cause, who: person(&ctx.call.caller.name), at_ms: now_ms() });
+    ctx.node.history.announce_move(
+        source_id,
+        AnnouncedMove { cause, who: caller_display_name(&ctx.call.caller.name), at_ms: now_ms() },
+    );
     let drained = match &previous {
-        Some(previous) => unbind(ctx, source_id, previous).await?,
+        Some(previous) => unbind_and_drain(ctx, source_id, previous).await?,
         None => true,
     };
     let drain_ms = started.elapsed().as_millis();
@@ -100,12 +105,12 @@ pub async fn hand_over(
         expected_epoch: 0,
         epoch_floor: 0,
     };
-    let epoch = ctx.propose_step(Body::Bind(bind)).await?.epoch;
+    let epoch = ctx.propose_repeatable(Body::Bind(bind)).await?.epoch;
     drop(reservation);
     ctx.node.metrics.bindings.inc();
     let previous = previous.map_or(String::new(), |b| b.worker);
     info!(source = %source_id, %worker, former = %previous, epoch, drained, drain_ms, "source is transferred");
-    let mut notes = not_running(ctx, source_id).await?;
+    let mut notes = wait_for_subtasks(ctx, source_id).await?;
     if !drained {
         notes.insert(0, format!("dm-worker {previous} did not confirm that it has stopped; the target rejects any further writes \
          from it"));
@@ -115,7 +120,7 @@ pub async fn hand_over(
 
 /// Returns the incarnation of `worker` once it is live. Waits up to one lease, because sessions are still
 /// being opened after an election.
-pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Problem> {
+pub(super) async fn wait_until_online(ctx: &LeaderContext, worker: &str) -> Result<u64, HandlerError> {
     let mut observed = ctx.leader.workers.changes();
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     loop {
@@ -142,7 +147,7 @@ pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Pro
 
 /// Commits the worker's checkpoint format unless the scheduler already has. A worker receives no source
 /// before that.
-async fn record_format(ctx: &LeaderContext, worker: &str, incarnation: u64) -> Result<(), Problem> {
+async fn record_format(ctx: &LeaderContext, worker: &str, incarnation: u64) -> Result<(), HandlerError> {
     let observation = ctx.leader.workers.get(worker).filter(|o| o.incarnation == incarnation);
     let reported = observation.map_or(0, |o| o.checkpoint_format);
     match ctx.state(|state| state.format_to_record(worker, incarnation, reported)) {
@@ -153,15 +158,19 @@ async fn record_format(ctx: &LeaderContext, worker: &str, incarnation: u64) -> R
 
 /// Unbinds the source and waits for its worker to drain. Returns true if the worker has released the source
 /// or its process has exited.
-async fn unbind(ctx: &LeaderContext, source_id: &str, previous: &Binding) -> Result<bool, Problem> {
+async fn unbind_and_drain(
+    ctx: &LeaderContext,
+    source_id: &str,
+    previous: &Binding,
+) -> Result<bool, HandlerError> {
     let unbind = Unbind { source_id: source_id.to_owned(), expected_epoch: previous.epoch };
     let committed = ctx.node.propose(Body::Unbind(unbind)).await?;
     if !committed.changed {
         // The scheduler has rebound the source. This error makes the whole call retry.
-        return Err(Problem::Unknown(format!("source {source_id} was rebound concurrently")));
+        return Err(HandlerError::Unknown(format!("source {source_id} was rebound concurrently")));
     }
     let mut observed = ctx.leader.workers.changes();
-    let deadline = Instant::now() + DRAIN;
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
     loop {
         observed.mark_unchanged();
         let Some(observation) = ctx.owner(previous) else { return Ok(true) };
@@ -186,19 +195,20 @@ fn has_released(observation: &Observation, term: u64, index: u64, source_id: &st
 }
 
 /// Waits until the source's subtasks run, and returns a warning for each that does not.
-async fn not_running(ctx: &LeaderContext, source_id: &str) -> Result<Vec<String>, Problem> {
-    let running: Vec<(String, Expected)> = ctx.state(|state| {
+async fn wait_for_subtasks(ctx: &LeaderContext, source_id: &str) -> Result<Vec<String>, HandlerError> {
+    let running: Vec<(String, ExpectedReport)> = ctx.state(|state| {
         let running = state.tasks_of(source_id).filter(|(_, s)| s.desired == Stage::Running);
-        let expected = |s: &dm_state::Subtask| Expected::Running {
+        let expected = |s: &dm_state::Subtask| ExpectedReport::Running {
             revision: s.revision,
             resume_serial: s.resume_serial,
         };
         running.map(|(task, s)| (task.clone(), expected(s))).collect()
     });
     let waits = running.into_iter().map(|(task, expected)| async move {
-        let rows = wait_for(ctx, &task, vec![(source_id.to_owned(), expected)], RUNS).await?;
+        let rows =
+            wait_for_reports(ctx, &task, vec![(source_id.to_owned(), expected)], RESTART_TIMEOUT).await?;
         let failed = rows.into_iter().find(|row| !row.msg.is_empty());
-        Ok::<_, Problem>(failed.map(|row| format!("task {task} is not running yet: {}", row.msg)))
+        Ok::<_, HandlerError>(failed.map(|row| format!("task {task} is not running yet: {}", row.msg)))
     });
     Ok(try_join_all(waits).await?.into_iter().flatten().collect())
 }

@@ -12,33 +12,33 @@ use dm_state::{SHARDS_SINCE, Shard, ShardAtDdl, ShardLock, shard_locks, shard_or
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
-use super::show_locks::{mode, named};
+use super::show_locks::{shard_mode, shard_name};
 use crate::{
     context::LeaderContext,
+    handler_error::HandlerError,
     leader::{UNLOCK_MARKER_KIND, unlock_marker},
-    problem::Problem,
 };
 
 /// How long to wait for the workers. DM uses the same timeout.
-const DONE_WITHIN: Duration = Duration::from_secs(10);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Unlocks a shard DDL lock.
 pub async fn handle(
     ctx: LeaderContext,
     request: UnlockDdlLockRequest,
-) -> Result<UnlockDdlLockResponse, Problem> {
+) -> Result<UnlockDdlLockResponse, HandlerError> {
     Ok(UnlockDdlLockResponse { result: true, msg: unlock(&ctx, &request).await? })
 }
 
 /// Commits the operator's decision and waits until the workers have applied it. Returns a notice if some have
 /// not.
-async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<String, Problem> {
-    ctx.requires(SHARDS_SINCE)?;
+async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<String, HandlerError> {
+    ctx.require_cluster_version(SHARDS_SINCE)?;
     let locks = ctx.state(|state| shard_locks(state, ""));
     let lock = locks.into_iter().find(|lock| lock.id() == request.id).ok_or_else(|| {
         Error::new(Code::ShardLockNotFound, format!("no lock with ID {} exists", request.id))
     })?;
-    let words = words(&lock, request, mode(ctx, &lock.task))?;
+    let words = shard_decisions(&lock, request, shard_mode(ctx, &lock.task))?;
     let open_ddls: Vec<(String, String)> = ctx.state(|state| {
         let turn = |id: &str| Some(shard_order(state, &lock.task, id)?.turn?.ddl?.transaction);
         words.iter().filter_map(|word| Some((word.source_id.clone(), turn(&word.source_id)?))).collect()
@@ -55,7 +55,7 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
     if request.force_remove {
         return Ok(String::new());
     }
-    let deadline = Instant::now() + DONE_WITHIN;
+    let deadline = Instant::now() + UNLOCK_TIMEOUT;
     let mut applied = ctx.node.consensus.applied();
     loop {
         applied.mark_unchanged();
@@ -69,7 +69,7 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
         });
         let open: Vec<String> = open;
         if open.is_empty() {
-            note(ctx, &request.id).await;
+            mark_unlocked(ctx, &request.id).await;
             return Ok(String::new());
         }
         if timeout_at(deadline, applied.changed()).await.is_err() {
@@ -83,12 +83,12 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
 
 /// Hides lock `id` from listings for as long as its statements stay the same. Also deletes the markers of
 /// locks that no longer exist.
-async fn note(ctx: &LeaderContext, id: &str) {
+async fn mark_unlocked(ctx: &LeaderContext, id: &str) {
     let notes: Vec<(String, String)> = ctx.state(|state| {
         let locks = shard_locks(state, "");
         let gone = state
             .documents
-            .of(UNLOCK_MARKER_KIND)
+            .by_kind(UNLOCK_MARKER_KIND)
             .filter(|(name, _)| !locks.iter().any(|lock| lock.id() == **name));
         let unlocked =
             locks.iter().filter(|lock| lock.id() == id).map(|lock| (lock.id(), unlock_marker(lock)));
@@ -104,9 +104,13 @@ async fn note(ctx: &LeaderContext, id: &str) {
 
 /// Decides for each waiting source whether it executes or skips the statement. In pessimistic mode without
 /// named shards, the owner executes it and the others skip it. Otherwise, the requested action applies.
-fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> Result<Vec<ShardWord>, Error> {
+fn shard_decisions(
+    lock: &ShardLock,
+    request: &UnlockDdlLockRequest,
+    mode: ShardMode,
+) -> Result<Vec<ShardWord>, Error> {
     let not_waiting = |what: String| {
-        let waiting: Vec<String> = lock.at_ddl.iter().map(|s| named(&s.shard)).collect();
+        let waiting: Vec<String> = lock.at_ddl.iter().map(|s| shard_name(&s.shard)).collect();
         let waiting = if waiting.is_empty() { "none".to_owned() } else { waiting.join(", ") };
         Err(Error::new(
             Code::ShardLockNotFound,
@@ -168,7 +172,7 @@ mod tests {
             at_ddl: vec![at_ddl("s1"), at_ddl("s2")],
         };
         let decisions = |request: &UnlockDdlLockRequest, mode| {
-            let words = words(&lock, request, mode)?;
+            let words = shard_decisions(&lock, request, mode)?;
             Ok::<_, Error>(words.iter().map(|w| (w.source_id.clone(), w.verdict())).collect::<Vec<_>>())
         };
         use ShardVerdict::{ShardExec as Exec, ShardSkip as Skip};

@@ -1,6 +1,6 @@
 //! `operate-source update`: replaces the configuration of a source.
 use dm_proto::{
-    config::{SourceConfig, kept, same, with_flavor, with_stored_tls},
+    config::{SourceConfig, is_same_config, restore_secrets, with_flavor, with_stored_tls},
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSourceRequest},
     raft::{PutSource, command::Body},
@@ -9,21 +9,21 @@ use tracing::info;
 
 use super::{
     check,
-    rows::row,
-    sources::{UNCHECKED, checking_worker, lock_sources},
+    source_results::source_result,
+    sources::{UNCHECKED_WARNING, find_worker_for_check, lock_sources},
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// The first cluster version that supports the command.
-const SINCE: u64 = 5;
+const MIN_CLUSTER_VERSION: u64 = 5;
 
 /// Checks and stores new source configurations. The tasks on each changed source reconnect immediately and
 /// continue.
 pub async fn update(
     ctx: &LeaderContext,
     request: &OperateSourceRequest,
-) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    ctx.requires(SINCE)?;
+) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     let _lock = lock_sources(ctx).await?;
     let mut rows = Vec::new();
     for yaml in &request.config {
@@ -34,28 +34,29 @@ pub async fn update(
             })?;
         let stored = ctx.open_config(&stored)?;
         // An operator who edits the output of `config source` may not have the certificate files.
-        let read = ctx.read(yaml).or_else(|_| ctx.read(&with_stored_tls(yaml, &stored)?))?;
-        let yaml = kept(&read, &stored)?;
+        let read =
+            ctx.resolve_config(yaml).or_else(|_| ctx.resolve_config(&with_stored_tls(yaml, &stored)?))?;
+        let yaml = restore_secrets(&read, &stored)?;
         let mut warnings = SourceConfig::parse(&yaml)?.warnings;
         let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
         let owner = owner.unwrap_or_default();
-        let yaml = match checking_worker(ctx, &owner).await? {
+        let yaml = match find_worker_for_check(ctx, &owner).await? {
             Some(worker) => {
-                let found = check::source(ctx, &worker, &id, &yaml).await?;
+                let found = check::check_source(ctx, &worker, &id, &yaml).await?;
                 found.flavor.map_or(yaml.clone(), |flavor| with_flavor(&yaml, flavor))
             }
             None => {
-                warnings.push(UNCHECKED.to_owned());
+                warnings.push(UNCHECKED_WARNING.to_owned());
                 yaml
             }
         };
         // Skip an unchanged file, or the tasks would reconnect unnecessarily.
-        if !same(&yaml, &stored)? {
+        if !is_same_config(&yaml, &stored)? {
             let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };
             ctx.propose(Body::PutSource(put)).await?;
             info!(source = %id, "updated the source configuration");
         }
-        rows.push(row(true, warnings.join("; "), &id, &owner));
+        rows.push(source_result(true, warnings.join("; "), &id, &owner));
     }
     Ok(rows)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::{TaskConfig, kept, same},
+    config::{TaskConfig, is_same_config, restore_secrets},
     error::{Code, Error},
     pb::{UpdateTaskRequest, UpdateTaskResponse},
     raft::{StartTask, command::Body},
@@ -12,34 +12,39 @@ use dm_proto::{
 use tracing::info;
 
 use super::{
-    check_text::{self, Most},
-    rows::good,
-    tasks::{STOPPED_SINCE, check_sources_exist, lock_task, owners, pre_check, stored_config},
+    check_report::{self, ReportLimits},
+    source_results::source_success,
+    tasks::{
+        STORED_TASK_MIN_VERSION, check_sources_exist, lock_task, pre_check, stored_config, wait_for_owners,
+    },
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Updates a task. The response contains the pre-check report even if the update is rejected.
-pub async fn handle(ctx: LeaderContext, request: UpdateTaskRequest) -> Result<UpdateTaskResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: UpdateTaskRequest,
+) -> Result<UpdateTaskResponse, HandlerError> {
     let mut response = UpdateTaskResponse::default();
-    match update(&ctx, &request, &mut response.check_result).await {
+    match check_and_update(&ctx, &request, &mut response.check_result).await {
         Ok(Some(sources)) => {
             response.result = true;
-            response.sources = sources.iter().map(|id| good(id, "")).collect();
+            response.sources = sources.iter().map(|id| source_success(id, "")).collect();
         }
         Ok(None) => {}
-        Err(Problem::Refused(error)) => response.msg = error.to_string(),
+        Err(HandlerError::Refused(error)) => response.msg = error.to_string(),
         Err(problem) => return Err(problem),
     }
     Ok(response)
 }
 
 /// Checks and stores the new task file. Returns the task's sources, or `None` if the pre-check failed.
-async fn update(
+async fn check_and_update(
     ctx: &LeaderContext,
     request: &UpdateTaskRequest,
     check_text: &mut String,
-) -> Result<Option<BTreeSet<String>>, Problem> {
-    ctx.requires(STOPPED_SINCE)?;
+) -> Result<Option<BTreeSet<String>>, HandlerError> {
+    ctx.require_cluster_version(STORED_TASK_MIN_VERSION)?;
     let refused = |message: String| Error::new(Code::InvalidOperation, message);
     if !request.sources.is_empty() {
         return Err(refused(
@@ -47,13 +52,13 @@ async fn update(
         )
         .into());
     }
-    let file = ctx.read(&request.task)?;
+    let file = ctx.resolve_config(&request.task)?;
     let task = TaskConfig::check_yaml(&file)?.unwrap_or_default();
     let _lock = lock_task(ctx, &task).await?;
     let stored = stored_config(ctx, &task)
         .ok_or_else(|| Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")))?;
     let stored = ctx.open_config(&stored)?;
-    let file = kept(&file, &stored)?;
+    let file = restore_secrets(&file, &stored)?;
     let config = TaskConfig::parse(&file)?;
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     check_sources_exist(ctx, &sources)?;
@@ -66,14 +71,14 @@ async fn update(
             .with_workaround("Run `pause-task` first.")
             .into());
     }
-    let owners = owners(ctx, &sources).await?;
+    let owners = wait_for_owners(ctx, &sources).await?;
     let items = pre_check(ctx, &task, &file, (false, ""), &owners).await?;
-    let report = check_text::verdict(&items, Most::default());
+    let report = check_report::build_report(&items, ReportLimits::default());
     *check_text = report.text;
     if !report.passed {
         return Ok(None);
     }
-    if same(&file, &stored)? {
+    if is_same_config(&file, &stored)? {
         // Commit nothing, so that a paused task stays paused instead of becoming stopped.
         return Ok(Some(sources));
     }

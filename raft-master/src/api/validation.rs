@@ -13,28 +13,28 @@ use dm_proto::{
         start_validation_request::{Mode, StartTime},
     },
     raft::{JudgeRows, SetCutover, SetValidation, command::Body},
-    validated::{judged, row_error, validated_tables, validation_status},
+    validation_status::{apply_pending_verdicts, row_error, validated_tables, validation_status},
     worker::{RowVerdict, RowVerdictKind, Stage, ValidationReport},
 };
 use tracing::info;
 
 use super::{
-    query_status::first_reports,
-    rows::good,
-    validated_tasks::{ChosenSource, chosen_tasks},
+    query_status::wait_for_first_reports,
+    source_results::source_success,
+    validation_selection::{SelectedSource, select_tasks},
 };
-use crate::{context::LeaderContext, problem::Problem, status::ObservedSource};
+use crate::{context::LeaderContext, handler_error::HandlerError, status::ObservedSource};
 
 /// The first cluster version that supports the commands.
-const SINCE: u64 = 6;
+const MIN_CLUSTER_VERSION: u64 = 6;
 
 /// Starts validating the rows that change from now on, or from the requested start time.
 pub async fn start(
     ctx: LeaderContext,
     request: StartValidationRequest,
-) -> Result<StartValidationResponse, Problem> {
+) -> Result<StartValidationResponse, HandlerError> {
     let ctx = &ctx;
-    ctx.requires(SINCE)?;
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     let mode = request.mode.as_ref().map(|Mode::ModeValue(mode)| mode.as_str());
     if let Some(mode) = mode.filter(|mode| ValidationMode::parse(mode).is_none()) {
         return Err(Code::ValidatorModeInvalid
@@ -42,12 +42,12 @@ pub async fn start(
             .into());
     }
     let time = request.start_time.as_ref().map(|StartTime::StartTimeValue(time)| time.as_str());
-    if let Some(time) = time.filter(|time| !is_time(time)) {
+    if let Some(time) = time.filter(|time| !has_time_syntax(time)) {
         return Err(Code::StartTimeInvalid
             .error(format!("`--start-time {time}` is not a time of the form `YYYY-MM-DD hh:mm:ss`"))
             .into());
     }
-    let mut tasks = chosen_tasks(ctx, &request.task_name, &request.sources)?;
+    let mut tasks = select_tasks(ctx, &request.task_name, &request.sources)?;
     if request.task_name.is_empty() {
         tasks.retain(|task| task.syncs);
     }
@@ -63,7 +63,7 @@ pub async fn start(
         let running: Vec<&str> =
             task.sources.iter().filter(|s| s.mode.is_some()).map(|s| s.id.as_str()).collect();
         // An earlier attempt of this call may have started the validation.
-        if (mode.is_some() || time.is_some()) && !running.is_empty() && !ctx.call.is_repeated() {
+        if (mode.is_some() || time.is_some()) && !running.is_empty() && !ctx.call.is_retry() {
             let message = format!(
                 "cannot change the mode or start time: validation of task {} is already running on {}",
                 task.name,
@@ -81,7 +81,7 @@ pub async fn start(
             mode: mode.unwrap_or_default().to_owned(),
             start_time: time.unwrap_or_default().to_owned(),
         };
-        ctx.propose_step(Body::SetValidation(set)).await?;
+        ctx.propose_repeatable(Body::SetValidation(set)).await?;
         info!(task = %task.name, ?mode, start_time = ?time, "started validation");
     }
     Ok(StartValidationResponse { result: true, msg: "success".to_owned(), sources: Vec::new() })
@@ -91,9 +91,9 @@ pub async fn start(
 pub async fn stop(
     ctx: LeaderContext,
     request: StopValidationRequest,
-) -> Result<StopValidationResponse, Problem> {
-    ctx.requires(SINCE)?;
-    let tasks = chosen_tasks(&ctx, &request.task_name, &request.sources)?;
+) -> Result<StopValidationResponse, HandlerError> {
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
+    let tasks = select_tasks(&ctx, &request.task_name, &request.sources)?;
     for task in &tasks {
         if let Some(source) = task.sources.iter().find(|s| !s.was_started) {
             let message =
@@ -108,7 +108,7 @@ pub async fn stop(
             stage: Stage::Stopped.into(),
             ..SetValidation::default()
         };
-        ctx.propose_step(Body::SetValidation(set)).await?;
+        ctx.propose_repeatable(Body::SetValidation(set)).await?;
         info!(task = %task.name, "stopped validation");
     }
     Ok(StopValidationResponse { result: true, msg: "success".to_owned(), sources: Vec::new() })
@@ -118,7 +118,7 @@ pub async fn stop(
 pub async fn status(
     ctx: LeaderContext,
     request: GetValidationStatusRequest,
-) -> Result<GetValidationStatusResponse, Problem> {
+) -> Result<GetValidationStatusResponse, HandlerError> {
     let filter = match pb::Stage::try_from(request.filter_status) {
         Ok(filter @ (pb::Stage::InvalidStage | pb::Stage::Running | pb::Stage::Stopped)) => filter,
         _ => {
@@ -126,7 +126,7 @@ pub async fn status(
             return Ok(GetValidationStatusResponse { msg, ..Default::default() });
         }
     };
-    let Reports { reports, away: unavailable } = last_reports(&ctx, &request.task_name).await?;
+    let ValidationReports { reports, unavailable } = last_reports(&ctx, &request.task_name).await?;
     let mut response = GetValidationStatusResponse {
         result: unavailable.is_empty(),
         msg: unavailable,
@@ -141,10 +141,10 @@ pub async fn status(
 }
 
 /// Lists the rows in which validation found a difference.
-pub async fn errors(
+pub async fn list_errors(
     ctx: LeaderContext,
     request: GetValidationErrorRequest,
-) -> Result<GetValidationErrorResponse, Problem> {
+) -> Result<GetValidationErrorResponse, HandlerError> {
     let wanted = match ValidateErrorState::try_from(request.err_state) {
         Ok(
             state @ (ValidateErrorState::InvalidErr
@@ -156,11 +156,11 @@ pub async fn errors(
             return Ok(GetValidationErrorResponse { msg, ..Default::default() });
         }
     };
-    let Reports { reports, away: unavailable } = last_reports(&ctx, &request.task_name).await?;
+    let ValidationReports { reports, unavailable } = last_reports(&ctx, &request.task_name).await?;
     let mut response =
         GetValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable, ..Default::default() };
     for (source, report) in &reports {
-        let rows = report.rows.iter().map(|row| row_error(source, row, date(row.found_at_ms)));
+        let rows = report.rows.iter().map(|row| row_error(source, row, format_time(row.found_at_ms)));
         response
             .error
             .extend(rows.filter(|r| wanted == ValidateErrorState::InvalidErr || r.status == wanted as i32));
@@ -175,12 +175,12 @@ pub async fn errors(
 
 /// Marks validation errors as ignored or resolved, or clears them. The task's worker later stores the
 /// decision on the target.
-pub async fn judge(
+pub async fn operate_errors(
     ctx: LeaderContext,
     request: OperateValidationErrorRequest,
-) -> Result<OperateValidationErrorResponse, Problem> {
+) -> Result<OperateValidationErrorResponse, HandlerError> {
     let ctx = &ctx;
-    ctx.requires(SINCE)?;
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     let kind = match ValidationErrOp::try_from(request.op) {
         Ok(ValidationErrOp::IgnoreErrOp) => RowVerdictKind::VerdictIgnore,
         Ok(ValidationErrOp::ResolveErrOp) => RowVerdictKind::VerdictResolve,
@@ -192,7 +192,7 @@ pub async fn judge(
         }
     };
     let task = &request.task_name;
-    let Reports { reports, away: unavailable } = last_reports(ctx, task).await?;
+    let ValidationReports { reports, unavailable } = last_reports(ctx, task).await?;
     let done = OperateValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable };
     if reports.is_empty() {
         return Ok(done);
@@ -226,13 +226,13 @@ pub async fn judge(
 pub async fn update(
     ctx: LeaderContext,
     request: UpdateValidationRequest,
-) -> Result<UpdateValidationResponse, Problem> {
-    ctx.requires(SINCE)?;
+) -> Result<UpdateValidationResponse, HandlerError> {
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     if request.binlog_pos.is_empty() == request.binlog_gtid.is_empty() {
         let message = "specify exactly one of `--cutover-binlog-pos` and `--cutover-binlog-gtid`";
         return Err(Code::InvalidOperation.error(message).into());
     }
-    let chosen = chosen_tasks(&ctx, &request.task_name, &request.sources)?;
+    let chosen = select_tasks(&ctx, &request.task_name, &request.sources)?;
     let sources: Vec<String> = chosen.into_iter().flat_map(|t| t.sources).map(|s| s.id).collect();
     let set = SetCutover {
         task: request.task_name.clone(),
@@ -242,27 +242,27 @@ pub async fn update(
     };
     ctx.propose(Body::SetCutover(set)).await?;
     let worker = |id: &str| ctx.binding(id).map(|b| b.worker).unwrap_or_default();
-    let sources = sources.iter().map(|id| good(id, &worker(id))).collect();
+    let sources = sources.iter().map(|id| source_success(id, &worker(id))).collect();
     Ok(UpdateValidationResponse { result: true, msg: String::new(), sources })
 }
 
 /// The workers' reports on the validation of a task.
-struct Reports {
+struct ValidationReports {
     /// The report of each source on which validation is running or has run.
     reports: Vec<(String, ValidationReport)>,
     /// DM's message for the sources that have no live worker. Empty if there are none.
-    away: String,
+    unavailable: String,
 }
 
 /// Collects the last validation reports of task `name`, with the operator's pending decisions applied. Fails
 /// if validation was never started.
-async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Problem> {
+async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<ValidationReports, HandlerError> {
     if name.is_empty() {
         return Err(Code::InvalidOperation.error("task name should be specified").into());
     }
-    let chosen = chosen_tasks(ctx, name, &[])?;
-    let sources: Vec<ChosenSource> = chosen.into_iter().flat_map(|t| t.sources).collect();
-    first_reports(ctx, &sources.iter().map(|s| s.id.clone()).collect()).await?;
+    let chosen = select_tasks(ctx, name, &[])?;
+    let sources: Vec<SelectedSource> = chosen.into_iter().flat_map(|t| t.sources).collect();
+    wait_for_first_reports(ctx, &sources.iter().map(|s| s.id.clone()).collect()).await?;
     let (mut reports, mut unavailable) = (Vec::new(), String::new());
     for source in sources {
         let observed = ctx
@@ -282,7 +282,7 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
         let verdicts = desired.map(|w| w.verdicts).unwrap_or_default();
         let stage = if source.mode.is_some() { Stage::Running } else { Stage::Stopped };
         match (report.and_then(|r| r.validation.as_ref()), source.mode.or(known.then(String::new))) {
-            (Some(report), _) => reports.push((source.id.clone(), judged(report, &verdicts))),
+            (Some(report), _) => reports.push((source.id.clone(), apply_pending_verdicts(report, &verdicts))),
             (None, Some(mode)) => {
                 let error = Code::ValidationWaits.error(format!(
                     "validation is waiting because task {name} is not replicating the binlog of source {}",
@@ -304,12 +304,12 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
         let remedy = format!("Run `dmctl validation start {}`.", shell_word(name));
         return Err(Code::ValidatorNotFound.error(message).with_workaround(remedy).into());
     }
-    Ok(Reports { reports, away: unavailable })
+    Ok(ValidationReports { reports, unavailable })
 }
 
 /// Returns true if `text` has the form `YYYY-MM-DD hh:mm:ss`, with a space or `T` and an optional zone.
 /// Checks only the syntax.
-fn is_time(text: &str) -> bool {
+fn has_time_syntax(text: &str) -> bool {
     let (Some(local), Some(zone)) = (text.get(..19), text.get(19..)) else { return false };
     let fits = local.chars().zip("dddd-dd-dd?dd:dd:dd".chars()).all(|(c, f)| match f {
         'd' => c.is_ascii_digit(),
@@ -323,7 +323,7 @@ fn is_time(text: &str) -> bool {
 }
 
 /// Formats a Unix time in milliseconds as `2022-05-01 12:00:00` in UTC.
-fn date(ms: u64) -> String {
+fn format_time(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis);
     time.map(|time| time.format("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
 }
@@ -335,11 +335,11 @@ mod tests {
     #[test]
     fn times_are_checked_and_formatted() {
         for good in ["2026-11-25 16:45:00", "2026-11-25T16:45:00Z", "2026-11-25T16:45:00+01:30"] {
-            assert!(is_time(good), "{good}");
+            assert!(has_time_syntax(good), "{good}");
         }
         for bad in ["", "soon", "2026-11-25", "2026-11-25 16:45:00 CET", "2026-11-25 16:45:00+1"] {
-            assert!(!is_time(bad), "{bad}");
+            assert!(!has_time_syntax(bad), "{bad}");
         }
-        assert_eq!(date(1_651_406_400_000), "2022-05-01 12:00:00");
+        assert_eq!(format_time(1_651_406_400_000), "2022-05-01 12:00:00");
     }
 }

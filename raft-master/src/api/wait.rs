@@ -10,12 +10,12 @@ use dm_state::Binding;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::rows::{bad, good, row, worker_errors};
-use crate::{context::LeaderContext, leader::Observation, problem::Problem};
+use super::source_results::{source_failure, source_result, source_success, worker_errors};
+use crate::{context::LeaderContext, handler_error::HandlerError, leader::Observation};
 
 /// The report that confirms a change of one subtask.
 #[derive(Clone, Debug)]
-pub enum Expected {
+pub enum ExpectedReport {
     /// The subtask is running or has finished, after the given start and resume.
     Running {
         /// Identifies the start.
@@ -47,26 +47,27 @@ pub enum Expected {
 
 /// Waits until the subtask on each source reports as expected, fails, or exceeds `wait_timeout`. Returns one
 /// result per source, in order.
-pub async fn wait_for(
+pub async fn wait_for_reports(
     ctx: &LeaderContext,
     task: &str,
-    expected: Vec<(String, Expected)>,
+    expected: Vec<(String, ExpectedReport)>,
     wait_timeout: Duration,
-) -> Result<Vec<CommonWorkerResponse>, Problem> {
+) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     let deadline = Instant::now() + wait_timeout;
-    let waits = expected.iter().map(|(source, expected)| wait_for_one(ctx, task, source, expected, deadline));
+    let waits =
+        expected.iter().map(|(source, expected)| wait_for_source(ctx, task, source, expected, deadline));
     join_all(waits).await.into_iter().collect()
 }
 
 /// Waits for the expected report of one subtask. Gives up at `deadline`, or when the source has had no worker
 /// for one lease.
-async fn wait_for_one(
+async fn wait_for_source(
     ctx: &LeaderContext,
     task: &str,
     source: &str,
-    expected: &Expected,
+    expected: &ExpectedReport,
     deadline: Instant,
-) -> Result<CommonWorkerResponse, Problem> {
+) -> Result<CommonWorkerResponse, HandlerError> {
     let mut observed = ctx.leader.workers.changes();
     let mut unbound_since: Option<Instant> = None;
     loop {
@@ -79,22 +80,25 @@ async fn wait_for_one(
                 // A dead worker is replaced soon, if there is another one.
                 let since = *unbound_since.get_or_insert(now);
                 if now.duration_since(since) > ctx.node.settings.timing.liveness.lease {
-                    return Ok(bad(format!("{source} relevant worker-client not found"), source, ""));
+                    return Ok(source_failure(
+                        format!("{source} relevant worker-client not found"),
+                        source,
+                        "",
+                    ));
                 }
             }
             Some(binding) => {
                 unbound_since = None;
-                if let Some(row) = ctx
-                    .owner(binding)
-                    .and_then(|observation| judge(&observation, ctx, task, source, binding, expected))
-                {
+                if let Some(row) = ctx.owner(binding).and_then(|observation| {
+                    evaluate_report(&observation, ctx, task, source, binding, expected)
+                }) {
                     return Ok(row);
                 }
             }
         }
         if now >= deadline {
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
-            return Ok(bad(error.to_string(), source, &worker));
+            return Ok(source_failure(error.to_string(), source, &worker));
         }
         // A lease expires without a notification, so poll as well.
         let tick = (now + Duration::from_millis(100)).min(deadline);
@@ -103,60 +107,63 @@ async fn wait_for_one(
 }
 
 /// Returns the result for the source if the worker's last report settles the wait, otherwise `None`.
-fn judge(
+fn evaluate_report(
     observation: &Observation,
     ctx: &LeaderContext,
     task: &str,
     source: &str,
     binding: &Binding,
-    expected: &Expected,
+    expected: &ExpectedReport,
 ) -> Option<CommonWorkerResponse> {
     let report = observation.subtask(source, binding.epoch, task);
     let worker = &binding.worker;
     match expected {
-        Expected::Stopped { index, writer } => {
+        ExpectedReport::Stopped { index, writer } => {
             if !observation.has_assignment(ctx.leader.term, *index) {
                 return None;
             }
             if let Some(report) = report.filter(|r| !r.released) {
                 let unsettled = report.stage() == Stage::Stopping && !report.errors.is_empty();
-                return unsettled.then(|| row(true, may_arrive(&report.errors), source, worker));
+                return unsettled
+                    .then(|| source_result(true, commit_in_doubt_warning(&report.errors), source, worker));
             }
             Some(match writer.as_ref() == Some(binding) {
-                true => good(source, worker),
-                false => row(true, not_told(writer.as_ref()), source, worker),
+                true => source_success(source, worker),
+                false => source_result(true, previous_writer_warning(writer.as_ref()), source, worker),
             })
         }
-        Expected::Running { revision, resume_serial } => {
+        ExpectedReport::Running { revision, resume_serial } => {
             let report =
                 report.filter(|r| r.task_revision == *revision && r.resume_serial >= *resume_serial)?;
             match report.stage() {
-                Stage::Running | Stage::Finished if report.errors.is_empty() => Some(good(source, worker)),
+                Stage::Running | Stage::Finished if report.errors.is_empty() => {
+                    Some(source_success(source, worker))
+                }
                 Stage::Running | Stage::Finished => {
-                    Some(row(true, worker_errors(&report.errors).to_string(), source, worker))
+                    Some(source_result(true, worker_errors(&report.errors).to_string(), source, worker))
                 }
                 Stage::Paused if !report.errors.is_empty() => {
-                    Some(bad(worker_errors(&report.errors).to_string(), source, worker))
+                    Some(source_failure(worker_errors(&report.errors).to_string(), source, worker))
                 }
                 _ => None,
             }
         }
-        Expected::Received { revision, resume_serial } => {
+        ExpectedReport::Received { revision, resume_serial } => {
             let taken = report.filter(|r| r.task_revision == *revision && r.resume_serial >= *resume_serial);
-            taken.map(|_| good(source, worker))
+            taken.map(|_| source_success(source, worker))
         }
-        Expected::Paused { revision } => {
+        ExpectedReport::Paused { revision } => {
             let report = report.filter(|r| r.task_revision == *revision)?;
             let paused = matches!(report.stage(), Stage::Paused | Stage::Finished);
             paused.then(|| match report.errors.is_empty() {
-                true => good(source, worker),
-                false => row(true, worker_errors(&report.errors).to_string(), source, worker),
+                true => source_success(source, worker),
+                false => source_result(true, worker_errors(&report.errors).to_string(), source, worker),
             })
         }
     }
 }
 
-fn may_arrive(errors: &[ProcessError]) -> String {
+fn commit_in_doubt_warning(errors: &[ProcessError]) -> String {
     format!(
         "stopped, but the connection to the target was lost during a commit: the transaction may still be \
          applied until the target closes that connection. {}",
@@ -165,7 +172,7 @@ fn may_arrive(errors: &[ProcessError]) -> String {
 }
 
 /// Returns the warning that a previous worker may not know that the task has stopped.
-fn not_told(writer: Option<&Binding>) -> String {
+fn previous_writer_warning(writer: Option<&Binding>) -> String {
     let who = writer.map_or("a previous worker".to_owned(), |b| format!("the previous worker {}", b.worker));
     format!(
         "stopped, but {who} of this source could not be notified: if its process is still running, it may \

@@ -1,7 +1,7 @@
 //! Computes the assignments of all workers after every change of the replicated state.
 use std::{sync::Arc, time::Instant};
 
-use super::pause::pause_after;
+use super::throttle::pause_after_round;
 use crate::{
     leader::{Assignments, LeaderState},
     node::Node,
@@ -9,16 +9,16 @@ use crate::{
 
 /// Keeps the workers' assignments up to date until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
-    let end = leader.end.clone();
+    let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => {}
-        () = assign(&node, &leader) => {}
+        () = publish_assignments(&node, &leader) => {}
     }
     end.cancelled().await;
 }
 
 /// Recomputes and publishes the assignments each time that a log entry is applied.
-async fn assign(node: &Node, leader: &LeaderState) {
+async fn publish_assignments(node: &Node, leader: &LeaderState) {
     let grace = node.settings.timing.master_loss_grace;
     let mut applied = node.consensus.applied();
     loop {
@@ -27,7 +27,7 @@ async fn assign(node: &Node, leader: &LeaderState) {
         let assignments = node.state(|state, index| Assignments::new(state, index, grace));
         let cost = started.elapsed();
         leader.assignments.send_replace(Arc::new(assignments));
-        tokio::time::sleep(pause_after(cost)).await;
+        tokio::time::sleep(pause_after_round(cost)).await;
         if applied.changed().await.is_err() {
             return;
         }

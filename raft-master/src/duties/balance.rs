@@ -11,43 +11,43 @@ use dm_state::{Move, State, next_move};
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, info};
 
-use super::calm::{Calm, trouble};
+use super::stability::{StabilityTimer, instability_reason};
 use crate::{
-    api::{check_worker, hand_over, lock_source},
-    audit::moved_by_hand_at,
+    api::{check_destination_worker, lock_source, move_source},
+    audit::last_manual_transfer_ms,
     context::LeaderContext,
+    handler_error::HandlerError,
     leader::{LeaderState, owner_reports},
     node::{Node, now_ms},
-    problem::Problem,
 };
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A source is not moved for this long after an attempt to move it, so that it does not bounce between
 /// workers.
-const REST: Duration = Duration::from_secs(3600);
+const MOVE_COOLDOWN: Duration = Duration::from_secs(3600);
 
 /// Rebalances the sources until this master stops leading, unless automatic balancing is disabled.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
-    let end = leader.end.clone();
+    let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => {}
-        () = balance(&node, &leader), if !node.settings.timing.balance_after.is_zero() => {}
+        () = balance_loop(&node, &leader), if !node.settings.timing.balance_after.is_zero() => {}
     }
 }
 
 /// Executes the next planned move whenever the cluster has been stable for `balance-after`.
-async fn balance(node: &Arc<Node>, leader: &LeaderState) {
+async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
     let after = node.settings.timing.balance_after;
-    let mut tick = tokio::time::interval(CHECK_EVERY.min(after));
+    let mut tick = tokio::time::interval(CHECK_INTERVAL.min(after));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut stability, mut last_attempts) = (Calm::default(), BTreeMap::new());
+    let (mut stability, mut last_attempts) = (StabilityTimer::default(), BTreeMap::new());
     loop {
         tick.tick().await;
         let now = Instant::now();
-        last_attempts.retain(|_, at| now.duration_since(*at) < REST);
+        last_attempts.retain(|_, at| now.duration_since(*at) < MOVE_COOLDOWN);
         let (wanted, stable_for) = node.state(|state, _| {
-            let wanted = wanted(state, leader, &last_attempts, now);
-            let trouble = if wanted.is_some() { disturbance(state, leader, now) } else { None };
+            let wanted = plan_move(state, leader, &last_attempts, now);
+            let trouble = if wanted.is_some() { postponement_reason(state, leader, now) } else { None };
             if let Some(trouble) = &trouble {
                 debug!(%trouble, "rebalancing is postponed");
             }
@@ -56,7 +56,7 @@ async fn balance(node: &Arc<Node>, leader: &LeaderState) {
         });
         let Some(wanted) = wanted.filter(|_| stable_for >= after) else { continue };
         let Move { source_id, from, to } = &wanted;
-        match carry_out(node, &wanted).await {
+        match execute_move(node, &wanted).await {
             Ok(true) => info!(source = %source_id, %from, %to, "moved the source to balance the workers"),
             Ok(false) => continue,
             Err(problem) => {
@@ -69,14 +69,14 @@ async fn balance(node: &Arc<Node>, leader: &LeaderState) {
 
 /// Plans the next move. To respect manual transfers, only workers that started after the last
 /// `transfer-source` receive sources.
-fn wanted(
+fn plan_move(
     state: &State,
     leader: &LeaderState,
     last_attempts: &BTreeMap<String, Instant>,
     now: Instant,
 ) -> Option<Move> {
     let manual_move_age =
-        moved_by_hand_at(state).map(|at| Duration::from_millis(now_ms().saturating_sub(at)));
+        last_manual_transfer_ms(state).map(|at| Duration::from_millis(now_ms().saturating_sub(at)));
     let receivers = leader.workers.live(now).into_iter().filter(|name| {
         let started = leader.workers.get(name).and_then(|observation| observation.started);
         manual_move_age.is_none_or(|ago| started.is_some_and(|at| now.duration_since(at) < ago))
@@ -96,23 +96,27 @@ fn wanted(
 }
 
 /// Returns why no source should be moved now, or `None` if the cluster is stable.
-fn disturbance(state: &State, leader: &LeaderState, now: Instant) -> Option<String> {
+fn postponement_reason(state: &State, leader: &LeaderState, now: Instant) -> Option<String> {
     match leader.reserved.sources().first() {
         Some(id) => Some(format!("source {id} is being moved")),
-        None => trouble(state, &leader.workers.reports(), |name| leader.workers.condition(name, now)),
+        None => {
+            instability_reason(state, &leader.workers.reports(), |name| leader.workers.condition(name, now))
+        }
     }
 }
 
 /// Transfers the source as planned. Returns false without moving it if the cluster has changed since the move
 /// was planned.
-async fn carry_out(node: &Arc<Node>, planned: &Move) -> Result<bool, Problem> {
+async fn execute_move(node: &Arc<Node>, planned: &Move) -> Result<bool, HandlerError> {
     let Move { source_id, from, to } = planned;
     let ctx = LeaderContext::open(node).await?;
     let _lock = lock_source(&ctx, source_id).await?;
-    let incarnation = check_worker(&ctx, source_id, to).await?;
+    let incarnation = check_destination_worker(&ctx, source_id, to).await?;
     let owner_unchanged = ctx.binding(source_id).is_some_and(|binding| binding.worker == *from);
-    if !owner_unchanged || ctx.state(|state| disturbance(state, &ctx.leader, Instant::now())).is_some() {
+    if !owner_unchanged
+        || ctx.state(|state| postponement_reason(state, &ctx.leader, Instant::now())).is_some()
+    {
         return Ok(false);
     }
-    hand_over(&ctx, source_id, to, incarnation, EventCause::Balanced).await.map(|_| true)
+    move_source(&ctx, source_id, to, incarnation, EventCause::Balanced).await.map(|_| true)
 }

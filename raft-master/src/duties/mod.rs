@@ -2,14 +2,14 @@
 
 mod assigner;
 mod balance;
-mod calm;
-mod from_reports;
-mod pause;
 mod reconcile;
 mod relocate;
+mod report_commands;
 mod session;
 mod sessions;
+mod stability;
 mod stream_state;
+mod throttle;
 mod versions;
 
 use std::{sync::Arc, time::Duration};
@@ -23,10 +23,10 @@ use tracing::{error, info, warn};
 use crate::{leader::LeaderState, node::Node};
 
 /// Duties are aborted if they have not stopped after this time.
-const END_DEADLINE: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay before the duties are restarted after a failure.
-const AGAIN: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the duties whenever this master leads, until the process stops.
 pub async fn run(node: Arc<Node>) {
@@ -34,29 +34,29 @@ pub async fn run(node: Arc<Node>) {
     loop {
         let now = leadership.borrow_and_update().clone();
         if now.is_leader {
-            lead(&node, now.term, leadership.clone()).await;
+            lead_term(&node, now.term, leadership.clone()).await;
         }
         tokio::select! {
             () = node.stopping.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
             // A duty failed while this master still leads. Restart all duties.
-            () = tokio::time::sleep(AGAIN), if now.is_leader => {}
+            () = tokio::time::sleep(RESTART_DELAY), if now.is_leader => {}
         }
     }
 }
 
 /// Waits until this master does not lead in `term` any more.
-async fn term_over(term: u64, leadership: &mut watch::Receiver<Leadership>) {
+async fn wait_for_term_end(term: u64, leadership: &mut watch::Receiver<Leadership>) {
     // An error means that consensus has stopped, and leadership with it.
     let _ = leadership.wait_for(|l| !l.is_leader || l.term != term).await;
 }
 
 /// Starts the duties for `term`. Stops them when the term ends, a duty fails or the process shuts down.
-async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leadership>) {
+async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leadership>) {
     let cluster_id = tokio::select! {
         () = node.stopping.cancelled() => return,
-        () = term_over(term, &mut leadership) => return,
-        id = prepare(node) => match id { Some(id) => id, None => return },
+        () = wait_for_term_end(term, &mut leadership) => return,
+        id = prepare_term(node) => match id { Some(id) => id, None => return },
     };
     if let Err(error) = node.state(|state, _| node.settings.vault.check_key(state)) {
         error!(%error, "this master cannot lead and steps down until it is restarted");
@@ -78,13 +78,13 @@ async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leade
     node.leader.send_replace(Some(leader.clone()));
     tokio::select! {
         () = node.stopping.cancelled() => {}
-        () = term_over(term, &mut leadership) => {}
+        () = wait_for_term_end(term, &mut leadership) => {}
         // Duties run until they are cancelled, so this is a failure. The caller restarts all of them.
         ended = duties.join_next() => error!(?ended, "a leader duty stopped unexpectedly"),
     }
-    leader.end.cancel();
+    leader.cancel.cancel();
     node.leader.send_replace(None);
-    let joined = tokio::time::timeout(END_DEADLINE, async { while duties.join_next().await.is_some() {} });
+    let joined = tokio::time::timeout(STOP_TIMEOUT, async { while duties.join_next().await.is_some() {} });
     if joined.await.is_err() {
         warn!(term, "timed out waiting for the leader duties to stop, aborting them");
         duties.shutdown().await;
@@ -102,7 +102,7 @@ async fn step_down(node: &Node) {
 
 /// Waits until all entries of earlier terms are applied and the cluster ID is committed. Returns the ID, or
 /// `None` if leadership is lost.
-async fn prepare(node: &Arc<Node>) -> Option<String> {
+async fn prepare_term(node: &Arc<Node>) -> Option<String> {
     loop {
         match node.consensus.read_barrier().await {
             Ok(_) => {}

@@ -12,25 +12,25 @@ use futures::{StreamExt, stream};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-use super::{from_reports::commands_from, pause::pause_after};
+use super::{report_commands::commands_from_report, throttle::pause_after_round};
 use crate::{
+    handler_error::HandlerError,
     leader::{LeaderState, owner_reports},
     node::Node,
-    problem::Problem,
 };
 
 /// How often leases are checked.
-const TICK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// If this process was suspended for longer than this, missing heartbeats do not show that a worker has
 /// failed.
-const OWN_PAUSE: Duration = Duration::from_millis(1000);
-const IN_FLIGHT: usize = 32;
+const STALL_THRESHOLD: Duration = Duration::from_millis(1000);
+const MAX_CONCURRENT_PROPOSALS: usize = 32;
 /// Commands are truncated to this length in the log.
-const LOGGED_CHARS: usize = 300;
+const MAX_LOGGED_CHARS: usize = 300;
 
 /// Runs the scheduler until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
-    let end = leader.end.clone();
+    let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => {}
         () = reconcile(&node, &leader) => {}
@@ -43,7 +43,7 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
 async fn reconcile(node: &Node, leader: &LeaderState) {
     let mut observed = leader.workers.changes();
     let mut applied = node.consensus.applied();
-    let mut tick = tokio::time::interval(TICK);
+    let mut tick = tokio::time::interval(TICK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_round = Instant::now();
     let mut backoff = Duration::ZERO;
@@ -54,7 +54,7 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
             changed = applied.changed() => if changed.is_err() { return },
         }
         let now = Instant::now();
-        if now.duration_since(last_round) > OWN_PAUSE + backoff {
+        if now.duration_since(last_round) > STALL_THRESHOLD + backoff {
             warn!(
                 pause_ms = now.duration_since(last_round).as_millis(),
                 "this process was stalled, restarting the worker leases"
@@ -66,23 +66,23 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
             continue;
         }
         let max_command = node.settings.consensus.max_command;
-        let commands = node.state(|state, _| decide(state, leader, now, max_command));
+        let commands = node.state(|state, _| plan_commands(state, leader, now, max_command));
         let cost = now.elapsed();
-        backoff = match commands.is_empty() || act(node, leader, commands).await {
+        backoff = match commands.is_empty() || commit_commands(node, leader, commands).await {
             true => Duration::ZERO,
-            false => (backoff * 2).clamp(TICK, Duration::from_secs(1)),
+            false => (backoff * 2).clamp(TICK_INTERVAL, Duration::from_secs(1)),
         };
-        tokio::time::sleep(backoff.max(pause_after(cost))).await;
+        tokio::time::sleep(backoff.max(pause_after_round(cost))).await;
         last_round = Instant::now();
     }
 }
 
 /// Returns the commands that the scheduler and the workers' reports require now. No command exceeds
 /// `max_command` bytes.
-fn decide(state: &State, leader: &LeaderState, now: Instant, max_command: usize) -> Vec<Body> {
+fn plan_commands(state: &State, leader: &LeaderState, now: Instant, max_command: usize) -> Vec<Body> {
     leader.workers.set_registered(state, now);
     let mut liveness = leader.workers.liveness(now);
-    liveness.not_movable = leader.move_limit.held(now);
+    liveness.not_movable = leader.move_limit.throttled_sources(now);
     liveness.not_movable.extend(leader.reserved.sources());
     let reports = leader.workers.reports();
     let mut from_reports = Vec::new();
@@ -91,7 +91,7 @@ fn decide(state: &State, leader: &LeaderState, now: Instant, max_command: usize)
         if found > 0 {
             liveness.epochs_found.insert(source.source_id.clone(), (source.epoch, found));
         }
-        from_reports.extend(commands_from(state, source, max_command));
+        from_reports.extend(commands_from_report(state, source, max_command));
     }
     let mut commands = plan(state, &liveness);
     commands.extend(from_reports);
@@ -99,12 +99,12 @@ fn decide(state: &State, leader: &LeaderState, now: Instant, max_command: usize)
 }
 
 /// Formats the start of a command for the log. A complete command can be several megabytes long.
-fn beginning(body: &Body) -> String {
+fn format_truncated(body: &Body) -> String {
     struct BoundedWriter(String);
     impl Write for BoundedWriter {
         fn write_str(&mut self, text: &str) -> fmt::Result {
-            self.0.extend(text.chars().take(LOGGED_CHARS));
-            if self.0.len() < LOGGED_CHARS { Ok(()) } else { Err(fmt::Error) }
+            self.0.extend(text.chars().take(MAX_LOGGED_CHARS));
+            if self.0.len() < MAX_LOGGED_CHARS { Ok(()) } else { Err(fmt::Error) }
         }
     }
     let mut writer = BoundedWriter(String::new());
@@ -115,9 +115,9 @@ fn beginning(body: &Body) -> String {
 }
 
 /// Commits the commands concurrently and logs the outcomes. Returns true if all of them succeeded.
-async fn act(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
+async fn commit_commands(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
     let proposals = commands.into_iter().map(|body| async move { (node.propose(body.clone()).await, body) });
-    let outcomes: Vec<_> = stream::iter(proposals).buffer_unordered(IN_FLIGHT).collect().await;
+    let outcomes: Vec<_> = stream::iter(proposals).buffer_unordered(MAX_CONCURRENT_PROPOSALS).collect().await;
     let mut all_succeeded = true;
     for (outcome, body) in outcomes {
         match (outcome, body) {
@@ -143,9 +143,9 @@ async fn act(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
                 info!(task = %done.task, source = %done.source_id, operator = done.id, "removed an applied binlog operator");
             }
             (Ok(_), _) => {}
-            (Err(Problem::NotLeader), _) => all_succeeded = false,
+            (Err(HandlerError::NotLeader), _) => all_succeeded = false,
             (Err(problem), body) => {
-                let command = beginning(&body);
+                let command = format_truncated(&body);
                 warn!(?problem, %command, "cannot commit a scheduler command");
                 all_succeeded = false;
             }

@@ -12,37 +12,37 @@ use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 use crate::{
-    api::{check_worker, hand_over, lock_source},
+    api::{check_destination_worker, lock_source, move_source},
     context::LeaderContext,
+    handler_error::HandlerError,
     leader::{LeaderState, owner_reports},
     node::Node,
-    problem::Problem,
 };
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of sources for which another worker is sought concurrently.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_SEARCHES: usize = 8;
 /// The number of workers that probe the source in one search. If the database is down, there is no point in
 /// trying all of them.
-const ASKED: usize = 3;
+const MAX_CANDIDATES: usize = 3;
 
 /// Relocates unreachable sources until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
-    let end = leader.end.clone();
+    let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => {}
-        () = relocate(&node, &leader) => {}
+        () = relocate_loop(&node, &leader) => {}
     }
 }
 
 /// Seeks another worker for each source that has been unreachable for the duration of a lease.
-async fn relocate(node: &Arc<Node>, leader: &LeaderState) {
-    let mut tick = tokio::time::interval(CHECK_EVERY);
+async fn relocate_loop(node: &Arc<Node>, leader: &LeaderState) {
+    let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         let due = leader.unreachable.observe(
-            unreachable(node, leader),
+            unreachable_sources(node, leader),
             node.settings.timing.liveness.lease,
             Instant::now(),
         );
@@ -50,14 +50,18 @@ async fn relocate(node: &Arc<Node>, leader: &LeaderState) {
             continue;
         }
         match LeaderContext::open(node).await {
-            Ok(ctx) => stream::iter(due).for_each_concurrent(AT_ONCE, |id| search(&ctx, id)).await,
+            Ok(ctx) => {
+                stream::iter(due)
+                    .for_each_concurrent(MAX_CONCURRENT_SEARCHES, |id| relocate_source(&ctx, id))
+                    .await
+            }
             Err(problem) => warn!(?problem, "cannot search for other workers for the unreachable sources"),
         }
     }
 }
 
 /// Returns the sources to which their workers cannot connect. An unreachable target does not count.
-fn unreachable(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
+fn unreachable_sources(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
     let reports = leader.workers.reports();
     node.state(|state, _| {
         let unreachable = owner_reports(state, &reports).filter(|source| source.error.is_some());
@@ -66,30 +70,32 @@ fn unreachable(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
 }
 
 /// Probes the source from a few other workers, and transfers it to the first that can connect.
-async fn search(ctx: &LeaderContext, source_id: String) {
+async fn relocate_source(ctx: &LeaderContext, source_id: String) {
     let _lock = match lock_source(ctx, &source_id).await {
         Ok(lock) => lock,
         Err(error) => return info!(source = %source_id, %error, "postponed the search for another worker"),
     };
     // The source may have recovered or moved since the search was scheduled.
-    if !unreachable(&ctx.node, &ctx.leader).contains(&source_id) {
+    if !unreachable_sources(&ctx.node, &ctx.leader).contains(&source_id) {
         return;
     }
     let Some(owner) = ctx.binding(&source_id).map(|b| b.worker) else { return };
     let mut others = ctx.leader.workers.live(Instant::now());
     ctx.state(|state| {
         let format = state.checkpoint_format(&source_id);
-        others.retain(|worker| *worker != owner && state.reads(worker, format));
+        others.retain(|worker| *worker != owner && state.worker_supports_format(worker, format));
     });
     others.shuffle(&mut rand::rng());
-    others.truncate(ASKED);
+    others.truncate(MAX_CANDIDATES);
     for worker in &others {
         let moving = async {
-            let incarnation = check_worker(ctx, &source_id, worker).await?;
-            if !unreachable(&ctx.node, &ctx.leader).contains(&source_id) {
+            let incarnation = check_destination_worker(ctx, &source_id, worker).await?;
+            if !unreachable_sources(&ctx.node, &ctx.leader).contains(&source_id) {
                 return Ok(false);
             }
-            hand_over(ctx, &source_id, worker, incarnation, EventCause::SourceUnreachable).await.map(|_| true)
+            move_source(ctx, &source_id, worker, incarnation, EventCause::SourceUnreachable)
+                .await
+                .map(|_| true)
         };
         match moving.await {
             Ok(false) => {
@@ -101,9 +107,9 @@ async fn search(ctx: &LeaderContext, source_id: String) {
                     "the source was moved to this worker because dm-worker {owner} could not connect to it, \
                  and will not be moved again"
                 );
-                return ctx.leader.unreachable.searched(&source_id, true, remark, Instant::now());
+                return ctx.leader.unreachable.record_search(&source_id, true, remark, Instant::now());
             }
-            Err(Problem::Refused(error)) => {
+            Err(HandlerError::Refused(error)) => {
                 info!(source = %source_id, %worker, %error, "the candidate worker cannot connect to the source either");
             }
             Err(problem) => return warn!(source = %source_id, ?problem, "cannot move the source"),
@@ -115,5 +121,5 @@ async fn search(ctx: &LeaderContext, source_id: String) {
             format!("the source was not moved because dm-worker {} cannot use it either", others.join(", "))
         }
     };
-    ctx.leader.unreachable.searched(&source_id, false, remark, Instant::now());
+    ctx.leader.unreachable.record_search(&source_id, false, remark, Instant::now());
 }

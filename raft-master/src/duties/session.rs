@@ -17,19 +17,19 @@ use tracing::{debug, error, info, warn};
 
 use super::stream_state::StreamState;
 use crate::{
-    leader::{DialError, LeaderState, Questions, dial},
+    leader::{BinlogEndRequests, DialError, LeaderState, dial},
     node::Node,
 };
 
 /// The delays between connection attempts. They start short, so that a restart is detected within the restart
 /// grace period.
-const RETRY: [Duration; 3] =
+const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(500)];
 /// The size limit of a session message. It is large because reports and assignments are complete, not
 /// incremental.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// How often the session retries messages that it could not queue.
-const TICK: Duration = Duration::from_millis(100);
+const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The session with one worker process. It reconnects until this master stops leading or another process
 /// registers under the same name.
@@ -45,13 +45,13 @@ pub struct Session {
     /// Identifies the worker process.
     pub incarnation: u64,
     /// Stops the session.
-    pub end: CancellationToken,
+    pub cancel: CancellationToken,
 }
 
 /// Why a stream ended.
-enum Ended {
+enum StreamEnd {
     /// The session was cancelled.
-    Told,
+    Cancelled,
     /// The connection failed or timed out.
     Lost(String),
     /// A process with this other incarnation responded at the address.
@@ -61,28 +61,28 @@ enum Ended {
 impl Session {
     /// Keeps a stream to the worker open until the session is cancelled.
     pub async fn run(self) {
-        let end = self.end.clone();
+        let end = self.cancel.clone();
         tokio::select! {
             () = end.cancelled() => {}
-            () = self.dial_for_ever() => {}
+            () = self.reconnect_loop() => {}
         }
-        self.leader.workers.lost(&self.worker, self.incarnation);
+        self.leader.workers.record_disconnected(&self.worker, self.incarnation);
     }
 
-    async fn dial_for_ever(&self) {
+    async fn reconnect_loop(&self) {
         let mut failures = 0_usize;
         loop {
             // A leader without a quorum must not send anything to workers.
             if !self.node.consensus.quorum_fresh() {
-                tokio::time::sleep(RETRY[0]).await;
+                tokio::time::sleep(RETRY_DELAYS[0]).await;
                 continue;
             }
-            failures = match self.attempt(failures).await {
+            failures = match self.connect_and_run(failures).await {
                 true => 0,
                 false => failures + 1,
             };
             if failures > 0 {
-                tokio::time::sleep(RETRY[(failures / 8).min(RETRY.len() - 1)]).await;
+                tokio::time::sleep(RETRY_DELAYS[(failures / 8).min(RETRY_DELAYS.len() - 1)]).await;
             } else {
                 // Reconnect immediately after a stream ends, because a refused connection proves that the
                 // process has exited.
@@ -92,36 +92,36 @@ impl Session {
     }
 
     /// Connects to the worker and runs one stream. Returns true if the worker sent a report on it.
-    async fn attempt(&self, failures: usize) -> bool {
+    async fn connect_and_run(&self, failures: usize) -> bool {
         let (workers, worker) = (&self.leader.workers, &self.worker);
         let settings = &self.node.settings;
-        match dial(&settings.security, &self.address, settings.timing.dial).await {
-            Ok(channel) => match self.talk(channel).await {
-                (reported, Ended::Told) => reported,
-                (reported, Ended::Lost(reason)) => {
+        match dial(&settings.security, &self.address, settings.timing.connect_timeout).await {
+            Ok(channel) => match self.run_stream(channel).await {
+                (reported, StreamEnd::Cancelled) => reported,
+                (reported, StreamEnd::Lost(reason)) => {
                     // A worker can reject this leader for a long time, so only some attempts are logged.
                     if reported || failures.is_multiple_of(60) {
                         warn!(%worker, %reason, "session with worker lost");
                     } else {
                         debug!(%worker, %reason, "cannot open a session with the worker");
                     }
-                    workers.lost(worker, self.incarnation);
+                    workers.record_disconnected(worker, self.incarnation);
                     reported
                 }
-                (_, Ended::Replaced(other)) => {
+                (_, StreamEnd::Replaced(other)) => {
                     debug!(%worker, other, "another process responds at the worker's address");
-                    workers.gone(worker, self.incarnation, Instant::now());
+                    workers.record_exited(worker, self.incarnation, Instant::now());
                     false
                 }
             },
             Err(error @ DialError::Refused(_)) => {
                 debug!(%worker, %error, "worker process has exited");
-                workers.gone(worker, self.incarnation, Instant::now());
+                workers.record_exited(worker, self.incarnation, Instant::now());
                 false
             }
             Err(error) => {
                 debug!(%worker, %error, "worker cannot be reached");
-                workers.lost(worker, self.incarnation);
+                workers.record_disconnected(worker, self.incarnation);
                 false
             }
         }
@@ -129,7 +129,7 @@ impl Session {
 
     /// Opens a stream and runs it to its end. Returns whether the worker sent a report, and why the stream
     /// ended.
-    async fn talk(&self, channel: Channel) -> (bool, Ended) {
+    async fn run_stream(&self, channel: Channel) -> (bool, StreamEnd) {
         let mut client = WorkerSessionClient::new(channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -140,81 +140,84 @@ impl Session {
         let opening = client.session(ReceiverStream::new(outgoing));
         let stream = match tokio::time::timeout(self.node.settings.timing.liveness.lease, opening).await {
             Err(_) => {
-                return (false, Ended::Lost("timed out waiting for the worker to open the session".into()));
+                return (
+                    false,
+                    StreamEnd::Lost("timed out waiting for the worker to open the session".into()),
+                );
             }
-            Ok(Err(status)) => return (false, Ended::Lost(status.to_string())),
+            Ok(Err(status)) => return (false, StreamEnd::Lost(status.to_string())),
             Ok(Ok(response)) => response.into_inner(),
         };
-        self.leader.workers.opened(&self.worker, self.incarnation, channel);
+        self.leader.workers.record_connected(&self.worker, self.incarnation, channel);
         let mut reported = false;
-        let ended = self.converse(stream, down, sent, &mut reported).await;
+        let ended = self.exchange_messages(stream, down, sent, &mut reported).await;
         (reported, ended)
     }
 
     /// Sends assignments, binlog end requests and pings, and records the worker's messages, until the stream
     /// ends. Sets `reported` when a report arrives.
-    async fn converse(
+    async fn exchange_messages(
         &self,
         mut up: Streaming<Up>,
         down: mpsc::Sender<Down>,
         mut sent: StreamState,
         reported: &mut bool,
-    ) -> Ended {
+    ) -> StreamEnd {
         let mut assignments = self.leader.assignments.subscribe();
-        let mut tick = tokio::time::interval(TICK);
+        let mut tick = tokio::time::interval(RESEND_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_up = Instant::now();
-        let questions = Arc::new(Questions::default());
+        let questions = Arc::new(BinlogEndRequests::default());
         loop {
             tokio::select! {
-                () = self.end.cancelled() => return Ended::Told,
+                () = self.cancel.cancelled() => return StreamEnd::Cancelled,
                 message = up.message() => match message {
                     Ok(Some(message)) => {
                         last_up = Instant::now();
                         match &message.body {
-                            Some(up::Body::Pong(pong)) => sent.answered(pong.id),
+                            Some(up::Body::Pong(pong)) => sent.record_pong(pong.id),
                             Some(up::Body::Hello(hello)) => {
                                 sent.keeps_configs = hello.keeps_configs;
                                 let uptime = Duration::from_millis(hello.uptime_ms);
                                 let started = last_up.checked_sub(uptime).filter(|_| !uptime.is_zero());
-                                self.leader.workers.started(&self.worker, self.incarnation, started);
+                                self.leader.workers.record_start_time(&self.worker, self.incarnation, started);
                                 // Use the sender's incarnation, because another process may respond at this address.
-                                self.leader.workers.told_format(&self.worker, message.incarnation, checkpoint_format(hello));
+                                self.leader.workers.record_checkpoint_format(&self.worker, message.incarnation, checkpoint_format(hello));
                                 if hello.answers_questions {
-                                    self.leader.workers.answers(&self.worker, self.incarnation, Arc::clone(&questions));
+                                    self.leader.workers.enable_end_requests(&self.worker, self.incarnation, Arc::clone(&questions));
                                 }
                             }
                             _ => {}
                         }
                         // A worker that does not respond to pings receives nothing, so its reports must not
                         // renew the lease.
-                        let alive_at = sent.unanswered().unwrap_or(last_up);
-                        if let Some(ended) = self.receive(message, alive_at, reported) {
+                        let alive_at = sent.pending_ping_time().unwrap_or(last_up);
+                        if let Some(ended) = self.handle_message(message, alive_at, reported) {
                             return ended;
                         }
                     }
-                    Ok(None) => return Ended::Lost("the worker closed the session".into()),
-                    Err(status) => return Ended::Lost(status.to_string()),
+                    Ok(None) => return StreamEnd::Lost("the worker closed the session".into()),
+                    Err(status) => return StreamEnd::Lost(status.to_string()),
                 },
                 changed = assignments.changed() => {
                     if changed.is_err() {
-                        return Ended::Told;
+                        return StreamEnd::Cancelled;
                     }
                     self.send_assignment(&down, &mut sent);
                 }
-                () = questions.asked() => self.send_questions(&down, &sent, &questions),
+                () = questions.wait_for_request() => self.send_binlog_end_requests(&down, &sent, &questions),
                 _ = tick.tick() => {
                     self.send_assignment(&down, &mut sent);
-                    self.send_questions(&down, &sent, &questions);
+                    self.send_binlog_end_requests(&down, &sent, &questions);
                     self.send_ping(&down, &mut sent);
                 }
             }
             let lease = self.node.settings.timing.liveness.lease;
             if last_up.elapsed() > lease {
-                return Ended::Lost("the worker sent no message within the lease timeout".into());
+                return StreamEnd::Lost("the worker sent no message within the lease timeout".into());
             }
-            if sent.unanswered().is_some_and(|at| at.elapsed() > lease) {
-                return Ended::Lost(
+            if sent.pending_ping_time().is_some_and(|at| at.elapsed() > lease) {
+                return StreamEnd::Lost(
                     "the worker sends reports but has not responded to a ping within the lease timeout"
                         .into(),
                 );
@@ -224,9 +227,9 @@ impl Session {
 
     /// Records a message of the worker and renews its lease as of `now`. Returns the reason if the stream
     /// must be closed.
-    fn receive(&self, message: Up, now: Instant, reported: &mut bool) -> Option<Ended> {
+    fn handle_message(&self, message: Up, now: Instant, reported: &mut bool) -> Option<StreamEnd> {
         if message.incarnation != self.incarnation {
-            return Some(Ended::Replaced(message.incarnation));
+            return Some(StreamEnd::Replaced(message.incarnation));
         }
         let report = match message.body {
             // A hello does not renew the lease, because the worker may belong to another cluster.
@@ -237,23 +240,26 @@ impl Session {
             }
             Some(up::Body::Pong(_)) | None => None,
         };
-        self.leader.workers.heard(&self.worker, self.incarnation, report, now);
+        self.leader.workers.record_message(&self.worker, self.incarnation, report, now);
         None
     }
 
     /// Returns a reason to close the stream if the worker belongs to another cluster or has seen a later
     /// leader.
-    fn check_hello(&self, seen: Authority) -> Option<Ended> {
+    fn check_hello(&self, seen: Authority) -> Option<StreamEnd> {
         let worker = &self.worker;
         let same_cluster = seen.cluster_id == self.leader.cluster_id;
         if !same_cluster
             && !seen.cluster_id.is_empty()
             && !self.leader.former_clusters.contains(&seen.cluster_id)
         {
-            return Some(Ended::Lost(format!("the worker belongs to another cluster, {}", seen.cluster_id)));
+            return Some(StreamEnd::Lost(format!(
+                "the worker belongs to another cluster, {}",
+                seen.cluster_id
+            )));
         }
         if same_cluster && seen.term > self.leader.term {
-            return Some(Ended::Lost(format!(
+            return Some(StreamEnd::Lost(format!(
                 "the worker has seen the leader of a later term, {}; if no other master leads, this \
                  master was restored from a backup and needs `dm-master recover --from DIR \
                  --force-new-cluster` (docs/recovery.md)",
@@ -271,23 +277,23 @@ impl Session {
         }
         let assignments = self.leader.assignments.borrow().clone();
         let index = assignments.index;
-        if index == sent.computed {
+        if index == sent.computed_index {
             return;
         }
         // There is no assignment if another process has registered. This session is then about to be
         // cancelled.
-        let Some(own) = assignments.of(&self.worker, self.incarnation) else { return };
+        let Some(own) = assignments.for_process(&self.worker, self.incarnation) else { return };
         let workers = &self.leader.workers;
         if sent.assignment.as_ref() == Some(own) {
-            sent.computed = index;
-            workers.assigned(&self.worker, self.incarnation, index, None);
+            sent.computed_index = index;
+            workers.record_assignment(&self.worker, self.incarnation, index, None);
             return;
         }
         let known = sent.assignment.as_deref().filter(|_| sent.keeps_configs);
-        let assignment = match own.message(known, &self.node.settings.vault) {
+        let assignment = match own.to_message(known, &self.node.settings.vault) {
             Ok(assignment) => assignment,
             Err(error) => {
-                sent.computed = index;
+                sent.computed_index = index;
                 error!(worker = %self.worker, %error, "assignment not sent");
                 return;
             }
@@ -301,47 +307,52 @@ impl Session {
             // An oversized message would break the session, and the sources would fail over and break the
             // next worker's session too. The worker therefore keeps its previous assignment, and commands
             // that wait for the new one time out.
-            sent.computed = index;
+            sent.computed_index = index;
             sent.revision = index;
-            if sent.too_large != bytes {
-                sent.too_large = bytes;
-                error!(worker = %self.worker, error = %too_large(bytes), "assignment not sent");
+            if sent.oversized_bytes != bytes {
+                sent.oversized_bytes = bytes;
+                error!(worker = %self.worker, error = %assignment_too_large_error(bytes), "assignment not sent");
             }
             return;
         }
         if down.try_send(message).is_ok() {
-            debug!(worker = %self.worker, revision = index, sources = own.sources(), bytes, "assignment sent");
+            debug!(worker = %self.worker, revision = index, sources = own.source_count(), bytes, "assignment sent");
             sent.assignment = Some(own.clone());
-            sent.too_large = 0;
+            sent.oversized_bytes = 0;
             sent.revision = index;
-            sent.computed = index;
-            workers.assigned(&self.worker, self.incarnation, index, Some(index));
+            sent.computed_index = index;
+            workers.record_assignment(&self.worker, self.incarnation, index, Some(index));
         }
     }
 
     /// Sends the pending requests for binlog end positions. If the queue is full, the next tick retries.
-    fn send_questions(&self, down: &mpsc::Sender<Down>, sent: &StreamState, questions: &Questions) {
-        let Some(question) = questions.open().filter(|_| sent.revision > 0) else { return };
+    fn send_binlog_end_requests(
+        &self,
+        down: &mpsc::Sender<Down>,
+        sent: &StreamState,
+        questions: &BinlogEndRequests,
+    ) {
+        let Some(question) = questions.pending_message().filter(|_| sent.revision > 0) else { return };
         let body = Some(down::Body::Question(question.clone()));
         if down.try_send(Down { authority: Some(self.leader.authority(sent.revision)), body }).is_ok() {
-            questions.sent(&question);
+            questions.mark_sent(&question);
         }
     }
 
     /// Sends a ping if one is due, the worker has an assignment and this leader has a quorum.
     fn send_ping(&self, down: &mpsc::Sender<Down>, sent: &mut StreamState) {
-        let due = sent.ping_due(self.node.settings.timing.ping);
+        let due = sent.ping_due(self.node.settings.timing.ping_interval);
         if !due || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
             return;
         }
-        let ping = Ping { id: sent.next_ping() };
+        let ping = Ping { id: sent.next_ping_id() };
         // Reuse the revision of the last assignment, because the worker would have to persist a higher one.
         let message = Down {
             authority: Some(self.leader.authority(sent.revision)),
             body: Some(down::Body::Ping(ping)),
         };
         if down.try_send(message).is_ok() {
-            sent.pinged();
+            sent.record_ping();
         }
     }
 }
@@ -356,7 +367,7 @@ fn checkpoint_format(hello: &Hello) -> u32 {
     }
 }
 
-fn too_large(bytes: usize) -> dm_proto::error::Error {
+fn assignment_too_large_error(bytes: usize) -> dm_proto::error::Error {
     let message = format!(
         "cannot send the worker its sources and tasks: their configuration has {bytes} bytes, and the limit \
      is {MAX_MESSAGE_BYTES} bytes"

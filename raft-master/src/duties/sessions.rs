@@ -46,20 +46,20 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
                 continue;
             }
             info!(worker = %name, address = %peer.address, incarnation = peer.incarnation, "worker is registered");
-            let end = leader.end.child_token();
+            let end = leader.cancel.child_token();
             let session = session::Session {
                 node: node.clone(),
                 leader: leader.clone(),
                 worker: name.clone(),
                 address: peer.address.clone(),
                 incarnation: peer.incarnation,
-                end: end.clone(),
+                cancel: end.clone(),
             };
             tasks.spawn(session.run());
             running.insert(name, (peer, end));
         }
         tokio::select! {
-            () = leader.end.cancelled() => break,
+            () = leader.cancel.cancelled() => break,
             changed = applied.changed() => if changed.is_err() { break },
             Some(ended) = tasks.join_next() => if let Err(error) = ended {
                 // The error does not identify the session, so restart all of them.
@@ -70,6 +70,6 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
             },
         }
     }
-    leader.end.cancelled().await;
+    leader.cancel.cancelled().await;
     while tasks.join_next().await.is_some() {}
 }

@@ -15,13 +15,13 @@ pub struct StreamState {
     /// The revision of the last assignment that was sent or found too large, or 0 if there was none.
     pub revision: u64,
     /// The size of the last assignment if it was too large to send, otherwise 0.
-    pub too_large: usize,
+    pub oversized_bytes: usize,
     /// Log index of the state whose assignment was handled last.
-    pub computed: u64,
+    pub computed_index: u64,
     pings: u64,
     last_ping: Option<Instant>,
     /// The ID and send time of the oldest unacknowledged ping.
-    open: Option<(u64, Instant)>,
+    pending_ping: Option<(u64, Instant)>,
 }
 
 impl StreamState {
@@ -30,30 +30,30 @@ impl StreamState {
         self.last_ping.is_none_or(|at| at.elapsed() >= interval)
     }
 
-    pub fn next_ping(&self) -> u64 {
+    pub fn next_ping_id(&self) -> u64 {
         self.pings + 1
     }
 
     /// Records that a ping was sent.
-    pub fn pinged(&mut self) {
+    pub fn record_ping(&mut self) {
         self.pings += 1;
         let now = Instant::now();
         self.last_ping = Some(now);
-        self.open.get_or_insert((self.pings, now));
+        self.pending_ping.get_or_insert((self.pings, now));
     }
 
     /// Records that the worker has acknowledged ping `id`.
-    pub fn answered(&mut self, id: u64) {
-        if self.open.is_some_and(|(open, _)| id >= open) {
+    pub fn record_pong(&mut self, id: u64) {
+        if self.pending_ping.is_some_and(|(open, _)| id >= open) {
             // A later ping may be in flight. The timer then restarts with the next ping.
-            self.open = None;
+            self.pending_ping = None;
         }
     }
 
     /// Returns when the oldest unacknowledged ping was sent. This detects a worker that still sends reports
     /// but receives nothing.
-    pub fn unanswered(&self) -> Option<Instant> {
-        self.open.map(|(_, at)| at)
+    pub fn pending_ping_time(&self) -> Option<Instant> {
+        self.pending_ping.map(|(_, at)| at)
     }
 }
 
@@ -64,18 +64,18 @@ mod tests {
     #[test]
     fn the_oldest_unacknowledged_ping_is_tracked() {
         let mut sent = StreamState::default();
-        assert!(sent.ping_due(Duration::from_secs(1)) && sent.unanswered().is_none());
-        sent.pinged();
-        let first = sent.unanswered();
+        assert!(sent.ping_due(Duration::from_secs(1)) && sent.pending_ping_time().is_none());
+        sent.record_ping();
+        let first = sent.pending_ping_time();
         assert!(first.is_some() && !sent.ping_due(Duration::from_secs(1)));
-        sent.pinged();
-        assert_eq!(sent.unanswered(), first);
-        sent.answered(0);
-        assert_eq!(sent.unanswered(), first, "the pong matches no pending ping");
-        sent.answered(1);
-        assert!(sent.unanswered().is_none());
-        sent.pinged();
-        assert!(sent.unanswered() > first);
-        assert_eq!(sent.next_ping(), 4);
+        sent.record_ping();
+        assert_eq!(sent.pending_ping_time(), first);
+        sent.record_pong(0);
+        assert_eq!(sent.pending_ping_time(), first, "the pong matches no pending ping");
+        sent.record_pong(1);
+        assert!(sent.pending_ping_time().is_none());
+        sent.record_ping();
+        assert!(sent.pending_ping_time() > first);
+        assert_eq!(sent.next_ping_id(), 4);
     }
 }

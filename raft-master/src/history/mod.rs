@@ -7,5 +7,5 @@
 mod samples;
 mod store;
 
-pub use samples::STEP_MS;
-pub use store::{Announced, History};
+pub use samples::SAMPLE_INTERVAL_MS;
+pub use store::{AnnouncedMove, History};

@@ -12,7 +12,7 @@ const MAX_EVENTS: usize = 1000;
 
 /// A planned source move that has started.
 #[derive(Clone, Debug)]
-pub struct Announced {
+pub struct AnnouncedMove {
     /// The reason for the move.
     pub cause: EventCause,
     /// The caller; empty for the leader itself.
@@ -23,26 +23,26 @@ pub struct Announced {
 
 /// The samples, the cluster events, and the times at which states and findings first appeared.
 #[derive(Default)]
-pub struct History(Mutex<Kept>);
+pub struct History(Mutex<HistoryData>);
 
 #[derive(Default)]
-struct Kept {
+struct HistoryData {
     /// By task and source.
     series: BTreeMap<(String, String), Samples>,
     /// By time and source.
     events: BTreeMap<(u64, String), ClusterEvent>,
-    since: BTreeMap<String, u64>,
+    first_seen: BTreeMap<String, u64>,
     /// By source.
-    announced: BTreeMap<String, Announced>,
+    announced: BTreeMap<String, AnnouncedMove>,
 }
 
 impl History {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, HistoryData> {
         self.0.lock()
     }
 
     /// Records one sample for each of `subtasks`, and drops the series of all other subtasks.
-    pub fn sample(&self, subtasks: &[SubtaskView], at_ms: u64) {
+    pub fn record_samples(&self, subtasks: &[SubtaskView], at_ms: u64) {
         let samples = subtasks.iter().map(|subtask| {
             let lag_seconds = subtask.lag_seconds.map_or(-1, |lag| lag.try_into().unwrap_or(i32::MAX));
             let rows_per_second = subtask.rows_per_second.try_into().unwrap_or(u32::MAX);
@@ -57,24 +57,24 @@ impl History {
     }
 
     /// Records why a source is about to move, for the event that is created after the move.
-    pub fn announce(&self, source: &str, announced: Announced) {
+    pub fn announce_move(&self, source: &str, announced: AnnouncedMove) {
         self.lock().announced.insert(source.to_owned(), announced);
     }
 
     /// Removes and returns the announced move of a source.
-    pub fn take_announced(&self, source: &str) -> Option<Announced> {
+    pub fn take_announced(&self, source: &str) -> Option<AnnouncedMove> {
         self.lock().announced.remove(source)
     }
 
     /// Returns when each of `keys` was first seen, recording `now_ms` for new keys. Forgets all other keys if
     /// `complete` is true, which means that all workers have reported.
-    pub fn since(&self, keys: &[String], now_ms: u64, complete: bool) -> Vec<u64> {
+    pub fn first_seen(&self, keys: &[String], now_ms: u64, complete: bool) -> Vec<u64> {
         let mut data = self.lock();
         if complete {
             let present: BTreeSet<&String> = keys.iter().collect();
-            data.since.retain(|key, _| present.contains(key));
+            data.first_seen.retain(|key, _| present.contains(key));
         }
-        keys.iter().map(|key| *data.since.entry(key.clone()).or_insert(now_ms)).collect()
+        keys.iter().map(|key| *data.first_seen.entry(key.clone()).or_insert(now_ms)).collect()
     }
 
     /// Returns the samples and events that a client or a follower requests.
@@ -103,12 +103,12 @@ impl History {
             now_ms,
             series: series.collect(),
             events: data.events.values().cloned().collect(),
-            since: if is_copy { data.since.clone() } else { BTreeMap::new() },
+            since: if is_copy { data.first_seen.clone() } else { BTreeMap::new() },
         }
     }
 
     /// Merges the leader's history into this follower's copy.
-    pub fn copy(&self, response: GetHistoryResponse) {
+    pub fn merge_from_leader(&self, response: GetHistoryResponse) {
         let mut data = self.lock();
         data.extend(response.series.into_iter().map(|series| {
             let values = series.lag_seconds.into_iter().zip(series.rows_per_second);
@@ -118,11 +118,11 @@ impl History {
             ((series.task, series.source), samples.map(sample))
         }));
         response.events.into_iter().for_each(|event| data.record(event));
-        data.since = response.since;
+        data.first_seen = response.since;
     }
 }
 
-impl Kept {
+impl HistoryData {
     /// Adds samples to these series, and drops all others.
     fn extend<S: IntoIterator<Item = Sample>>(
         &mut self,
@@ -153,11 +153,11 @@ mod tests {
     fn first_seen_times_survive_a_leader_change() {
         let (leader, follower) = (History::default(), History::default());
         let keys = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        assert_eq!(leader.since(&keys(&["a"]), 10, true), [10]);
-        assert_eq!(leader.since(&keys(&["a", "b"]), 20, true), [10, 20]);
-        follower.copy(leader.read(&GetHistoryRequest::default(), 25));
-        follower.since(&[], 30, false);
-        assert_eq!(follower.since(&keys(&["a"]), 40, true), [10]);
-        assert_eq!(follower.since(&keys(&["a", "b"]), 50, true), [10, 50], "b had ended in between");
+        assert_eq!(leader.first_seen(&keys(&["a"]), 10, true), [10]);
+        assert_eq!(leader.first_seen(&keys(&["a", "b"]), 20, true), [10, 20]);
+        follower.merge_from_leader(leader.read(&GetHistoryRequest::default(), 25));
+        follower.first_seen(&[], 30, false);
+        assert_eq!(follower.first_seen(&keys(&["a"]), 40, true), [10]);
+        assert_eq!(follower.first_seen(&keys(&["a", "b"]), 50, true), [10, 50], "b had ended in between");
     }
 }

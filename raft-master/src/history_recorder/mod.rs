@@ -1,6 +1,6 @@
 //! The background task that fills [`crate::history`] on every master.
 
-mod keeper;
 mod moves;
+mod recorder;
 
-pub use keeper::keep;
+pub use recorder::maintain_history;

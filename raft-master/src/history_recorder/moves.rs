@@ -10,42 +10,48 @@ use dm_state::{Binding, State};
 use crate::{context::LeaderContext, node::now_ms};
 
 /// An announcement that is older than this belongs to a move that failed.
-const ANNOUNCED_MS: u64 = 60_000;
+const ANNOUNCEMENT_TTL_MS: u64 = 60_000;
 
 /// Tracks the bindings during one leader term in order to detect moves.
 #[derive(Default)]
-pub struct Moves {
+pub struct MoveTracker {
     /// The last binding of each source. It is kept while the source is unbound.
     bindings: BTreeMap<String, Binding>,
     /// When each worker process last sent a message.
     heard_ms: BTreeMap<(String, u64), u64>,
     /// The moves whose tasks have not resumed yet, each with the start of the downtime.
-    open: BTreeMap<String, (ClusterEvent, u64)>,
+    in_progress: BTreeMap<String, (ClusterEvent, u64)>,
 }
 
-impl Moves {
+impl MoveTracker {
     /// Records an event for each source that has moved since the last poll, and adds the downtime once its
     /// tasks have resumed.
-    pub fn look(&mut self, ctx: &LeaderContext) {
+    pub fn poll(&mut self, ctx: &LeaderContext) {
         let (now, now_ms) = (Instant::now(), now_ms());
         let wall_ms =
             |at: Instant| now_ms.saturating_sub(now.saturating_duration_since(at).as_millis() as u64);
         ctx.state(|state| {
             self.bindings.retain(|id, _| state.sources.contains_key(id));
-            self.open.retain(|id, _| state.sources.contains_key(id));
+            self.in_progress.retain(|id, _| state.sources.contains_key(id));
             for (id, source) in &state.sources {
                 let Some(binding) = source.binding.as_ref().filter(|b| self.bindings.get(id) != Some(b))
                 else {
                     continue;
                 };
                 if let Some(previous) = self.bindings.insert(id.clone(), binding.clone()) {
-                    let event =
-                        self.moved(ctx, state, id, (&previous, binding), now_ms, wall_ms(ctx.leader.began));
+                    let event = self.start_move(
+                        ctx,
+                        state,
+                        id,
+                        (&previous, binding),
+                        now_ms,
+                        wall_ms(ctx.leader.started_at),
+                    );
                     ctx.node.history.record(event);
                 }
             }
-            self.open.retain(|id, (event, stopped_ms)| {
-                let runs = runs(ctx, state, id);
+            self.in_progress.retain(|id, (event, stopped_ms)| {
+                let runs = tasks_have_resumed(ctx, state, id);
                 if runs {
                     let stood_ms = Some(now_ms.saturating_sub(*stopped_ms));
                     ctx.node.history.record(ClusterEvent { stood_ms, ..event.clone() });
@@ -57,7 +63,7 @@ impl Moves {
             self.bindings.values().map(|b| ((&b.worker, b.incarnation), b)).collect();
         self.heard_ms.retain(|(worker, incarnation), _| owners.contains_key(&(worker, *incarnation)));
         for binding in owners.values() {
-            if let Some(heard) = ctx.owner(binding).and_then(|observation| observation.heard) {
+            if let Some(heard) = ctx.owner(binding).and_then(|observation| observation.last_heard) {
                 self.heard_ms.insert((binding.worker.clone(), binding.incarnation), wall_ms(heard));
             }
         }
@@ -65,7 +71,7 @@ impl Moves {
 
     /// Builds the event for a changed binding and starts measuring the downtime. `began_ms` is when this
     /// leader started.
-    fn moved(
+    fn start_move(
         &mut self,
         ctx: &LeaderContext,
         state: &State,
@@ -81,7 +87,8 @@ impl Moves {
             to: binding.worker.clone(),
             ..Default::default()
         };
-        let announced = ctx.node.history.take_announced(source).filter(|a| a.at_ms + ANNOUNCED_MS > now_ms);
+        let announced =
+            ctx.node.history.take_announced(source).filter(|a| a.at_ms + ANNOUNCEMENT_TTL_MS > now_ms);
         let mut stopped_ms = match announced {
             Some(announced) => {
                 event.set_cause(announced.cause);
@@ -89,23 +96,28 @@ impl Moves {
                 announced.at_ms
             }
             None => {
-                event.set_cause(unplanned(ctx, state, previous, binding));
+                event.set_cause(unplanned_move_cause(ctx, state, previous, binding));
                 let heard_ms = self.heard_ms.get(&(previous.worker.clone(), previous.incarnation));
                 event.stood_longer = heard_ms.is_none();
                 heard_ms.copied().unwrap_or(began_ms)
             }
         };
         // The tasks have not resumed since an earlier move, so that downtime continues.
-        if let Some((earlier, since_ms)) = self.open.remove(source) {
+        if let Some((earlier, since_ms)) = self.in_progress.remove(source) {
             (stopped_ms, event.stood_longer) = (since_ms, earlier.stood_longer);
         }
-        self.open.insert(source.to_owned(), (event.clone(), stopped_ms));
+        self.in_progress.insert(source.to_owned(), (event.clone(), stopped_ms));
         event
     }
 }
 
 /// Determines why the scheduler rebound a source.
-fn unplanned(ctx: &LeaderContext, state: &State, previous: &Binding, binding: &Binding) -> EventCause {
+fn unplanned_move_cause(
+    ctx: &LeaderContext,
+    state: &State,
+    previous: &Binding,
+    binding: &Binding,
+) -> EventCause {
     let has_left = ctx.owner(previous).and_then(|o| o.report).is_some_and(|(report, _)| report.leaving);
     match state.workers.get(&previous.worker).map(|worker| worker.incarnation) {
         _ if binding.incarnation == previous.incarnation => EventCause::Rebound,
@@ -118,7 +130,7 @@ fn unplanned(ctx: &LeaderContext, state: &State, previous: &Binding, binding: &B
 
 /// Returns true if the new owner has resumed every task of the source that should run. A task that has failed
 /// counts as resumed, because it is not waiting for the move.
-fn runs(ctx: &LeaderContext, state: &State, source: &str) -> bool {
+fn tasks_have_resumed(ctx: &LeaderContext, state: &State, source: &str) -> bool {
     let Some(binding) = state.binding(source) else { return false };
     let Some(owner) = ctx.owner(binding) else { return false };
     state.tasks_of(source).filter(|(_, subtask)| subtask.desired == Stage::Running).all(|(task, _)| {

@@ -11,7 +11,7 @@ use axum::{
 };
 use dm_net::Caller;
 use dm_proto::{
-    config::{Role, check_yaml_limits, shown, tree, with_values},
+    config::{Role, check_yaml_limits, parse_yaml_tree, redact_secrets, with_values},
     error::{Code, Error},
     pb::master_server::Master,
 };
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::{
-    json_rpc::{Form, JsonRpc, invalid_request, refusal},
+    json_rpc::{JsonRpc, JsonStyle, error_response, invalid_request},
     origin::{self, is_cross_origin},
     request_body,
 };
@@ -29,7 +29,7 @@ use crate::{api::MasterService, node::Node};
 /// Returns the routes of the page's API: gRPC methods under their own names, called with the caller's role,
 /// and three helper endpoints.
 pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
-    let calls = JsonRpc { service: Arc::clone(service), form: Form::Page };
+    let calls = JsonRpc { service: Arc::clone(service), form: JsonStyle::Page };
     let mut router = Router::new();
     macro_rules! rpcs {
         ($($name:literal $rpc:ident,)*) => {
@@ -58,27 +58,27 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "OperateValidationError" operate_validation_error,
     }
     router
-        .route("/session", post(session).with_state(Arc::clone(&node)))
-        .route("/file", post(file).with_state(Arc::clone(service)))
-        .route("/edit", post(edit))
-        .layer(from_fn_with_state(node, own_page_only))
+        .route("/session", post(get_session).with_state(Arc::clone(&node)))
+        .route("/file", post(get_config_file).with_state(Arc::clone(service)))
+        .route("/edit", post(edit_config_file))
+        .layer(from_fn_with_state(node, reject_cross_origin))
 }
 
 /// Rejects requests from pages of other origins. A browser would give any page the user's client certificate
 /// and network access.
-async fn own_page_only(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+async fn reject_cross_origin(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let settings = &node.settings;
     let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
     let allowed = &settings.allowed_origins;
     if is_cross_origin(&parts, advertised, allowed)
-        || (advertised.is_some() && !settings.host_names().has(&parts))
+        || (advertised.is_some() && !settings.host_names().is_trusted(&parts))
     {
-        return refusal(&Status::permission_denied(origin::refusal(&parts)));
+        return error_response(&Status::permission_denied(origin::cross_origin_message(&parts)));
     }
     // A cross-origin form can send other content types.
     if parts.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
-        return refusal(&Status::invalid_argument(
+        return error_response(&Status::invalid_argument(
             "the request requires the header `Content-Type: application/json`",
         ));
     }
@@ -86,7 +86,7 @@ async fn own_page_only(State(node): State<Arc<Node>>, request: Request, next: Ne
 }
 
 /// Returns the caller's name and role, and this master's name and version.
-async fn session(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
+async fn get_session(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let tls = node.settings.security.scheme() == "https";
     Json(json!({
         "result": true,
@@ -112,38 +112,43 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Body<T> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum FileOf {
+enum FileRequest {
     Task(String),
     Source(String),
 }
 
 /// Returns the file of a task or source without its secrets, and without the defaults that `dmctl config`
 /// adds.
-async fn file(State(service): State<Arc<MasterService>>, Body(requested): Body<FileOf>) -> Response {
+async fn get_config_file(
+    State(service): State<Arc<MasterService>>,
+    Body(requested): Body<FileRequest>,
+) -> Response {
     // Use this master's own privileges. The secrets are masked below.
     let mut request = tonic::Request::new(());
     request.extensions_mut().insert(Caller::default());
     let (listed, name, missing) = match requested {
-        FileOf::Task(name) => {
+        FileRequest::Task(name) => {
             let listed = service.list_task_configs(request).await.map(tonic::Response::into_inner);
             let missing = Code::TaskNotFound.error(format!("task {name} has no source or not exist"));
             (listed.map(|l| (l.result, l.msg, l.task_configs)), name, missing)
         }
-        FileOf::Source(id) => {
+        FileRequest::Source(id) => {
             let listed = service.list_source_configs(request).await.map(tonic::Response::into_inner);
             let missing = Code::SourceNotFound.error(format!("source config with ID {id} not exists"));
             (listed.map(|l| (l.result, l.msg, l.source_configs)), id, missing)
         }
     };
     match listed {
-        Ok((true, _, files)) => answer(files.get(&name).ok_or(missing).and_then(|file| shown(file))),
+        Ok((true, _, files)) => {
+            file_response(files.get(&name).ok_or(missing).and_then(|file| redact_secrets(file)))
+        }
         Ok((false, msg, _)) => Json(json!({ "result": false, "msg": msg })).into_response(),
-        Err(status) => refusal(&status),
+        Err(status) => error_response(&status),
     }
 }
 
 #[derive(Deserialize)]
-struct Edit {
+struct EditRequest {
     file: String,
     changes: Vec<Change>,
 }
@@ -156,24 +161,28 @@ struct Change {
 }
 
 /// Changes settings of a file that the page sends, so that a form needs no YAML parser. Nothing is stored.
-async fn edit(Extension(caller): Extension<Caller>, request: Request) -> Response {
+async fn edit_config_file(Extension(caller): Extension<Caller>, request: Request) -> Response {
     // Check the role first, so that a caller without a token reaches no parser.
-    if let Err(error) = caller.must_be(Role::Operator, "editing a file") {
-        return refusal(&dm_net::refusal(&caller.name, &error));
+    if let Err(error) = caller.require_role(Role::Operator, "editing a file") {
+        return error_response(&dm_net::reject_request(&caller.name, &error));
     }
-    let Body(Edit { file, changes }) = match Body::from_request(request, &()).await {
+    let Body(EditRequest { file, changes }) = match Body::from_request(request, &()).await {
         Ok(body) => body,
         Err(response) => return response,
     };
     if let Err(error) = check_yaml_limits(&file) {
         return invalid_request(StatusCode::PAYLOAD_TOO_LARGE, &error);
     }
-    answer(with_values(&file, changes.into_iter().map(|c| (c.path, c.value.map(|value| value.to_string())))))
+    file_response(with_values(
+        &file,
+        changes.into_iter().map(|c| (c.path, c.value.map(|value| value.to_string()))),
+    ))
 }
 
 /// Builds a response that contains the file both as text and as a parsed tree, or the error.
-fn answer(file: Result<String, Error>) -> Response {
-    let response = file.and_then(|file| Ok(json!({ "result": true, "tree": tree(&file)?, "file": file })));
+fn file_response(file: Result<String, Error>) -> Response {
+    let response =
+        file.and_then(|file| Ok(json!({ "result": true, "tree": parse_yaml_tree(&file)?, "file": file })));
     Json(response.unwrap_or_else(|error| json!({ "result": false, "msg": error.to_string() })))
         .into_response()
 }

@@ -7,12 +7,12 @@ use axum::{
 };
 use dm_proto::pb::master_server::Master;
 
-use super::json_rpc::{Form, JsonRpc};
+use super::json_rpc::{JsonRpc, JsonStyle};
 use crate::api::MasterService;
 
 /// Returns the routes of DM's gRPC gateway.
 pub fn routes(service: &Arc<MasterService>) -> Router {
-    let calls = JsonRpc { service: Arc::clone(service), form: Form::Gateway };
+    let calls = JsonRpc { service: Arc::clone(service), form: JsonStyle::Gateway };
     let task = put(calls.handler("OperateTask", |s, r| s.operate_task(r)))
         .get(calls.handler("GetCfg", |s, r| s.get_cfg(r)));
     let offline = delete(calls.handler("OfflineMember", |s, r| s.offline_member(r)));

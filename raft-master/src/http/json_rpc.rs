@@ -19,11 +19,11 @@ use tonic::{Code, Status, metadata::MetadataMap};
 use super::request_body;
 use crate::api::MasterService;
 
-type Called<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
+type RpcFuture<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
 
 /// The JSON format of responses.
 #[derive(Clone, Copy)]
-pub enum Form {
+pub enum JsonStyle {
     /// The format of DM's gateway: indented, with 64-bit integers as strings.
     Gateway,
     /// For the web page: compact, all numbers as numbers.
@@ -34,7 +34,7 @@ pub enum Form {
 #[derive(Clone)]
 pub struct JsonRpc {
     pub service: Arc<MasterService>,
-    pub form: Form,
+    pub form: JsonStyle,
 }
 
 impl JsonRpc {
@@ -47,7 +47,11 @@ impl JsonRpc {
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
-        F: for<'a> Fn(&'a MasterService, tonic::Request<Q>) -> Called<'a, A> + Clone + Send + Sync + 'static,
+        F: for<'a> Fn(&'a MasterService, tonic::Request<Q>) -> RpcFuture<'a, A>
+            + Clone
+            + Send
+            + Sync
+            + 'static,
     {
         let calls = self.clone();
         move |request| {
@@ -59,42 +63,42 @@ impl JsonRpc {
                     Err(error) => return invalid_request(error.status(), &error),
                 };
                 let response = async {
-                    let (input, output) = types(name)?;
-                    let message = message(input, &mut parts, &body).await?;
+                    let (input, output) = method_types(name)?;
+                    let message = decode_request(input, &mut parts, &body).await?;
                     let forget = parts
                         .headers
                         .remove(FORGET_META)
                         .map(|value| (HeaderName::from_static(FORGET_META), value));
                     let metadata = MetadataMap::from_headers(forget.into_iter().collect());
                     let grpc_request = tonic::Request::from_parts(metadata, parts.extensions, message);
-                    text(output, &call(&service, grpc_request).await?.into_inner(), form)
+                    encode_response(output, &call(&service, grpc_request).await?.into_inner(), form)
                 };
                 match response.await {
                     Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
-                    Err(status) => refusal(&status),
+                    Err(status) => error_response(&status),
                 }
             })
         }
     }
 }
 
-fn internal(error: impl ToString) -> Status {
+fn internal_error(error: impl ToString) -> Status {
     Status::internal(error.to_string())
 }
 
 /// Returns the descriptors of the request and the response of the gRPC method `name`.
-fn types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), Status> {
+fn method_types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), Status> {
     static POOL: LazyLock<Option<DescriptorPool>> =
         LazyLock::new(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).ok());
     let service = POOL.as_ref().and_then(|pool| pool.get_service_by_name("pb.Master"));
     let method = service.and_then(|service| service.methods().find(|method| method.name() == name));
     method
         .map(|method| (method.input(), method.output()))
-        .ok_or_else(|| internal(format!("unknown gRPC method {name}")))
+        .ok_or_else(|| internal_error(format!("unknown gRPC method {name}")))
 }
 
 /// Builds the request message from the JSON body, then overlays the query and path parameters.
-async fn message<Q: Message + Default>(
+async fn decode_request<Q: Message + Default>(
     kind: MessageDescriptor,
     parts: &mut Parts,
     body: &[u8],
@@ -109,7 +113,7 @@ async fn message<Q: Message + Default>(
     for (name, text) in query.0.into_iter().chain(path.0) {
         let field = kind.get_field_by_name(&name);
         let field = field.ok_or_else(|| bad(&format!("{} has no field `{name}`", kind.name())))?;
-        let value = value(&field, text);
+        let value = parameter_value(&field, text);
         match json.get_mut(&name) {
             Some(Value::Array(list)) if field.is_list() => list.push(value),
             _ if field.is_list() => drop(json.insert(name, json!([value]))),
@@ -117,11 +121,11 @@ async fn message<Q: Message + Default>(
         }
     }
     let message = DynamicMessage::deserialize(kind, Value::Object(json)).map_err(|e| bad(&e))?;
-    message.transcode_to().map_err(internal)
+    message.transcode_to().map_err(internal_error)
 }
 
 /// Converts a query or path parameter to the JSON value for `field`.
-fn value(field: &FieldDescriptor, text: String) -> Value {
+fn parameter_value(field: &FieldDescriptor, text: String) -> Value {
     match (field.kind(), text.parse::<i32>()) {
         (Kind::Bool, _) if ["true", "false"].contains(&text.as_str()) => Value::Bool(text == "true"),
         (Kind::Enum(_), Ok(number)) => number.into(),
@@ -130,29 +134,33 @@ fn value(field: &FieldDescriptor, text: String) -> Value {
 }
 
 /// Encodes a response as JSON, with the protobuf field names and including default values.
-fn text(kind: MessageDescriptor, response: &impl Message, form: Form) -> Result<Vec<u8>, Status> {
+fn encode_response(
+    kind: MessageDescriptor,
+    response: &impl Message,
+    form: JsonStyle,
+) -> Result<Vec<u8>, Status> {
     let mut message = DynamicMessage::new(kind);
-    message.transcode_from(response).map_err(internal)?;
+    message.transcode_from(response).map_err(internal_error)?;
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
     let mut text = Vec::new();
     let written = match form {
-        Form::Gateway => message.serialize_with_options(&mut Serializer::pretty(&mut text), &options),
-        Form::Page => message.serialize_with_options(
+        JsonStyle::Gateway => message.serialize_with_options(&mut Serializer::pretty(&mut text), &options),
+        JsonStyle::Page => message.serialize_with_options(
             &mut Serializer::new(&mut text),
             &options.stringify_64_bit_integers(false),
         ),
     };
-    written.map_err(internal)?;
+    written.map_err(internal_error)?;
     Ok(text)
 }
 
 /// Builds the response to an invalid request, with an HTTP status that no gRPC code maps to.
 pub fn invalid_request(http: StatusCode, error: &impl ToString) -> Response {
-    (http, refusal(&Status::invalid_argument(error.to_string()))).into_response()
+    (http, error_response(&Status::invalid_argument(error.to_string()))).into_response()
 }
 
 /// Converts a gRPC error to a `google.rpc.Status` response, with the HTTP status that gRPC gateways use.
-pub fn refusal(status: &Status) -> Response {
+pub fn error_response(status: &Status) -> Response {
     let http = match status.code() {
         Code::Ok => StatusCode::OK,
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,

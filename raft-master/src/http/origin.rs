@@ -21,7 +21,7 @@ pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[Strin
 }
 
 /// Returns the error message for a cross-origin request, including the setting that would allow the origin.
-pub fn refusal(parts: &Parts) -> String {
+pub fn cross_origin_message(parts: &Parts) -> String {
     let origin = parts.headers.get("origin").and_then(|value| value.to_str().ok());
     match origin.filter(|origin| origin.starts_with("http") && !origin.contains(['"', '\'', '\\'])) {
         Some(origin) => format!(
@@ -77,7 +77,7 @@ mod tests {
             let parts = request.header("sec-fetch-site", "same-origin").body(()).unwrap().into_parts().0;
             let refused = |allowed: &[String]| is_cross_origin(&parts, Some("m1:8261"), allowed);
             assert!(refused(&[]) && refused(&["https://other.example".into()]));
-            assert!(refusal(&parts).contains("allowed-origins = [\"https://ui.example\"]"));
+            assert!(cross_origin_message(&parts).contains("allowed-origins = [\"https://ui.example\"]"));
             assert!(!refused(&["https://ui.example".into()]));
         }
     }

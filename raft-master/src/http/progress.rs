@@ -4,15 +4,15 @@ use std::time::Instant;
 
 use dm_proto::{
     error::Error,
-    status::{ObservedSubtask, percent},
+    status::{ObservedSubtask, load_percent},
     worker::{LoadProgress, SyncProgress},
 };
 use serde_json::{Value, json};
 
-use crate::{api::BinlogEnds, context::LeaderContext, problem::Problem, status::ObservedSource};
+use crate::{api::BinlogEnds, context::LeaderContext, handler_error::HandlerError, status::ObservedSource};
 
 /// Builds the progress document from the workers' last reports. `synced` is false if it cannot be confirmed.
-pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
+pub async fn progress_json(ctx: &LeaderContext) -> Result<Value, HandlerError> {
     let sources: Vec<(String, Vec<String>)> = ctx.state(|state| {
         let tasks = |id: &str| state.tasks_of(id).map(|(name, _)| name.clone()).collect();
         state.sources.keys().map(|id| (id.clone(), tasks(id))).collect()
@@ -24,9 +24,9 @@ pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
         .into_iter()
         .map(|m| json!({ "name": m.name, "client_addr": m.client_addr, "peer_addr": m.peer_addr, "voter": m.voter }))
         .collect();
-    let ends = BinlogEnds::ask(ctx, sources.iter().map(|(id, _)| id), "").await;
-    let sources: Result<Vec<Value>, Problem> =
-        sources.iter().map(|(id, tasks)| source(ctx, &ends, id, tasks)).collect();
+    let ends = BinlogEnds::request(ctx, sources.iter().map(|(id, _)| id), "").await;
+    let sources: Result<Vec<Value>, HandlerError> =
+        sources.iter().map(|(id, tasks)| source_json(ctx, &ends, id, tasks)).collect();
     Ok(json!({
         "leader": ctx.node.settings.name,
         "term": ctx.leader.term,
@@ -36,7 +36,12 @@ pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
     }))
 }
 
-fn source(ctx: &LeaderContext, ends: &BinlogEnds, id: &str, tasks: &[String]) -> Result<Value, Problem> {
+fn source_json(
+    ctx: &LeaderContext,
+    ends: &BinlogEnds,
+    id: &str,
+    tasks: &[String],
+) -> Result<Value, HandlerError> {
     let Some(mut observed) = ctx.state(|state| ObservedSource::capture(ctx, state, id)) else {
         return Ok(json!({ "source": id, "worker": null, "tasks": [] }));
     };
@@ -65,12 +70,12 @@ fn subtask_json(observed: ObservedSubtask<'_>) -> Value {
         "stage": observed.stage().as_str_name(),
         "unit": report.unit,
         "errors": errors,
-        "load": report.load.as_ref().map(load),
+        "load": report.load.as_ref().map(load_json),
         "sync": report.sync.as_ref().map(|progress| sync_json(progress, observed.is_synced())),
     })
 }
 
-fn load(load: &LoadProgress) -> Value {
+fn load_json(load: &LoadProgress) -> Value {
     let tables: Vec<Value> = load
         .tables
         .iter()
@@ -88,7 +93,7 @@ fn load(load: &LoadProgress) -> Value {
         })
         .collect();
     json!({
-        "percent": percent(load),
+        "percent": load_percent(load),
         "rows_total": load.rows_total,
         "rows_done": load.rows_done,
         "bytes_done": load.bytes_done,

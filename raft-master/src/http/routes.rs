@@ -11,18 +11,18 @@ use axum::{
 use serde_json::json;
 
 use super::{dashboard, gateway, login::login, progress, v1, web_files};
-use crate::{api::MasterService, context::LeaderContext, node::Node, problem::Problem};
+use crate::{api::MasterService, context::LeaderContext, handler_error::HandlerError, node::Node};
 
 /// Returns the router for all HTTP endpoints of a master.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
     let gateway = match node.settings.gateway {
         true => gateway::routes(&service),
-        false => Router::new().fallback(disabled),
+        false => Router::new().fallback(api_disabled),
     };
     let dashboard = dashboard::routes(Arc::clone(&node), &service);
     let api = match node.settings.openapi {
         true => v1::routes(Arc::clone(&node), service),
-        false => Router::new().fallback(disabled),
+        false => Router::new().fallback(api_disabled),
     };
     Router::new()
         .nest("/api/v1", api)
@@ -37,7 +37,7 @@ pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
         .merge(web_files::routes())
 }
 
-async fn disabled() -> Response {
+async fn api_disabled() -> Response {
     let message = "the HTTP API is disabled: start dm-master with `--openapi`, or set `openapi = true` in its \
      configuration file";
     (StatusCode::NOT_FOUND, Json(json!({ "error_msg": message, "error_code": 0 }))).into_response()
@@ -46,7 +46,7 @@ async fn disabled() -> Response {
 /// Serves the Prometheus metrics.
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
     let (leads, leader) = (node.leads(), node.leader());
-    match node.state(|state, _| node.metrics.text(leads, leader.as_deref(), state)) {
+    match node.state(|state, _| node.metrics.render(leads, leader.as_deref(), state)) {
         Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -69,11 +69,11 @@ async fn status(State(node): State<Arc<Node>>) -> Response {
 }
 
 /// A follower is unhealthy if it has had no contact with the leader for this long.
-const MAX_SILENCE: Duration = Duration::from_secs(3);
+const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Responds with 200 if this master is the leader or is in contact with it, otherwise with 503.
 async fn health(State(node): State<Arc<Node>>) -> Response {
-    match node.known_leader().is_some() && node.consensus.hears_leader(MAX_SILENCE) {
+    match node.known_leader().is_some() && node.consensus.has_leader_contact(LEADER_CONTACT_TIMEOUT) {
         true => (StatusCode::OK, Json(json!({ "health": "true" }))).into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "false", "reason": "no leader" })))
             .into_response(),
@@ -83,12 +83,12 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
 /// Serves the progress document. A follower redirects to the leader.
 async fn show_progress(State(node): State<Arc<Node>>) -> Response {
     let response = match LeaderContext::open(&node).await {
-        Ok(ctx) => progress::of(&ctx).await,
+        Ok(ctx) => progress::progress_json(&ctx).await,
         Err(problem) => Err(problem),
     };
     match response {
         Ok(value) => Json(value).into_response(),
-        Err(Problem::NotLeader) => {
+        Err(HandlerError::NotLeader) => {
             let leadership = node.consensus.leadership().borrow().clone();
             match leadership.leader.filter(|_| !leadership.is_leader) {
                 Some(leader) => Redirect::temporary(&format!(

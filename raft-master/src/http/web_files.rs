@@ -30,11 +30,11 @@ pub fn routes() -> Router {
     Router::new()
         .route("/", to_page.clone())
         .route("/dashboard", to_page)
-        .route("/dashboard/", get(async || file("index.html")))
-        .route("/dashboard/{*name}", get(async |Path(name): Path<String>| file(&name)))
+        .route("/dashboard/", get(async || serve_file("index.html")))
+        .route("/dashboard/{*name}", get(async |Path(name): Path<String>| serve_file(&name)))
 }
 
-fn file(name: &str) -> Response {
+fn serve_file(name: &str) -> Response {
     let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
         return (StatusCode::NOT_FOUND, "file not found; the web page is at /dashboard/\n").into_response();
     };

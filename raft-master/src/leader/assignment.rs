@@ -9,7 +9,7 @@ use dm_state::{Source, State, shard_order};
 
 use crate::vault::Vault;
 
-type SubtaskOf<'a> = (&'a String, &'a dm_state::Subtask);
+type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
 
 /// The sources and subtasks of one worker process. The configurations make up most of its size, so they are
 /// shared with the state.
@@ -18,15 +18,15 @@ pub struct WorkerAssignment {
     /// The message without the configurations.
     assignment: Assignment,
     /// The stored configurations in message order: each source, followed by its subtasks.
-    texts: Vec<Arc<str>>,
+    configs: Vec<Arc<str>>,
 }
 
 impl WorkerAssignment {
     /// Appends a bound source and its subtasks to the assignment.
-    fn add(&mut self, state: &State, id: &str, source: &Source, subtasks: &[SubtaskOf<'_>]) {
+    fn add_source(&mut self, state: &State, id: &str, source: &Source, subtasks: &[NamedSubtask<'_>]) {
         let Some(binding) = &source.binding else { return };
-        self.texts.push(source.config.clone());
-        self.texts.extend(subtasks.iter().map(|(_, s)| s.config.clone()));
+        self.configs.push(source.config.clone());
+        self.configs.extend(subtasks.iter().map(|(_, s)| s.config.clone()));
         let subtasks = subtasks.iter().map(|(task, s)| Subtask {
             task: (*task).clone(),
             task_revision: s.revision,
@@ -53,24 +53,25 @@ impl WorkerAssignment {
     }
 
     /// Returns the number of sources in the assignment.
-    pub fn sources(&self) -> usize {
+    pub fn source_count(&self) -> usize {
         self.assignment.sources.len()
     }
 
     /// Returns the configurations by source and task. The task is empty for the configuration of the source
     /// itself.
-    fn texts(&self) -> BTreeMap<(&str, &str), &Arc<str>> {
+    fn configs_by_key(&self) -> BTreeMap<(&str, &str), &Arc<str>> {
         let keys = self.assignment.sources.iter().flat_map(|source| {
             let tasks = source.subtasks.iter().map(|subtask| subtask.task.as_str());
             std::iter::once("").chain(tasks).map(|task| (source.source_id.as_str(), task))
         });
-        keys.zip(&self.texts).collect()
+        keys.zip(&self.configs).collect()
     }
 
     /// Builds the message for the worker, with decrypted configurations. Omits those that are unchanged from
     /// `previous`, the last assignment sent on this stream.
-    pub fn message(&self, previous: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
-        let (texts, previous) = (self.texts(), previous.map(Self::texts).unwrap_or_default());
+    pub fn to_message(&self, previous: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
+        let (texts, previous) =
+            (self.configs_by_key(), previous.map(Self::configs_by_key).unwrap_or_default());
         let text = |source: &str, task: &str| {
             let Some(text) = texts.get(&(source, task)) else { return Ok((String::new(), false)) };
             match previous.get(&(source, task)) == Some(text) {
@@ -102,7 +103,7 @@ impl Assignments {
     /// no longer registered.
     pub fn new(state: &State, index: u64, master_loss_grace: Duration) -> Self {
         let master_loss_grace_ms = u64::try_from(master_loss_grace.as_millis()).unwrap_or(u64::MAX);
-        let mut subtasks: BTreeMap<&str, Vec<SubtaskOf<'_>>> = BTreeMap::new();
+        let mut subtasks: BTreeMap<&str, Vec<NamedSubtask<'_>>> = BTreeMap::new();
         for (name, task) in &state.tasks {
             // Workers do not receive subtasks that were never started.
             for (source, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
@@ -115,14 +116,14 @@ impl Assignments {
                 let (worker, incarnation) = (name.clone(), worker.incarnation);
                 let assignment =
                     Assignment { worker, incarnation, master_loss_grace_ms, ..Assignment::default() };
-                ((name.clone(), incarnation), WorkerAssignment { assignment, texts: Vec::new() })
+                ((name.clone(), incarnation), WorkerAssignment { assignment, configs: Vec::new() })
             })
             .collect();
         for (id, source) in &state.sources {
             let process = source.binding.as_ref().map(|b| (b.worker.clone(), b.incarnation));
             if let Some(assignment) = process.and_then(|process| assignments.get_mut(&process)) {
                 let subtasks = subtasks.get(id.as_str()).map_or(&[][..], Vec::as_slice);
-                assignment.add(state, id, source, subtasks);
+                assignment.add_source(state, id, source, subtasks);
             }
         }
         let by_process =
@@ -131,7 +132,7 @@ impl Assignments {
     }
 
     /// Returns the assignment of a worker process, or `None` if the process is not registered.
-    pub fn of(&self, worker: &str, incarnation: u64) -> Option<&Arc<WorkerAssignment>> {
+    pub fn for_process(&self, worker: &str, incarnation: u64) -> Option<&Arc<WorkerAssignment>> {
         self.by_process.get(&(worker.to_owned(), incarnation))
     }
 }
@@ -139,7 +140,7 @@ impl Assignments {
 #[cfg(test)]
 mod tests {
     use dm_proto::{
-        KeptConfigs,
+        SessionConfigCache,
         raft::{self, command::Body},
     };
     use dm_state::{apply, command};
@@ -175,27 +176,27 @@ mod tests {
         run(&mut state, start("a", "text a", "s1"));
         let of = |state: &State| {
             let assignments = Assignments::new(state, 1, Duration::ZERO);
-            assert!(assignments.of("w1", 9).is_none(), "another process");
-            assignments.of("w1", 1).unwrap().clone()
+            assert!(assignments.for_process("w1", 9).is_none(), "another process");
+            assignments.for_process("w1", 1).unwrap().clone()
         };
-        let (vault, mut kept) = (Vault::default(), KeptConfigs::default());
+        let (vault, mut kept) = (Vault::default(), SessionConfigCache::default());
         let first = of(&state);
-        let mut message = first.message(None, &vault).unwrap();
+        let mut message = first.to_message(None, &vault).unwrap();
         assert_eq!(message.sources[0].subtasks[0].config, "text a");
-        kept.complete(&mut message).unwrap();
+        kept.fill_omitted(&mut message).unwrap();
         assert_eq!(first, of(&state), "nothing new");
 
         run(&mut state, start("b", "text b", "s1"));
         run(&mut state, start("b2", "text b", "s2"));
         let second = of(&state);
         assert_ne!(first, second);
-        let mut message = second.message(Some(&first), &vault).unwrap();
+        let mut message = second.to_message(Some(&first), &vault).unwrap();
         let texts = |source: &BoundSource| {
             let tasks = source.subtasks.iter().map(|s| s.config.clone());
             std::iter::once(source.config.clone()).chain(tasks).collect::<Vec<_>>()
         };
         assert_eq!(texts(&message.sources[0]), ["", "", "text b"]);
-        kept.complete(&mut message).unwrap();
-        assert_eq!(message, second.message(None, &vault).unwrap());
+        kept.fill_omitted(&mut message).unwrap();
+        assert_eq!(message, second.to_message(None, &vault).unwrap());
     }
 }

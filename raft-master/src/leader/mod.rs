@@ -1,32 +1,32 @@
 //! The in-memory state of the leader: worker observations, assignments and operation locks. The background
 //! tasks that use it are in `duties`.
 
-mod answered;
+mod answered_requests;
 mod assignment;
-mod config_facts;
+mod binlog_end_requests;
+mod checkpoint_formats;
+mod config_summaries;
 mod dial;
-mod formats;
 mod move_limit;
 mod observation;
 mod operation_locks;
-mod questions;
 mod reports;
-mod reserved;
+mod reserved_sources;
 mod shards;
 mod state;
 mod unreachable;
 mod workers;
 
-pub use answered::AnsweredRequests;
+pub use answered_requests::AnsweredRequests;
 pub use assignment::{Assignments, WorkerAssignment};
-pub use config_facts::{SourceFacts, TaskFacts};
+pub use binlog_end_requests::BinlogEndRequests;
+pub use checkpoint_formats::workers_too_old_error;
+pub use config_summaries::{SourceSummary, TaskSummary};
 pub use dial::{DialError, dial};
-pub use formats::too_old;
 pub use move_limit::MoveLimit;
-pub use observation::{Link, Observation};
+pub use observation::{LinkState, Observation};
 pub use operation_locks::{OperationLock, OperationLocks};
-pub use questions::Questions;
 pub use reports::{WorkerReport, owner_reports};
-pub use shards::{UNLOCK_MARKER_KIND, listed_locks, shards_too_large, unlock_marker};
+pub use shards::{UNLOCK_MARKER_KIND, listed_locks, oversized_shards_message, unlock_marker};
 pub use state::LeaderState;
 pub use workers::ObservedWorkers;

@@ -15,7 +15,7 @@ pub struct MoveLimit {
 
 const WINDOW: Duration = Duration::from_secs(60);
 /// The minimum time between two moves of a source that has reached the limit.
-const PAUSE: Duration = Duration::from_secs(2);
+const THROTTLE_DELAY: Duration = Duration::from_secs(2);
 
 impl MoveLimit {
     /// Creates a limit that throttles a source after `per_minute` bindings within one minute.
@@ -29,24 +29,28 @@ impl MoveLimit {
             let mut moves = self.lock();
             let times = moves.entry(source_id.to_owned()).or_default();
             times.push_back(now);
-            forget_old(times, now);
+            drop_expired_moves(times, now);
         }
-        self.pause(source_id, now)
+        self.throttle_reason(source_id, now)
     }
 
     /// Returns the sources that must not move now.
-    pub fn held(&self, now: Instant) -> BTreeSet<String> {
+    pub fn throttled_sources(&self, now: Instant) -> BTreeSet<String> {
         let mut moves = self.lock();
-        moves.values_mut().for_each(|times| forget_old(times, now));
+        moves.values_mut().for_each(|times| drop_expired_moves(times, now));
         moves.retain(|_, times| !times.is_empty());
-        moves.iter().filter(|(_, times)| self.left(times, now).is_some()).map(|(id, _)| id.clone()).collect()
+        moves
+            .iter()
+            .filter(|(_, times)| self.remaining_delay(times, now).is_some())
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Returns a message that explains why the source must not move now, or `None` if it may.
-    pub fn pause(&self, source_id: &str, now: Instant) -> Option<String> {
+    pub fn throttle_reason(&self, source_id: &str, now: Instant) -> Option<String> {
         let moves = self.lock();
         let times = moves.get(source_id)?;
-        let left = self.left(times, now)?;
+        let left = self.remaining_delay(times, now)?;
         Some(format!(
             "source {source_id} was bound {} times within a minute: it can move again in {} ms",
             times.len(),
@@ -55,9 +59,9 @@ impl MoveLimit {
     }
 
     /// Returns how long a source that moved at `times` must still wait, or `None` if it may move.
-    fn left(&self, times: &VecDeque<Instant>, now: Instant) -> Option<Duration> {
+    fn remaining_delay(&self, times: &VecDeque<Instant>, now: Instant) -> Option<Duration> {
         let last = times.back().filter(|_| times.len() >= self.per_minute)?;
-        PAUSE.checked_sub(now.duration_since(*last)).filter(|left| !left.is_zero())
+        THROTTLE_DELAY.checked_sub(now.duration_since(*last)).filter(|left| !left.is_zero())
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VecDeque<Instant>>> {
@@ -65,7 +69,7 @@ impl MoveLimit {
     }
 }
 
-fn forget_old(times: &mut VecDeque<Instant>, now: Instant) {
+fn drop_expired_moves(times: &mut VecDeque<Instant>, now: Instant) {
     while times.front().is_some_and(|at| now.duration_since(*at) >= WINDOW) {
         times.pop_front();
     }
@@ -82,15 +86,21 @@ mod tests {
         let move_limit = MoveLimit::new(30);
         for n in 0..29 {
             assert_eq!(move_limit.record("a", at(n * 100)), None);
-            assert!(move_limit.held(at(n * 100)).is_empty(), "below the limit");
+            assert!(move_limit.throttled_sources(at(n * 100)).is_empty(), "below the limit");
         }
         let message = move_limit.record("a", at(2900)).unwrap();
         assert!(message.contains("source a was bound 30 times") && message.contains("2000 ms"), "{message}");
-        assert!(move_limit.held(at(4899)).contains("a") && move_limit.pause("a", at(4899)).is_some());
-        assert!(move_limit.held(at(4900)).is_empty() && move_limit.pause("a", at(4900)).is_none());
+        assert!(
+            move_limit.throttled_sources(at(4899)).contains("a")
+                && move_limit.throttle_reason("a", at(4899)).is_some()
+        );
+        assert!(
+            move_limit.throttled_sources(at(4900)).is_empty()
+                && move_limit.throttle_reason("a", at(4900)).is_none()
+        );
         // The source is still above the limit, so it is delayed again.
         assert!(move_limit.record("a", at(5000)).is_some());
-        assert!(move_limit.held(at(7000)).is_empty());
+        assert!(move_limit.throttled_sources(at(7000)).is_empty());
         assert_eq!(move_limit.record("b", at(5000)), None, "other sources are not affected");
         assert_eq!(move_limit.record("a", at(70_000)), None, "the limit resets after a minute");
     }

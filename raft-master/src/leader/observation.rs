@@ -5,12 +5,12 @@ use dm_proto::worker::{Report, SourceReport, SubtaskReport};
 use dm_state::Condition;
 use tonic::transport::Channel;
 
-use super::questions::Questions;
+use super::binlog_end_requests::BinlogEndRequests;
 use crate::settings::LivenessTimeouts;
 
 /// State of the connection to the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub enum LinkState {
     /// There is no session, for an unknown reason.
     Down,
     /// A session is open.
@@ -32,19 +32,19 @@ pub struct Observation {
     /// The checkpoint format that the process has reported, or 0 if it has not reported one yet.
     pub checkpoint_format: u32,
     /// When the last message arrived.
-    pub heard: Option<Instant>,
+    pub last_heard: Option<Instant>,
     /// The state of the connection.
-    pub link: Link,
+    pub link: LinkState,
     /// The last report and its arrival time.
     pub report: Option<(Arc<Report>, Instant)>,
     /// The channel for RPCs outside the session stream.
     pub channel: Option<Channel>,
     /// The queue of requests for binlog end positions. `None` if the worker's version does not support them.
-    pub questions: Option<Arc<Questions>>,
+    pub end_requests: Option<Arc<BinlogEndRequests>>,
     /// Log index of the state from which its assignment was last computed.
-    pub computed: u64,
+    pub computed_index: u64,
     /// Revision of the assignment that this leader has sent last; 0 = none.
-    pub sent: u64,
+    pub sent_revision: u64,
 }
 
 impl Observation {
@@ -55,20 +55,20 @@ impl Observation {
             since: now,
             started: None,
             checkpoint_format: 0,
-            heard: None,
-            link: Link::Down,
+            last_heard: None,
+            link: LinkState::Down,
             report: None,
             channel: None,
-            questions: None,
-            computed: 0,
-            sent: 0,
+            end_requests: None,
+            computed_index: 0,
+            sent_revision: 0,
         }
     }
 
     /// Returns the start of the current lease: the last message or the start of the observation, whichever is
     /// later.
-    pub fn quiet_since(&self) -> Instant {
-        self.heard.unwrap_or(self.since).max(self.since)
+    pub fn lease_start(&self) -> Instant {
+        self.last_heard.unwrap_or(self.since).max(self.since)
     }
 
     /// Returns whether the process counts as live, dead, released or unknown at `now`.
@@ -76,12 +76,12 @@ impl Observation {
         if self.report.as_ref().is_some_and(|(report, _)| report.leaving) {
             return Condition::Released;
         }
-        if now.duration_since(self.quiet_since()) >= timeouts.lease {
+        if now.duration_since(self.lease_start()) >= timeouts.lease {
             return Condition::Dead;
         }
         match self.link {
-            Link::Gone(since) if now.duration_since(since) >= timeouts.restart_grace => Condition::Dead,
-            Link::Open if self.heard.is_some() => Condition::Live,
+            LinkState::Gone(since) if now.duration_since(since) >= timeouts.restart_grace => Condition::Dead,
+            LinkState::Open if self.last_heard.is_some() => Condition::Live,
             _ => Condition::Unknown,
         }
     }
@@ -101,9 +101,9 @@ impl Observation {
     /// later.
     pub fn has_assignment(&self, term: u64, index: u64) -> bool {
         let obeyed = self.report.as_ref().and_then(|(report, _)| report.obeyed.as_ref());
-        self.computed >= index
-            && self.sent > 0
-            && obeyed.is_some_and(|a| a.term == term && a.revision >= self.sent)
+        self.computed_index >= index
+            && self.sent_revision > 0
+            && obeyed.is_some_and(|a| a.term == term && a.revision >= self.sent_revision)
     }
 }
 
@@ -123,10 +123,10 @@ mod tests {
         let mut observation = Observation::unknown(1, start);
         assert_eq!(observation.condition(at(2999), TIMEOUTS), Condition::Unknown);
         assert_eq!(observation.condition(at(3000), TIMEOUTS), Condition::Dead, "one lease without a session");
-        observation.link = Link::Open;
-        observation.heard = Some(at(5000));
+        observation.link = LinkState::Open;
+        observation.last_heard = Some(at(5000));
         assert_eq!(observation.condition(at(5001), TIMEOUTS), Condition::Live);
-        observation.link = Link::Down;
+        observation.link = LinkState::Down;
         assert_eq!(
             observation.condition(at(6000), TIMEOUTS),
             Condition::Unknown,
@@ -139,7 +139,7 @@ mod tests {
     fn a_refused_connection_means_dead_after_the_restart_grace() {
         let start = Instant::now();
         let mut observation = Observation::unknown(1, start);
-        observation.link = Link::Gone(start);
+        observation.link = LinkState::Gone(start);
         assert_eq!(observation.condition(start + Duration::from_millis(299), TIMEOUTS), Condition::Unknown);
         assert_eq!(observation.condition(start + Duration::from_millis(300), TIMEOUTS), Condition::Dead);
     }

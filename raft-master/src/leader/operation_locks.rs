@@ -22,12 +22,12 @@ pub struct OperationLock {
 impl OperationLocks {
     /// Acquires the lock `name`. Returns `None` if another operation still holds it after `wait_timeout`.
     pub async fn lock(&self, name: &str, wait_timeout: Duration) -> Option<OperationLock> {
-        let lock = self.get(name);
+        let lock = self.get_or_create(name);
         let guard = tokio::time::timeout(wait_timeout, lock.lock_owned()).await.ok()?;
         Some(OperationLock { _guard: guard })
     }
 
-    fn get(&self, name: &str) -> Arc<AsyncMutex<()>> {
+    fn get_or_create(&self, name: &str) -> Arc<AsyncMutex<()>> {
         let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(name).and_then(Weak::upgrade) {

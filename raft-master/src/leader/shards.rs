@@ -4,14 +4,14 @@ use dm_state::{ShardLock, State, shard_locks};
 use prost::Message;
 
 /// The space in a command that is reserved for everything except the report.
-const OTHER_BYTES: usize = 64 << 10;
+const COMMAND_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Returns a message for the operator if the shard report does not fit into a Raft command of `max_command`
 /// bytes.
-pub fn shards_too_large(report: &ShardReport, max_command: usize) -> Option<String> {
+pub fn oversized_shards_message(report: &ShardReport, max_command: usize) -> Option<String> {
     let bytes = report.encoded_len();
     let tables = report.tables.len();
-    (bytes + OTHER_BYTES > max_command).then(|| {
+    (bytes + COMMAND_OVERHEAD_BYTES > max_command).then(|| {
         format!(
             "the definitions of the {tables} sharded tables of this source have {bytes} bytes, more than \
              the {max_command} bytes that the masters can store: DDL on these tables is blocked, and DDL \

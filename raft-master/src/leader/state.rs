@@ -7,9 +7,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    answered::AnsweredRequests, assignment::Assignments, config_facts::ConfigFacts, move_limit::MoveLimit,
-    operation_locks::OperationLocks, reserved::Reserved, unreachable::UnreachableSources,
-    workers::ObservedWorkers,
+    answered_requests::AnsweredRequests, assignment::Assignments, config_summaries::ConfigSummaries,
+    move_limit::MoveLimit, operation_locks::OperationLocks, reserved_sources::ReservedSources,
+    unreachable::UnreachableSources, workers::ObservedWorkers,
 };
 use crate::settings::Timing;
 
@@ -18,7 +18,7 @@ pub struct LeaderState {
     /// The Raft term. Workers reject a leader whose term is lower than the highest that they have seen.
     pub term: u64,
     /// When the leader duties started.
-    pub began: Instant,
+    pub started_at: Instant,
     /// Id of the cluster.
     pub cluster_id: String,
     /// Ids of the clusters from which this one was recovered.
@@ -32,38 +32,38 @@ pub struct LeaderState {
     /// Limits how often a source moves.
     pub move_limit: MoveLimit,
     /// Sources that the scheduler does not bind.
-    pub reserved: Reserved,
+    pub reserved: ReservedSources,
     /// Sources to which their workers cannot connect.
     pub unreachable: UnreachableSources,
     /// Requests that this leader has answered.
     pub answered: AnsweredRequests,
     /// The settings that the overview shows.
-    pub facts: ConfigFacts,
+    pub config_summaries: ConfigSummaries,
     /// Cancelled when this master stops leading.
-    pub end: CancellationToken,
+    pub cancel: CancellationToken,
 }
 
 impl LeaderState {
     /// Creates the state for a new term. All registered workers start as unknown, because a worker without an
     /// observation would count as dead.
     pub fn new(term: u64, cluster_id: String, timing: &Timing, state: &State, index: u64) -> Self {
-        let (workers, began) = (ObservedWorkers::new(timing.liveness), Instant::now());
-        workers.set_registered(state, began);
+        let (workers, started_at) = (ObservedWorkers::new(timing.liveness), Instant::now());
+        workers.set_registered(state, started_at);
         let assignments = Arc::new(Assignments::new(state, index, timing.master_loss_grace));
         Self {
             term,
-            began,
+            started_at,
             cluster_id,
             former_clusters: state.former_clusters.clone(),
             assignments: watch::Sender::new(assignments),
             workers,
             operations: OperationLocks::default(),
             move_limit: MoveLimit::new(timing.moves_per_minute),
-            reserved: Reserved::default(),
+            reserved: ReservedSources::default(),
             unreachable: UnreachableSources::default(),
             answered: AnsweredRequests::default(),
-            facts: ConfigFacts::default(),
-            end: CancellationToken::new(),
+            config_summaries: ConfigSummaries::default(),
+            cancel: CancellationToken::new(),
         }
     }
 
@@ -92,7 +92,7 @@ mod tests {
         let body = RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation: 7 };
         apply(&mut state, &command(0, Body::RegisterWorker(body))).unwrap();
         let leader = LeaderState::new(1, "c".into(), &Timing::default(), &state, 1);
-        assert_eq!(leader.workers.condition("w", leader.began), Condition::Unknown);
-        assert_eq!(leader.workers.condition("stranger", leader.began), Condition::Dead);
+        assert_eq!(leader.workers.condition("w", leader.started_at), Condition::Unknown);
+        assert_eq!(leader.workers.condition("stranger", leader.started_at), Condition::Dead);
     }
 }

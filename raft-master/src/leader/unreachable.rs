@@ -7,24 +7,24 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 
 /// The time between two searches for a worker that can connect to a source.
-const AGAIN: Duration = Duration::from_secs(30);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 /// A relocated source may be moved again after it has been reachable for this long.
-const SETTLED: Duration = Duration::from_secs(300);
+const SETTLE_TIME: Duration = Duration::from_secs(300);
 
 /// The recent outages of sources. A source is relocated only once per outage, because it would otherwise keep
 /// moving during a partial network failure. A new leader starts with no records.
 #[derive(Default)]
 pub struct UnreachableSources {
-    cases: Mutex<BTreeMap<String, Case>>,
+    outages: Mutex<BTreeMap<String, Outage>>,
 }
 
-struct Case {
+struct Outage {
     /// Since when the source has been unreachable, or `None` while it is reachable.
-    away_since: Option<Instant>,
-    last_away: Instant,
-    searched: Option<Instant>,
+    unreachable_since: Option<Instant>,
+    last_unreachable: Instant,
+    last_search: Option<Instant>,
     moved: bool,
-    remark: String,
+    search_result: String,
 }
 
 impl UnreachableSources {
@@ -34,22 +34,23 @@ impl UnreachableSources {
         let mut outages = self.lock();
         outages.retain(|id, outage| {
             if !unreachable.contains(id) {
-                outage.away_since = None;
+                outage.unreachable_since = None;
             }
-            outage.away_since.is_some() || outage.moved && now.duration_since(outage.last_away) < SETTLED
+            outage.unreachable_since.is_some()
+                || outage.moved && now.duration_since(outage.last_unreachable) < SETTLE_TIME
         });
         let mut due = Vec::new();
         for id in unreachable {
-            let outage = outages.entry(id.clone()).or_insert_with(|| Case {
-                away_since: None,
-                last_away: now,
-                searched: None,
+            let outage = outages.entry(id.clone()).or_insert_with(|| Outage {
+                unreachable_since: None,
+                last_unreachable: now,
+                last_search: None,
                 moved: false,
-                remark: String::new(),
+                search_result: String::new(),
             });
-            outage.last_away = now;
-            let since = *outage.away_since.get_or_insert(now);
-            let search_due = outage.searched.is_none_or(|at| now.duration_since(at) >= AGAIN);
+            outage.last_unreachable = now;
+            let since = *outage.unreachable_since.get_or_insert(now);
+            let search_due = outage.last_search.is_none_or(|at| now.duration_since(at) >= SEARCH_INTERVAL);
             if !outage.moved && search_due && now.duration_since(since) >= grace {
                 due.push(id);
             }
@@ -58,11 +59,11 @@ impl UnreachableSources {
     }
 
     /// Records a search for another worker. `remark` describes the result to the operator.
-    pub fn searched(&self, source_id: &str, moved: bool, remark: String, now: Instant) {
+    pub fn record_search(&self, source_id: &str, moved: bool, remark: String, now: Instant) {
         if let Some(outage) = self.lock().get_mut(source_id) {
-            outage.searched = Some(now);
+            outage.last_search = Some(now);
             outage.moved |= moved;
-            outage.remark = remark;
+            outage.search_result = remark;
         }
     }
 
@@ -72,12 +73,15 @@ impl UnreachableSources {
     }
 
     /// Returns the description of the last search for another worker for the source.
-    pub fn remark(&self, source_id: &str) -> Option<String> {
-        self.lock().get(source_id).map(|outage| outage.remark.clone()).filter(|remark| !remark.is_empty())
+    pub fn last_search_result(&self, source_id: &str) -> Option<String> {
+        self.lock()
+            .get(source_id)
+            .map(|outage| outage.search_result.clone())
+            .filter(|remark| !remark.is_empty())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Case>> {
-        self.cases.lock()
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Outage>> {
+        self.outages.lock()
     }
 }
 
@@ -99,19 +103,19 @@ mod tests {
         assert!(observe(&["a"], 0).is_empty() && observe(&["a"], 2).is_empty(), "it may be back at once");
         assert!(observe(&[], 3).is_empty() && observe(&["a"], 4).is_empty(), "it was back");
         assert_eq!(observe(&["a", "b"], 7), ["a"]);
-        unreachable.searched("a", false, "nobody".into(), at(7));
+        unreachable.record_search("a", false, "nobody".into(), at(7));
         assert!(!observe(&["a"], 36).contains(&"a".to_owned()));
-        assert_eq!(unreachable.remark("a").unwrap(), "nobody");
+        assert_eq!(unreachable.last_search_result("a").unwrap(), "nobody");
         assert_eq!(observe(&["a"], 37), ["a"]);
-        unreachable.searched("a", true, "moved".into(), at(37));
+        unreachable.record_search("a", true, "moved".into(), at(37));
         // The new worker connects for a while and then fails too.
         assert!(
             observe(&[], 38).is_empty()
                 && observe(&["a"], 100).is_empty()
                 && observe(&["a"], 1000).is_empty()
         );
-        assert!(observe(&[], 1299).is_empty() && unreachable.remark("a").is_some());
-        assert!(observe(&[], 1300).is_empty() && unreachable.remark("a").is_none());
+        assert!(observe(&[], 1299).is_empty() && unreachable.last_search_result("a").is_some());
+        assert!(observe(&[], 1300).is_empty() && unreachable.last_search_result("a").is_none());
         assert!(observe(&["a"], 1301).is_empty());
         assert_eq!(observe(&["a"], 1304), ["a"]);
     }

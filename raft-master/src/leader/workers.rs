@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::{
-    observation::{Link, Observation},
-    questions::Questions,
+    binlog_end_requests::BinlogEndRequests,
+    observation::{LinkState, Observation},
     reports::WorkerReport,
 };
 use crate::settings::LivenessTimeouts;
@@ -26,13 +26,18 @@ pub struct ObservedWorkers {
     timeouts: LivenessTimeouts,
     workers: Mutex<BTreeMap<String, Observation>>,
     version: watch::Sender<u64>,
-    asked: AtomicU64,
+    last_request_id: AtomicU64,
 }
 
 impl ObservedWorkers {
     /// Creates an empty set of observations.
     pub fn new(timeouts: LivenessTimeouts) -> Self {
-        Self { timeouts, workers: Mutex::default(), version: watch::Sender::new(0), asked: AtomicU64::new(0) }
+        Self {
+            timeouts,
+            workers: Mutex::default(),
+            version: watch::Sender::new(0),
+            last_request_id: AtomicU64::new(0),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observation>> {
@@ -52,7 +57,7 @@ impl ObservedWorkers {
         for (name, worker) in state.workers.iter().filter(|(_, w)| w.incarnation != 0) {
             let lease_start = match workers.get(name) {
                 Some(observation) if observation.incarnation == worker.incarnation => continue,
-                Some(previous) => previous.quiet_since(),
+                Some(previous) => previous.lease_start(),
                 None => now,
             };
             workers.insert(name.clone(), Observation::unknown(worker.incarnation, lease_start));
@@ -68,63 +73,63 @@ impl ObservedWorkers {
     }
 
     /// Records that a session with the worker is open.
-    pub fn opened(&self, worker: &str, incarnation: u64, channel: Channel) {
+    pub fn record_connected(&self, worker: &str, incarnation: u64, channel: Channel) {
         self.observe(worker, incarnation, |observation| {
-            observation.link = Link::Open;
+            observation.link = LinkState::Open;
             observation.channel = Some(channel);
         });
     }
 
     /// Records when the worker process started.
-    pub fn started(&self, worker: &str, incarnation: u64, at: Option<Instant>) {
+    pub fn record_start_time(&self, worker: &str, incarnation: u64, at: Option<Instant>) {
         self.observe(worker, incarnation, |observation| observation.started = at);
     }
 
     /// Records the checkpoint format that the worker writes.
-    pub fn told_format(&self, worker: &str, incarnation: u64, format: u32) {
+    pub fn record_checkpoint_format(&self, worker: &str, incarnation: u64, format: u32) {
         self.observe(worker, incarnation, |observation| observation.checkpoint_format = format);
     }
 
     /// Registers the session's request queue, for a worker that supports binlog end requests.
-    pub fn answers(&self, worker: &str, incarnation: u64, questions: Arc<Questions>) {
-        self.observe(worker, incarnation, |observation| observation.questions = Some(questions));
+    pub fn enable_end_requests(&self, worker: &str, incarnation: u64, questions: Arc<BinlogEndRequests>) {
+        self.observe(worker, incarnation, |observation| observation.end_requests = Some(questions));
     }
 
     /// Requests the current binlog end position of `source` from a worker. Returns the request ID, or `None`
     /// if the worker's version does not support the request.
-    pub fn ask(&self, observation: &Observation, source: &str) -> Option<u64> {
-        let questions = observation.questions.as_ref()?;
-        let id = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
-        questions.ask(id, source);
+    pub fn request_binlog_end(&self, observation: &Observation, source: &str) -> Option<u64> {
+        let questions = observation.end_requests.as_ref()?;
+        let id = self.last_request_id.fetch_add(1, Ordering::Relaxed) + 1;
+        questions.push(id, source);
         Some(id)
     }
 
     /// Records that the session ended or could not be opened. The process may still be running.
-    pub fn lost(&self, worker: &str, incarnation: u64) {
+    pub fn record_disconnected(&self, worker: &str, incarnation: u64) {
         self.observe(worker, incarnation, |observation| {
-            observation.link = Link::Down;
+            observation.link = LinkState::Down;
             observation.channel = None;
-            observation.questions = None;
-            observation.sent = 0;
+            observation.end_requests = None;
+            observation.sent_revision = 0;
         });
     }
 
     /// Records that the process has exited: connections are refused, or another process responds.
-    pub fn gone(&self, worker: &str, incarnation: u64, now: Instant) {
+    pub fn record_exited(&self, worker: &str, incarnation: u64, now: Instant) {
         self.observe(worker, incarnation, |observation| {
-            if !matches!(observation.link, Link::Gone(_)) {
-                observation.link = Link::Gone(now);
+            if !matches!(observation.link, LinkState::Gone(_)) {
+                observation.link = LinkState::Gone(now);
             }
             observation.channel = None;
-            observation.questions = None;
-            observation.sent = 0;
+            observation.end_requests = None;
+            observation.sent_revision = 0;
         });
     }
 
     /// Renews the worker's lease as of `now`, and stores the report if the message had one.
-    pub fn heard(&self, worker: &str, incarnation: u64, report: Option<Report>, now: Instant) {
+    pub fn record_message(&self, worker: &str, incarnation: u64, report: Option<Report>, now: Instant) {
         self.observe(worker, incarnation, |observation| {
-            observation.heard = Some(now);
+            observation.last_heard = Some(now);
             if let Some(report) = report {
                 observation.report = Some((Arc::new(report), now));
             }
@@ -133,10 +138,10 @@ impl ObservedWorkers {
 
     /// Records that an assignment was computed from the state at `index`. `sent` is its revision if it was
     /// sent.
-    pub fn assigned(&self, worker: &str, incarnation: u64, index: u64, sent: Option<u64>) {
+    pub fn record_assignment(&self, worker: &str, incarnation: u64, index: u64, sent: Option<u64>) {
         self.observe(worker, incarnation, |observation| {
-            observation.computed = observation.computed.max(index);
-            observation.sent = sent.unwrap_or(observation.sent);
+            observation.computed_index = observation.computed_index.max(index);
+            observation.sent_revision = sent.unwrap_or(observation.sent_revision);
         });
     }
 
@@ -208,12 +213,12 @@ mod tests {
             let body = RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation: round + 1 };
             apply(&mut state, &command(0, Body::RegisterWorker(body))).unwrap();
             workers.set_registered(&state, at(round * 200));
-            workers.gone("w", round + 1, at(round * 200 + 10));
+            workers.record_exited("w", round + 1, at(round * 200 + 10));
         }
         assert_eq!(workers.condition("w", at(19 * 200 + 20)), Condition::Dead);
         // A process that responds is live.
-        workers.heard("w", 20, None, at(4000));
-        workers.observe("w", 20, |observation| observation.link = Link::Open);
+        workers.record_message("w", 20, None, at(4000));
+        workers.observe("w", 20, |observation| observation.link = LinkState::Open);
         assert_eq!(workers.condition("w", at(4001)), Condition::Live);
     }
 }

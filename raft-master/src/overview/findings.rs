@@ -14,11 +14,11 @@ use dm_proto::{
 use super::remedy::remedy;
 
 /// A lag of at least this many seconds causes a warning.
-const LAG_SECONDS: u64 = 60;
+const LAG_WARNING_SECONDS: u64 = 60;
 /// A transient problem becomes critical after this time.
-const PATIENCE_MS: u64 = 60_000;
+const ESCALATION_DELAY_MS: u64 = 60_000;
 /// A disk is low on space if it has less free than both this and a tenth of its size.
-const ENOUGH_BYTES: u64 = 10 << 30;
+const LOW_DISK_BYTES: u64 = 10 << 30;
 
 fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
     Finding { severity: severity.into(), kind: kind.into(), summary, ..Default::default() }
@@ -36,7 +36,7 @@ fn with_error(finding: Finding, error: ProcessError) -> Finding {
     Finding { cause, advice: error.workaround, code: error.err_code, ..finding }
 }
 
-fn advised(finding: Finding, advice: impl Into<String>) -> Finding {
+fn with_advice(finding: Finding, advice: impl Into<String>) -> Finding {
     Finding { advice: advice.into(), ..finding }
 }
 
@@ -46,16 +46,16 @@ pub fn escalate(finding: &mut Finding, now_ms: u64) {
         finding.kind(),
         Some(FindingKind::TaskRetrying | FindingKind::ShardLock | FindingKind::NoReport)
     );
-    if stops_rows && finding.since_ms + PATIENCE_MS <= now_ms {
+    if stops_rows && finding.since_ms + ESCALATION_DELAY_MS <= now_ms {
         finding.set_severity(Severity::Critical);
     }
 }
 
 /// Returns the findings about a subtask's state, its validation, risks to its data and unmatched row changes.
-pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Finding> {
+pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Finding> {
     let SubtaskView { task, source, .. } = view;
     let subject = format!("task {task} on source {source}");
-    let mut found: Vec<Finding> = of_state(view, report, &subject).into_iter().collect();
+    let mut found: Vec<Finding> = state_finding(view, report, &subject).into_iter().collect();
     if view.rows_differing > 0 {
         let summary = format!("{subject}: rows differ between source and target ({})", view.rows_differing);
         let advice = format!(
@@ -87,7 +87,7 @@ pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Fin
         let summary = format!("{subject}: row changes matched no row on the target ({missed})");
         let advice =
             "Check whether another client writes to the target tables. The worker's log names the tables.";
-        found.push(advised(finding(Severity::Warning, FindingKind::RowsMissed, summary), advice));
+        found.push(with_advice(finding(Severity::Warning, FindingKind::RowsMissed, summary), advice));
     }
     found
         .into_iter()
@@ -97,7 +97,7 @@ pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Fin
 
 /// Returns the finding for a subtask that has failed, is retrying, paused or lagging, or has no recent
 /// report. `subject` names the subtask in the summary.
-fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -> Option<Finding> {
+fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -> Option<Finding> {
     let SubtaskView { task, source, worker, .. } = view;
     let error = || Some(ProcessError::from(report?.errors.first()?.clone()));
     let resume = remedy("resume", &["resume-task", task, "-s", source]);
@@ -132,7 +132,7 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -
         ),
         SubtaskState::StateUnknown if view.report_age_ms > 0 => Finding {
             member: worker.clone(),
-            ..advised(
+            ..with_advice(
                 finding(
                     Severity::Warning,
                     FindingKind::NoReport,
@@ -150,7 +150,7 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -
             }
         }
         SubtaskState::Replicating => {
-            let lag = view.lag_seconds.filter(|lag| *lag >= LAG_SECONDS)?;
+            let lag = view.lag_seconds.filter(|lag| *lag >= LAG_WARNING_SECONDS)?;
             let mut behind =
                 finding(Severity::Warning, FindingKind::Lag, format!("{subject} is {lag} s behind"));
             if let Some(ddl) =
@@ -158,7 +158,7 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -
             {
                 behind.cause = format!("the target is executing {ddl}");
             }
-            advised(
+            with_advice(
                 behind,
                 "If the lag keeps growing, check the load on the target and the task's `worker-count`.",
             )
@@ -169,7 +169,7 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -
 
 /// Returns the finding for a source that has no worker or a failing relay log. `has_tasks` is true if a task
 /// should run on it. `too_old` returns an error if no online worker supports its checkpoint format.
-pub fn of_source(
+pub fn source_finding(
     view: &SourceView,
     has_tasks: bool,
     too_old: impl FnOnce() -> Option<Error>,
@@ -182,9 +182,9 @@ pub fn of_source(
             Some(error) => Finding {
                 cause: error.message.clone(),
                 code: error.code,
-                ..advised(found, error.workaround.clone())
+                ..with_advice(found, error.workaround.clone())
             },
-            None => advised(found, "Start a dm-worker. The source is assigned to it automatically."),
+            None => with_advice(found, "Start a dm-worker. The source is assigned to it automatically."),
         }
     } else {
         let relay = view.relay.as_ref()?;
@@ -200,7 +200,7 @@ pub fn of_source(
 }
 
 /// Returns one finding for each shard that is waiting at the lock for other shards or for the operator.
-pub fn of_lock(lock: &LockView) -> impl Iterator<Item = Finding> {
+pub fn lock_findings(lock: &LockView) -> impl Iterator<Item = Finding> {
     lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| {
         let LockView { task, table, .. } = lock;
         let summary = format!("task {task} on source {} is waiting for the other shards of {table}", shard.source);
@@ -219,7 +219,7 @@ pub fn of_lock(lock: &LockView) -> impl Iterator<Item = Finding> {
 }
 
 /// Returns the finding for a worker that is offline or low on disk space.
-pub fn of_worker(view: &WorkerView) -> Option<Finding> {
+pub fn worker_finding(view: &WorkerView) -> Option<Finding> {
     let name = &view.name;
     let found = if !view.online {
         Finding {
@@ -230,9 +230,9 @@ pub fn of_worker(view: &WorkerView) -> Option<Finding> {
             remedies: vec![remedy("remove-worker", &["offline-member", "--worker", "--name", name])],
             ..finding(Severity::Warning, FindingKind::WorkerOffline, format!("worker {name} is offline"))
         }
-    } else if view.disk_free_bytes < ENOUGH_BYTES.min(view.disk_bytes / 10) {
+    } else if view.disk_free_bytes < LOW_DISK_BYTES.min(view.disk_bytes / 10) {
         let summary = format!("the disk of worker {name} has {} MiB left", view.disk_free_bytes >> 20);
-        advised(
+        with_advice(
             finding(Severity::Warning, FindingKind::DiskLow, summary),
             "Free some disk space. Relay logs and large transactions fail when the disk is full.",
         )
@@ -243,7 +243,7 @@ pub fn of_worker(view: &WorkerView) -> Option<Finding> {
 }
 
 /// Returns the finding for a master that is offline.
-pub fn of_master(view: &MasterView) -> Option<Finding> {
+pub fn master_finding(view: &MasterView) -> Option<Finding> {
     let name = &view.name;
     (!view.online).then(|| Finding {
         member: name.clone(),

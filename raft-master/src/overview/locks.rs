@@ -1,6 +1,6 @@
 //! The shard DDL locks in the overview.
 use dm_proto::{
-    normal_ddl,
+    normalise_ddl,
     pb::{LockView, ShardView},
 };
 use dm_state::{Shard, ShardLock};
@@ -12,7 +12,7 @@ const MAX_SHARDS: usize = 100;
 
 /// Groups the shards of a lock into waiting, not reached and applied, with the unlock commands for each
 /// waiting shard.
-pub fn view(lock: &ShardLock) -> LockView {
+pub fn lock_view(lock: &ShardLock) -> LockView {
     let id = lock.id();
     let waiting = lock.at_ddl.iter().map(|at| {
         let Shard { source_id, schema, table } = &at.shard;
@@ -35,24 +35,24 @@ pub fn view(lock: &ShardLock) -> LockView {
             )
         };
         let remedies = vec![unlock("lock-skip", "skip"), unlock("lock-exec", "exec")];
-        ShardView { reason: at.reason.clone(), remedies, ..shard(&at.shard) }
+        ShardView { reason: at.reason.clone(), remedies, ..shard_view(&at.shard) }
     });
     let passed: Vec<&Shard> =
         lock.synced.iter().filter(|s| lock.at_ddl.iter().all(|at| at.shard != **s)).collect();
     LockView {
         task: lock.task.clone(),
         table: format!("`{}`.`{}`", lock.schema, lock.table),
-        ddls: lock.ddls.iter().map(|ddl| normal_ddl(ddl)).collect(),
+        ddls: lock.ddls.iter().map(|ddl| normalise_ddl(ddl)).collect(),
         waiting: waiting.collect(),
-        awaited: lock.unsynced.iter().take(MAX_SHARDS).map(shard).collect(),
+        awaited: lock.unsynced.iter().take(MAX_SHARDS).map(shard_view).collect(),
         awaited_count: lock.unsynced.len() as u64,
         passed_count: passed.len() as u64,
-        passed: passed.into_iter().take(MAX_SHARDS).map(shard).collect(),
+        passed: passed.into_iter().take(MAX_SHARDS).map(shard_view).collect(),
         id,
     }
 }
 
-fn shard(shard: &Shard) -> ShardView {
+fn shard_view(shard: &Shard) -> ShardView {
     let Shard { source_id, schema, table } = shard.clone();
     ShardView { source: source_id, schema, table, ..Default::default() }
 }

@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use dm_proto::{
-    balance::even_moves,
+    balance::plan_even_distribution,
     pb::{MasterView, PlannedMove, WorkerView},
 };
 use dm_state::{Condition, State};
@@ -10,10 +10,10 @@ use dm_state::{Condition, State};
 use crate::context::LeaderContext;
 
 /// Lists the masters by name. A master is online while it acknowledges the leader's heartbeats.
-pub async fn masters(ctx: &LeaderContext) -> Vec<MasterView> {
+pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
     // Only a new leader waits. Later, a master that does not respond is considered down.
-    let wait = Duration::from_millis(500).saturating_sub(ctx.leader.began.elapsed());
-    let responsive = ctx.node.consensus.heard_members(wait).await;
+    let wait = Duration::from_millis(500).saturating_sub(ctx.leader.started_at.elapsed());
+    let responsive = ctx.node.consensus.reachable_members(wait).await;
     let members = ctx.node.consensus.members().into_iter();
     let mut masters: Vec<MasterView> = members
         .map(|member| MasterView {
@@ -27,7 +27,7 @@ pub async fn masters(ctx: &LeaderContext) -> Vec<MasterView> {
 }
 
 /// Lists the workers. A worker is online until it exits or the scheduler considers it dead.
-pub fn workers(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) -> Vec<WorkerView> {
+pub fn worker_views(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) -> Vec<WorkerView> {
     let workers = state.workers.iter().map(|(name, worker)| {
         let condition = ctx.leader.workers.condition(name, now);
         let online = worker.incarnation != 0 && !matches!(condition, Condition::Dead | Condition::Released);
@@ -48,7 +48,9 @@ pub fn workers(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) ->
 }
 
 /// Returns the moves that `dmctl balance-sources` would make.
-pub fn balance(workers: &[WorkerView]) -> Vec<PlannedMove> {
+pub fn balancing_moves(workers: &[WorkerView]) -> Vec<PlannedMove> {
     let online = workers.iter().filter(|worker| worker.online);
-    even_moves(online.map(|w| (w.name.as_str(), w.sources.iter().map(String::as_str).collect())).collect())
+    plan_even_distribution(
+        online.map(|w| (w.name.as_str(), w.sources.iter().map(String::as_str).collect())).collect(),
+    )
 }

@@ -2,7 +2,7 @@
 use dm_proto::{
     pb::{ComparedTable, SourceView, SubtaskState, SubtaskView},
     status::load_status,
-    validated::{judged, validation_status},
+    validation_status::{apply_pending_verdicts, validation_status},
     worker::{RowCounts, Stage},
 };
 use dm_state::Subtask;
@@ -11,7 +11,7 @@ use crate::status::ObservedSource;
 
 /// Builds the view of `task` on `source` from its desired and its observed state. `observed` is `None` if the source has no live
 /// worker. The caller adds the fields that come from the task file, the audit log and the history.
-pub fn view(
+pub fn subtask_view(
     task: &str,
     source: &SourceView,
     stored: &Subtask,
@@ -54,7 +54,7 @@ pub fn view(
     }
     if let Some(validation) = &report.validation {
         let verdicts = stored.validation.as_ref().map(|v| v.verdicts.as_slice()).unwrap_or_default();
-        let validation = judged(validation, verdicts);
+        let validation = apply_pending_verdicts(validation, verdicts);
         let rows = |counts: Option<RowCounts>| counts.map_or(0, |c| c.inserted + c.updated + c.deleted);
         view.validation = Some(validation_status(task, subtask.source, &validation));
         (view.rows_validated, view.rows_pending) = (rows(validation.processed), rows(validation.pending));

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use dm_proto::raft::{AuditEntry, AuditedAction, Outcome, outcome::Result};
 use prost::Message;
 
-const KEPT: usize = 1000;
+const MAX_ENTRIES: usize = 1000;
 /// Maximum total size of the entries, which are part of every snapshot.
-const KEPT_BYTES: usize = 256 << 10;
+const MAX_BYTES: usize = 256 << 10;
 
 /// The most recent user commands that changed something or were rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl AuditLog {
     fn push(&mut self, entry: AuditEntry) {
         self.bytes += entry.encoded_len();
         self.entries.push_back(entry);
-        while self.entries.len() > KEPT || self.bytes > KEPT_BYTES {
+        while self.entries.len() > MAX_ENTRIES || self.bytes > MAX_BYTES {
             let Some(oldest) = self.entries.pop_front() else { return };
             self.bytes -= oldest.encoded_len();
         }

@@ -16,7 +16,7 @@ pub struct Documents(BTreeMap<(String, String), String>);
 
 impl Documents {
     /// Returns the name and text of each document of a kind.
-    pub fn of<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
+    pub fn by_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
         self.0.iter().filter(move |((k, _), _)| k == kind).map(|((_, name), text)| (name, text))
     }
 
@@ -44,7 +44,7 @@ impl Documents {
         done(before.as_ref() != Some(&c.text), 0)
     }
 
-    pub(crate) fn image(&self) -> Vec<PutDocument> {
+    pub(crate) fn to_image(&self) -> Vec<PutDocument> {
         let document = |((kind, name), text): (&(String, String), &String)| PutDocument {
             kind: kind.clone(),
             name: name.clone(),

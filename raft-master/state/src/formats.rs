@@ -33,7 +33,7 @@ impl State {
     }
 
     /// Returns whether the worker's registered process can read checkpoints of this format.
-    pub fn reads(&self, worker: &str, format: u32) -> bool {
+    pub fn worker_supports_format(&self, worker: &str, format: u32) -> bool {
         self.workers.get(worker).is_some_and(|w| w.checkpoint_format >= format)
     }
 

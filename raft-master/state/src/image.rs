@@ -50,7 +50,7 @@ pub enum RestoreError {
 
 /// Serialises the state. Equal states produce equal bytes.
 pub fn encode(state: &State) -> Vec<u8> {
-    image(state).encode_to_vec()
+    state_image(state).encode_to_vec()
 }
 
 /// Deserialises a state written by [`encode`].
@@ -58,7 +58,7 @@ pub fn decode(bytes: &[u8]) -> Result<State, RestoreError> {
     restore(StateImage::decode(bytes).map_err(|e| RestoreError::Undecodable(e.to_string()))?)
 }
 
-fn image(state: &State) -> StateImage {
+fn state_image(state: &State) -> StateImage {
     StateImage {
         format: FORMAT,
         cluster_id: state.cluster_id.clone(),
@@ -68,7 +68,7 @@ fn image(state: &State) -> StateImage {
         revision_counter: state.revision_counter,
         requests: state.requests.iter().cloned().collect(),
         audit: state.audit.iter().cloned().collect(),
-        documents: state.documents.image(),
+        documents: state.documents.to_image(),
         forgotten: state
             .meta_to_remove
             .iter()
@@ -131,7 +131,7 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
         created_at_ms: s.created_at_ms,
         operators: s.operators.iter().cloned().collect(),
         load_limit: s.load_limit,
-        shards: s.shards.as_ref().map(Shards::image),
+        shards: s.shards.as_ref().map(Shards::to_image),
         validation: s.validation.clone(),
         adopts: s.adopts.clone(),
         checkpoint_format: s.checkpoint_format,
@@ -168,7 +168,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
     }
     for t in image.tasks {
         let mut previous_config = Arc::default();
-        let subtasks = t.subtasks.into_iter().map(|s| subtask(s, &mut previous_config));
+        let subtasks = t.subtasks.into_iter().map(|s| restore_subtask(s, &mut previous_config));
         let subtasks: Result<BTreeMap<_, _>, _> = subtasks.collect();
         state.tasks.insert(t.name, Task { subtasks: subtasks? });
     }
@@ -177,7 +177,10 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
 
 /// Rebuilds a subtask and its source id from a snapshot. It shares `previous_config`, the configuration of
 /// the previous subtask, or else replaces it.
-fn subtask(s: SubtaskImage, previous_config: &mut Arc<str>) -> Result<(String, Subtask), RestoreError> {
+fn restore_subtask(
+    s: SubtaskImage,
+    previous_config: &mut Arc<str>,
+) -> Result<(String, Subtask), RestoreError> {
     if !s.config_as_before && **previous_config != *s.config {
         *previous_config = s.config.into();
     }

@@ -10,7 +10,7 @@ pub const MAX_OPERATORS: usize = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operators(Vec<ErrorOperator>);
 
-fn key(operator: &ErrorOperator) -> (u64, &str, u64) {
+fn binlog_order_key(operator: &ErrorOperator) -> (u64, &str, u64) {
     let number = operator.file.rsplit('.').next().and_then(|n| n.parse().ok()).unwrap_or(0);
     (number, &operator.file, operator.pos)
 }
@@ -46,7 +46,7 @@ impl Operators {
     /// Adds an operator, replacing any operator for the same event.
     pub(crate) fn put(&mut self, operator: ErrorOperator) {
         self.0.retain(|o| o.file != operator.file || o.pos != operator.pos);
-        let at = self.0.partition_point(|o| key(o) < key(&operator));
+        let at = self.0.partition_point(|o| binlog_order_key(o) < binlog_order_key(&operator));
         self.0.insert(at, operator);
     }
 

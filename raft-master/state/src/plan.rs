@@ -31,7 +31,7 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
         if liveness.not_movable.contains(source_id) {
             continue;
         }
-        if let Some(command) = place(state, liveness, source_id, source, &mut load) {
+        if let Some(command) = schedule_source(state, liveness, source_id, source, &mut load) {
             commands.push(command);
         }
     }
@@ -46,7 +46,7 @@ fn format_to_record(state: &State, liveness: &Liveness, worker: &str) -> Option<
 
 /// Returns a worker's condition for scheduling. A live process counts as unknown, and gets no source, until
 /// its checkpoint format is recorded.
-fn condition(state: &State, liveness: &Liveness, worker: &str, incarnation: u64) -> Condition {
+fn scheduling_condition(state: &State, liveness: &Liveness, worker: &str, incarnation: u64) -> Condition {
     match liveness.condition(worker, incarnation) {
         Condition::Live if format_to_record(state, liveness, worker).is_some() => Condition::Unknown,
         condition => condition,
@@ -59,7 +59,8 @@ fn live_load(state: &State, liveness: &Liveness) -> BTreeMap<String, usize> {
         .workers
         .iter()
         .filter(|(name, w)| {
-            w.incarnation != 0 && condition(state, liveness, name, w.incarnation) == Condition::Live
+            w.incarnation != 0
+                && scheduling_condition(state, liveness, name, w.incarnation) == Condition::Live
         })
         .map(|(name, _)| (name.clone(), 0))
         .collect();
@@ -73,7 +74,7 @@ fn live_load(state: &State, liveness: &Liveness) -> BTreeMap<String, usize> {
 
 /// Returns the command that binds, rebinds or unbinds a source, if one is needed. Counts a new assignment in
 /// `load`.
-fn place(
+fn schedule_source(
     state: &State,
     liveness: &Liveness,
     source_id: &str,
@@ -90,7 +91,7 @@ fn place(
             let registered = state.workers.get(&b.worker).map_or(0, |w| w.incarnation);
             let condition = match registered {
                 0 => Condition::Dead,
-                incarnation => condition(state, liveness, &b.worker, incarnation),
+                incarnation => scheduling_condition(state, liveness, &b.worker, incarnation),
             };
             match condition {
                 // The worker either reports soon, or is declared dead when its lease expires.
@@ -101,14 +102,16 @@ fn place(
                 }
                 Condition::Leaving if registered == b.incarnation => return None,
                 // The worker was restarted with an earlier version.
-                Condition::Live if !state.reads(&b.worker, state.checkpoint_format(source_id)) => {
+                Condition::Live
+                    if !state.worker_supports_format(&b.worker, state.checkpoint_format(source_id)) =>
+                {
                     return Some(Body::Unbind(Unbind {
                         source_id: source_id.to_owned(),
                         expected_epoch: b.epoch,
                     }));
                 }
                 // The source stays with its worker, which has restarted or needs a higher epoch.
-                Condition::Live => return Some(bind(state, source_id, &b.worker, b.epoch, floor)),
+                Condition::Live => return Some(bind_command(state, source_id, &b.worker, b.epoch, floor)),
                 Condition::Leaving | Condition::Dead => (b.epoch, floor),
             }
         }
@@ -117,14 +120,14 @@ fn place(
         return None;
     }
     let format = state.checkpoint_format(source_id);
-    let readers = load.iter().filter(|(name, _)| state.reads(name, format));
+    let readers = load.iter().filter(|(name, _)| state.worker_supports_format(name, format));
     let (worker, _) = readers.min_by_key(|(name, count)| (**count, (*name).clone()))?;
     let worker = worker.clone();
     *load.entry(worker.clone()).or_default() += 1;
-    Some(bind(state, source_id, &worker, expected_epoch, floor))
+    Some(bind_command(state, source_id, &worker, expected_epoch, floor))
 }
 
-fn bind(state: &State, source_id: &str, worker: &str, expected_epoch: u64, epoch_floor: u64) -> Body {
+fn bind_command(state: &State, source_id: &str, worker: &str, expected_epoch: u64, epoch_floor: u64) -> Body {
     Body::Bind(Bind {
         source_id: source_id.to_owned(),
         worker: worker.to_owned(),

@@ -5,7 +5,7 @@ use crate::State;
 
 /// How far recovery advances the epoch counter. The lost members may have assigned epochs that this state
 /// does not contain.
-const UNKNOWN_EPOCHS: u64 = 1 << 32;
+const RECOVERY_EPOCH_GAP: u64 = 1 << 32;
 
 /// Returns the state of a new cluster that inherits the workers and targets of the lost cluster.
 ///
@@ -17,12 +17,12 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
     if !previous.is_empty() {
         state.former_clusters.push(previous);
     }
-    state.epoch_counter = state.epoch_counter.saturating_add(UNKNOWN_EPOCHS);
+    state.epoch_counter = state.epoch_counter.saturating_add(RECOVERY_EPOCH_GAP);
     // The meta rows on the target may already have been removed. Resuming from them is safer than starting
     // over.
     state.meta_to_remove.clear();
     let subtasks = state.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());
-    for subtask in subtasks.filter(|s| s.meta != MetaStage::MetaCreated && s.begins_anew()) {
+    for subtask in subtasks.filter(|s| s.meta != MetaStage::MetaCreated && s.starts_from_scratch()) {
         subtask.remove_meta = false;
         subtask.start_time.clear();
         subtask.desired = Stage::Paused;
@@ -67,6 +67,6 @@ mod tests {
         assert!(state.sources["s"].binding.is_none() && state.workers.contains_key("w"));
         assert_eq!(decode(&encode(&state)).unwrap(), state);
         apply(&mut state, &command(0, Body::Bind(bind))).unwrap();
-        assert!(state.sources["s"].binding.as_ref().unwrap().epoch > UNKNOWN_EPOCHS);
+        assert!(state.sources["s"].binding.as_ref().unwrap().epoch > RECOVERY_EPOCH_GAP);
     }
 }

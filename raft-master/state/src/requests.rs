@@ -2,7 +2,7 @@
 use std::collections::VecDeque;
 
 /// Number of ids kept. It exceeds the number of requests that clients can have waiting during an election.
-const KEPT: usize = 1000;
+const MAX_REQUEST_IDS: usize = 1000;
 
 /// The ids of the most recent requests. Without them, a request retried after an unknown outcome would be
 /// executed twice, possibly undoing another client's request in between.
@@ -18,7 +18,7 @@ impl Requests {
 
     /// Records a request id, evicting the oldest if the list is full.
     pub fn push(&mut self, request: Vec<u8>) {
-        if self.0.len() >= KEPT {
+        if self.0.len() >= MAX_REQUEST_IDS {
             self.0.pop_front();
         }
         self.0.push_back(request);

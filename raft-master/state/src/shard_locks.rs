@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    shard_order::{all, executing},
-    shards::{OpenDdl, target},
+    shard_order::{executing_sources, reported_shards},
+    shards::{PendingDdl, target_key},
     state::{State, Task},
 };
 
@@ -66,30 +66,31 @@ impl ShardLock {
     }
 }
 
-struct Entry<'a> {
+struct ShardProgress<'a> {
     shard: Shard,
     ddl: &'a str,
     ddls: u32,
     shape: &'a str,
-    open: Option<&'a OpenDdl>,
+    open: Option<&'a PendingDdl>,
 }
 
 /// Returns the shard DDL locks of a task, or of all tasks if `task` is empty.
 pub fn shard_locks(state: &State, task: &str) -> Vec<ShardLock> {
     let tasks = state.tasks.iter().filter(|(name, _)| task.is_empty() || *name == task);
-    tasks.flat_map(|(name, task)| locks_of(name, task)).collect()
+    tasks.flat_map(|(name, task)| task_locks(name, task)).collect()
 }
 
 /// Counts the task's merged tables that have a shard waiting for other shards or for the operator.
 pub fn waiting_tables(task: &Task) -> usize {
-    let executing = executing(task);
-    let open = all(task).filter_map(|shards| shards.open.as_ref()).map(|open| (open.target(), open));
+    let executing = executing_sources(task);
+    let open =
+        reported_shards(task).filter_map(|shards| shards.open.as_ref()).map(|open| (open.target_key(), open));
     let waiting = open.filter(|(target, open)| !open.wait_reason(executing.get(target).copied()).is_empty());
     waiting.map(|(target, _)| target).collect::<BTreeSet<_>>().len()
 }
 
-fn locks_of(name: &str, task: &Task) -> Vec<ShardLock> {
-    type Table<'a> = (&'a str, &'a str, Vec<Entry<'a>>);
+fn task_locks(name: &str, task: &Task) -> Vec<ShardLock> {
+    type Table<'a> = (&'a str, &'a str, Vec<ShardProgress<'a>>);
     let mut tables: BTreeMap<(String, String), Table<'_>> = BTreeMap::new();
     for (id, subtask) in &task.subtasks {
         let Some(shards) = &subtask.shards else { continue };
@@ -101,53 +102,66 @@ fn locks_of(name: &str, task: &Task) -> Vec<ShardLock> {
         let mut before = 0;
         for t in &shards.report.tables {
             let merged = tables
-                .entry(target(&t.target_schema, &t.target_table))
+                .entry(target_key(&t.target_schema, &t.target_table))
                 .or_insert_with(|| (&t.target_schema, &t.target_table, Vec::new()));
-            if shards.open.as_ref().is_some_and(|open| open.is_about(t)) {
+            if shards.open.as_ref().is_some_and(|open| open.applies_to(t)) {
                 before = t.ddls;
                 continue;
             }
             let (ddl, shape) = (shards.text(t.ddl), shards.text(t.shape));
-            merged.2.push(Entry { shard: shard(&t.schema, &t.table), ddl, ddls: t.ddls, shape, open: None });
+            merged.2.push(ShardProgress {
+                shard: shard(&t.schema, &t.table),
+                ddl,
+                ddls: t.ddls,
+                shape,
+                open: None,
+            });
         }
         if let Some(open) = &shards.open {
             let (request, ddls) = (&open.request, before + 1);
             let merged = tables
-                .entry(open.target())
+                .entry(open.target_key())
                 .or_insert_with(|| (&request.target_schema, &request.target_table, Vec::new()));
             let shard = shard(&request.schema, &request.table);
-            merged.2.push(Entry { shard, ddl: &request.ddl, ddls, shape: &request.shape, open: Some(open) });
+            merged.2.push(ShardProgress {
+                shard,
+                ddl: &request.ddl,
+                ddls,
+                shape: &request.shape,
+                open: Some(open),
+            });
         }
     }
     let unreported = task.subtasks.iter().filter(|(_, s)| s.shards.is_none());
     let unreported: Vec<Shard> =
         unreported.map(|(id, _)| Shard { source_id: id.clone(), ..Shard::default() }).collect();
-    let executing = executing(task);
+    let executing = executing_sources(task);
     tables
         .into_iter()
         .filter_map(|(target, (schema, table, entries))| {
-            lock(name, schema, table, entries, executing.get(&target).copied(), &unreported)
+            table_lock(name, schema, table, entries, executing.get(&target).copied(), &unreported)
         })
         .collect()
 }
 
 /// Returns the lock of one target table, or `None` if its shards are in step. `unreported` lists the sources
 /// that have not reported their tables.
-fn lock(
+fn table_lock(
     task: &str,
     schema: &str,
     table: &str,
-    entries: Vec<Entry<'_>>,
+    entries: Vec<ShardProgress<'_>>,
     executing_source: Option<&str>,
     unreported: &[Shard],
 ) -> Option<ShardLock> {
     let first = entries.iter().filter_map(|e| Some((e.open?.serial, e))).min_by_key(|(serial, _)| *serial);
     let ahead = || entries.iter().filter(|e| !e.ddl.is_empty()).max_by_key(|e| e.ddls);
     let first = first.map(|(_, entry)| entry).or_else(ahead)?;
-    let has = |e: &&Entry<'_>| {
+    let has = |e: &&ShardProgress<'_>| {
         e.ddl == first.ddl || e.ddls > first.ddls || (e.shape == first.shape && !e.shape.is_empty())
     };
-    let (synced, unsynced): (Vec<&Entry<'_>>, Vec<&Entry<'_>>) = entries.iter().partition(has);
+    let (synced, unsynced): (Vec<&ShardProgress<'_>>, Vec<&ShardProgress<'_>>) =
+        entries.iter().partition(has);
     let at_ddl: Vec<ShardAtDdl> = entries
         .iter()
         .filter_map(|e| {
@@ -168,7 +182,7 @@ fn lock(
             ddls.push(ddl.to_owned());
         }
     }
-    let names = |entries: &[&Entry<'_>]| entries.iter().map(|e| e.shard.clone()).collect::<Vec<_>>();
+    let names = |entries: &[&ShardProgress<'_>]| entries.iter().map(|e| e.shard.clone()).collect::<Vec<_>>();
     Some(ShardLock {
         task: task.to_owned(),
         schema: schema.to_owned(),

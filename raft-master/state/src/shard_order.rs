@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use dm_proto::worker::{ShardGroup, ShardOrder, ShardTable, ShardTurn, ShardVerdict, Stage};
 
 use crate::{
-    shards::{OpenDdl, Shards, target},
+    shards::{PendingDdl, Shards, target_key},
     state::{State, Task},
 };
 
 /// Maximum number of tables listed by name in a group. The rest are only counted.
-const MAX_NAMED: usize = 10;
+const MAX_LISTED_TABLES: usize = 10;
 
 /// Returns the instructions for a subtask's worker about its pending shard DDL, or `None` until it has
 /// reported its tables.
@@ -21,23 +21,23 @@ pub fn shard_order(state: &State, task: &str, source_id: &str) -> Option<ShardOr
         ddl: Some(open.request.clone()),
         granted: open.granted,
         verdict: open.verdict.into(),
-        others: others(task, source_id, open),
+        others: other_shard_groups(task, source_id, open),
         since: open.serial,
-        seen: all(task).map(|shards| shards.serial).max().unwrap_or(0),
-        made: made(task, &open.target()),
+        seen: reported_shards(task).map(|shards| shards.serial).max().unwrap_or(0),
+        made: column_creation_serials(task, &open.target_key()),
     });
     Some(ShardOrder { digest: shards.report.digest, turn })
 }
 
-pub(crate) fn all(task: &Task) -> impl Iterator<Item = &Shards> {
+pub(crate) fn reported_shards(task: &Task) -> impl Iterator<Item = &Shards> {
     task.subtasks.values().filter_map(|subtask| subtask.shards.as_ref())
 }
 
 /// Returns, for each column of a target table, the DDL serial at which it was last added.
-fn made(task: &Task, target_table: &(String, String)) -> BTreeMap<String, u64> {
+fn column_creation_serials(task: &Task, target_table: &(String, String)) -> BTreeMap<String, u64> {
     let mut made = BTreeMap::new();
-    let tables = all(task).flat_map(|shards| &shards.report.tables);
-    for table in tables.filter(|t| target(&t.target_schema, &t.target_table) == *target_table) {
+    let tables = reported_shards(task).flat_map(|shards| &shards.report.tables);
+    for table in tables.filter(|t| target_key(&t.target_schema, &t.target_table) == *target_table) {
         for (column, seen) in &table.made {
             let last = made.entry(column.clone()).or_insert(0);
             *last = (*last).max(*seen);
@@ -47,15 +47,15 @@ fn made(task: &Task, target_table: &(String, String)) -> BTreeMap<String, u64> {
 }
 
 /// Returns the other shards of the target table that `own` alters, grouped by source and table definition.
-fn others(task: &Task, source_id: &str, own: &OpenDdl) -> Vec<ShardGroup> {
-    let target_table = own.target();
+fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<ShardGroup> {
+    let target_table = own.target_key();
     let mut groups: BTreeMap<(String, String, bool, bool), Vec<String>> = BTreeMap::new();
     for (id, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
         let Some(shards) = &subtask.shards else {
             groups.insert((id.clone(), String::new(), false, false), Vec::new());
             continue;
         };
-        let pending = shards.open.as_ref().filter(|open| open.target() == target_table);
+        let pending = shards.open.as_ref().filter(|open| open.target_key() == target_table);
         let mut add = |schema: &str, table: &str, shape: &str, at_ddl: bool| {
             let group = (id.clone(), shape.to_owned(), pending.is_some(), at_ddl);
             groups.entry(group).or_default().push(format!("`{schema}`.`{table}`"));
@@ -64,18 +64,18 @@ fn others(task: &Task, source_id: &str, own: &OpenDdl) -> Vec<ShardGroup> {
             // The table may be missing from the report, because this DDL may create it.
             add(&open.request.schema, &open.request.table, &open.request.shape, true);
         }
-        let same = |t: &&ShardTable| target(&t.target_schema, &t.target_table) == target_table;
+        let same = |t: &&ShardTable| target_key(&t.target_schema, &t.target_table) == target_table;
         for table in
-            shards.report.tables.iter().filter(same).filter(|t| !pending.is_some_and(|o| o.is_about(t)))
+            shards.report.tables.iter().filter(same).filter(|t| !pending.is_some_and(|o| o.applies_to(t)))
         {
             add(&table.schema, &table.table, shards.text(table.shape), false);
         }
     }
     let group =
         |((source_id, shape, stopped, at_ddl), mut tables): ((String, String, bool, bool), Vec<String>)| {
-            if tables.len() > MAX_NAMED {
-                let more = tables.len() - MAX_NAMED;
-                tables.truncate(MAX_NAMED);
+            if tables.len() > MAX_LISTED_TABLES {
+                let more = tables.len() - MAX_LISTED_TABLES;
+                tables.truncate(MAX_LISTED_TABLES);
                 tables.push(format!("{more} more"));
             }
             ShardGroup { source_id, tables, shape, stopped, at_ddl }
@@ -85,10 +85,10 @@ fn others(task: &Task, source_id: &str, own: &OpenDdl) -> Vec<ShardGroup> {
 
 /// Returns, by target table, the source that the operator has told to execute its DDL and that has not
 /// finished yet.
-pub(crate) fn executing(task: &Task) -> BTreeMap<(String, String), &str> {
+pub(crate) fn executing_sources(task: &Task) -> BTreeMap<(String, String), &str> {
     let open =
         task.subtasks.iter().filter_map(|(id, s)| Some((id.as_str(), s.shards.as_ref()?.open.as_ref()?)));
     open.filter(|(_, open)| open.verdict == ShardVerdict::ShardExec)
-        .map(|(id, open)| (open.target(), id))
+        .map(|(id, open)| (open.target_key(), id))
         .collect()
 }

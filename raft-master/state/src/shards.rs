@@ -16,14 +16,14 @@ pub const SHARDS_SINCE: u64 = 6;
 pub struct Shards {
     /// The last complete report, without its DDL.
     pub(crate) report: ShardReport,
-    pub(crate) open: Option<OpenDdl>,
+    pub(crate) open: Option<PendingDdl>,
     /// The serial of the last DDL that the subtask reached.
     pub(crate) serial: u64,
 }
 
 /// The DDL at which a subtask is blocked until it has the turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OpenDdl {
+pub(crate) struct PendingDdl {
     pub request: ShardDdl,
     /// Increases with every DDL that any subtask reaches.
     pub serial: u64,
@@ -32,16 +32,16 @@ pub(crate) struct OpenDdl {
 }
 
 /// Returns a case-insensitive key for a target table.
-pub(crate) fn target(schema: &str, table: &str) -> (String, String) {
+pub(crate) fn target_key(schema: &str, table: &str) -> (String, String) {
     (schema.to_lowercase(), table.to_lowercase())
 }
 
-impl OpenDdl {
-    pub fn target(&self) -> (String, String) {
-        target(&self.request.target_schema, &self.request.target_table)
+impl PendingDdl {
+    pub fn target_key(&self) -> (String, String) {
+        target_key(&self.request.target_schema, &self.request.target_table)
     }
 
-    pub fn is_about(&self, table: &ShardTable) -> bool {
+    pub fn applies_to(&self, table: &ShardTable) -> bool {
         self.request.schema == table.schema && self.request.table == table.table
     }
 
@@ -66,7 +66,7 @@ impl Shards {
     }
 
     /// Returns whether `report` has the same tables and pending DDL as the stored report.
-    pub fn has(&self, report: &ShardReport) -> bool {
+    pub fn matches_report(&self, report: &ShardReport) -> bool {
         self.report.digest == report.digest && self.open.as_ref().map(|o| &o.request) == report.ddl.as_ref()
     }
 
@@ -76,7 +76,7 @@ impl Shards {
         index.and_then(|n| self.report.texts.get(n)).map_or("", String::as_str)
     }
 
-    pub(crate) fn image(&self) -> ShardsImage {
+    pub(crate) fn to_image(&self) -> ShardsImage {
         let open = self.open.as_ref();
         ShardsImage {
             held: Some(self.report.clone()),
@@ -91,7 +91,7 @@ impl Shards {
     pub(crate) fn restore(image: ShardsImage) -> Result<Self, i32> {
         let verdict = ShardVerdict::try_from(image.verdict).map_err(|_| image.verdict)?;
         let (serial, granted) = (image.serial, image.granted);
-        let open = image.ddl.map(|request| OpenDdl { request, serial, granted, verdict });
+        let open = image.ddl.map(|request| PendingDdl { request, serial, granted, verdict });
         Ok(Self { report: image.held.unwrap_or_default(), open, serial })
     }
 }

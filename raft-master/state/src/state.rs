@@ -187,7 +187,7 @@ impl State {
 impl Subtask {
     /// Returns whether `start` requests this subtask's start point. A command that only replaces the
     /// configuration always matches.
-    pub fn begins_as(&self, start: &raft::StartTask) -> bool {
+    pub fn has_same_start_point(&self, start: &raft::StartTask) -> bool {
         let resumes =
             start.replaces && !start.remove_meta && !start.adopt_meta && start.start_time.is_empty();
         resumes
@@ -197,17 +197,17 @@ impl Subtask {
     }
 
     /// Returns whether the subtask ignores the checkpoint that a previous subtask left on the target.
-    pub(crate) fn begins_anew(&self) -> bool {
+    pub(crate) fn starts_from_scratch(&self) -> bool {
         self.remove_meta || !self.start_time.is_empty()
     }
 
     /// Inherits the binlog operators, throttle and validation of the subtask being replaced. Also inherits
     /// its progress, unless this subtask starts from scratch.
-    pub(crate) fn replace(&mut self, previous: Self) {
+    pub(crate) fn inherit_from(&mut self, previous: Self) {
         self.operators = previous.operators;
         self.load_limit = previous.load_limit;
         self.validation = previous.validation;
-        if !self.begins_anew() {
+        if !self.starts_from_scratch() {
             self.meta = previous.meta;
             self.checkpoint_format = previous.checkpoint_format;
             self.remove_meta = previous.remove_meta;

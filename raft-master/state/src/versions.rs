@@ -8,7 +8,7 @@ pub const CLUSTER_VERSION: u64 = 8;
 /// Returns the newest version of the command set that this program can apply.
 pub fn known_version() -> u64 {
     #[cfg(feature = "test-switches")]
-    if is_next() {
+    if simulates_next_version() {
         return CLUSTER_VERSION + 1;
     }
     CLUSTER_VERSION
@@ -20,11 +20,11 @@ static NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(
 /// Makes this process act as the next version in upgrade tests. That version has one more kind of command,
 /// which changes nothing.
 #[cfg(feature = "test-switches")]
-pub fn be_next() {
+pub fn simulate_next_version() {
     NEXT.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
 #[cfg(feature = "test-switches")]
-pub(crate) fn is_next() -> bool {
+pub(crate) fn simulates_next_version() -> bool {
     NEXT.load(std::sync::atomic::Ordering::Relaxed)
 }

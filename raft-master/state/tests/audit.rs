@@ -4,7 +4,7 @@
 use dm_proto::raft::{self, AuditedAction, Command, command::Body};
 use dm_state::{AUDIT_SINCE, State, apply, code, command, decode, encode};
 
-fn asked(at_ms: u64, what: &str, body: Body) -> Command {
+fn audited_command(at_ms: u64, what: &str, body: Body) -> Command {
     let asked = AuditedAction { who: "ada".into(), what: what.into() };
     Command { audited: Some(asked), ..command(at_ms, body) }
 }
@@ -16,11 +16,11 @@ fn put(config: &str) -> Body {
 #[test]
 fn changes_and_rejections_are_recorded() {
     let mut state = State { cluster_version: AUDIT_SINCE, ..State::default() };
-    apply(&mut state, &asked(1, "create", put("a"))).unwrap();
-    apply(&mut state, &asked(2, "create the same", put("a"))).unwrap();
-    apply(&mut state, &asked(3, "create another", put("b"))).unwrap();
+    apply(&mut state, &audited_command(1, "create", put("a"))).unwrap();
+    apply(&mut state, &audited_command(2, "create the same", put("a"))).unwrap();
+    apply(&mut state, &audited_command(3, "create another", put("b"))).unwrap();
     apply(&mut state, &command(4, Body::RemoveSource(raft::RemoveSource { source_id: "s".into() }))).unwrap();
-    apply(&mut state, &asked(5, "evict", Body::Note(raft::Note {}))).unwrap();
+    apply(&mut state, &audited_command(5, "evict", Body::Note(raft::Note {}))).unwrap();
     let entries: Vec<_> =
         state.audit.iter().map(|e| (e.at_ms, e.action.clone().unwrap().what, e.code)).collect();
     let wanted = [(1, "create", 0), (3, "create another", code::SOURCE_EXISTS), (5, "evict", 0)];
@@ -31,13 +31,13 @@ fn changes_and_rejections_are_recorded() {
 #[test]
 fn a_master_of_an_earlier_version_holds_the_same_state() {
     let mut state = State { cluster_version: AUDIT_SINCE - 1, ..State::default() };
-    apply(&mut state, &asked(1, "create", put("a"))).unwrap();
+    apply(&mut state, &audited_command(1, "create", put("a"))).unwrap();
     assert_eq!(state.audit.iter().count(), 0);
 }
 
 #[test]
 fn the_newest_entries_are_kept_within_the_count_and_size_limits() {
-    let note = |what: String| asked(1, &what, Body::Note(raft::Note {}));
+    let note = |what: String| audited_command(1, &what, Body::Note(raft::Note {}));
     let last = |state: &State| state.audit.iter().last().unwrap().action.clone().unwrap().what;
     let mut state = State { cluster_version: AUDIT_SINCE, ..State::default() };
     for n in 0..1500 {

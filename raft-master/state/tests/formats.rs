@@ -63,7 +63,10 @@ impl Cluster {
     fn new(cluster_version: u64) -> Self {
         let mut cluster = Self { state: State { cluster_version, ..State::default() }, ..Self::default() };
         for source in SOURCES {
-            cluster.must(Body::PutSource(raft::PutSource { source_id: source.into(), ..Default::default() }));
+            cluster.expect_success(Body::PutSource(raft::PutSource {
+                source_id: source.into(),
+                ..Default::default()
+            }));
         }
         cluster
     }
@@ -90,7 +93,7 @@ impl Cluster {
         }
     }
 
-    fn must(&mut self, body: Body) {
+    fn expect_success(&mut self, body: Body) {
         assert_eq!(self.run(body.clone()), None, "{body:?}");
     }
 
@@ -100,7 +103,7 @@ impl Cluster {
             if commands.is_empty() {
                 return;
             }
-            commands.into_iter().for_each(|body| self.must(body));
+            commands.into_iter().for_each(|body| self.expect_success(body));
         }
         panic!("the scheduler does not converge: {:?}", self.state);
     }
@@ -130,11 +133,11 @@ impl Cluster {
         })
     }
 
-    fn condition(&mut self, worker: &str, condition: Condition) {
+    fn set_condition(&mut self, worker: &str, condition: Condition) {
         self.liveness.workers.entry(worker.into()).and_modify(|w| w.condition = condition);
     }
 
-    fn take(&mut self, step: &Step) {
+    fn run_step(&mut self, step: &Step) {
         let start = |task: &str, source: &str| raft::StartTask {
             task: task.into(),
             sources: vec![source.into()],
@@ -147,25 +150,33 @@ impl Cluster {
                 let reported = WorkerLiveness { incarnation, condition: Condition::Live, checkpoint_format };
                 self.liveness.workers.insert(name.into(), reported);
                 let (name, address) = (name.into(), "a:1".into());
-                self.must(Body::RegisterWorker(raft::RegisterWorker { name, address, incarnation }));
+                self.expect_success(Body::RegisterWorker(raft::RegisterWorker {
+                    name,
+                    address,
+                    incarnation,
+                }));
             }
-            Step::Kill(worker) => self.condition(worker, Condition::Dead),
-            Step::Leave(worker) => self.condition(worker, Condition::Released),
+            Step::Kill(worker) => self.set_condition(worker, Condition::Dead),
+            Step::Leave(worker) => self.set_condition(worker, Condition::Released),
             Step::StartTask(task, source) if self.state.subtask(task, source).is_none() => {
-                self.must(Body::StartTask(start(task, source)));
+                self.expect_success(Body::StartTask(start(task, source)));
             }
             Step::UpdateTask(task, source, remove_meta) => {
                 let config = self.state.revision_counter.to_string();
                 let start = raft::StartTask { config, replaces: true, remove_meta, ..start(task, source) };
-                self.must(Body::StartTask(start));
+                self.expect_success(Body::StartTask(start));
             }
             Step::StopTask(task, source) => {
                 let (task, sources) = (task.into(), vec![source.into()]);
-                self.must(Body::RemoveSubtasks(raft::RemoveSubtasks { task, sources, forget: false }));
+                self.expect_success(Body::RemoveSubtasks(raft::RemoveSubtasks {
+                    task,
+                    sources,
+                    forget: false,
+                }));
             }
             Step::NextMetaStage(task, source) if self.is_served(source) => {
                 let Some(subtask) = self.state.subtask(task, source) else { return };
-                self.must(Body::SetMeta(raft::SetMeta {
+                self.expect_success(Body::SetMeta(raft::SetMeta {
                     task: task.into(),
                     source_id: source.into(),
                     meta: (subtask.meta as i32 + 1).min(MetaStage::MetaCreated as i32),
@@ -181,7 +192,7 @@ impl Cluster {
             Step::Balance => {
                 let live = self.live();
                 while let Some(next) = next_move(&self.state, &live, &BTreeSet::new()) {
-                    self.must(self.bind(&next.source_id, &next.to));
+                    self.expect_success(self.bind(&next.source_id, &next.to));
                 }
                 let count = |worker: &str| self.state.sources_of(worker).count();
                 for (from, to) in live.iter().flat_map(|from| live.iter().map(move |to| (from, to))) {
@@ -203,7 +214,7 @@ proptest! {
     fn a_source_is_bound_exactly_while_a_compatible_worker_is_live(steps in prop::collection::vec(step(), 0..80)) {
         let mut cluster = Cluster::new(FORMATS_SINCE);
         for step in &steps {
-            cluster.take(step);
+            cluster.run_step(step);
             for source in SOURCES {
                 let readable = cluster.live().iter().any(|worker| cluster.can_read(worker, source));
                 prop_assert_eq!(cluster.is_served(source), readable, "{} after {:?}", source, step);
@@ -219,7 +230,7 @@ proptest! {
     ) {
         let mut cluster = Cluster::new(FORMATS_SINCE - 1);
         for step in &steps {
-            cluster.take(step);
+            cluster.run_step(step);
             prop_assert!(cluster.state.workers.values().all(|w| w.checkpoint_format == 0));
             for source in SOURCES {
                 prop_assert_eq!(cluster.state.checkpoint_format(source), 0);
@@ -229,7 +240,7 @@ proptest! {
         // The formats that previous owners wrote are unknown.
         cluster.written.clear();
         let before = cluster.state.sources.clone();
-        cluster.must(Body::RaiseVersion(raft::RaiseVersion { version: FORMATS_SINCE }));
+        cluster.expect_success(Body::RaiseVersion(raft::RaiseVersion { version: FORMATS_SINCE }));
         cluster.settle();
         prop_assert_eq!(&cluster.state.sources, &before);
         for ((source, task), written) in cluster.written.iter().filter(|((s, _), _)| cluster.is_served(s)) {

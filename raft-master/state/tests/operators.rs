@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use dm_state::{Incompatible, State, apply, command, decode, encode};
 
-fn started() -> State {
+fn state_with_task() -> State {
     let mut state = State::default();
     for body in [
         Body::PutSource(raft::PutSource {
@@ -36,7 +36,7 @@ fn operator(kind: OperatorKind, file: &str, pos: u64, sqls: &[&str]) -> Body {
     Body::SetOperator(raft::SetOperator { task: "t".into(), source_id: "s".into(), operator: Some(operator) })
 }
 
-fn go(state: &mut State, body: Body) -> Res {
+fn execute(state: &mut State, body: Body) -> Res {
     apply(state, &command(0, body)).unwrap().result.unwrap()
 }
 
@@ -46,12 +46,18 @@ fn ids(state: &State) -> Vec<(u64, u64)> {
 
 #[test]
 fn an_operator_resumes_its_subtask_and_survives_a_snapshot() {
-    let mut state = started();
+    let mut state = state_with_task();
     let pause = raft::SetStage { task: "t".into(), sources: vec![], stage: Stage::Paused.into() };
-    go(&mut state, Body::SetStage(pause));
-    assert!(matches!(go(&mut state, operator(OperatorKind::OperatorSkip, "b.999999", 4, &[])), Res::Done(_)));
-    go(&mut state, operator(OperatorKind::OperatorInject, "b.1000000", 9, &["ALTER TABLE a.b ADD c INT"]));
-    go(&mut state, operator(OperatorKind::OperatorSkip, "b.999999", 400, &[]));
+    execute(&mut state, Body::SetStage(pause));
+    assert!(matches!(
+        execute(&mut state, operator(OperatorKind::OperatorSkip, "b.999999", 4, &[])),
+        Res::Done(_)
+    ));
+    execute(
+        &mut state,
+        operator(OperatorKind::OperatorInject, "b.1000000", 9, &["ALTER TABLE a.b ADD c INT"]),
+    );
+    execute(&mut state, operator(OperatorKind::OperatorSkip, "b.999999", 400, &[]));
     let subtask = &state.tasks["t"].subtasks["s"];
     assert_eq!((subtask.desired, subtask.resume_serial), (Stage::Running, 3));
     // File numbers compare as numbers.
@@ -61,13 +67,13 @@ fn an_operator_resumes_its_subtask_and_survives_a_snapshot() {
 
 #[test]
 fn a_repeated_operator_keeps_its_id_and_a_different_one_gets_a_new_id() {
-    let mut state = started();
+    let mut state = state_with_task();
     let skip = operator(OperatorKind::OperatorSkip, "b.1", 4, &[]);
-    go(&mut state, skip.clone());
+    execute(&mut state, skip.clone());
     let first = ids(&state);
-    assert!(matches!(go(&mut state, skip), Res::Done(_)));
+    assert!(matches!(execute(&mut state, skip), Res::Done(_)));
     assert_eq!(ids(&state), first);
-    go(&mut state, operator(OperatorKind::OperatorReplace, "b.1", 4, &["DROP TABLE a.b"]));
+    execute(&mut state, operator(OperatorKind::OperatorReplace, "b.1", 4, &["DROP TABLE a.b"]));
     let second = ids(&state);
     assert_eq!(second.len(), 1);
     assert!(second[0].1 > first[0].1);
@@ -82,24 +88,24 @@ fn a_repeated_operator_keeps_its_id_and_a_different_one_gets_a_new_id() {
         })
     };
     assert_eq!(
-        go(&mut state, remove(first[0].1, 0)),
+        execute(&mut state, remove(first[0].1, 0)),
         Res::Done(raft::Done { changed: false, ..Default::default() })
     );
     assert_eq!(ids(&state), second);
     assert_eq!(
-        go(&mut state, remove(second[0].1, 0)),
+        execute(&mut state, remove(second[0].1, 0)),
         Res::Done(raft::Done { changed: true, ..Default::default() })
     );
     assert!(ids(&state).is_empty());
-    go(&mut state, operator(OperatorKind::OperatorSkip, "b.1", 4, &[]));
+    execute(&mut state, operator(OperatorKind::OperatorSkip, "b.1", 4, &[]));
     assert!(ids(&state)[0].1 > second[0].1, "ids are never used twice");
-    go(&mut state, remove(0, 4));
+    execute(&mut state, remove(0, 4));
     assert!(ids(&state).is_empty(), "revert matches by position");
 }
 
 #[test]
 fn invalid_operators_are_rejected_and_an_unknown_kind_stops_the_replica() {
-    let mut state = started();
+    let mut state = state_with_task();
     let before = state.clone();
     for body in [
         operator(OperatorKind::OperatorSkip, "b.1", 4, &["DROP TABLE a.b"]),
@@ -109,11 +115,11 @@ fn invalid_operators_are_rejected_and_an_unknown_kind_stops_the_replica() {
         operator(OperatorKind::OperatorSkip, "b.1", 0, &[]),
         operator(OperatorKind::OperatorInvalid, "b.1", 4, &[]),
     ] {
-        assert!(matches!(go(&mut state, body.clone()), Res::Refused(_)), "{body:?}");
+        assert!(matches!(execute(&mut state, body.clone()), Res::Refused(_)), "{body:?}");
     }
     let Body::SetOperator(mut other) = operator(OperatorKind::OperatorSkip, "b.1", 4, &[]) else { panic!() };
     other.task = "u".into();
-    assert!(matches!(go(&mut state, Body::SetOperator(other.clone())), Res::Refused(_)));
+    assert!(matches!(execute(&mut state, Body::SetOperator(other.clone())), Res::Refused(_)));
     other.operator.as_mut().unwrap().kind = 77;
     assert_eq!(
         apply(&mut state, &command(0, Body::SetOperator(other))),
@@ -123,13 +129,13 @@ fn invalid_operators_are_rejected_and_an_unknown_kind_stops_the_replica() {
 }
 
 /// A snapshot written before there were operators.
-const BEFORE: &[u8] = b"\x08\x01\x12\x01c\x2a\x06\x0a\x01s\x12\x01y\x32\x13\x0a\x01t\x22\x0e\x0a\x01s\x10\x02\x18\x02\x28\x03\x32\x01x\x38\x01\x38\x01\x40\x01";
+const SNAPSHOT_WITHOUT_OPERATORS: &[u8] = b"\x08\x01\x12\x01c\x2a\x06\x0a\x01s\x12\x01y\x32\x13\x0a\x01t\x22\x0e\x0a\x01s\x10\x02\x18\x02\x28\x03\x32\x01x\x38\x01\x38\x01\x40\x01";
 
 #[test]
 fn a_snapshot_that_predates_operators_is_readable() {
-    let state = decode(BEFORE).unwrap();
+    let state = decode(SNAPSHOT_WITHOUT_OPERATORS).unwrap();
     let subtask = &state.tasks["t"].subtasks["s"];
     assert_eq!((subtask.desired, subtask.resume_serial, subtask.revision), (Stage::Running, 3, 1));
     assert_eq!(subtask.operators.iter().count(), 0);
-    assert_eq!(encode(&state), BEFORE, "the encoding is unchanged without operators");
+    assert_eq!(encode(&state), SNAPSHOT_WITHOUT_OPERATORS, "the encoding is unchanged without operators");
 }

@@ -19,7 +19,7 @@ fn run(state: &mut State, body: Body) -> bool {
     matches!(outcome.result, Some(Res::Done(_)))
 }
 
-fn started(sources: &[&str]) -> State {
+fn state_with_task(sources: &[&str]) -> State {
     let mut state = State { cluster_version: CLUSTER_VERSION, ..State::default() };
     let worker = raft::RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation: 5 };
     assert!(run(&mut state, Body::RegisterWorker(worker)));
@@ -69,7 +69,7 @@ fn ddl(txn: &str, table: &str, waits: bool) -> ShardDdl {
 }
 
 /// Applies a source's report of two tables with the given definitions, and returns whether it was accepted.
-fn say(state: &mut State, source: &str, shapes: [&str; 2], ddl: Option<ShardDdl>) -> bool {
+fn report_shapes(state: &mut State, source: &str, shapes: [&str; 2], ddl: Option<ShardDdl>) -> bool {
     let report = ShardReport {
         digest: 1 + shapes.concat().len() as u64,
         whole: true,
@@ -77,10 +77,10 @@ fn say(state: &mut State, source: &str, shapes: [&str; 2], ddl: Option<ShardDdl>
         tables: vec![table("a", 1), table("b", 2)],
         ddl,
     };
-    report_of(state, source, report)
+    apply_report(state, source, report)
 }
 
-fn report_of(state: &mut State, source: &str, report: ShardReport) -> bool {
+fn apply_report(state: &mut State, source: &str, report: ShardReport) -> bool {
     let epoch = state.sources[source].binding.as_ref().unwrap().epoch;
     let task_revision = state.tasks["t"].subtasks[source].revision;
     let set =
@@ -95,16 +95,16 @@ fn granted(state: &State) -> Vec<&'static str> {
 
 #[test]
 fn the_first_source_gets_the_turn_and_sees_the_current_definitions() {
-    let mut state = started(&["s1", "s2"]);
+    let mut state = state_with_task(&["s1", "s2"]);
     assert!(shard_order(&state, "t", "s1").is_none());
-    assert!(say(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "b", false))));
+    assert!(report_shapes(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "b", false))));
     assert_eq!(granted(&state), ["s2"]);
     let unknown = shard_order(&state, "t", "s2").unwrap().turn.unwrap().others;
     assert!(unknown.iter().any(|g| g.source_id == "s1" && g.tables.is_empty() && g.shape.is_empty()));
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
     assert_eq!(granted(&state), ["s2"], "one at a time");
     // s2 finishes and reports its new definition.
-    assert!(say(&mut state, "s2", ["old", "new"], None));
+    assert!(report_shapes(&mut state, "s2", ["old", "new"], None));
     assert_eq!(granted(&state), ["s1"]);
     let others = shard_order(&state, "t", "s1").unwrap().turn.unwrap().others;
     let found: Vec<_> = others.iter().map(|g| (&*g.source_id, &*g.tables[0], &*g.shape, g.stopped)).collect();
@@ -115,8 +115,8 @@ fn the_first_source_gets_the_turn_and_sees_the_current_definitions() {
     assert_eq!((lock.id(), lock.owner.source_id.as_str()), ("t-`D`.`all`".to_owned(), "s1"));
     assert_eq!((lock.synced.len(), lock.unsynced.len(), lock.at_ddl.len()), (2, 2, 1));
     // A shard that is blocked at a DDL counts with its definition after that DDL.
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
-    assert!(say(&mut state, "s2", ["old", "new"], Some(ddl("2:2", "a", false))));
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
+    assert!(report_shapes(&mut state, "s2", ["old", "new"], Some(ddl("2:2", "a", false))));
     assert_eq!(granted(&state), ["s2"]);
     let others = shard_order(&state, "t", "s2").unwrap().turn.unwrap().others;
     let blocked = others.iter().find(|g| g.at_ddl).unwrap();
@@ -127,32 +127,32 @@ fn the_first_source_gets_the_turn_and_sees_the_current_definitions() {
 /// column.
 #[test]
 fn serials_show_whether_a_ddl_predates_a_column() {
-    let mut state = started(&["s1", "s2"]);
+    let mut state = state_with_task(&["s1", "s2"]);
     let turn = |state: &State, source: &str| shard_order(state, "t", source).unwrap().turn.unwrap();
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
     let first = turn(&state, "s1");
     assert!(first.since > 0 && first.seen == first.since && first.made.is_empty());
-    assert!(say(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "a", false))));
+    assert!(report_shapes(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "a", false))));
     let (first, second) = (turn(&state, "s1"), turn(&state, "s2"));
     assert!(first.seen == second.since && second.since > first.since);
     let mut made = table("a", 1);
     made.made.insert("c".into(), first.seen);
     let report =
         ShardReport { digest: 99, whole: true, texts: vec!["new".into()], tables: vec![made], ddl: None };
-    assert!(report_of(&mut state, "s1", report));
+    assert!(apply_report(&mut state, "s1", report));
     assert_eq!(turn(&state, "s2").made["c"], second.since);
     assert_eq!(turn(&decode(&encode(&state)).unwrap(), "s2"), turn(&state, "s2"));
     // Serials keep increasing after the DDL is done, even across a snapshot.
-    assert!(say(&mut state, "s2", ["old", "new"], None));
+    assert!(report_shapes(&mut state, "s2", ["old", "new"], None));
     let mut state = decode(&encode(&state)).unwrap();
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
     assert!(turn(&state, "s1").since > second.since);
 }
 
 #[test]
 fn unlock_ends_the_wait_and_removing_a_source_removes_its_lock() {
-    let mut state = started(&["s1", "s2"]);
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
+    let mut state = state_with_task(&["s1", "s2"]);
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
     let words = vec![ShardWord { source_id: "s1".into(), verdict: ShardVerdict::ShardSkip.into() }];
     let unlock = |words, release| {
         let (target_schema, target_table) = ("d".into(), "ALL".into());
@@ -164,8 +164,8 @@ fn unlock_ends_the_wait_and_removing_a_source_removes_its_lock() {
     assert!(!shard_locks(&state, "t")[0].at_ddl[0].waits());
     assert_eq!(waiting_tables(&state.tasks["t"]), 0);
     // An unused turn can be released.
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
-    assert!(say(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "a", false))));
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
+    assert!(report_shapes(&mut state, "s2", ["old", "old"], Some(ddl("2:1", "a", false))));
     assert_eq!(granted(&state), ["s1"]);
     assert!(run(&mut state, unlock(words, true)));
     assert_eq!(granted(&state), ["s2"]);
@@ -180,9 +180,9 @@ fn unlock_ends_the_wait_and_removing_a_source_removes_its_lock() {
 
 #[test]
 fn a_forced_ddl_is_executed_before_other_sources_skip_it() {
-    let mut state = started(&["s1", "s2"]);
+    let mut state = state_with_task(&["s1", "s2"]);
     for source in ["s1", "s2"] {
-        assert!(say(&mut state, source, ["old", "old"], Some(ddl("1:1", "a", true))));
+        assert!(report_shapes(&mut state, source, ["old", "old"], Some(ddl("1:1", "a", true))));
     }
     let word =
         |source: &str, verdict: ShardVerdict| ShardWord { source_id: source.into(), verdict: verdict.into() };
@@ -192,7 +192,7 @@ fn a_forced_ddl_is_executed_before_other_sources_skip_it() {
     };
     let words = vec![word("s2", ShardVerdict::ShardExec), word("s1", ShardVerdict::ShardSkip)];
     assert!(run(&mut state, unlock(words, false)));
-    assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
+    assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
     assert!(granted(&state).is_empty());
     let lock = shard_locks(&state, "t").remove(0);
     let waiting: Vec<_> = lock.at_ddl.iter().filter(|s| s.waits()).collect();
@@ -204,12 +204,12 @@ fn a_forced_ddl_is_executed_before_other_sources_skip_it() {
         let mut state = state.clone();
         assert!(run(&mut state, unlock(vec![word(released, ShardVerdict::ShardOpen)], true)));
         assert_eq!(granted(&state), expected_turns);
-        assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
+        assert!(report_shapes(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
         assert_eq!(granted(&state), ["s1"]);
     }
-    assert!(say(&mut state, "s2", ["old", "old"], Some(ddl("1:1", "a", false))));
+    assert!(report_shapes(&mut state, "s2", ["old", "old"], Some(ddl("1:1", "a", false))));
     assert_eq!(granted(&state), ["s2"]);
-    assert!(say(&mut state, "s2", ["old", "new"], None));
+    assert!(report_shapes(&mut state, "s2", ["old", "new"], None));
     assert_eq!(granted(&state), ["s1"]);
 }
 
@@ -240,7 +240,7 @@ proptest! {
     /// requests it.
     #[test]
     fn exactly_one_source_has_the_turn_while_any_requests_it(steps in prop::collection::vec(step(), 1..40)) {
-        let mut state = started(&SOURCES);
+        let mut state = state_with_task(&SOURCES);
         let mut wants: BTreeMap<&str, bool> = BTreeMap::new();
         let mut holder: Option<&str> = None;
         for (n, step) in steps.into_iter().enumerate() {
@@ -249,11 +249,11 @@ proptest! {
                     // Repeat the pending DDL, or report the next one.
                     let known = shard_order(&state, "t", SOURCES[s]).and_then(|o| o.turn);
                     let txn = known.and_then(|turn| turn.ddl).map_or(format!("{s}:{n}"), |ddl| ddl.transaction);
-                    if say(&mut state, SOURCES[s], ["old", "old"], Some(ddl(&txn, if b { "b" } else { "a" }, waits))) {
+                    if report_shapes(&mut state, SOURCES[s], ["old", "old"], Some(ddl(&txn, if b { "b" } else { "a" }, waits))) {
                         wants.insert(SOURCES[s], !waits);
                     }
                 }
-                Step::Done(s) => if say(&mut state, SOURCES[s], ["old", "new"], None) {
+                Step::Done(s) => if report_shapes(&mut state, SOURCES[s], ["old", "new"], None) {
                     wants.remove(SOURCES[s]);
                 },
                 Step::Release(s) => {

@@ -11,7 +11,7 @@ async fn an_unreachable_master_logs_the_reason_and_does_not_join() {
     let mut cluster = Cluster::start(1).await;
     let here = format!("http://127.0.0.1:{}", free_port());
     let nowhere = "http://127.0.0.1:1";
-    cluster.ask_with(&["--peer-urls", &here, "--advertise-peer-urls", nowhere]);
+    cluster.start_joining(&["--peer-urls", &here, "--advertise-peer-urls", nowhere]);
     until("the reason", || async {
         let text = cluster.masters[1].log_text();
         text.contains("`m1` cannot reach `m2` at 127.0.0.1:1").then_some(())
@@ -25,7 +25,7 @@ async fn an_unreachable_master_logs_the_reason_and_does_not_join() {
     assert_eq!(list.masters.len(), 1, "{list:?}");
 
     cluster.masters[1].kill9();
-    cluster.masters[1].replace_word(nowhere, &here);
+    cluster.masters[1].replace_arg(nowhere, &here);
     cluster.masters[1].restart();
-    cluster.masters[1].healthy().await;
+    cluster.masters[1].wait_healthy().await;
 }

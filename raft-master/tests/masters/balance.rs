@@ -4,12 +4,12 @@ use dm_proto::{pb::TransferSourceRequest, worker::ProcessError};
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
 /// Waits for several pings, which takes longer than moving a source.
-async fn a_while(worker: &FakeWorker) {
+async fn wait_for_pings(worker: &FakeWorker) {
     let pings = worker.with(|s| s.pings);
     until("some pings", || async { worker.with(|s| (s.pings > pings + 5).then_some(())) }).await;
 }
 
-fn count(worker: &FakeWorker) -> usize {
+fn source_count(worker: &FakeWorker) -> usize {
     worker.with(|s| s.assignment.sources.len())
 }
 
@@ -25,12 +25,13 @@ async fn sources_are_rebalanced_when_healthy_and_manual_transfers_are_kept() {
     // Nothing is rebalanced while a task has an error.
     one.with(|s| s.fail = Some(ProcessError { code: 10006, message: "no".into(), ..Default::default() }));
     let mut two = FakeWorker::join(&cluster, "w2", 102).await;
-    a_while(&two).await;
-    assert_eq!((count(&one), count(&two)), (4, 0));
+    wait_for_pings(&two).await;
+    assert_eq!((source_count(&one), source_count(&two)), (4, 0));
     one.with(|s| s.fail = None);
-    until("an even load", || async { ((count(&one), count(&two)) == (2, 2)).then_some(()) }).await;
-    a_while(&two).await;
-    assert_eq!((count(&one), two.with(|s| s.epochs.len())), (2, 2), "no move too many");
+    until("an even load", || async { ((source_count(&one), source_count(&two)) == (2, 2)).then_some(()) })
+        .await;
+    wait_for_pings(&two).await;
+    assert_eq!((source_count(&one), two.with(|s| s.epochs.len())), (2, 2), "no move too many");
 
     // The operator drains a worker, perhaps for maintenance. The worker gets sources again only after it
     // restarts.
@@ -41,10 +42,11 @@ async fn sources_are_rebalanced_when_healthy_and_manual_transfers_are_kept() {
         let moved = cluster.via_follower().await.transfer_source(request).await.unwrap().into_inner();
         assert!(moved.result, "{moved:?}");
     }
-    a_while(&two).await;
-    assert_eq!((count(&one), count(&two)), (4, 0));
+    wait_for_pings(&two).await;
+    assert_eq!((source_count(&one), source_count(&two)), (4, 0));
     two.kill();
     cluster.wait_stage("w2", "offline").await;
     let two = FakeWorker::join(&cluster, "w2", 103).await;
-    until("an even load", || async { ((count(&one), count(&two)) == (2, 2)).then_some(()) }).await;
+    until("an even load", || async { ((source_count(&one), source_count(&two)) == (2, 2)).then_some(()) })
+        .await;
 }

@@ -2,7 +2,7 @@
 use std::process::Command;
 
 use dm_proto::pb::{ShowAuditRequest, TaskOp};
-use dm_tests::{Authority, free_port, replace};
+use dm_tests::{Authority, free_port, replace_file};
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker};
 
@@ -10,8 +10,8 @@ use crate::{cluster::Cluster, fake_worker::FakeWorker};
 fn unusable_certificates_are_named_before_a_port_is_opened() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new("ca").unwrap();
-    replace(&dir.path().join("ca.pem"), &ca.pem).unwrap();
-    ca.expired(dir.path(), "late", "dm").unwrap();
+    replace_file(&dir.path().join("ca.pem"), &ca.pem).unwrap();
+    ca.write_expired_certificate(dir.path(), "late", "dm").unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
     let start = |args: &[&str]| {
         let address = format!("127.0.0.1:{}", free_port());

@@ -29,7 +29,7 @@ pub struct Master {
 
 pub struct Cluster {
     pub masters: Vec<Master>,
-    folder: Option<tempfile::TempDir>,
+    dir: Option<tempfile::TempDir>,
 }
 
 impl Master {
@@ -87,19 +87,19 @@ impl Master {
         self.start();
     }
 
-    pub fn add_words(&mut self, extra_args: &[&str]) {
+    pub fn add_args(&mut self, extra_args: &[&str]) {
         self.args.extend(extra_args.iter().map(|word| (*word).to_owned()));
     }
 
     /// Switches to a new, empty data directory for the next start.
-    pub fn move_data(&mut self) {
+    pub fn use_new_data_dir(&mut self) {
         let old = self.data.display().to_string();
         self.data.set_extension("new");
         let new = self.data.display().to_string();
-        self.replace_word(&old, &new);
+        self.replace_arg(&old, &new);
     }
 
-    pub fn replace_word(&mut self, word: &str, by: &str) {
+    pub fn replace_arg(&mut self, word: &str, by: &str) {
         self.args.iter_mut().filter(|w| *w == word).for_each(|w| by.clone_into(w));
     }
 
@@ -120,7 +120,7 @@ impl Master {
     }
 
     /// Waits until the master knows a leader.
-    pub async fn healthy(&self) {
+    pub async fn wait_healthy(&self) {
         until("the master to know a leader", || async {
             self.get("/health").await.filter(|text| text.contains("\"true\""))
         })
@@ -128,7 +128,7 @@ impl Master {
     }
 
     /// Waits for the process to exit.
-    pub async fn ended(&mut self) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().unwrap();
         until("the process to exit", || {
             let status = child.try_wait().unwrap();
@@ -175,7 +175,7 @@ impl Drop for Cluster {
             }
         }
         if std::thread::panicking()
-            && let Some(dir) = self.folder.take()
+            && let Some(dir) = self.dir.take()
         {
             eprintln!("logs are kept in {}", dir.keep().display());
         }
@@ -200,7 +200,7 @@ impl Cluster {
             let args = [&["--initial-cluster", initial.as_str()], extra_args].concat();
             masters.push(Master::new(dir.path(), &name, *client, *peer, &args));
         }
-        let cluster = Self { masters, folder: Some(dir) };
+        let cluster = Self { masters, dir: Some(dir) };
         cluster.leader().await;
         cluster
     }
@@ -209,25 +209,25 @@ impl Cluster {
     pub async fn join(&mut self) {
         let name = format!("m{}", self.masters.len() + 1);
         let address = self.masters[0].client.clone();
-        let new = self.joining(&name, &address).await;
+        let new = self.spawn_and_join(&name, &address).await;
         self.masters.push(new);
     }
 
     /// Replaces a removed master with a new master of the same name. Its data directory must be empty.
     pub async fn replace(&mut self, lost: usize) {
-        self.replace_by(lost, (lost + 1) % 3).await;
+        self.replace_via(lost, (lost + 1) % 3).await;
     }
 
     /// Replaces a removed master like [`Self::replace`], joining through the master `via`.
-    pub async fn replace_by(&mut self, lost: usize, via: usize) {
+    pub async fn replace_via(&mut self, lost: usize, via: usize) {
         let (name, address) = (format!("m{}", lost + 1), self.masters[via].client.clone());
-        self.masters[lost] = self.joining(&name, &address).await;
+        self.masters[lost] = self.spawn_and_join(&name, &address).await;
     }
 
     /// Adds a master while the first master is down, and waits until its first join attempt has failed.
-    pub async fn join_in_vain(&mut self) {
+    pub async fn join_while_down(&mut self) {
         let name = format!("m{}", self.masters.len() + 1);
-        let new = self.asking(&name, &self.masters[0].client, &[]);
+        let new = self.spawn_joining(&name, &self.masters[0].client, &[]);
         until("a failed join attempt", || async {
             new.log_text().contains("not a member of a cluster yet").then_some(())
         })
@@ -235,20 +235,20 @@ impl Cluster {
         self.masters.push(new);
     }
 
-    async fn joining(&self, name: &str, address: &str) -> Master {
-        let new = self.asking(name, address, &[]);
-        new.healthy().await;
+    async fn spawn_and_join(&self, name: &str, address: &str) -> Master {
+        let new = self.spawn_joining(name, address, &[]);
+        new.wait_healthy().await;
         new
     }
 
     /// Starts a master with extra arguments that joins through the first master. Does not wait for the join.
-    pub fn ask_with(&mut self, extra_args: &[&str]) {
+    pub fn start_joining(&mut self, extra_args: &[&str]) {
         let name = format!("m{}", self.masters.len() + 1);
-        self.masters.push(self.asking(&name, &self.masters[0].client, extra_args));
+        self.masters.push(self.spawn_joining(&name, &self.masters[0].client, extra_args));
     }
 
-    fn asking(&self, name: &str, address: &str, extra_args: &[&str]) -> Master {
-        let dir = self.folder.as_ref().unwrap().path();
+    fn spawn_joining(&self, name: &str, address: &str, extra_args: &[&str]) -> Master {
+        let dir = self.dir.as_ref().unwrap().path();
         Master::new(dir, name, free_port(), free_port(), &[&["--join", address], extra_args].concat())
     }
 

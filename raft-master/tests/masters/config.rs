@@ -99,6 +99,6 @@ async fn an_evicted_leader_is_not_re_elected() {
     let third = cluster.leader().await;
     assert!(third != evicted && third != second);
     cluster.masters[second].restart();
-    cluster.masters[second].healthy().await;
+    cluster.masters[second].wait_healthy().await;
     operate_leader(&cluster, evicted, LeaderOp::CancelEvictLeaderOp).await;
 }

@@ -113,7 +113,7 @@ async fn silent_worker_loses_its_source_after_the_lease_and_learns_it() {
     let status = cluster.status("t1").await;
     assert_eq!(status.sources[0].source_status.as_ref().unwrap().worker, "w2", "{status:?}");
     one.with(|s| s.silent = false);
-    one.wait_without("s1").await;
+    one.wait_unassigned("s1").await;
     assert_eq!(two.epoch("s1"), Some(second), "the thawed one gets nothing back");
     cluster.wait_stage("w1", "free").await;
 }
@@ -238,13 +238,13 @@ async fn an_oversized_assignment_moves_no_source() {
         rpc.start_task(request).await.map(|response| response.into_inner().result)
     });
     until("the log to say it", || async { cluster.logs().contains("code=51022").then_some(()) }).await;
-    stays(&one, &two).await;
+    assert_no_failover(&one, &two).await;
     // A new leader, whose first assignment is too large.
     cluster.masters[0].kill9();
     let _ = starting.await.unwrap();
     cluster.masters[0].restart();
     cluster.leader().await;
-    stays(&one, &two).await;
+    assert_no_failover(&one, &two).await;
     // Stopping the task fixes the problem.
     let stopped = cluster.operate(TaskOp::Delete, "t1").await;
     assert!(stopped.result && stopped.sources.iter().all(|row| row.result), "{stopped:?}");
@@ -252,7 +252,7 @@ async fn an_oversized_assignment_moves_no_source() {
 }
 
 /// Asserts that `two` gets no source while `one` receives pings for more than two leases.
-async fn stays(one: &FakeWorker, two: &FakeWorker) {
+async fn assert_no_failover(one: &FakeWorker, two: &FakeWorker) {
     let pings = one.with(|s| s.pings);
     until("pings", || async { one.with(|s| s.pings >= pings + 14).then_some(()) }).await;
     assert!(two.with(|s| s.epochs.is_empty()), "{:?}", two.with(|s| s.epochs.clone()));

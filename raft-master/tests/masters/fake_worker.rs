@@ -50,7 +50,7 @@ pub struct Script {
     /// The report on merged tables.
     pub shards: Option<ShardReport>,
     /// The connection error reported for every source.
-    pub away: Option<dm_proto::worker::ProcessError>,
+    pub source_error: Option<dm_proto::worker::ProcessError>,
     pub leaving: bool,
     /// Whether subtasks stay in the stage New.
     pub hold: bool,
@@ -73,7 +73,7 @@ pub struct Script {
     /// The number of pings received.
     pub pings: u64,
     /// The tasks that were assigned with `remove_meta`.
-    pub forgetful: BTreeSet<String>,
+    pub remove_meta_tasks: BTreeSet<String>,
     /// Meta stages that were seen committed, in order.
     pub metas: Vec<MetaStage>,
 }
@@ -157,7 +157,7 @@ impl FakeWorker {
         .await
     }
 
-    pub async fn wait_without(&self, source: &str) {
+    pub async fn wait_unassigned(&self, source: &str) {
         until(format!("{} to lose {source}", self.name), || async {
             self.epoch(source).is_none().then_some(())
         })
@@ -166,7 +166,7 @@ impl FakeWorker {
 }
 
 impl Script {
-    fn take(&mut self, authority: Authority, assignment: Assignment, incarnation: u64) {
+    fn receive_assignment(&mut self, authority: Authority, assignment: Assignment, incarnation: u64) {
         let ours = self.seen.cluster_id == authority.cluster_id;
         let older = ours && (authority.term, authority.revision) < (self.seen.term, self.seen.revision);
         let follows =
@@ -184,7 +184,7 @@ impl Script {
             }
             for subtask in &source.subtasks {
                 if subtask.remove_meta {
-                    self.forgetful.insert(subtask.task.clone());
+                    self.remove_meta_tasks.insert(subtask.task.clone());
                 }
                 if self.metas.last() != Some(&subtask.meta()) {
                     self.metas.push(subtask.meta());
@@ -243,7 +243,7 @@ impl Script {
                 source_id: source.source_id.clone(),
                 epoch: source.epoch,
                 subtasks: subtasks.collect(),
-                error: self.away.clone(),
+                error: self.source_error.clone(),
                 end: (!self.earlier_version).then(|| SourceEnd {
                     question: if self.sources_hang { 0 } else { self.question },
                     ..Default::default()
@@ -315,7 +315,7 @@ impl WorkerSession for Service {
                     let mut script = this.script.lock();
                     match message.map(|m| (m.authority.unwrap_or_default(), m.body)) {
                         Some((authority, Some(down::Body::Assignment(a)))) => {
-                            script.take(authority, a, this.incarnation);
+                            script.receive_assignment(authority, a, this.incarnation);
                         }
                         Some((_, Some(down::Body::Ping(ping)))) => {
                             script.pings += 1;

@@ -10,7 +10,7 @@ enum Version {
     First,
     /// Commit 9776027 reports only `answers_questions`, and has format 2.
     Second,
-    Tells(u32),
+    Reports(u32),
 }
 
 async fn join(cluster: &Cluster, name: &str, incarnation: u64, version: Version) -> FakeWorker {
@@ -18,16 +18,16 @@ async fn join(cluster: &Cluster, name: &str, incarnation: u64, version: Version)
     worker.with(|script| match version {
         Version::First => script.earlier_version = true,
         Version::Second => {}
-        Version::Tells(format) => script.checkpoint_format = format,
+        Version::Reports(format) => script.checkpoint_format = format,
     });
     let answer = worker.register(cluster).await;
     assert!(answer.result, "{}", answer.msg);
-    pings(&worker, 1).await;
+    wait_for_pings(&worker, 1).await;
     worker
 }
 
 /// Waits for `more` pings. The scheduler runs many times between two pings.
-async fn pings(worker: &FakeWorker, more: u64) {
+async fn wait_for_pings(worker: &FakeWorker, more: u64) {
     let wanted = worker.with(|s| s.pings) + more;
     until("pings", || async { worker.with(|s| (s.pings >= wanted).then_some(())) }).await;
 }
@@ -38,7 +38,7 @@ async fn kill(cluster: &Cluster, worker: &mut FakeWorker) {
 }
 
 /// Waits until `query-status` reports that no worker supports the checkpoint format, and returns the message.
-async fn why_no_worker(cluster: &Cluster) -> String {
+async fn wait_for_format_error(cluster: &Cluster) -> String {
     until("the reason in the status", || async {
         let row = cluster.status("t1").await.sources.pop()?;
         (!row.result && row.msg.contains("code=51091")).then_some(row.msg)
@@ -56,7 +56,7 @@ async fn a_source_waits_for_a_worker_that_reads_its_checkpoint_under_any_leader(
     let old = join(&cluster, "w2", 102, Version::First).await;
     kill(&cluster, &mut first).await;
     old.wait_epoch_above("s1", 0).await;
-    let mut reporting = join(&cluster, "w3", 103, Version::Tells(2)).await;
+    let mut reporting = join(&cluster, "w3", 103, Version::Reports(2)).await;
     assert!(transfer(&cluster, "s1", "w3").await.result);
     let mut silent = join(&cluster, "w4", 104, Version::Second).await;
     kill(&cluster, &mut reporting).await;
@@ -74,26 +74,26 @@ async fn a_source_waits_for_a_worker_that_reads_its_checkpoint_under_any_leader(
     kill(&cluster, &mut silent).await;
     let leader = cluster.leader().await;
     cluster.masters[leader].kill9();
-    let reason = why_no_worker(&cluster).await;
+    let reason = wait_for_format_error(&cluster).await;
     assert!(reason.contains("written by a later version: run that one"), "{reason}");
     let overview = cluster.via_follower().await.get_overview(GetOverviewRequest::default()).await.unwrap();
     let findings = overview.into_inner().findings;
     assert!(findings.iter().any(|f| f.kind == "no-worker" && f.code == 51091), "{findings:?}");
-    pings(&old, 2).await;
+    wait_for_pings(&old, 2).await;
     assert_eq!(old.with(|s| s.epochs.len()), 1, "only before it was transferred");
 
-    let later = join(&cluster, "w5", 105, Version::Tells(3)).await;
+    let later = join(&cluster, "w5", 105, Version::Reports(3)).await;
     later.wait_epoch_above("s1", epoch).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_downgraded_worker_gets_its_source_back_once_the_task_is_stopped() {
     let cluster = Cluster::start(1).await;
-    let mut later = join(&cluster, "w1", 101, Version::Tells(3)).await;
+    let mut later = join(&cluster, "w1", 101, Version::Reports(3)).await;
     cluster.run_task().await;
     kill(&cluster, &mut later).await;
-    let earlier = join(&cluster, "w1", 102, Version::Tells(2)).await;
-    let reason = why_no_worker(&cluster).await;
+    let earlier = join(&cluster, "w1", 102, Version::Reports(2)).await;
+    let reason = wait_for_format_error(&cluster).await;
     assert!(reason.contains("format 3") && reason.contains("w1 reads up to format 2"), "{reason}");
     cluster.wait_stage("w1", "free").await;
     assert!(earlier.with(|s| s.epochs.is_empty()));
@@ -107,7 +107,7 @@ async fn a_downgraded_worker_gets_its_source_back_once_the_task_is_stopped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn balancing_moves_only_what_the_empty_worker_reads() {
     let cluster = Cluster::start_with(1, &["--balance-after", "300ms"]).await;
-    let later = join(&cluster, "w1", 101, Version::Tells(2)).await;
+    let later = join(&cluster, "w1", 101, Version::Reports(2)).await;
     for source in ["s1", "s2", "s3", "s4"] {
         assert!(cluster.create_source(files::source(source)).await.0);
     }
@@ -115,7 +115,7 @@ async fn balancing_moves_only_what_the_empty_worker_reads() {
     assert!(cluster.start_task(files::task("t1", &["s2", "s3", "s4"]), &[]).await.result);
     let earlier = join(&cluster, "w2", 102, Version::First).await;
     earlier.wait_epoch_above("s1", 0).await;
-    pings(&earlier, 4).await;
+    wait_for_pings(&earlier, 4).await;
     assert_eq!((later.with(|s| s.assignment.sources.len()), earlier.with(|s| s.epochs.len())), (3, 1));
     assert!(
         !cluster.logs().contains("cannot move the source to balance the workers"),

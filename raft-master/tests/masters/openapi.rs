@@ -12,11 +12,11 @@ use tokio::process::Command;
 use crate::{cluster::Cluster, fake_worker::FakeWorker, http};
 
 /// Timeout of the run. schemathesis is configured to finish well before it.
-const DEADLINE: Duration = Duration::from_secs(500);
+const RUN_TIMEOUT: Duration = Duration::from_secs(500);
 
 /// Installs schemathesis if necessary and returns its path. Outside CI, a failure prints a notice and returns
 /// `None`.
-async fn program(root: &Path) -> Option<String> {
+async fn install_schemathesis(root: &Path) -> Option<String> {
     let output =
         Command::new(root.join("deploy/schemathesis.sh")).stderr(Stdio::inherit()).output().await.unwrap();
     if output.status.success() {
@@ -32,7 +32,7 @@ async fn program(root: &Path) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_response_conforms_to_the_openapi_document() {
     let here = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
-    let Some(program) = program(&here.join("..")).await else { return };
+    let Some(program) = install_schemathesis(&here.join("..")).await else { return };
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
     let _worker = FakeWorker::join(&cluster, "w1", 101).await;
     let leader = &cluster.masters[cluster.leader().await];
@@ -52,7 +52,7 @@ async fn every_response_conforms_to_the_openapi_document() {
         .current_dir(dir.path())
         .kill_on_drop(true)
         .output();
-    let run = tokio::time::timeout(DEADLINE, run).await.expect("schemathesis ends").unwrap();
+    let run = tokio::time::timeout(RUN_TIMEOUT, run).await.expect("schemathesis ends").unwrap();
     let stdout = String::from_utf8_lossy(&run.stdout);
     println!("{stdout}");
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));

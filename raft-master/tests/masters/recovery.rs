@@ -39,19 +39,19 @@ async fn a_cluster_is_recovered_from_one_data_directory() {
     }
     let (recovered, text) = cluster.masters[kept].recover(&surviving_dir, true);
     assert!(!recovered && text.contains("specify an empty data directory"), "{text}");
-    cluster.masters[kept].move_data();
+    cluster.masters[kept].use_new_data_dir();
     let (recovered, text) = cluster.masters[kept].recover(&surviving_dir, true);
     assert!(recovered && text.contains("--join"), "{text}");
     assert_eq!(contents(&surviving_dir), before, "the surviving directory is not modified");
 
     cluster.masters[kept].restart();
-    cluster.masters[kept].healthy().await;
+    cluster.masters[kept].wait_healthy().await;
     // The worker follows the new cluster, with an epoch above any of the lost cluster.
     assert!(worker.wait_epoch_above("s1", epoch).await > 1 << 32);
     for other in [1, 2] {
         let lost = (kept + other) % 3;
         std::fs::remove_dir_all(&cluster.masters[lost].data).unwrap();
-        cluster.replace_by(lost, kept).await;
+        cluster.replace_via(lost, kept).await;
     }
     let stopped = cluster.operate(TaskOp::Pause, "t1").await;
     assert!(stopped.result && stopped.sources[0].result, "{stopped:?}");
@@ -78,11 +78,11 @@ async fn workers_follow_a_restored_master_after_recovery() {
         .await;
     master.kill9();
     let surviving_dir = master.data.clone();
-    master.move_data();
+    master.use_new_data_dir();
     let (recovered, text) = master.recover(&surviving_dir, true);
     assert!(recovered, "{text}");
     master.restart();
-    master.healthy().await;
+    master.wait_healthy().await;
     worker.wait_epoch_above("s1", epoch).await;
 }
 
@@ -95,7 +95,7 @@ async fn recovery_fails_if_all_snapshots_are_damaged() {
     cluster.masters[0].kill9();
     cluster.masters[0].env.push(("RAFT_DM_SNAPSHOT_EVERY", "9"));
     cluster.masters[0].restart();
-    cluster.masters[0].healthy().await;
+    cluster.masters[0].wait_healthy().await;
     // Write enough entries for the log to be purged behind a snapshot.
     for _ in 0..20 {
         cluster.operate(TaskOp::Pause, "t1").await;
@@ -107,7 +107,7 @@ async fn recovery_fails_if_all_snapshots_are_damaged() {
     for snapshot in std::fs::read_dir(surviving_dir.join("snapshots")).unwrap() {
         std::fs::write(snapshot.unwrap().path(), "damaged").unwrap();
     }
-    master.move_data();
+    master.use_new_data_dir();
     let (recovered, text) = master.recover(&surviving_dir, true);
     assert!(!recovered && text.contains("cannot read any cluster state"), "{text}");
     assert!(!master.data.exists(), "no data directory was created");

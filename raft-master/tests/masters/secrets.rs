@@ -11,17 +11,17 @@ use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 const PASSWORD: &str = "hunter2";
 
 /// Returns whether any file under the directory contains the password in plaintext.
-fn is_readable(dir: &Path) -> bool {
+fn contains_password(dir: &Path) -> bool {
     std::fs::read_dir(dir).unwrap().any(|entry| {
         let path = entry.unwrap().path();
         match path.is_dir() {
-            true => is_readable(&path),
+            true => contains_password(&path),
             false => std::fs::read(&path).unwrap().windows(PASSWORD.len()).any(|w| w == PASSWORD.as_bytes()),
         }
     })
 }
 
-fn told(worker: &FakeWorker) -> bool {
+fn received_password(worker: &FakeWorker) -> bool {
     worker.with(|s| s.assignment.sources.iter().any(|s| s.source_id == "s1" && s.config.contains(PASSWORD)))
 }
 
@@ -37,7 +37,7 @@ async fn with_a_key_no_disk_or_export_contains_a_password() {
     let mut cluster = Cluster::start_with(3, &["--secret-key-path", &right]).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
-    assert!(told(&worker));
+    assert!(received_password(&worker));
 
     let mut rpc = cluster.via_follower().await;
     let exported = rpc.list_source_configs(()).await.unwrap().into_inner();
@@ -56,15 +56,15 @@ async fn with_a_key_no_disk_or_export_contains_a_password() {
         ..Default::default()
     };
     assert!(rpc.operate_source(stop).await.unwrap().into_inner().result);
-    worker.wait_without("s1").await;
+    worker.wait_unassigned("s1").await;
     assert!(cluster.create_source(file).await.0);
     worker.wait_epoch_above("s1", 0).await;
-    assert!(told(&worker));
+    assert!(received_password(&worker));
 
     // A master with the wrong key does not act as the leader.
     let odd = cluster.leader().await;
     cluster.masters[odd].kill9();
-    cluster.masters[odd].replace_word(&right, &wrong);
+    cluster.masters[odd].replace_arg(&right, &wrong);
     cluster.masters[odd].restart();
     for _ in 0..2 {
         let leader = cluster.leader().await;
@@ -75,7 +75,7 @@ async fn with_a_key_no_disk_or_export_contains_a_password() {
     assert!(cluster.leader().await != odd);
     for master in &mut cluster.masters {
         master.kill9();
-        assert!(!is_readable(&master.data), "{}", master.data.display());
+        assert!(!contains_password(&master.data), "{}", master.data.display());
     }
 }
 
@@ -101,16 +101,16 @@ async fn without_a_key_exports_hide_passwords_and_disks_have_them() {
     assert!(!answer.result && answer.msg.contains("secret key not initialized"), "{answer:?}");
     assert!(!cluster.create_source(files::source("s1")).await.0, "another file for the same source");
     cluster.masters[0].kill9();
-    assert!(is_readable(&cluster.masters[0].data));
+    assert!(contains_password(&cluster.masters[0].data));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_key_is_rejected_at_start_up() {
     let mut cluster = Cluster::start(1).await;
     cluster.masters[0].kill9();
-    cluster.masters[0].add_words(&["--secret-key-path", "/nowhere/key"]);
+    cluster.masters[0].add_args(&["--secret-key-path", "/nowhere/key"]);
     cluster.masters[0].restart();
-    assert_eq!(cluster.masters[0].ended().await.code(), Some(2));
+    assert_eq!(cluster.masters[0].wait_for_exit().await.code(), Some(2));
     until("the reason", || async { cluster.logs().contains("/nowhere/key").then_some(()) }).await;
 }
 

@@ -27,7 +27,7 @@ async fn term_hands_leadership_over_and_frees_the_port() {
         let stopping = cluster.leader().await;
         let address = cluster.masters[stopping].client.clone();
         cluster.masters[stopping].signal(signal);
-        let status = cluster.masters[stopping].ended().await;
+        let status = cluster.masters[stopping].wait_for_exit().await;
         assert!(status.success(), "{signal}: {status:?}");
         assert!(asked.elapsed() < Duration::from_secs(20), "{signal}: {:?}", asked.elapsed());
         std::net::TcpListener::bind(&address).expect("the port is free");
@@ -74,19 +74,19 @@ async fn a_blocked_log_file_does_not_prevent_shutdown() {
 async fn without_a_majority_a_follower_says_no_leader() {
     let cluster = Cluster::start(3).await;
     let left = cluster.follower().await;
-    no_leader(cluster, left).await;
+    assert_reports_no_leader(cluster, left).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_a_leader_says_no_leader() {
     let cluster = Cluster::start(3).await;
     let left = cluster.leader().await;
-    no_leader(cluster, left).await;
+    assert_reports_no_leader(cluster, left).await;
 }
 
 /// Kills all masters except `left`, and asserts that it reports "no leader" within a second once an election
 /// is no longer likely.
-async fn no_leader(mut cluster: Cluster, left: usize) {
+async fn assert_reports_no_leader(mut cluster: Cluster, left: usize) {
     let mut rpc = cluster.masters[left].rpc().await.unwrap();
     assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
     for i in (0..3).filter(|i| *i != left) {
@@ -150,9 +150,9 @@ async fn a_master_joins_by_the_client_address_of_another() {
 async fn a_master_that_starts_before_the_one_it_names_joins_later() {
     let mut cluster = Cluster::start(1).await;
     cluster.masters[0].kill9();
-    cluster.join_in_vain().await;
+    cluster.join_while_down().await;
     cluster.masters[0].restart();
-    cluster.masters[1].healthy().await;
+    cluster.masters[1].wait_healthy().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,7 +162,7 @@ async fn an_emptied_directory_is_refused_with_its_own_exit_code() {
     cluster.masters[victim].kill9();
     std::fs::remove_dir_all(&cluster.masters[victim].data).unwrap();
     cluster.masters[victim].restart();
-    let status = cluster.masters[victim].ended().await;
+    let status = cluster.masters[victim].wait_for_exit().await;
     assert_eq!(status.code(), Some(78), "{status:?}");
 }
 

@@ -20,7 +20,7 @@ async fn the_new_worker_starts_only_after_the_previous_one_has_released_the_sour
     let epoch = one.epoch("s1").unwrap();
     one.with(|s| s.drains = true);
     let (moved, ()) = tokio::join!(transfer(&cluster, "s1", "w2"), async {
-        one.wait_without("s1").await;
+        one.wait_unassigned("s1").await;
         // Give the scheduler time to act: it runs on every report, and at least every 50 ms.
         let pings = one.with(|s| s.pings);
         until("two more pings", || async { one.with(|s| (s.pings > pings + 1).then_some(())) }).await;
@@ -94,7 +94,7 @@ async fn an_unreachable_source_moves_once_and_then_reports_why_it_stays() {
     let two = FakeWorker::join(&cluster, "w2", 102).await;
     two.with(|s| s.check = vec![failing_check()]);
     let error = failing_check().error;
-    one.with(|s| s.away.clone_from(&error));
+    one.with(|s| s.source_error.clone_from(&error));
     let wait_for_message = async |fragment: &str| {
         until(fragment, || async {
             let response = cluster.status("t1").await.sources.remove(0);
@@ -106,11 +106,11 @@ async fn an_unreachable_source_moves_once_and_then_reports_why_it_stays() {
     assert!(one.epoch("s1").is_some() && two.epoch("s1").is_none(), "nobody can do better");
 
     let three = FakeWorker::join(&cluster, "w3", 103).await;
-    three.with(|s| s.away = error);
+    three.with(|s| s.source_error = error);
     three.wait_epoch_above("s1", 0).await;
     wait_for_message("the source was moved to this worker because dm-worker w1 could not connect to it")
         .await;
-    one.with(|s| s.away = None);
+    one.with(|s| s.source_error = None);
     // Wait longer than the first move took.
     let pings = three.with(|s| s.pings);
     until("many pings", || async { three.with(|s| (s.pings > pings + 12).then_some(())) }).await;
@@ -125,9 +125,9 @@ async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker()
     let epoch = one.epoch("s1");
     let two = FakeWorker::join(&cluster, "w2", 102).await;
     two.with(|s| s.holds_checks = true);
-    one.with(|s| s.away = failing_check().error);
+    one.with(|s| s.source_error = failing_check().error);
     until("w2 to be asked", || async { two.with(|s| (!s.checks.is_empty()).then_some(())) }).await;
-    one.with(|s| s.away = None);
+    one.with(|s| s.source_error = None);
     until("the leader to hear that w1 reaches it", || async {
         let response = cluster.status("t1").await.sources.remove(0);
         (!response.msg.contains("code=10001")).then_some(())

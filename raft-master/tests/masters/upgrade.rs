@@ -5,9 +5,9 @@ use dm_proto::pb::TaskOp;
 use crate::{cluster::Cluster, fake_worker::FakeWorker, wait::until};
 
 const NEXT: (&str, &str) = ("RAFT_DM_NEXT_VERSION", "1");
-const SPOKEN: &str = "committed a command of the next version";
+const NEW_COMMAND_LOG: &str = "committed a command of the next version";
 
-async fn commands_are_carried_out(cluster: &Cluster) {
+async fn assert_commands_succeed(cluster: &Cluster) {
     for op in [TaskOp::Pause, TaskOp::Resume] {
         let answer = cluster.operate(op, "t1").await;
         assert!(answer.result && answer.sources[0].result, "{answer:?}");
@@ -23,29 +23,29 @@ async fn masters_are_upgraded_one_after_the_other() {
     let last = cluster.leader().await;
     for i in (0..3).filter(|i| *i != last).chain([last]) {
         cluster.masters[i].signal("-TERM");
-        assert!(cluster.masters[i].ended().await.success());
+        assert!(cluster.masters[i].wait_for_exit().await.success());
         // With mixed versions or one master down, the cluster works and uses only commands that all masters
         // support.
-        commands_are_carried_out(&cluster).await;
+        assert_commands_succeed(&cluster).await;
         assert_eq!(cluster.version().await, before);
-        assert!(!cluster.logs().contains(SPOKEN));
+        assert!(!cluster.logs().contains(NEW_COMMAND_LOG));
         cluster.masters[i].env = vec![NEXT];
         cluster.masters[i].restart();
-        cluster.masters[i].healthy().await;
+        cluster.masters[i].wait_healthy().await;
     }
     until("the next version", || async { (cluster.version().await == before + 1).then_some(()) }).await;
-    until("its command", || async { cluster.logs().contains(SPOKEN).then_some(()) }).await;
-    commands_are_carried_out(&cluster).await;
+    until("its command", || async { cluster.logs().contains(NEW_COMMAND_LOG).then_some(()) }).await;
+    assert_commands_succeed(&cluster).await;
 
     // One master is downgraded.
     let old = cluster.follower().await;
     cluster.masters[old].kill9();
     cluster.masters[old].env.clear();
     cluster.masters[old].restart();
-    assert!(!cluster.masters[old].ended().await.success());
+    assert!(!cluster.masters[old].wait_for_exit().await.success());
     assert!(cluster.masters[old].log_text().contains("run the version that the other masters run"));
-    commands_are_carried_out(&cluster).await;
+    assert_commands_succeed(&cluster).await;
     cluster.masters[old].env = vec![NEXT];
     cluster.masters[old].restart();
-    cluster.masters[old].healthy().await;
+    cluster.masters[old].wait_healthy().await;
 }

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use super::Cluster;
 use crate::wait_until_value;
 
-const COMMAND: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The exit code and output of a `dmctl` command.
 #[derive(Debug, Clone)]
@@ -48,24 +48,24 @@ impl Cluster {
     /// the members' certificate.
     pub async fn dmctl<S: AsRef<str>>(&self, args: &[S]) -> Result<DmctlOutput> {
         let program = self.bin_dir.join("dmctl");
-        self.dmctl_with(vec![program.into()], &self.master_addrs(), &self.known(args)).await
+        self.run_dmctl(vec![program.into()], &self.master_addrs(), &self.with_node_tls_args(args)).await
     }
 
     /// Runs `dmctl` against all masters without adding TLS arguments.
     pub async fn dmctl_bare<S: AsRef<str>>(&self, args: &[S]) -> Result<DmctlOutput> {
-        self.dmctl_with(vec![self.bin_dir.join("dmctl").into()], &self.master_addrs(), args).await
+        self.run_dmctl(vec![self.bin_dir.join("dmctl").into()], &self.master_addrs(), args).await
     }
 
     /// Runs `dmctl` against all masters with the client certificate `name`.
     pub async fn dmctl_as(&self, name: &str, args: &[&str]) -> Result<DmctlOutput> {
-        let mut words = self.certificate(name);
+        let mut words = self.tls_args(name);
         words.extend(args.iter().map(|word| (*word).to_owned()));
         self.dmctl_bare(&words).await
     }
 
     /// Prepends the TLS arguments for the members' certificate, if the cluster uses TLS.
-    fn known<S: AsRef<str>>(&self, args: &[S]) -> Vec<String> {
-        self.certificate("node").into_iter().chain(args.iter().map(|word| word.as_ref().to_owned())).collect()
+    fn with_node_tls_args<S: AsRef<str>>(&self, args: &[S]) -> Vec<String> {
+        self.tls_args("node").into_iter().chain(args.iter().map(|word| word.as_ref().to_owned())).collect()
     }
 
     /// Runs `dmctl` against a single master, inside that master's network namespace if it has one.
@@ -73,22 +73,22 @@ impl Cluster {
         let network = self.options.network.as_ref();
         let mut words = network.map_or(Ok(Vec::new()), |network| network.enter(master))?;
         words.push(self.bin_dir.join("dmctl").into());
-        self.dmctl_with(words, &self.member(master)?.addr(), &self.known(args)).await
+        self.run_dmctl(words, &self.member(master)?.addr(), &self.with_node_tls_args(args)).await
     }
 
     /// Runs `dmctl` with the addresses of the named masters only, in the given order.
-    pub async fn dmctl_by<S: AsRef<str>>(&self, masters: &[&str], args: &[S]) -> Result<DmctlOutput> {
-        self.dmctl_by_bare(masters, &self.known(args)).await
+    pub async fn dmctl_via<S: AsRef<str>>(&self, masters: &[&str], args: &[S]) -> Result<DmctlOutput> {
+        self.dmctl_via_bare(masters, &self.with_node_tls_args(args)).await
     }
 
     /// Runs `dmctl` against the named masters without adding TLS arguments.
-    pub async fn dmctl_by_bare<S: AsRef<str>>(&self, masters: &[&str], args: &[S]) -> Result<DmctlOutput> {
+    pub async fn dmctl_via_bare<S: AsRef<str>>(&self, masters: &[&str], args: &[S]) -> Result<DmctlOutput> {
         let addrs: Result<Vec<String>> = masters.iter().map(|name| Ok(self.member(name)?.addr())).collect();
-        self.dmctl_with(vec![self.bin_dir.join("dmctl").into()], &addrs?.join(","), args).await
+        self.run_dmctl(vec![self.bin_dir.join("dmctl").into()], &addrs?.join(","), args).await
     }
 
     /// Runs the command line `words`, which starts `dmctl`, followed by `--master-addr={masters}` and `args`.
-    async fn dmctl_with<S: AsRef<str>>(
+    async fn run_dmctl<S: AsRef<str>>(
         &self,
         words: Vec<OsString>,
         masters: &str,
@@ -98,7 +98,7 @@ impl Cluster {
         let mut command = tokio::process::Command::new(program);
         command.args(prefix).arg(format!("--master-addr={masters}"));
         command.args(args.iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
-        let output = tokio::time::timeout(COMMAND, command.output()).await;
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
         let output = output.context("dmctl timed out")?.context("cannot run dmctl")?;
         Ok(DmctlOutput {
             code: output.status.code().unwrap_or(-1),
@@ -154,9 +154,9 @@ impl Cluster {
             bail!("the subtask's status is: {status}")
         })
         .await
-        .with_context(|| self.last_words())?;
+        .with_context(|| self.log_tails())?;
         found.map_err(|status| {
-            anyhow::anyhow!("expected {expected}, but its status is: {status:#}\n{}", self.last_words())
+            anyhow::anyhow!("expected {expected}, but its status is: {status:#}\n{}", self.log_tails())
         })
     }
 }

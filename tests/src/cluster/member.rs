@@ -11,13 +11,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::{Network, Program, Running, wait_until_value};
+use crate::{ChildProcess, Network, Program, wait_until_value};
 
 /// How long a graceful shutdown may take.
-const STOP: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings that all members of a cluster share.
-pub(super) struct Setup {
+pub(super) struct MemberSettings {
     pub bin_dir: PathBuf,
     pub dir: PathBuf,
     pub env: Vec<(String, String)>,
@@ -26,7 +26,7 @@ pub(super) struct Setup {
     pub sync_delay: Option<Duration>,
 }
 
-impl Setup {
+impl MemberSettings {
     /// Returns the IP address of a master.
     pub fn master_host(&self, name: &str) -> Result<Ipv4Addr> {
         self.network.as_ref().map_or(Ok(Ipv4Addr::LOCALHOST), |network| network.address(name))
@@ -47,13 +47,13 @@ pub struct Member {
     program: Program,
     log: PathBuf,
     output: PathBuf,
-    process: Option<Running>,
+    process: Option<ChildProcess>,
 }
 
 impl Member {
     /// Prepares the command line of a master without starting it.
     pub(super) fn master(
-        setup: &Setup,
+        setup: &MemberSettings,
         name: &str,
         (port, peer_port): (u16, u16),
         args: &[String],
@@ -76,7 +76,12 @@ impl Member {
     }
 
     /// Prepares the command line of a worker without starting it.
-    pub(super) fn worker(setup: &Setup, name: &str, (port, advertised): (u16, u16), args: &[String]) -> Self {
+    pub(super) fn worker(
+        setup: &MemberSettings,
+        name: &str,
+        (port, advertised): (u16, u16),
+        args: &[String],
+    ) -> Self {
         let host = setup.worker_host();
         let own = [format!("--worker-addr={host}:{port}"), format!("--advertise-addr={host}:{advertised}")];
         let addr = SocketAddrV4::new(host, port);
@@ -84,7 +89,7 @@ impl Member {
     }
 
     fn new(
-        setup: &Setup,
+        setup: &MemberSettings,
         (enter, program): (Vec<OsString>, &str),
         name: &str,
         addr: SocketAddrV4,
@@ -169,8 +174,8 @@ impl Member {
 
     /// Returns the exit status if the process exited by itself, or `None` if it is running or was stopped
     /// deliberately.
-    pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
-        self.process.as_mut().map_or(Ok(None), Running::try_ended)
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        self.process.as_mut().map_or(Ok(None), ChildProcess::try_wait)
     }
 
     /// Sets an environment variable for the member's next start.
@@ -179,24 +184,24 @@ impl Member {
     }
 
     /// Changes the command line for the member's next start.
-    pub fn change(&mut self, change: impl FnOnce(Program) -> Program) {
+    pub fn change_command(&mut self, change: impl FnOnce(Program) -> Program) {
         self.program = change(self.program.clone());
     }
 
     /// Replaces the bootstrap flags with `--join={masters}` for the next start. A master that is already a
     /// member ignores the flag.
     pub(super) fn join(&mut self, masters: &str) {
-        let others = self.program.clone().without("--initial-cluster=").without("--join=");
+        let others = self.program.clone().without_args("--initial-cluster=").without_args("--join=");
         self.program = others.arg(format!("--join={masters}"));
     }
 
     /// Runs `dm-master recover --force-new-cluster` on the data directory `from` with this master's flags,
     /// and waits until it exits.
     pub(super) async fn recover(&self, from: &Path) -> Result<()> {
-        let program = self.program.clone().before(["recover", "--force-new-cluster"]);
+        let program = self.program.clone().prepend_args(["recover", "--force-new-cluster"]);
         let mut recovery = program.arg(format!("--from={}", from.display())).start()?;
-        let status = wait_until_value(STOP, "`dm-master recover` to exit", || {
-            std::future::ready(recovery.try_ended())
+        let status = wait_until_value(STOP_TIMEOUT, "`dm-master recover` to exit", || {
+            std::future::ready(recovery.try_wait())
         })
         .await?;
         ensure!(status.success(), "`dm-master recover` failed with {status}: {}", self.log_tail(20));
@@ -220,7 +225,7 @@ impl Member {
     /// Sends SIGTERM and waits until the process exits. Fails unless the exit code is 0.
     pub async fn stop(&mut self) -> Result<()> {
         let mut process = self.process.take().with_context(|| format!("{} is not running", self.name))?;
-        let status = process.stop(STOP).await?;
+        let status = process.stop(STOP_TIMEOUT).await?;
         if !status.success() {
             bail!("{} exited with {status} after SIGTERM", self.name);
         }
@@ -245,7 +250,7 @@ impl Member {
         self.running()?.thaw()
     }
 
-    fn running(&self) -> Result<&Running> {
+    fn running(&self) -> Result<&ChildProcess> {
         self.process.as_ref().with_context(|| format!("{} is not running", self.name))
     }
 }

@@ -18,7 +18,7 @@ pub use member::Member;
 use crate::{Disk, Network, Scratch, free_port, wait_until_value};
 
 /// How long masters and workers may take to become ready.
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size and settings of a cluster.
 #[derive(Debug, Clone, Default)]
@@ -55,14 +55,14 @@ pub struct ClusterOptions {
 }
 
 /// Returns the path of libfaketime, if it is installed.
-fn faketime() -> Option<PathBuf> {
+fn find_libfaketime() -> Option<PathBuf> {
     let libraries = std::fs::read_dir("/usr/lib").ok()?.filter_map(|entry| Some(entry.ok()?.path()));
     libraries.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|library| library.is_file())
 }
 
 /// Returns whether libfaketime, which shifts the members' clocks, is installed.
 pub fn clocks_can_move() -> bool {
-    faketime().is_some()
+    find_libfaketime().is_some()
 }
 
 /// Real `dm-master` and `dm-worker` processes on free ports, with their own scratch directory. Dropping the
@@ -101,7 +101,7 @@ impl Cluster {
         for (i, ports) in ports.into_iter().enumerate() {
             let mut args = vec![format!("--initial-cluster={peers}")];
             args.extend(cluster.options.master_args.iter().cloned());
-            args.extend(cluster.certificate("node"));
+            args.extend(cluster.tls_args("node"));
             let member = Member::master(&cluster.setup(), &format!("m{}", i + 1), ports, &args)?;
             cluster.members.push(member);
         }
@@ -115,7 +115,7 @@ impl Cluster {
             }
         }
         if cluster.options.clocks {
-            let library = faketime().context("libfaketime is not installed")?;
+            let library = find_libfaketime().context("libfaketime is not installed")?;
             for member in &mut cluster.members {
                 let file = cluster.scratch.path().join(format!("{}.clock", member.name()));
                 std::fs::write(&file, "+0")?;
@@ -132,7 +132,7 @@ impl Cluster {
         };
         if let Err(e) = started {
             cluster.scratch.keep();
-            return Err(e.context(cluster.last_words()));
+            return Err(e.context(cluster.log_tails()));
         }
         Ok(cluster)
     }
@@ -153,7 +153,7 @@ impl Cluster {
     pub fn add_master(&mut self, name: &str) -> Result<()> {
         let mut args = vec![format!("--join={}", self.master_addrs())];
         args.extend(self.options.master_args.iter().cloned());
-        args.extend(self.certificate("node"));
+        args.extend(self.tls_args("node"));
         let mut member = Member::master(&self.setup(), name, (free_port(), free_port()), &args)?;
         member.start()?;
         self.members.push(member);
@@ -296,7 +296,7 @@ impl Cluster {
 
     /// Waits until the cluster has a leader, and returns its name.
     pub async fn leader(&self) -> Result<String> {
-        wait_until_value(READY, "a leader", || async {
+        wait_until_value(READY_TIMEOUT, "a leader", || async {
             let members = self.list_member().await?;
             let leader = section(&members, "leader")
                 .and_then(|l| l["name"].as_str())
@@ -323,7 +323,7 @@ impl Cluster {
     /// online. Fails at once if a member has already exited unexpectedly.
     pub async fn wait_ready(&mut self) -> Result<()> {
         for member in &mut self.members {
-            if let Some(status) = member.ended()? {
+            if let Some(status) = member.exit_status()? {
                 bail!("member {} exited unexpectedly: {status}", member.name());
             }
         }
@@ -332,7 +332,7 @@ impl Cluster {
             running.map(Member::name).collect()
         };
         let (masters, workers) = (running_names(true), running_names(false));
-        wait_until_value(READY, "a leader and every worker", || async {
+        wait_until_value(READY_TIMEOUT, "a leader and every worker", || async {
             let members = self.list_member().await?;
             let has_leader = section(&members, "leader")
                 .is_some_and(|l| l["name"].as_str().is_some_and(|n| !n.is_empty()));
@@ -352,7 +352,7 @@ impl Cluster {
     }
 
     /// Returns the last log lines of every member, for use in an error message.
-    pub fn last_words(&self) -> String {
+    pub fn log_tails(&self) -> String {
         self.members.iter().map(|m| format!("--- {}\n{}\n", m.name(), m.log_tail(15))).collect()
     }
 
@@ -360,12 +360,12 @@ impl Cluster {
     pub fn attach_logs<T>(&self, outcome: Result<T>) -> Result<T> {
         outcome
             .inspect_err(|_| self.keep())
-            .with_context(|| format!("logs in {}\n{}", self.dir().display(), self.last_words()))
+            .with_context(|| format!("logs in {}\n{}", self.dir().display(), self.log_tails()))
     }
 
     /// Returns the `--ssl-*` arguments that select the certificate `name`, or no arguments if the cluster
     /// does not use TLS.
-    pub fn certificate(&self, name: &str) -> Vec<String> {
+    pub fn tls_args(&self, name: &str) -> Vec<String> {
         let dir = self.options.certificates.as_ref().map(|dir| dir.display());
         let words = dir.map(|dir| {
             [
@@ -377,8 +377,8 @@ impl Cluster {
         words.into_iter().flatten().collect()
     }
 
-    fn setup(&self) -> member::Setup {
-        member::Setup {
+    fn setup(&self) -> member::MemberSettings {
+        member::MemberSettings {
             bin_dir: self.bin_dir.clone(),
             dir: self.scratch.path().to_owned(),
             env: self.options.env.clone(),
@@ -391,7 +391,7 @@ impl Cluster {
     fn push_worker(&mut self, name: &str, args: &[String]) {
         let mut all = vec![format!("--join={}", self.master_addrs())];
         all.extend(self.options.worker_args.iter().chain(args).cloned());
-        all.extend(self.certificate("node"));
+        all.extend(self.tls_args("node"));
         let workers = self.members.iter().filter(|m| !m.is_master()).count();
         let ports = self.options.worker_ports.get(workers).copied();
         let ports = ports.unwrap_or_else(|| {

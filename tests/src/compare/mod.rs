@@ -66,8 +66,8 @@ pub async fn compare(source: Opts, target: Opts, schemas: &[&str]) -> Result<Dif
     let mut sides = (connect(source).await?, connect(target).await?);
     let mut diff = Diff::default();
     for schema in schemas {
-        let mut source_tables = columns(&mut sides.0, schema).await?;
-        let mut target_tables = columns(&mut sides.1, schema).await?;
+        let mut source_tables = columns_by_table(&mut sides.0, schema).await?;
+        let mut target_tables = columns_by_table(&mut sides.1, schema).await?;
         for (name, columns) in std::mem::take(&mut source_tables) {
             let Some(target_columns) = target_tables.remove(&name) else {
                 diff.only_in_source.push(format!("{schema}.{name}"));
@@ -95,7 +95,7 @@ async fn connect(opts: Opts) -> Result<Conn> {
 }
 
 /// Returns the columns (name and data type) of every base table in a schema.
-async fn columns(conn: &mut Conn, schema: &str) -> Result<BTreeMap<String, Vec<(String, String)>>> {
+async fn columns_by_table(conn: &mut Conn, schema: &str) -> Result<BTreeMap<String, Vec<(String, String)>>> {
     let rows: Vec<(Vec<u8>, Vec<u8>, Vec<u8>)> = conn
         .exec(
             "SELECT c.table_name, c.column_name, c.data_type FROM information_schema.columns c \

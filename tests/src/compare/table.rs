@@ -12,9 +12,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::row::{encode, render};
 
 /// How many differing rows of each side are shown.
-const SHOWN: usize = 5;
+const MAX_SAMPLE_ROWS: usize = 5;
 /// How many row hashes are kept in memory during the search for differing rows.
-const HELD: u64 = 4_000_000;
+const MAX_HASHES_IN_MEMORY: u64 = 4_000_000;
 
 /// The differences in one table.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct TableDiff {
     /// How many rows only the target has.
     pub only_in_target: u64,
     /// The first differing rows, marked `-` if only the source has them and `+` if only the target does.
-    pub shown: Vec<String>,
+    pub sample_rows: Vec<String>,
 }
 
 impl fmt::Display for TableDiff {
@@ -43,7 +43,7 @@ impl fmt::Display for TableDiff {
         if let Some(columns) = &self.columns {
             writeln!(f, "  columns differ: {columns}")?;
         }
-        self.shown.iter().try_for_each(|row| writeln!(f, "  {row}"))
+        self.sample_rows.iter().try_for_each(|row| writeln!(f, "  {row}"))
     }
 }
 
@@ -74,17 +74,19 @@ pub(super) async fn compare(
             columns,
             only_in_source: 0,
             only_in_target: 0,
-            shown: Vec::new(),
+            sample_rows: Vec::new(),
         };
         return Ok((0, Some(diff)));
     }
     let json =
         source_columns.iter().zip(target_columns).map(|(a, b)| a.1 == "json" || b.1 == "json").collect();
-    let quoted: Vec<String> = names.iter().map(|name| quote(name)).collect();
-    let sql = format!("SELECT {} FROM {}.{}", quoted.join(","), quote(schema), quote(table));
+    let quoted: Vec<String> = names.iter().map(|name| quote_identifier(name)).collect();
+    let sql =
+        format!("SELECT {} FROM {}.{}", quoted.join(","), quote_identifier(schema), quote_identifier(table));
     let query = Query { sql, json, names };
 
-    let (a, b) = futures::try_join!(summary(&mut sides.0, &query), summary(&mut sides.1, &query))?;
+    let (a, b) =
+        futures::try_join!(checksum_table(&mut sides.0, &query), checksum_table(&mut sides.1, &query))?;
     if a == b {
         return Ok((a.0, None));
     }
@@ -94,19 +96,19 @@ pub(super) async fn compare(
         columns: None,
         only_in_source: 0,
         only_in_target: 0,
-        shown: Vec::new(),
+        sample_rows: Vec::new(),
     };
-    let parts = u128::from(a.0.max(b.0) / HELD + 1);
+    let parts = u128::from(a.0.max(b.0) / MAX_HASHES_IN_MEMORY + 1);
     for part in 0..parts {
-        find(sides, &query, part, parts, &mut diff).await?;
+        find_differing_rows(sides, &query, part, parts, &mut diff).await?;
     }
     Ok((a.0, Some(diff)))
 }
 
 /// Returns the row count and the sum of the rows' 128-bit hashes, which does not depend on row order.
-async fn summary(conn: &mut Conn, query: &Query) -> Result<(u64, u128)> {
+async fn checksum_table(conn: &mut Conn, query: &Query) -> Result<(u64, u128)> {
     let (mut rows, mut sum) = (0, 0_u128);
-    each(conn, query, |_, hash| {
+    for_each_row(conn, query, |_, hash| {
         rows += 1;
         sum = sum.wrapping_add(hash);
     })
@@ -116,7 +118,7 @@ async fn summary(conn: &mut Conn, query: &Query) -> Result<(u64, u128)> {
 
 /// Adds the number of differing rows, and some samples, to `diff`. Considers only rows whose hash modulo
 /// `parts` equals `part`, which bounds memory use.
-async fn find(
+async fn find_differing_rows(
     sides: &mut (Conn, Conn),
     query: &Query,
     part: u128,
@@ -125,13 +127,13 @@ async fn find(
 ) -> Result<()> {
     let mut surplus: HashMap<u128, i64> = HashMap::new();
     let in_part = |hash: u128| hash % parts == part;
-    each(&mut sides.0, query, |_, hash| {
+    for_each_row(&mut sides.0, query, |_, hash| {
         if in_part(hash) {
             *surplus.entry(hash).or_default() += 1;
         }
     })
     .await?;
-    each(&mut sides.1, query, |_, hash| {
+    for_each_row(&mut sides.1, query, |_, hash| {
         if in_part(hash) {
             *surplus.entry(hash).or_default() -= 1;
         }
@@ -141,12 +143,12 @@ async fn find(
     diff.only_in_source += surplus.values().filter(|n| **n > 0).map(|n| n.unsigned_abs()).sum::<u64>();
     diff.only_in_target += surplus.values().filter(|n| **n < 0).map(|n| n.unsigned_abs()).sum::<u64>();
     for (conn, sign, mark) in [(&mut sides.0, 1, '-'), (&mut sides.1, -1, '+')] {
-        each(conn, query, |row, hash| {
+        for_each_row(conn, query, |row, hash| {
             let Some(n) = surplus.get_mut(&hash) else { return };
-            let of_this_side = diff.shown.iter().filter(|row| row.starts_with(mark)).count();
-            if n.signum() == sign && of_this_side < SHOWN {
+            let of_this_side = diff.sample_rows.iter().filter(|row| row.starts_with(mark)).count();
+            if n.signum() == sign && of_this_side < MAX_SAMPLE_ROWS {
                 *n -= sign;
-                diff.shown.push(format!("{mark} {}", render(row, &query.names)));
+                diff.sample_rows.push(format!("{mark} {}", render(row, &query.names)));
             }
         })
         .await?;
@@ -156,7 +158,7 @@ async fn find(
 
 /// Streams the table and calls `visit` with each row and its hash. Uses the binary protocol, which returns
 /// floats and times exactly.
-async fn each(conn: &mut Conn, query: &Query, mut visit: impl FnMut(&Row, u128)) -> Result<()> {
+async fn for_each_row(conn: &mut Conn, query: &Query, mut visit: impl FnMut(&Row, u128)) -> Result<()> {
     let mut rows = conn.exec_stream::<Row, _, _>(query.sql.as_str(), ()).await?;
     let mut bytes = Vec::new();
     while let Some(row) = rows.try_next().await? {
@@ -166,6 +168,6 @@ async fn each(conn: &mut Conn, query: &Query, mut visit: impl FnMut(&Row, u128))
     Ok(())
 }
 
-fn quote(name: &str) -> String {
+fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

@@ -91,7 +91,7 @@ pub(super) fn write(
     dir: &Path,
 ) -> Result<()> {
     let flavor = server.flavor();
-    let installation = Installation::of(server)?;
+    let installation = Installation::locate(server)?;
     let inner = installation.inner_path(dir)?;
     let inner = inner.display();
     fs::create_dir_all(dir.join("tmp"))?;

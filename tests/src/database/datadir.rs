@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context as _, Result, bail};
 
 use super::installation::Installation;
-use super::template::{copy_tree, forget_identity, instances_dir};
+use super::template::{copy_tree, instances_dir, remove_server_uuid};
 use super::{Database, DatabaseOptions, Flavor};
 use crate::Scratch;
 
@@ -18,9 +18,9 @@ pub struct DataCopy {
 impl Database {
     /// Returns the `mysqlbinlog` or `mariadb-binlog` command line that prints all binlog files with decoded
     /// rows. That program shares no code with raft-dm.
-    pub fn binlog_reader(&self) -> Result<Vec<String>> {
+    pub fn mysqlbinlog_command(&self) -> Result<Vec<String>> {
         let data = self.scratch.path().join("data");
-        let installation = Installation::of(self.server)?;
+        let installation = Installation::locate(self.server)?;
         let mut files = Vec::new();
         for entry in fs::read_dir(&data)? {
             let path = entry?.path();
@@ -60,7 +60,7 @@ impl Database {
 
     /// Starts another server on a copy of this server's data, with its own UUID, server id and port.
     pub async fn start_copy(&self, copy: DataCopy) -> Result<Self> {
-        forget_identity(&copy.scratch.path().join("data"))?;
+        remove_server_uuid(&copy.scratch.path().join("data"))?;
         let options = DatabaseOptions { server_id: None, ..self.options.clone() };
         Self::start_in(self.server, options, copy.scratch).await
     }

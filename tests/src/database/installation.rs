@@ -20,7 +20,7 @@ pub(super) enum Installation {
 
 impl Installation {
     /// Finds the installation, or returns an error that names the script that creates it.
-    pub(super) fn of(server: Server) -> Result<Self> {
+    pub(super) fn locate(server: Server) -> Result<Self> {
         let name = match server {
             Server::MariaDb => return Ok(Self::System),
             Server::MySql57 | Server::MySql80 | Server::MySql84 => {

@@ -23,18 +23,18 @@ pub use datadir::DataCopy;
 pub use server::{Flavor, Server, ServerChoice};
 
 use self::accounts::PASSWORD;
-use crate::{Running, Scratch, free_port};
+use crate::{ChildProcess, Scratch, free_port};
 
 /// How long a server may take to start; crash recovery on a loaded machine is the slowest case.
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Limits a connection attempt, because a frozen server or another program on the port never responds.
-const CONNECT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits each probe of a server that is starting.
-const ANSWER: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one statement of [`Database::run`] may take.
-const STATEMENT: Duration = Duration::from_secs(300);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a server may take to exit after SIGTERM.
-const STOP: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A real server with its own data directory, on a free port of 127.0.0.1. Dropping it kills the server and
 /// removes the directory.
@@ -44,7 +44,7 @@ pub struct Database {
     options: DatabaseOptions,
     server_id: u32,
     port: u16,
-    process: Option<Running>,
+    process: Option<ChildProcess>,
     // Declared last, so that the process is killed before the directory is removed.
     scratch: Scratch,
 }
@@ -71,7 +71,7 @@ impl Database {
         for _ in 0..5 {
             match database.launch().await {
                 Ok(()) => return Ok(database),
-                Err(_) if database.lost_its_port()? => database.port = free_port(),
+                Err(_) if database.port_was_in_use()? => database.port = free_port(),
                 Err(e) => {
                     database.scratch.keep();
                     return Err(e);
@@ -114,7 +114,7 @@ impl Database {
 
     /// Returns the scratch directory as the server sees it, which differs under chroot.
     pub fn inner_dir(&self) -> Result<PathBuf> {
-        installation::Installation::of(self.server)?.inner_path(self.dir())
+        installation::Installation::locate(self.server)?.inner_path(self.dir())
     }
 
     /// Returns the path of the server's error log.
@@ -156,7 +156,7 @@ impl Database {
 
     /// Opens a connection as root.
     pub async fn conn(&self) -> Result<Conn> {
-        let connected = tokio::time::timeout(CONNECT, Conn::new(self.opts())).await;
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.opts())).await;
         let connected = connected.with_context(|| format!("timed out connecting to {}", self.server))?;
         connected.with_context(|| format!("cannot connect to {}", self.server))
     }
@@ -165,7 +165,7 @@ impl Database {
     pub async fn run(&self, statements: &[&str]) -> Result<()> {
         let mut conn = self.conn().await?;
         for sql in statements {
-            let done = tokio::time::timeout(STATEMENT, conn.query_drop(*sql)).await;
+            let done = tokio::time::timeout(STATEMENT_TIMEOUT, conn.query_drop(*sql)).await;
             let done = done.with_context(|| format!("statement timed out on {}: {sql}", self.server))?;
             done.with_context(|| format!("{}: {sql}", self.server))?;
         }
@@ -192,7 +192,7 @@ impl Database {
     /// Returns whether the server process is running.
     pub fn is_running(&mut self) -> Result<bool> {
         match &mut self.process {
-            Some(process) => Ok(process.try_ended()?.is_none()),
+            Some(process) => Ok(process.try_wait()?.is_none()),
             None => Ok(false),
         }
     }
@@ -208,7 +208,7 @@ impl Database {
     /// Shuts the server down gracefully.
     pub async fn stop(&mut self) -> Result<()> {
         match self.process.take() {
-            Some(mut process) => process.stop(STOP).await.map(drop),
+            Some(mut process) => process.stop(STOP_TIMEOUT).await.map(drop),
             None => bail!("{} is not running", self.server),
         }
     }
@@ -243,7 +243,7 @@ impl Database {
         self.running()?.thaw()
     }
 
-    fn running(&self) -> Result<&Running> {
+    fn running(&self) -> Result<&ChildProcess> {
         self.process.as_ref().with_context(|| format!("{} is not running", self.server))
     }
 
@@ -252,14 +252,14 @@ impl Database {
         config::write(self.server, &self.options, self.server_id, self.port, self.scratch.path())?;
         let program = template::server_program(self.server, self.scratch.path())?;
         let mut process = program.output_to(self.scratch.path().join("output.log")).start()?;
-        let deadline = Instant::now() + START;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            if let Some(status) = process.try_ended()? {
+            if let Some(status) = process.try_wait()? {
                 bail!("{} exited during startup with {status}:\n{}", self.server, self.log_tail());
             }
             // Another program may have taken the port. The timeout covers a program that waits for its client
             // to send first. The server id exposes another test's server, which has the same password.
-            let error = match tokio::time::timeout(ANSWER, self.who_answers()).await {
+            let error = match tokio::time::timeout(PROBE_TIMEOUT, self.query_server_id()).await {
                 Ok(Ok(id)) if id == Some(self.server_id) => {
                     self.process = Some(process);
                     return Ok(());
@@ -270,7 +270,7 @@ impl Database {
             };
             if Instant::now() >= deadline {
                 bail!(
-                    "{} did not accept connections within {START:?}: {error:#}\n{}",
+                    "{} did not accept connections within {START_TIMEOUT:?}: {error:#}\n{}",
                     self.server,
                     self.log_tail()
                 );
@@ -279,7 +279,7 @@ impl Database {
         }
     }
 
-    async fn who_answers(&self) -> Result<Option<u32>> {
+    async fn query_server_id(&self) -> Result<Option<u32>> {
         let mut conn = Conn::new(self.opts()).await?;
         let id = conn.query_first("SELECT @@server_id").await?;
         conn.disconnect().await?;
@@ -287,7 +287,7 @@ impl Database {
     }
 
     /// Returns whether the error log shows that the server could not bind its port.
-    fn lost_its_port(&self) -> Result<bool> {
+    fn port_was_in_use(&self) -> Result<bool> {
         Ok(std::fs::read_to_string(self.log())?.contains("Address already in use"))
     }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::installation::Installation;
 use super::{Flavor, Flush, Server, config};
 use crate::Program;
-use crate::scratch::sweep;
+use crate::scratch::remove_stale_dirs;
 
 /// Central European Time with its daylight saving rule. The POSIX form needs no time zone files, which the Debian
 /// roots lack.
@@ -23,24 +23,24 @@ const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 pub(super) fn instances_dir(server: Server, flush: Flush) -> Result<PathBuf> {
     static SWEPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     // In /dev/shm MariaDB maps its redo log into memory, and then loses no commit when it is killed.
-    let dir = Installation::of(server)?.instances_dir(flush == Flush::Lossy);
+    let dir = Installation::locate(server)?.instances_dir(flush == Flush::Lossy);
     let mut swept = SWEPT.lock();
     if swept.insert(dir.clone()) {
-        sweep(&dir);
+        remove_stale_dirs(&dir);
     }
     Ok(dir)
 }
 
 /// Returns the command that starts a server with the `my.cnf` in `dir`.
 pub(super) fn server_program(server: Server, dir: &Path) -> Result<Program> {
-    let installation = Installation::of(server)?;
+    let installation = Installation::locate(server)?;
     let config = format!("--defaults-file={}", installation.inner_path(&dir.join("my.cnf"))?.display());
-    let command = installation.command(daemon(server))?;
+    let command = installation.command(daemon_name(server))?;
     // Not `--user=mysql`: a change of user clears the parent-death signal.
     Ok(Program::new(&command[0]).args(&command[1..]).args([&config, "--user=root"]).env("TZ", TIME_ZONE))
 }
 
-fn daemon(server: Server) -> &'static str {
+fn daemon_name(server: Server) -> &'static str {
     match server.flavor() {
         Flavor::MySql => "mysqld",
         Flavor::MariaDb => "mariadbd",
@@ -50,11 +50,11 @@ fn daemon(server: Server) -> &'static str {
 /// Copies the initialised data directory of this version to `data`.
 pub(super) fn copy_to(server: Server, data: &Path) -> Result<()> {
     copy_tree(&template(server)?, data)?;
-    forget_identity(data)
+    remove_server_uuid(data)
 }
 
 /// Deletes `auto.cnf` from a copied data directory, so that the server generates its own UUID.
-pub(super) fn forget_identity(data: &Path) -> Result<()> {
+pub(super) fn remove_server_uuid(data: &Path) -> Result<()> {
     match fs::remove_file(data.join("auto.cnf")) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.into()),
         _ => Ok(()),
@@ -68,12 +68,12 @@ pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
 
 /// Returns the template's directory. It is created under a lock, so that concurrent tests create it once.
 fn template(server: Server) -> Result<PathBuf> {
-    let installation = Installation::of(server)?;
+    let installation = Installation::locate(server)?;
     let base = installation.templates_dir();
     fs::create_dir_all(&base).with_context(|| format!("cannot create {}", base.display()))?;
     let options = config::storage_options(server);
     // A template is valid for one build of the server and one set of options.
-    let build = fs::metadata(installation.server_file(daemon(server))?)?;
+    let build = fs::metadata(installation.server_file(daemon_name(server))?)?;
     let key = format!("{} {} {}", build.len(), build.mtime(), options.join(" "));
     let done = base.join(format!("{server}-{:016x}", xxhash_rust::xxh3::xxh3_64(key.as_bytes())));
     let lock = File::create(base.join(format!("{server}.lock")))?;
@@ -92,7 +92,7 @@ fn template(server: Server) -> Result<PathBuf> {
         Flavor::MariaDb => {
             ("mariadb-install-db", "--force --auth-root-authentication-method=normal --skip-test-db")
         }
-        Flavor::MySql => (daemon(server), "--initialize-insecure"),
+        Flavor::MySql => (daemon_name(server), "--initialize-insecure"),
     };
     let words = installation.command(program)?;
     run(Command::new(&words[0])

@@ -24,7 +24,7 @@ pub const HOST: &str = "host";
 /// The number of /24 networks that can exist concurrently on one machine. 198.18.0.0/15 is reserved for
 /// network tests (RFC 2544) and is not routed.
 const SUBNETS: u32 = 512;
-const FIRST: u32 = 0xc612_0000;
+const FIRST_ADDRESS: u32 = 0xc612_0000;
 
 /// A network namespace for each master, connected to the host by a user-space switch that can drop and delay
 /// frames.
@@ -52,7 +52,7 @@ impl Network {
         // Another test process may already be using the subnet.
         for n in 0..8 {
             let subnet = (std::process::id() + n * 61) % SUBNETS;
-            let interfaces = (0..names.len()).map(|port| interface(subnet, port)).collect();
+            let interfaces = (0..names.len()).map(|port| interface_name(subnet, port)).collect();
             match Switch::start(interfaces, seed).await {
                 Ok(switch) => {
                     let mut network = Self { switch, namespaces: Vec::new(), names, subnet };
@@ -72,11 +72,12 @@ impl Network {
             self.namespaces.push(Namespace::new().await?);
         }
         for (port, namespace) in (1..).zip(&self.namespaces) {
-            ip(&[], &format!("link set {} netns {}", interface(self.subnet, port), namespace.pid())).await?;
+            ip(&[], &format!("link set {} netns {}", interface_name(self.subnet, port), namespace.pid()))
+                .await?;
             namespace.ip(&["link set lo up".to_owned()]).await?;
-            namespace.ip(&self.settings(port)).await?;
+            namespace.ip(&self.interface_commands(port)).await?;
         }
-        for line in self.settings(0) {
+        for line in self.interface_commands(0) {
             ip(&[], &line).await?;
         }
         Ok(())
@@ -84,15 +85,15 @@ impl Network {
 
     /// Returns the `ip` commands that configure a port's interface. Neighbour entries are static, because a
     /// failed ARP lookup would report an error to the sender, whereas a partition must be silent.
-    fn settings(&self, port: usize) -> Vec<String> {
-        let name = interface(self.subnet, port);
+    fn interface_commands(&self, port: usize) -> Vec<String> {
+        let name = interface_name(self.subnet, port);
         let mut lines = vec![
-            format!("link set {name} address {}", hardware(port)),
+            format!("link set {name} address {}", mac_address(port)),
             format!("addr add {}/24 dev {name}", self.ip(port)),
             format!("link set {name} up"),
         ];
         for other in (0..self.names.len()).filter(|other| *other != port) {
-            let (address, mac) = (self.ip(other), hardware(other));
+            let (address, mac) = (self.ip(other), mac_address(other));
             lines.push(format!("neigh replace {address} lladdr {mac} dev {name} nud permanent"));
         }
         lines
@@ -119,7 +120,7 @@ impl Network {
     /// Sets the faults of one direction between two members, either of which may be [`HOST`].
     pub fn set(&self, from: &str, to: &str, link: Link) -> Result<()> {
         let (from, to) = (self.port(from)?, self.port(to)?);
-        self.switch.links(|links| links.set(from, to, link));
+        self.switch.update_links(|links| links.set(from, to, link));
         Ok(())
     }
 
@@ -131,12 +132,12 @@ impl Network {
 
     /// Sets the base round-trip time between any two masters. Link delays are added to it.
     pub fn set_round_trip(&self, round_trip: Duration) {
-        self.switch.links(|links| links.distance = round_trip / 2);
+        self.switch.update_links(|links| links.base_latency = round_trip / 2);
     }
 
     /// Clears the faults of all links.
     pub fn heal(&self) {
-        self.switch.links(link::Links::heal);
+        self.switch.update_links(link::Links::heal);
     }
 
     /// Returns the names of all members except `member`, including [`HOST`].
@@ -155,16 +156,16 @@ impl Network {
     /// Returns the IP address of a switch port.
     fn ip(&self, port: usize) -> Ipv4Addr {
         let port = u32::try_from(port).unwrap_or_default();
-        Ipv4Addr::from_bits(FIRST + self.subnet * 256 + 1 + port)
+        Ipv4Addr::from_bits(FIRST_ADDRESS + self.subnet * 256 + 1 + port)
     }
 }
 
 /// Returns the name of a port's interface. The kernel rejects duplicate names, so including the subnet in the
 /// name reserves that subnet.
-fn interface(subnet: u32, port: usize) -> String {
+fn interface_name(subnet: u32, port: usize) -> String {
     format!("raftdm{subnet}-{port}")
 }
 
-fn hardware(port: usize) -> String {
+fn mac_address(port: usize) -> String {
     mac(u8::try_from(port).unwrap_or(u8::MAX))
 }

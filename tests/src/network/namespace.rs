@@ -8,17 +8,17 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
-use crate::{Program, Running, wait_until};
+use crate::{ChildProcess, Program, wait_until};
 
 /// Limits each `ip` command and the creation of a namespace.
-const COMMAND: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An anonymous network namespace, kept alive by a sleeping process that dies with the test. The kernel
 /// removes the namespace and its interfaces when its last process exits, so nothing needs cleaning up, even
 /// after SIGKILL.
 #[derive(Debug)]
 pub(super) struct Namespace {
-    holder: Running,
+    holder: ChildProcess,
 }
 
 impl Namespace {
@@ -27,13 +27,13 @@ impl Namespace {
         let mut holder = Program::new("unshare").args(["--net", "--", "sleep", "infinity"]).start()?;
         let host_namespace = std::fs::read_link("/proc/self/ns/net")
             .context("this machine does not support network namespaces")?;
-        let holder_namespace = file(holder.pid());
-        let created = wait_until(COMMAND, "a network namespace", async || {
+        let holder_namespace = namespace_path(holder.pid());
+        let created = wait_until(COMMAND_TIMEOUT, "a network namespace", async || {
             Ok(std::fs::read_link(&holder_namespace).is_ok_and(|ns| ns != host_namespace))
         });
         tokio::select! {
             created = created => created?,
-            ended = holder.wait_ended(COMMAND) => {
+            ended = holder.wait_for_exit(COMMAND_TIMEOUT) => {
                 ensure!(false, "`unshare --net` exited with {}", ended?);
             }
         }
@@ -48,7 +48,7 @@ impl Namespace {
     /// Returns the command prefix that runs a program inside the namespace.
     pub fn enter(&self) -> Vec<OsString> {
         let mut net = OsString::from("--net=");
-        net.push(file(self.pid()));
+        net.push(namespace_path(self.pid()));
         vec!["nsenter".into(), net, "--".into()]
     }
 
@@ -61,7 +61,7 @@ impl Namespace {
     }
 }
 
-fn file(pid: u32) -> PathBuf {
+fn namespace_path(pid: u32) -> PathBuf {
     Path::new("/proc").join(pid.to_string()).join("ns/net")
 }
 
@@ -72,7 +72,7 @@ pub(super) async fn ip(prefix: &[OsString], line: &str) -> Result<()> {
     let (program, args) = words.split_first().context("no command")?;
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(COMMAND, command.output()).await;
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
     let output = output.with_context(|| format!("`ip {line}` timed out"))?;
     let output = output.with_context(|| format!("cannot run `ip {line}`"))?;
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -10,14 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_tun::Tun;
 
-use super::link::{Fate, Links};
+use super::link::{Delivery, Links};
 
 /// The limit on frames queued from one port to another. Further frames are dropped, as in a real switch.
-const QUEUE: usize = 512;
+const MAX_QUEUED_FRAMES: usize = 512;
 /// An MTU of 1500 bytes plus the Ethernet header, with room for a tag.
-const FRAME: usize = 1600;
+const MAX_FRAME_BYTES: usize = 1600;
 /// The error number (EIO) of a write to an interface that is down.
-const DOWN: i32 = 5;
+const INTERFACE_DOWN_ERRNO: i32 = 5;
 
 /// One TAP interface per port, and the thread that forwards frames between them. The interfaces are not
 /// persistent, so they disappear when the process exits.
@@ -44,10 +44,10 @@ impl Switch {
                 Err(e) => return drop(created.send(Err(e.into()))),
             };
             runtime.block_on(async {
-                match interfaces(&names) {
+                match create_interfaces(&names) {
                     Ok(taps) => {
                         if created.send(Ok(())).is_ok() {
-                            let mut forwarders = carry(&taps, &shared);
+                            let mut forwarders = spawn_forwarders(&taps, &shared);
                             // Dropping the sender stops the switch. A forwarding task ends only on an error.
                             tokio::select! {
                                 _ = stopped => {}
@@ -65,7 +65,7 @@ impl Switch {
     }
 
     /// Applies `change` to the links under their lock.
-    pub fn links(&self, change: impl FnOnce(&mut Links)) {
+    pub fn update_links(&self, change: impl FnOnce(&mut Links)) {
         change(&mut self.links.lock());
     }
 }
@@ -79,7 +79,7 @@ impl Drop for Switch {
     }
 }
 
-fn interfaces(names: &[String]) -> Result<Vec<Arc<Tun>>> {
+fn create_interfaces(names: &[String]) -> Result<Vec<Arc<Tun>>> {
     let tap = |name: &String| -> Result<Arc<Tun>> {
         let created = Tun::builder().name(name).tap().close_on_exec().build();
         let created = created.with_context(|| format!("cannot create TAP interface {name}"))?;
@@ -89,16 +89,16 @@ fn interfaces(names: &[String]) -> Result<Vec<Arc<Tun>>> {
 }
 
 /// Spawns a reading task for each port and a writing task for each pair of ports.
-fn carry(taps: &[Arc<Tun>], links: &Arc<Mutex<Links>>) -> JoinSet<Result<()>> {
+fn spawn_forwarders(taps: &[Arc<Tun>], links: &Arc<Mutex<Links>>) -> JoinSet<Result<()>> {
     let mut tasks = JoinSet::new();
     for (from, tap) in taps.iter().enumerate() {
         let mut queues = Vec::new();
         for to in taps {
-            let (queue, frames) = mpsc::channel(QUEUE);
+            let (queue, frames) = mpsc::channel(MAX_QUEUED_FRAMES);
             tasks.spawn(deliver(Arc::clone(to), frames));
             queues.push(queue);
         }
-        tasks.spawn(accept(Arc::clone(tap), from, queues, Arc::clone(links)));
+        tasks.spawn(receive_frames(Arc::clone(tap), from, queues, Arc::clone(links)));
     }
     tasks
 }
@@ -106,17 +106,17 @@ fn carry(taps: &[Arc<Tun>], links: &Arc<Mutex<Links>>) -> JoinSet<Result<()>> {
 type Frame = (Instant, Vec<u8>);
 
 /// Reads the frames of port `from`, and queues each for its destination unless the link drops it.
-async fn accept(
+async fn receive_frames(
     tap: Arc<Tun>,
     from: usize,
     queues: Vec<mpsc::Sender<Frame>>,
     links: Arc<Mutex<Links>>,
 ) -> Result<()> {
-    let mut buffer = vec![0; FRAME];
+    let mut buffer = vec![0; MAX_FRAME_BYTES];
     loop {
         let n = tap.recv(&mut buffer).await.context("cannot read from a TAP interface")?;
-        let fate = links.lock().fate(from, &buffer[..n]);
-        if let Fate::Arrives { port, after } = fate
+        let fate = links.lock().route_frame(from, &buffer[..n]);
+        if let Delivery::Arrives { port, after } = fate
             && let Some(queue) = queues.get(port)
         {
             // A full queue drops the frame, as in a real switch.
@@ -131,7 +131,7 @@ async fn deliver(tap: Arc<Tun>, mut frames: mpsc::Receiver<Frame>) -> Result<()>
         tokio::time::sleep_until(due).await;
         match tap.send(&frame).await {
             Ok(_) => {}
-            Err(e) if e.raw_os_error() == Some(DOWN) => {}
+            Err(e) if e.raw_os_error() == Some(INTERFACE_DOWN_ERRNO) => {}
             Err(e) => return Err(e).context("cannot write to a TAP interface"),
         }
     }

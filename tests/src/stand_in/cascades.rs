@@ -1,7 +1,7 @@
 //! The `ON UPDATE CURRENT_TIMESTAMP` columns that TiDB's referential actions set and InnoDB's do not. Only the direct
 //! children of the changed table are modelled.
 
-use super::statement::{Statement, hex};
+use super::statement::{Statement, hex_literal};
 
 /// Returns the query for the affected children of the table that an UPDATE or DELETE changes. Each row has the child,
 /// its timestamp column, its key columns and the parent's key columns.
@@ -11,7 +11,7 @@ pub(super) fn children_query(sql: &Statement<'_>) -> Option<String> {
         () if sql.is(0, "DELETE FROM") && sql.is(3, ".") => (3, "DELETE_RULE = 'SET NULL'"),
         () => return None,
     };
-    let [schema, table] = [dot - 1, dot + 1].map(|at| hex(sql.spelled(at).as_bytes()));
+    let [schema, table] = [dot - 1, dot + 1].map(|at| hex_literal(sql.unquoted(at).as_bytes()));
     Some(format!(
         "SELECT CONCAT('`', k.TABLE_SCHEMA, '`.`', k.TABLE_NAME, '`'), c.COLUMN_NAME, \
          GROUP_CONCAT('`', k.COLUMN_NAME, '`' ORDER BY k.ORDINAL_POSITION), \
@@ -26,13 +26,13 @@ pub(super) fn children_query(sql: &Statement<'_>) -> Option<String> {
 }
 
 /// Returns the statement that sets the timestamp in the child rows which `sql` is about to change.
-pub(super) fn touch(sql: &Statement<'_>, child: &[String]) -> Option<Vec<u8>> {
+pub(super) fn timestamp_update(sql: &Statement<'_>, child: &[String]) -> Option<Vec<u8>> {
     let [child, timestamp, columns, referenced] = child else { return None };
     let parent = if sql.is(0, "UPDATE") { sql.between(1, 3) } else { sql.between(2, 4) };
-    let condition = sql.between(sql.positions("WHERE").first()? + 1, sql.count());
+    let condition = sql.between(sql.positions("WHERE").first()? + 1, sql.token_count());
     let mut changes = if sql.is(0, "UPDATE") { b"FALSE".to_vec() } else { b"TRUE".to_vec() };
     for (column, first, last) in sql.assignments() {
-        if referenced.contains(&format!("`{}`", sql.spelled(column))) {
+        if referenced.contains(&format!("`{}`", sql.unquoted(column))) {
             changes.extend([b" OR NOT ", sql.token(column), b" <=> ", sql.between(first, last)].concat());
         }
     }

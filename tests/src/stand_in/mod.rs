@@ -4,7 +4,7 @@
 mod alter;
 mod cascades;
 mod charsets;
-mod members;
+mod enum_columns;
 mod rewrite;
 mod session;
 mod state;
@@ -111,7 +111,7 @@ impl StandIn {
     }
 
     /// Returns whether a job or statement is currently held.
-    pub fn holds(&self) -> bool {
+    pub fn is_holding(&self) -> bool {
         self.shared.released.receiver_count() > 0
     }
 

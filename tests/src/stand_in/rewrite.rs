@@ -1,13 +1,15 @@
 //! Rewrites or rejects statements, and rewrites their responses, so that MySQL behaves like TiDB.
 
-use super::state::{Refusal, State, Table};
-use super::statement::{Statement, find, hex};
-use super::switch::Switch;
-use super::wire::Answer;
-use super::{alter, charsets, members};
+use super::{
+    alter, charsets, enum_columns,
+    state::{SqlError, State, Table},
+    statement::{Statement, find_bytes, hex_literal},
+    switch::Switch,
+    wire::Response,
+};
 
-const MAX_ROW: usize = 6 << 20;
-const MAX_TRANSACTION: usize = 1 << 20;
+const MAX_ROW_BYTES: usize = 6 << 20;
+const MAX_TRANSACTION_BYTES: usize = 1 << 20;
 const EXPLICIT_RANDOM: &str = "allow_auto_random_explicit_insert";
 const STATISTICS_WAIT: &str = "tidb_stats_load_sync_wait";
 const VARIABLES: [(&str, &str); 5] = [
@@ -42,22 +44,24 @@ impl Rewriter {
 
     /// Applies the enabled TiDB behaviours to a statement. Returns TiDB's error if TiDB would reject the
     /// statement.
-    pub fn statement(&mut self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
-        self.tables(sql, state)?;
-        charsets::literals(sql, state)?;
-        self.statistics(sql, state);
+    pub fn rewrite_statement(&mut self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), SqlError> {
+        self.apply_table_rules(sql, state)?;
+        charsets::rewrite_introducers(sql, state)?;
+        self.imitate_statistics_warning(sql, state);
         if sql.is_any(0, &["BEGIN", "COMMIT", "ROLLBACK"]) {
             self.written = sql.is(0, "BEGIN").then_some(0);
-            self.optimistic = sql.is(0, "BEGIN") && find(sql.text, b"PESSIMISTIC").is_none();
+            self.optimistic = sql.is(0, "BEGIN") && find_bytes(sql.text, b"PESSIMISTIC").is_none();
         }
         let locks = || sql.writes_rows() || !sql.positions("FOR UPDATE").is_empty();
         if self.optimistic && locks() && state.applies(Switch::OptimisticBegin) {
             return Err((1105, "an optimistic transaction takes no locks".to_owned()));
         }
         if sql.writes_rows() {
-            return self.sizes(sql, state);
+            return self.check_size_limits(sql, state);
         }
-        if let Some(refusal) = alter::refusal(sql).filter(|_| state.applies(Switch::SeparateChanges)) {
+        if let Some(refusal) =
+            alter::multi_change_error(sql).filter(|_| state.applies(Switch::SeparateChanges))
+        {
             return Err(refusal);
         }
         let hides = sql.positions("INVISIBLE").into_iter().any(|at| at > 0 && !sql.is(at - 1, ")"));
@@ -72,36 +76,39 @@ impl Rewriter {
         }
         if sql.is_ddl() {
             state.has_foreign_keys |= !sql.positions("REFERENCES").is_empty();
-            partitions(sql, state);
+            rewrite_partitioning(sql, state);
         }
         if sql.is_ddl() || sql.is(0, "SET") {
-            charsets::names(sql, state)?;
+            charsets::rewrite_charset_names(sql, state)?;
         }
         if sql.is(0, "SET") {
-            self.set(sql, state);
+            self.rewrite_set(sql, state);
         }
         if sql.is(0, "KILL") {
-            return kill(sql, state);
+            return execute_kill(sql, state);
         }
-        self.functions(sql, state);
-        information_schema(sql, state);
+        self.rewrite_functions(sql, state);
+        rewrite_information_schema(sql, state);
         Ok(())
     }
 
     /// Tracks created and dropped tables, and imitates AUTO_RANDOM, ENUM assignment and case-insensitive
     /// names. The first qualified name is taken as the statement's table.
-    fn tables(&self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
-        let Some(dot) = (1..sql.count()).find(|at| sql.token(*at) == b".") else { return Ok(()) };
-        let (key, name) = ((sql.name(dot - 1), sql.name(dot + 1)), sql.spelled(dot + 1));
+    fn apply_table_rules(&self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), SqlError> {
+        let Some(dot) = (1..sql.token_count()).find(|at| sql.token(*at) == b".") else { return Ok(()) };
+        let (key, name) = ((sql.name(dot - 1), sql.name(dot + 1)), sql.unquoted(dot + 1));
         let Some(table) = state.tables.get_mut(&key) else {
             if sql.is(0, "CREATE TABLE") {
-                let auto_random = find(sql.text, b"AUTO_RANDOM").is_some();
-                state.tables.insert(key, Table { name, auto_random, member_columns: members::defined(sql) });
+                let auto_random = find_bytes(sql.text, b"AUTO_RANDOM").is_some();
+                state.tables.insert(
+                    key,
+                    Table { name, auto_random, member_columns: enum_columns::defined_columns(sql) },
+                );
             }
             return Ok(());
         };
         if sql.is(0, "ALTER TABLE") {
-            table.member_columns.extend(members::defined(sql));
+            table.member_columns.extend(enum_columns::defined_columns(sql));
         }
         let member_columns = table.member_columns.clone();
         let (created_as, inserts_auto_random) =
@@ -110,7 +117,7 @@ impl Rewriter {
             return Err((8216, "Explicit insertion on auto_random column is disabled".to_owned()));
         }
         if !member_columns.is_empty() {
-            members::quote_numbers(sql, &member_columns, state);
+            enum_columns::quote_numbers(sql, &member_columns, state);
         }
         if created_as != name && state.applies(Switch::FoldedNames) {
             sql.replace(dot + 1, dot + 1, format!("`{created_as}`"));
@@ -122,7 +129,7 @@ impl Rewriter {
     }
 
     /// Adds TiDB's statistics timeout warning to `@@warning_count` after an UPDATE or DELETE.
-    fn statistics(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+    fn imitate_statistics_warning(&mut self, sql: &mut Statement<'_>, state: &mut State) {
         if self.warned {
             for at in sql.positions("@@warning_count") {
                 sql.replace(at, at, "(@@warning_count + 1)");
@@ -134,21 +141,24 @@ impl Rewriter {
     }
 
     /// Rejects a write that exceeds the row size limit or the transaction size limit.
-    fn sizes(&mut self, sql: &Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+    fn check_size_limits(&mut self, sql: &Statement<'_>, state: &mut State) -> Result<(), SqlError> {
         let repeated = sql.positions("REPEAT (").into_iter().filter_map(|at| sql.name(at + 4).parse().ok());
         let mut largest: usize = repeated.max().unwrap_or(0);
-        if sql.text.len() > MAX_ROW {
-            let rows = sql.positions("(").into_iter().map(|at| sql.between(at, sql.closing(at)).len());
-            largest = rows.chain((0..sql.count()).map(|at| sql.token(at).len())).max().unwrap_or(0);
+        if sql.text.len() > MAX_ROW_BYTES {
+            let rows =
+                sql.positions("(").into_iter().map(|at| sql.between(at, sql.closing_parenthesis(at)).len());
+            largest = rows.chain((0..sql.token_count()).map(|at| sql.token(at).len())).max().unwrap_or(0);
         }
-        if largest > MAX_ROW && state.applies(Switch::RowLimit) {
+        if largest > MAX_ROW_BYTES && state.applies(Switch::RowLimit) {
             return Err((
                 8025,
-                format!("entry too large, the max entry size is {MAX_ROW}, the size of data is {largest}"),
+                format!(
+                    "entry too large, the max entry size is {MAX_ROW_BYTES}, the size of data is {largest}"
+                ),
             ));
         }
         self.written = self.written.map(|bytes| bytes + sql.text.len());
-        if self.written > Some(MAX_TRANSACTION) && state.applies(Switch::TransactionLimit) {
+        if self.written > Some(MAX_TRANSACTION_BYTES) && state.applies(Switch::TransactionLimit) {
             return Err((8004, "Transaction is too large".to_owned()));
         }
         Ok(())
@@ -156,25 +166,27 @@ impl Rewriter {
 
     /// Tracks the session variables that a SET changes, turns TiDB-only settings into no-ops, and evaluates
     /// subqueries eagerly.
-    fn set(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+    fn rewrite_set(&mut self, sql: &mut Statement<'_>, state: &mut State) {
         for at in sql.positions("foreign_key_checks =") {
             self.skips_foreign_keys = sql.is_any(at + 2, &["0", "OFF"]);
         }
         if sql.is(1, "SESSION") && (sql.name(2).starts_with("tidb_") || sql.is(2, EXPLICIT_RANDOM)) {
             self.explicit_random |= sql.is(2, EXPLICIT_RANDOM) && sql.is(4, "1");
             self.skips_statistics |= sql.is(2, STATISTICS_WAIT) && sql.is(4, "0");
-            return sql.replace(0, sql.count(), "DO 0");
+            return sql.replace(0, sql.token_count(), "DO 0");
         }
         let mut head = b"SET".to_vec();
         for at in sql.positions(", ( SELECT").into_iter().filter(|_| state.applies(Switch::EagerSubqueries)) {
-            head.extend([b" @planned = ", sql.between(at + 1, sql.closing(at + 1)), b","].concat());
+            head.extend(
+                [b" @planned = ", sql.between(at + 1, sql.closing_parenthesis(at + 1)), b","].concat(),
+            );
         }
         sql.replace(0, 0, head);
     }
 
     /// Rewrites the functions and system variables whose results differ on TiDB, such as `CONNECTION_ID()`
     /// and the locking functions.
-    fn functions(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+    fn rewrite_functions(&mut self, sql: &mut Statement<'_>, state: &mut State) {
         for at in sql.positions("@@hostname").into_iter().filter(|_| state.applies(Switch::SeveralServers)) {
             sql.replace(at, at, format!("'tidb-{}'", self.id));
         }
@@ -188,7 +200,7 @@ impl Rewriter {
         }
         for at in sql.positions("GET_LOCK (").into_iter().filter(|_| state.applies(Switch::FadingLocks)) {
             self.has_locks = true;
-            let wait = sql.closing(at + 1) - 1;
+            let wait = sql.closing_parenthesis(at + 1) - 1;
             sql.replace(wait, wait, format!("GREATEST({}, 1)", sql.name(wait)));
         }
         for at in sql.positions("@@GLOBAL . tidb_enable_foreign_key") {
@@ -199,7 +211,7 @@ impl Rewriter {
 
 /// Changes the partitioning method, so that rows go to other partitions than on MySQL. TiDB ignores LINEAR,
 /// and LINEAR KEY stands in for its different KEY hash function.
-fn partitions(sql: &mut Statement<'_>, state: &mut State) {
+fn rewrite_partitioning(sql: &mut Statement<'_>, state: &mut State) {
     for at in
         sql.positions("PARTITION BY LINEAR").into_iter().filter(|_| state.applies(Switch::OtherPartitions))
     {
@@ -212,20 +224,21 @@ fn partitions(sql: &mut Statement<'_>, state: &mut State) {
 }
 
 /// Kills the stand-in session that a KILL statement names, and replaces the statement with a no-op.
-fn kill(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
-    let id = sql.name(sql.count() - 1).parse::<u64>().ok().and_then(|id| id.checked_sub(state.id_base()));
+fn execute_kill(sql: &mut Statement<'_>, state: &mut State) -> Result<(), SqlError> {
+    let id =
+        sql.name(sql.token_count() - 1).parse::<u64>().ok().and_then(|id| id.checked_sub(state.id_base()));
     if let Some(killed) = id.and_then(|id| state.sessions.get(&id)) {
         killed.send_replace(true);
     } else if !state.applies(Switch::SilentKill) {
         return Err((1094, "Unknown thread id".to_owned()));
     }
-    sql.replace(0, sql.count(), "DO 0");
+    sql.replace(0, sql.token_count(), "DO 0");
     Ok(())
 }
 
 /// Rewrites references to `information_schema`, so that queries see TiDB's DDL jobs, sessions, collations and
 /// foreign keys.
-fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
+fn rewrite_information_schema(sql: &mut Statement<'_>, state: &mut State) {
     for (parents, own) in
         [("UNIQUE_CONSTRAINT_SCHEMA", "CONSTRAINT_SCHEMA"), ("REFERENCED_TABLE_SCHEMA", "TABLE_SCHEMA")]
     {
@@ -242,7 +255,7 @@ fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
                     .enumerate()
                     .rev()
                     .map(|(id, job)| serde_json::json!([id, job.state, job.text]));
-                let jobs = hex(jobs.collect::<serde_json::Value>().to_string().as_bytes());
+                let jobs = hex_literal(jobs.collect::<serde_json::Value>().to_string().as_bytes());
                 let columns = "JOB_ID BIGINT PATH _utf8mb4'$[0]', STATE TEXT PATH _utf8mb4'$[1]', QUERY LONGTEXT CHARSET utf8mb4 PATH _utf8mb4'$[2]'";
                 Some(format!(
                     "SELECT * FROM JSON_TABLE(_utf8mb4 {jobs}, _utf8mb4'$[*]' COLUMNS ({columns})) jobs"
@@ -255,7 +268,7 @@ fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
                     "SELECT {id} FROM JSON_TABLE(_utf8mb4'[{ids}]', _utf8mb4'$[*]' COLUMNS (n BIGINT PATH _utf8mb4'$')) ids"
                 ))
             }
-            other => charsets::table(other, state),
+            other => charsets::information_schema_query(other, state),
         };
         if let Some(query) = query {
             sql.replace(at, at + 2, format!("({query}) listed"));
@@ -264,7 +277,7 @@ fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
 }
 
 /// Rewrites MySQL's response to a successful query for variables or definitions into what TiDB would return.
-pub(super) fn answer(sql: &Statement<'_>, response: &mut Answer, state: &State) {
+pub(super) fn rewrite_response(sql: &Statement<'_>, response: &mut Response, state: &State) {
     if sql.is(0, "SHOW VARIABLES") {
         response.change_rows(|rows| {
             for row in rows
@@ -274,12 +287,12 @@ pub(super) fn answer(sql: &Statement<'_>, response: &mut Answer, state: &State) 
                 row[1] = "2".to_owned();
             }
             let requested =
-                VARIABLES.into_iter().filter(|(name, _)| find(sql.text, name.as_bytes()).is_some());
+                VARIABLES.into_iter().filter(|(name, _)| find_bytes(sql.text, name.as_bytes()).is_some());
             rows.extend(requested.map(|(name, value)| vec![name.to_owned(), value.to_owned()]));
         });
     } else if sql.is(0, "SELECT @@character_set_database , @@collation_database") {
         response.change_rows(|rows| {
-            rows[0][1] = charsets::shown(&rows[0][1]);
+            rows[0][1] = charsets::with_tidb_names(&rows[0][1]);
             rows[0][0] = rows[0][1].split('_').next().unwrap_or_default().to_owned();
         });
     } else if sql.is(0, "SHOW CREATE") {
@@ -289,7 +302,7 @@ pub(super) fn answer(sql: &Statement<'_>, response: &mut Answer, state: &State) 
             None => line.to_owned(),
         };
         response.change_rows(|rows| {
-            rows[0][1] = charsets::shown(&rows[0][1]).split_inclusive('\n').map(clustered).collect()
+            rows[0][1] = charsets::with_tidb_names(&rows[0][1]).split_inclusive('\n').map(clustered).collect()
         });
     }
 }

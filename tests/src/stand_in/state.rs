@@ -82,4 +82,4 @@ impl Shared {
 }
 
 /// The code and message of an error that the stand-in itself returns.
-pub(super) type Refusal = (u16, String);
+pub(super) type SqlError = (u16, String);

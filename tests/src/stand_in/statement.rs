@@ -11,12 +11,12 @@ pub(super) struct Statement<'a> {
 }
 
 /// Splits a multi-statement request at its semicolons, skipping empty statements.
-pub(super) fn statements(mut request: &[u8]) -> Vec<Statement<'_>> {
+pub(super) fn split_statements(mut request: &[u8]) -> Vec<Statement<'_>> {
     let mut all = Vec::new();
     while !request.is_empty() {
         let (mut tokens, mut at) = (Vec::new(), 0);
         while at < request.len() && request[at] != b';' {
-            let (length, is_token) = token(&request[at..]);
+            let (length, is_token) = scan_token(&request[at..]);
             tokens.extend(is_token.then_some(at..at + length));
             at += length;
         }
@@ -30,13 +30,13 @@ pub(super) fn statements(mut request: &[u8]) -> Vec<Statement<'_>> {
 
 /// Returns the length of the lexical element at the start of `rest`, and whether it is a token rather than
 /// whitespace or a comment.
-fn token(rest: &[u8]) -> (usize, bool) {
+fn scan_token(rest: &[u8]) -> (usize, bool) {
     let in_word = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'@' | b'$' | 0x80..);
     match rest {
         [b'/', b'*', b'!', version @ ..] => {
             (3 + version.iter().take_while(|b| b.is_ascii_digit()).count(), false)
         }
-        [b'/', b'*', comment @ ..] => (find(comment, b"*/").map_or(rest.len(), |end| end + 4), false),
+        [b'/', b'*', comment @ ..] => (find_bytes(comment, b"*/").map_or(rest.len(), |end| end + 4), false),
         [b'*', b'/', ..] => (2, false),
         [quote @ (b'\'' | b'"' | b'`'), ..] => {
             let mut at = 1;
@@ -52,19 +52,19 @@ fn token(rest: &[u8]) -> (usize, bool) {
     }
 }
 
-pub(super) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
+pub(super) fn find_bytes(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
 /// Formats bytes as a hexadecimal literal, which needs no escaping.
-pub(super) fn hex(text: &[u8]) -> String {
+pub(super) fn hex_literal(text: &[u8]) -> String {
     let digits =
         text.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|n| char::from_digit(n.into(), 16));
     format!("X'{}'", digits.collect::<String>())
 }
 
 impl<'a> Statement<'a> {
-    pub fn count(&self) -> usize {
+    pub fn token_count(&self) -> usize {
         self.tokens.len()
     }
 
@@ -74,13 +74,13 @@ impl<'a> Statement<'a> {
     }
 
     /// Returns a token without its quotes.
-    pub fn spelled(&self, at: usize) -> String {
+    pub fn unquoted(&self, at: usize) -> String {
         String::from_utf8_lossy(self.token(at)).trim_matches(['`', '\'']).to_owned()
     }
 
     /// Returns a token without its quotes, in lower case.
     pub fn name(&self, at: usize) -> String {
-        self.spelled(at).to_lowercase()
+        self.unquoted(at).to_lowercase()
     }
 
     /// Returns whether the tokens starting at `at` equal the space-separated `words`, ignoring case.
@@ -96,7 +96,7 @@ impl<'a> Statement<'a> {
     /// Returns every token index at which the space-separated `words` occur.
     pub fn positions(&self, words: &str) -> Vec<usize> {
         let first = words.split(' ').next().unwrap_or_default().len();
-        (0..self.count()).filter(|at| self.tokens[*at].len() == first && self.is(*at, words)).collect()
+        (0..self.token_count()).filter(|at| self.tokens[*at].len() == first && self.is(*at, words)).collect()
     }
 
     pub fn is_ddl(&self) -> bool {
@@ -114,7 +114,7 @@ impl<'a> Statement<'a> {
         let Some(set) = self.positions("SET").first().copied().filter(|_| self.is(0, "UPDATE")) else {
             return found;
         };
-        let end = self.positions("WHERE").first().copied().unwrap_or(self.count());
+        let end = self.positions("WHERE").first().copied().unwrap_or(self.token_count());
         let mut column = set + 1;
         while column + 2 < end {
             let next = self.item_end(column).min(end);
@@ -130,14 +130,14 @@ impl<'a> Statement<'a> {
         loop {
             at = match self.token(at) {
                 b"" | b"," | b")" => return at,
-                b"(" => self.closing(at) + 1,
+                b"(" => self.closing_parenthesis(at) + 1,
                 _ => at + 1,
             };
         }
     }
 
     /// Returns the index of the parenthesis that closes the parenthesis at `open`.
-    pub fn closing(&self, open: usize) -> usize {
+    pub fn closing_parenthesis(&self, open: usize) -> usize {
         let mut at = self.item_end(open + 1);
         while self.token(at) == b"," {
             at = self.item_end(at + 1);

@@ -100,12 +100,12 @@ switches! {
 
 impl Switch {
     /// The switches that a healthy TiDB lacks: injected faults, and a limit far below the real one.
-    const TROUBLES: [Self; 4] =
+    const FAULTS: [Self; 4] =
         [Self::CommitConflicts, Self::UnknownCommits, Self::StatisticsTimeouts, Self::TransactionLimit];
 
     /// Returns the switches that imitate a healthy TiDB 6.5.
     pub fn tidb_6() -> Vec<Self> {
-        Self::ALL.iter().copied().filter(|switch| !Self::TROUBLES.contains(switch)).collect()
+        Self::ALL.iter().copied().filter(|switch| !Self::FAULTS.contains(switch)).collect()
     }
 
     /// Returns the switches that imitate a healthy TiDB 8.5.

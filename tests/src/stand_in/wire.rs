@@ -5,27 +5,27 @@ use futures::FutureExt as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-use super::state::Refusal;
+use super::state::SqlError;
 
-const LONGEST: usize = 0xff_ffff;
+const MAX_PAYLOAD_BYTES: usize = 0xff_ffff;
 pub(super) const QUERY: u8 = 3;
 pub(super) const PING: u8 = 14;
 const OK: u8 = 0;
-const WANTS_FILE: u8 = 0xfb;
+const LOCAL_INFILE_REQUEST: u8 = 0xfb;
 const EOF: u8 = 0xfe;
 const ERROR: u8 = 0xff;
 /// The capabilities hidden from clients so that all responses have one format: compression, TLS, session
 /// tracking, results without EOF, and query attributes.
-const WITHHELD: u32 = 1 << 5 | 1 << 11 | 1 << 23 | 1 << 24 | 1 << 26 | 1 << 27;
+const HIDDEN_CAPABILITIES: u32 = 1 << 5 | 1 << 11 | 1 << 23 | 1 << 24 | 1 << 26 | 1 << 27;
 
 /// A connection that reads and writes MySQL packets.
-pub(super) struct Wire {
+pub(super) struct PacketStream {
     stream: BufReader<TcpStream>,
     sequence: u8,
     unsent: Vec<u8>,
 }
 
-impl Wire {
+impl PacketStream {
     pub fn new(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
         Ok(Self { stream: BufReader::new(stream), sequence: 0, unsent: Vec::new() })
@@ -36,7 +36,7 @@ impl Wire {
         self.stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty())
     }
 
-    pub fn is_gone(&mut self) -> bool {
+    pub fn is_disconnected(&mut self) -> bool {
         self.readable().now_or_never() == Some(false)
     }
 
@@ -45,11 +45,11 @@ impl Wire {
         let mut payload = Vec::new();
         loop {
             let head = self.stream.read_u32_le().await?;
-            let (length, from) = (head as usize & LONGEST, payload.len());
+            let (length, from) = (head as usize & MAX_PAYLOAD_BYTES, payload.len());
             self.sequence = head.to_le_bytes()[3].wrapping_add(1);
             payload.resize(from + length, 0);
             self.stream.read_exact(&mut payload[from..]).await?;
-            if length < LONGEST {
+            if length < MAX_PAYLOAD_BYTES {
                 return Ok(payload);
             }
         }
@@ -57,7 +57,10 @@ impl Wire {
 
     /// Splits a payload into packets and buffers them until the next flush.
     pub fn queue(&mut self, payload: &[u8]) {
-        for part in payload.chunks(LONGEST).chain(payload.len().is_multiple_of(LONGEST).then_some(&[][..])) {
+        for part in payload
+            .chunks(MAX_PAYLOAD_BYTES)
+            .chain(payload.len().is_multiple_of(MAX_PAYLOAD_BYTES).then_some(&[][..]))
+        {
             self.unsent.extend_from_slice(&part.len().to_le_bytes()[..3]);
             self.unsent.push(self.sequence);
             self.unsent.extend_from_slice(part);
@@ -80,11 +83,11 @@ impl Wire {
 
     /// Sends a command to the server and reads the complete response. Relays the file from `client` if the
     /// server requests one for LOAD DATA LOCAL.
-    pub async fn command(&mut self, kind: u8, text: &[u8], client: &mut Self) -> Result<Answer> {
+    pub async fn command(&mut self, kind: u8, text: &[u8], client: &mut Self) -> Result<Response> {
         self.sequence = 0;
         self.send(&[&[kind], text].concat()).await?;
         let mut first = self.read().await?;
-        if first.first() == Some(&WANTS_FILE) {
+        if first.first() == Some(&LOCAL_INFILE_REQUEST) {
             client.send(&first).await?;
             while !first.is_empty() {
                 first = client.read().await?;
@@ -104,13 +107,17 @@ impl Wire {
             }
             packets.push(packet);
         }
-        Ok(Answer(packets))
+        Ok(Response(packets))
     }
 }
 
 /// Relays the handshake between client and server, and returns the server's connection id. If `refusal` is
 /// set, sends that error to the client instead of authenticating it, and fails.
-pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option<Refusal>) -> Result<u64> {
+pub(super) async fn log_in(
+    client: &mut PacketStream,
+    server: &mut PacketStream,
+    refusal: Option<SqlError>,
+) -> Result<u64> {
     let mut greeting = server.read().await?;
     if greeting.first() == Some(&ERROR) {
         client.send(&greeting).await?;
@@ -121,13 +128,13 @@ pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option
         .position(|b| *b == 0)
         .context("the MySQL server's greeting has no version string")?;
     let id = u32::from_le_bytes(greeting[id_at..id_at + 4].try_into()?);
-    for (at, bits) in [13, 14, 18, 19].into_iter().zip(WITHHELD.to_le_bytes()) {
+    for (at, bits) in [13, 14, 18, 19].into_iter().zip(HIDDEN_CAPABILITIES.to_le_bytes()) {
         greeting[id_at + at] &= !bits;
     }
     client.send(&greeting).await?;
     if let Some(refusal) = refusal {
         client.read().await?;
-        client.send(&Answer::from(refusal).0.concat()).await?;
+        client.send(&Response::from(refusal).0.concat()).await?;
         anyhow::bail!("the TiDB stand-in rejected the login");
     }
     loop {
@@ -145,16 +152,16 @@ pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option
 }
 
 /// The packets of the response to one statement.
-pub(super) struct Answer(pub Vec<Vec<u8>>);
+pub(super) struct Response(pub Vec<Vec<u8>>);
 
-impl From<Refusal> for Answer {
-    fn from((code, text): Refusal) -> Self {
+impl From<SqlError> for Response {
+    fn from((code, text): SqlError) -> Self {
         Self(vec![[&[ERROR][..], &code.to_le_bytes(), b"#HY000", text.as_bytes()].concat()])
     }
 }
 
-impl Answer {
-    pub fn error(&self) -> Option<u16> {
+impl Response {
+    pub fn error_code(&self) -> Option<u16> {
         match self.0.last()?.as_slice() {
             [ERROR, low, high, ..] => Some(u16::from_le_bytes([*low, *high])),
             _ => None,
@@ -162,16 +169,17 @@ impl Answer {
     }
 
     /// Sets the status flag that tells the client that another result follows.
-    pub fn announce_more(&mut self) {
+    pub fn set_more_results(&mut self) {
         const MORE_RESULTS: u8 = 8;
         let Some(last) = self.0.last_mut() else { return };
-        let status = if last[0] == EOF { 3 } else { number(last, number(last, 1).1).1 };
+        let status =
+            if last[0] == EOF { 3 } else { read_length_encoded(last, read_length_encoded(last, 1).1).1 };
         last[status] |= MORE_RESULTS;
     }
 
     /// Returns the rows of a result set without NULL values. Fails if the response is an error.
     pub fn into_rows(mut self) -> Result<Vec<Vec<String>>> {
-        anyhow::ensure!(self.error().is_none(), "{}", String::from_utf8_lossy(&self.0.concat()));
+        anyhow::ensure!(self.error_code().is_none(), "{}", String::from_utf8_lossy(&self.0.concat()));
         let mut found = Vec::new();
         self.change_rows(|rows| found = std::mem::take(rows));
         Ok(found)
@@ -183,7 +191,7 @@ impl Answer {
         let decode = |row: &Vec<u8>| {
             let (mut values, mut at) = (Vec::new(), 0);
             while at < row.len() {
-                let (length, from) = number(row, at);
+                let (length, from) = read_length_encoded(row, at);
                 at = from + length;
                 values.push(String::from_utf8_lossy(&row[from..at]).into_owned());
             }
@@ -197,7 +205,7 @@ impl Answer {
 }
 
 /// Decodes the length-encoded integer at offset `at`, and returns its value and the offset after it.
-fn number(packet: &[u8], at: usize) -> (usize, usize) {
+fn read_length_encoded(packet: &[u8], at: usize) -> (usize, usize) {
     let bytes = match packet[at] {
         0xfc => 2,
         0xfd => 3,

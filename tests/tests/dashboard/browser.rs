@@ -4,16 +4,16 @@ use std::{os::unix::fs::MetadataExt as _, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use dm_tests::{Program, Running, Scratch, cache_dir, free_port, wait_until_value};
+use dm_tests::{ChildProcess, Program, Scratch, cache_dir, free_port, wait_until_value};
 use serde_json::{Value as Json, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpStream,
 };
 
-pub const LONG: Duration = Duration::from_secs(90);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The only host name that the browser resolves. It maps to 127.0.0.1 to simulate DNS rebinding.
-pub const REBOUND: &str = "rebound.test";
+pub const REBINDING_HOST: &str = "rebound.test";
 pub const TAB: &str = "\u{e004}";
 pub const ENTER: &str = "\u{e007}";
 pub const ESCAPE: &str = "\u{e00c}";
@@ -26,7 +26,7 @@ const PHONE: (u32, u32) = (375, 720);
 pub struct Browser {
     driver: String,
     session: String,
-    _processes: [Running; 2],
+    _processes: [ChildProcess; 2],
     _profile: Scratch,
 }
 
@@ -50,7 +50,9 @@ impl Browser {
             ])
             .args(["--disable-background-networking", "--disable-component-update", "--hide-scrollbars"])
             .arg("--no-proxy-server")
-            .arg(format!("--host-resolver-rules=MAP {REBOUND} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
+            .arg(format!(
+                "--host-resolver-rules=MAP {REBINDING_HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+            ))
             .args(is_root.then_some("--no-sandbox"))
             .arg(format!("--remote-debugging-port={debugger}"))
             .arg(format!("--user-data-dir={}", home.path().join("profile").display()))
@@ -66,7 +68,7 @@ impl Browser {
             "goog:chromeOptions": {"debuggerAddress": format!("127.0.0.1:{debugger}")},
             "goog:loggingPrefs": {"browser": "SEVERE"},
         }}});
-        let session = wait_until_value(LONG, "the browser", async || {
+        let session = wait_until_value(WAIT_TIMEOUT, "the browser", async || {
             Ok(post(&address, "/session", &capabilities).await?["sessionId"].as_str().map(str::to_owned))
         })
         .await?;
@@ -95,20 +97,20 @@ impl Browser {
     }
 
     /// Runs JavaScript in the page with `arguments`, and returns its result.
-    pub async fn script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
+    pub async fn run_script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
         self.command("execute/sync", json!({"script": script, "args": arguments})).await
     }
 
     /// Returns the visible text of all elements that match `selector`, with whitespace collapsed.
     pub async fn text(&self, selector: &str) -> Result<String> {
         let script = "return [...document.querySelectorAll(arguments[0])].map(e => e.innerText).join(' ')";
-        let text = self.script(script, &[selector]).await?;
+        let text = self.run_script(script, &[selector]).await?;
         Ok(text.as_str().context("no text")?.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
     /// Waits until the elements that match `selector` show all `texts`, and returns their text.
-    pub async fn sees(&self, selector: &str, texts: &[&str]) -> Result<String> {
-        wait_until_value(LONG, format!("{texts:?} in `{selector}`"), async || {
+    pub async fn wait_for_text(&self, selector: &str, texts: &[&str]) -> Result<String> {
+        wait_until_value(WAIT_TIMEOUT, format!("{texts:?} in `{selector}`"), async || {
             let text = self.text(selector).await?;
             ensure!(
                 texts.iter().all(|wanted| text.contains(wanted)),
@@ -121,18 +123,22 @@ impl Browser {
     }
 
     /// Waits until `script` returns `true`.
-    pub async fn until(&self, script: &str) -> Result<()> {
-        wait_until_value(LONG, script, async || {
-            ensure!(self.script(script, &[]).await? == true, "the page shows: {}", self.text("body").await?);
+    pub async fn wait_for_script(&self, script: &str) -> Result<()> {
+        wait_until_value(WAIT_TIMEOUT, script, async || {
+            ensure!(
+                self.run_script(script, &[]).await? == true,
+                "the page shows: {}",
+                self.text("body").await?
+            );
             Ok(Some(()))
         })
         .await
     }
 
     /// Performs the WebDriver `action` on the element that `script` returns, and retries until it succeeds.
-    async fn with(&self, script: &str, arguments: &[&str], action: &str, body: Json) -> Result<()> {
-        wait_until_value(LONG, format!("{action} at {arguments:?}"), async || {
-            let found = self.script(script, arguments).await?;
+    async fn act_on_element(&self, script: &str, arguments: &[&str], action: &str, body: Json) -> Result<()> {
+        wait_until_value(WAIT_TIMEOUT, format!("{action} at {arguments:?}"), async || {
+            let found = self.run_script(script, arguments).await?;
             let Some(id) = found.as_object().and_then(|found| found.values().next()?.as_str()) else {
                 bail!("the page shows: {}", self.text("body").await?);
             };
@@ -146,29 +152,29 @@ impl Browser {
     pub async fn click(&self, within: &str, text: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll(`${arguments[0]} :is(button, a, label.choice):not([aria-disabled=true])`)]
             .find(e => e.innerText.trim().startsWith(arguments[1]))";
-        self.with(script, &[within, text], "click", json!({})).await
+        self.act_on_element(script, &[within, text], "click", json!({})).await
     }
 
     /// Clicks a button of the dialog and waits until the dialog has closed.
     pub async fn confirm(&self, text: &str) -> Result<()> {
         self.click("dialog .actions", text).await?;
-        self.dialog_closes().await
+        self.wait_for_dialog_close().await
     }
 
-    pub async fn dialog_closes(&self) -> Result<()> {
-        self.until("return !document.querySelector('dialog').open").await
+    pub async fn wait_for_dialog_close(&self) -> Result<()> {
+        self.wait_for_script("return !document.querySelector('dialog').open").await
     }
 
     /// Replaces the content of the field with this label, and moves the focus out of the field.
     pub async fn fill(&self, label: &str, text: &str) -> Result<()> {
-        self.keys(label, &format!("{SELECT_ALL}{text}{TAB}")).await
+        self.send_keys(label, &format!("{SELECT_ALL}{text}{TAB}")).await
     }
 
     /// Presses keys in the field with this label.
-    pub async fn keys(&self, label: &str, keys: &str) -> Result<()> {
+    pub async fn send_keys(&self, label: &str, keys: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll('input, textarea, select')]
             .find(e => (e.labels[0]?.innerText ?? e.ariaLabel ?? '').startsWith(arguments[0]))";
-        self.with(script, &[label], "value", json!({"text": keys})).await
+        self.act_on_element(script, &[label], "value", json!({"text": keys})).await
     }
 
     /// Presses a key in the focused element.
@@ -196,7 +202,7 @@ impl Browser {
         for (size, suffix) in [(PHONE, "-phone"), (DESKTOP, "")] {
             self.resize(size).await?;
             let page = self
-                .script("const e = document.documentElement; return [e.scrollWidth, e.scrollHeight]", &[])
+                .run_script("const e = document.documentElement; return [e.scrollWidth, e.scrollHeight]", &[])
                 .await?;
             let clip = json!({"x": 0, "y": 0, "width": size.0, "height": page[1], "scale": 1});
             let picture = self
@@ -214,7 +220,7 @@ impl Browser {
             "{name} shows: {text}"
         );
         let foreign = "return performance.getEntriesByType('resource').map(e => e.name).filter(url => !url.startsWith(location.origin))";
-        let foreign = self.script(foreign, &[]).await?;
+        let foreign = self.run_script(foreign, &[]).await?;
         ensure!(foreign == json!([]), "the page requested {foreign} from other hosts");
         // Network errors are expected, because tests kill masters.
         let log = self.command("se/log", json!({"type": "browser"})).await?;
@@ -225,7 +231,7 @@ impl Browser {
     }
 
     /// Returns `outcome`, after saving a screenshot if it is an error.
-    pub async fn finish(&self, name: &str, outcome: Result<()>) -> Result<()> {
+    pub async fn screenshot_on_failure(&self, name: &str, outcome: Result<()>) -> Result<()> {
         match outcome {
             Ok(()) => Ok(()),
             Err(error) => Err(error.context(format!(
@@ -277,5 +283,5 @@ async fn post(driver: &str, path: &str, body: &Json) -> Result<Json> {
         ensure!(head.starts_with("HTTP/1.1 200"), "{path}: {}", value["message"]);
         Ok(value)
     };
-    tokio::time::timeout(LONG, exchange).await.context("the request to the driver timed out")?
+    tokio::time::timeout(WAIT_TIMEOUT, exchange).await.context("the request to the driver timed out")?
 }

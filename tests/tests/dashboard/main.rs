@@ -2,9 +2,9 @@
 //! `$RAFT_DM_CACHE/screenshots`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod access_control;
 mod browser;
-mod files;
-mod guards;
-mod life_of_a_task;
-mod troubles;
+mod incidents;
+mod task_lifecycle;
+mod translations;
 mod without_tls;

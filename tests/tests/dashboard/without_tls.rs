@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, ClusterOptions, Scratch};
 
-use crate::browser::{Browser, REBOUND};
+use crate::browser::{Browser, REBINDING_HOST};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -20,9 +20,9 @@ async fn dns_rebinding_is_rejected_and_the_join_token_logs_in() -> Result<()> {
     // The script tries to hide every header that identifies a browser.
     let read = "const headers = {'Accept-Language': '', 'User-Agent': 'curl/8', 'Sec-Fetch-Mode': 'cors'};
         return fetch('/apis/v1alpha1/members', {headers, referrerPolicy: 'no-referrer'}).then(answer => answer.status)";
-    for (host, status) in [(address.replace("127.0.0.1", REBOUND), 403), (address.clone(), 200)] {
+    for (host, status) in [(address.replace("127.0.0.1", REBINDING_HOST), 403), (address.clone(), 200)] {
         browser.open(&format!("http://{host}/status")).await?;
-        ensure!(browser.script(read, &[]).await? == status, "{host}");
+        ensure!(browser.run_script(read, &[]).await? == status, "{host}");
     }
 
     let role = async || {
@@ -30,7 +30,7 @@ async fn dns_rebinding_is_rejected_and_the_join_token_logs_in() -> Result<()> {
         let ask =
             "return fetch('api/session', {method: 'POST', headers: {'Content-Type': 'application/json'}})
             .then(answer => answer.json()).then(session => session.role)";
-        browser.script(ask, &[]).await
+        browser.run_script(ask, &[]).await
     };
     ensure!(role().await? == "viewer");
     // Credentials in the URL are equivalent to the browser's login prompt.

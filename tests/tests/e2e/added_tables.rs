@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub async fn has(target: &Database, table: &str, rows: u32) -> Result<()> {
+pub async fn wait_for_row_count(target: &Database, table: &str, rows: u32) -> Result<()> {
     wait_until(TIMEOUT, &format!("{rows} rows in {table}"), async || {
         let mut conn = target.conn().await?;
         let count = conn.query_first::<u32, _>(format!("SELECT COUNT(*) FROM {table}")).await;
@@ -34,7 +34,7 @@ async fn an_added_database_is_loaded_or_needs_a_separate_task() -> Result<()> {
     cluster.create_source(&SourceFile::new("s", &source)).await?;
     let first = TaskFile::new("first", "s", &target, &["shop"]);
     cluster.start_task(&first).await?;
-    has(&target, "shop.t", 2).await?;
+    wait_for_row_count(&target, "shop.t", 2).await?;
 
     cluster.wait_subtask(TIMEOUT, ("first", "s"), ("Running", "Sync")).await?;
 
@@ -64,15 +64,15 @@ async fn an_added_database_is_loaded_or_needs_a_separate_task() -> Result<()> {
     let separate = format!("{head}block-allow-list:\n  ours:\n    do-tables: [{list}]\n");
     let separate = cluster.write("own.yaml", &separate)?.display().to_string();
     cluster.dmctl(&["start-task", &separate]).await?.success()?;
-    has(&target, "crm.t", 2).await?;
+    wait_for_row_count(&target, "crm.t", 2).await?;
     source.run(&["INSERT INTO crm.t VALUES (3)", "INSERT INTO shop.t VALUES (3)"]).await?;
-    has(&target, "crm.t", 3).await?;
-    has(&target, "shop.t", 3).await?;
+    wait_for_row_count(&target, "crm.t", 3).await?;
+    wait_for_row_count(&target, "shop.t", 3).await?;
 
     cluster.dmctl(&["stop-task", "first"]).await?.success()?;
     source.run(&["INSERT INTO blog.t VALUES (3)", "INSERT INTO shop.t VALUES (4)"]).await?;
     cluster.start_task(&TaskFile::new("first", "s", &target, &["shop", "blog"])).await?;
-    has(&target, "shop.t", 4).await?;
+    wait_for_row_count(&target, "shop.t", 4).await?;
     source.run(&["INSERT INTO blog.t VALUES (4)"]).await?;
-    has(&target, "blog.t", 4).await
+    wait_for_row_count(&target, "blog.t", 4).await
 }

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable as _;
 
 /// Checks that the master (`"result": false`) or dmctl itself (exit code 1) rejects the command with all of
 /// `fragments`.
-async fn refused(cluster: &Cluster, args: &[&str], fragments: &[&str]) -> Result<()> {
+async fn assert_rejected(cluster: &Cluster, args: &[&str], fragments: &[&str]) -> Result<()> {
     let output = cluster.dmctl(args).await?;
     let text = format!("{}{}", output.stdout, output.stderr);
     // Like DM's client, dmctl prints the result of a failed pre-check verbatim, so the output may not be
@@ -21,7 +21,7 @@ async fn refused(cluster: &Cluster, args: &[&str], fragments: &[&str]) -> Result
 }
 
 /// The parts of DM's error format.
-const FORM: &[&str] = &["[code=", ":class=", ":scope=", ":level=", "Message: "];
+const ERROR_FORMAT: &[&str] = &["[code=", ":class=", ":scope=", ":level=", "Message: "];
 
 #[tokio::test]
 async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
@@ -36,18 +36,18 @@ async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
 
     let source = SourceFile::new("good", &good);
     let unknown = file("unknown.yaml", &(source.yaml() + "no-such-key: 1\n"))?;
-    refused(&cluster, &["operate-source", "create", &unknown], &["no-such-key"]).await?;
+    assert_rejected(&cluster, &["operate-source", "create", &unknown], &["no-such-key"]).await?;
     let wrong_type =
         file("type.yaml", &source.yaml().replace(&format!("port: {}", good.port()), "port: [1]"))?;
-    refused(&cluster, &["operate-source", "create", &wrong_type], &["port"]).await?;
+    assert_rejected(&cluster, &["operate-source", "create", &wrong_type], &["port"]).await?;
     let mut wrong_password = source.clone();
     wrong_password.user.1 = "wrong".to_owned();
     let wrong_password = file("nobody.yaml", &wrong_password.yaml())?;
-    refused(&cluster, &["operate-source", "create", &wrong_password], FORM).await?;
+    assert_rejected(&cluster, &["operate-source", "create", &wrong_password], ERROR_FORMAT).await?;
     let mut unreachable = source.clone();
     unreachable.port = dm_tests::free_port();
     let unreachable = file("unreachable.yaml", &unreachable.yaml())?;
-    refused(&cluster, &["operate-source", "create", &unreachable], FORM).await?;
+    assert_rejected(&cluster, &["operate-source", "create", &unreachable], ERROR_FORMAT).await?;
     let listed = cluster.dmctl(&["operate-source", "show"]).await?.success()?;
     ensure!(
         listed["sources"].as_array().is_none_or(Vec::is_empty),
@@ -56,21 +56,21 @@ async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
 
     cluster.create_source(&source).await?;
     let again = file("again.yaml", &source.yaml())?;
-    refused(&cluster, &["operate-source", "create", &again], FORM).await?;
+    assert_rejected(&cluster, &["operate-source", "create", &again], ERROR_FORMAT).await?;
 
     let task = TaskFile::new("task", "good", &good, &["one"]);
     let mut no_source = task.clone();
     no_source.sources = vec!["nowhere".to_owned()];
     let no_source = file("no-source.yaml", &no_source.yaml())?;
-    refused(&cluster, &["start-task", &no_source], &["nowhere"]).await?;
+    assert_rejected(&cluster, &["start-task", &no_source], &["nowhere"]).await?;
     let mut no_target = task.clone();
     no_target.target_port = dm_tests::free_port();
     let no_target = file("no-target.yaml", &no_target.yaml())?;
-    refused(&cluster, &["start-task", &no_target], FORM).await?;
-    refused(&cluster, &["stop-task", "task"], &["task"]).await?;
+    assert_rejected(&cluster, &["start-task", &no_target], ERROR_FORMAT).await?;
+    assert_rejected(&cluster, &["stop-task", "task"], &["task"]).await?;
     let bad = file("no-binlog.yaml", &SourceFile::new("no-binlog", &no_binlog).yaml())?;
-    let expected = [FORM, &["log_bin is OFF, and should be ON", "Workaround: "]].concat();
-    refused(&cluster, &["operate-source", "create", &bad], &expected).await?;
+    let expected = [ERROR_FORMAT, &["log_bin is OFF, and should be ON", "Workaround: "]].concat();
+    assert_rejected(&cluster, &["operate-source", "create", &bad], &expected).await?;
     // A source with statement-based logging is accepted, because its tables can still be loaded.
     let copied = file("statement.yaml", &SourceFile::new("statement", &statement).yaml())?;
     let created = cluster.dmctl(&["operate-source", "create", &copied]).await?.success()?;
@@ -78,7 +78,7 @@ async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
     ensure!(created["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains(expected)), "{created}");
     let mut full_task = TaskFile::new("copies", "statement", &good, &["one"]);
     let replicating_task = file("follows.yaml", &full_task.yaml())?;
-    refused(&cluster, &["start-task", &replicating_task], &[expected]).await?;
+    assert_rejected(&cluster, &["start-task", &replicating_task], &[expected]).await?;
     full_task.mode = "full".to_owned();
     let full_task = file("copies.yaml", &full_task.yaml())?;
     let checked = cluster.dmctl(&["check-task", &full_task]).await?;
@@ -90,7 +90,7 @@ async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
     reader.target_user = ("reader".to_owned(), "reader-word".to_owned());
     let reader = file("reader.yaml", &reader.yaml())?;
     let lacks = ["account reader lacks CREATE, INSERT, UPDATE, DELETE", "GRANT ", "target_privilege"];
-    refused(&cluster, &["start-task", &reader], &lacks).await?;
+    assert_rejected(&cluster, &["start-task", &reader], &lacks).await?;
 
     let listed = cluster.dmctl(&["operate-source", "show"]).await?.success()?;
     let ids: Vec<&str> =

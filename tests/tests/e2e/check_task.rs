@@ -8,7 +8,7 @@ const SOURCE: &str = "source-01";
 
 /// Checks that `output` contains all of `expected` and none of `unexpected`, and that it is JSON unless the
 /// pre-check failed.
-fn says(output: &str, expected: &[&str], unexpected: &[&str]) -> Result<()> {
+fn assert_output(output: &str, expected: &[&str], unexpected: &[&str]) -> Result<()> {
     let json: Option<Json> = serde_json::from_str(output).ok();
     ensure!(json.is_some() || output.contains("\"result\": false"), "no JSON: {output}");
     let messages = json.iter().flat_map(|json| [&json["msg"], &json["checkResult"]]).filter_map(Json::as_str);
@@ -57,41 +57,45 @@ async fn check_task_prints_the_table_map_and_limits_the_number_of_results() -> R
 
     let output = cluster.dmctl(&["check-task", &file]).await?;
     ensure!(output.code == 0, "{output:?}");
-    says(&output.stdout, &map, &["more warnings"])?;
-    says(&output.stdout, &["\"result\": true", missing, idle, "\"warning\": 2"], &[])?;
+    assert_output(&output.stdout, &map, &["more warnings"])?;
+    assert_output(&output.stdout, &["\"result\": true", missing, idle, "\"warning\": 2"], &[])?;
     let output = cluster.dmctl(&["check-task", &file, "--warn", "1"]).await?;
-    says(&output.stdout, &map, &[])?;
-    says(
+    assert_output(&output.stdout, &map, &[])?;
+    assert_output(
         &output.stdout,
         &[missing, "\"warning\": 2", "0 more errors and 1 more warnings are not shown"],
         &[idle],
     )?;
     let output = cluster.dmctl(&["check-task", &file, "-w", "0", "-e", "-1"]).await?;
-    says(&output.stdout, &["\"warning\": 2", "2 more warnings"], &[idle, missing])?;
+    assert_output(&output.stdout, &["\"warning\": 2", "2 more warnings"], &[idle, missing])?;
 
     // A hidden failure still fails the pre-check. An ignored failure becomes a warning, in both `check-task`
     // and `start-task`.
     source.run(&["SET GLOBAL binlog_row_image = 'MINIMAL'"]).await?;
     let output = cluster.dmctl(&["check-task", &file]).await?;
-    says(&output.stdout, &["\"result\": false", "binlog_row_image", "\"failed\": 1"], &[])?;
+    assert_output(&output.stdout, &["\"result\": false", "binlog_row_image", "\"failed\": 1"], &[])?;
     let output = cluster.dmctl(&["check-task", &file, "--error", "0"]).await?;
-    says(&output.stdout, &["\"result\": false", "\"failed\": 1", "1 more errors"], &["binlog_row_image is"])?;
+    assert_output(
+        &output.stdout,
+        &["\"result\": false", "\"failed\": 1", "1 more errors"],
+        &["binlog_row_image is"],
+    )?;
     let output = cluster.dmctl(&["start-task", &file]).await?;
-    says(&output.stdout, &["\"result\": false", "binlog_row_image"], &[])?;
+    assert_output(&output.stdout, &["\"result\": false", "binlog_row_image"], &[])?;
     let ignoring = yaml.clone() + "ignore-checking-items: [\"binlog_row_image\"]\n";
     let ignoring = cluster.write("ignoring.yaml", &ignoring)?.display().to_string();
     let output = cluster.dmctl(&["check-task", &ignoring]).await?;
-    says(
+    assert_output(
         &output.stdout,
         &["\"result\": true", "ignored through `ignore-checking-items`"],
         &["\"failed\": 1"],
     )?;
     let output = cluster.dmctl(&["start-task", &ignoring]).await?;
-    says(&output.stdout, &["\"result\": true"], &["\"result\": false"])?;
+    assert_output(&output.stdout, &["\"result\": true"], &["\"result\": false"])?;
     let wrong = yaml + "ignore-checking-items: [\"binlog_image\"]\n";
     let wrong = cluster.write("wrong.yaml", &wrong)?.display().to_string();
     let output = cluster.dmctl(&["check-task", &wrong]).await?;
-    says(&output.stdout, &["\"result\": false", "code=20001", "`binlog_image` is unknown"], &[])
+    assert_output(&output.stdout, &["\"result\": false", "code=20001", "`binlog_image` is unknown"], &[])
 }
 
 /// Shards have different names and share one list, so an entry is expected to match on only some of the
@@ -118,7 +122,7 @@ async fn a_shared_rule_causes_a_warning_only_if_it_matches_on_no_source() -> Res
         format!("do-dbs `missing` matches no table {both}"),
         format!("route `idle` matches no replicated table {both}"),
     );
-    says(
+    assert_output(
         &output.stdout,
         &["\"result\": true", &missing, &idle, "\"warning\": 2"],
         &["`shop_1` matches no", "`shop_2` matches no", "route `one` matches no", "route `two` matches no"],

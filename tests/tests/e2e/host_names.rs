@@ -45,7 +45,7 @@ async fn the_gateway_is_disabled_only_if_openapi_is_explicitly_false() -> Result
     let address = cluster.member("m1")?.addr();
     let get = async |path| call_http(&address, "GET", path, &Json::Null).await;
     ensure!((get("/apis/v1alpha1/members").await?.0, get("/api/v1/sources").await?.0) == (200, 404));
-    cluster.member_mut("m1")?.change(|program| program.arg("--openapi=false"));
+    cluster.member_mut("m1")?.change_command(|program| program.arg("--openapi=false"));
     cluster.restart("m1")?;
     cluster.wait_ready().await?;
     let (status, body) = get("/apis/v1alpha1/members").await?;

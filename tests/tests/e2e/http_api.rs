@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Calls the HTTP API of `m1` and returns the response. Fails unless the status is 2xx.
-async fn ask(cluster: &Cluster, method: &str, path: &str, body: Value) -> Result<Value> {
+async fn call_api_ok(cluster: &Cluster, method: &str, path: &str, body: Value) -> Result<Value> {
     let (status, response) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
     ensure!((200..300).contains(&status), "{method} {path}: {status} {response}");
     Ok(response)
 }
 
 /// Waits until `copy.t` on the target has exactly the rows `ids`.
-async fn follows(target: &Database, ids: &[u32]) -> Result<()> {
+async fn wait_for_ids(target: &Database, ids: &[u32]) -> Result<()> {
     wait_until(TIMEOUT, &format!("the rows {ids:?}"), async || {
         let mut conn = target.conn().await?;
         let found = conn.query::<u32, _>("SELECT id FROM copy.t ORDER BY id").await;
@@ -55,10 +55,12 @@ async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<(
         "source_name": "s", "host": "127.0.0.1", "port": source.port(), "user": "one", "password": "one-pw",
         "enable_gtid": true, "enable": true,
     });
-    let created = ask(&cluster, "POST", "/sources", json!({ "source": source_config })).await?;
+    let created = call_api_ok(&cluster, "POST", "/sources", json!({ "source": source_config })).await?;
     ensure!(created["flavor"] == "mariadb" && created["purge"]["expires"] == 0, "{created}");
-    ensure!(ask(&cluster, "GET", "/sources/s/schemas", Value::Null).await? == json!(["aside", "shop"]));
-    ensure!(ask(&cluster, "GET", "/sources/s/schemas/aside", Value::Null).await? == json!(["u"]));
+    ensure!(
+        call_api_ok(&cluster, "GET", "/sources/s/schemas", Value::Null).await? == json!(["aside", "shop"])
+    );
+    ensure!(call_api_ok(&cluster, "GET", "/sources/s/schemas/aside", Value::Null).await? == json!(["u"]));
     let task = json!({ "task": {
         "name": "t", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
         "target_config": {
@@ -69,8 +71,8 @@ async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<(
         ],
         "source_config": { "source_conf": [{ "source_name": "s" }] },
     } });
-    ask(&cluster, "POST", "/tasks", task.clone()).await?;
-    let targets = ask(&cluster, "GET", "/tasks/t/sources/s/migrate_targets", Value::Null).await?;
+    call_api_ok(&cluster, "POST", "/tasks", task.clone()).await?;
+    let targets = call_api_ok(&cluster, "GET", "/tasks/t/sources/s/migrate_targets", Value::Null).await?;
     let mapping =
         json!({ "source_schema": "shop", "source_table": "t", "target_schema": "copy", "target_table": "t" });
     ensure!(targets == json!({ "total": 1, "data": [mapping] }), "{targets}");
@@ -79,8 +81,8 @@ async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<(
     let master = cluster.member("m1")?.addr();
     let (status, response) = call_api(&master, "POST", "/tasks/t/start", &time).await?;
     ensure!(status == 400 && response["error_code"] == 51025, "{status} {response}");
-    ask(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
-    follows(&target, &[1, 2]).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+    wait_for_ids(&target, &[1, 2]).await?;
     // `sync_diff_inspector` reads its credentials from this endpoint.
     let (_, configs) = call_http(&master, "GET", "/apis/v1alpha1/subtasks/t", &Value::Null).await?;
     let subtask = configs["cfgs"][0].as_str().unwrap_or_default();
@@ -90,25 +92,25 @@ async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<(
 
     // The account changes while the task runs.
     (source_config["user"], source_config["password"]) = (json!("two"), json!("two-pw"));
-    ask(&cluster, "PUT", "/sources/s", json!({ "source": source_config })).await?;
+    call_api_ok(&cluster, "PUT", "/sources/s", json!({ "source": source_config })).await?;
     source.run(&["SET sql_log_bin=0", "DROP USER one", "KILL USER one"]).await?;
     source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
-    follows(&target, &[1, 2, 3]).await?;
+    wait_for_ids(&target, &[1, 2, 3]).await?;
 
     // A task whose configuration is updated while it is paused resumes from its checkpoint.
-    ask(&cluster, "POST", "/tasks/t/stop", Value::Null).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/stop", Value::Null).await?;
     source.run(&["INSERT INTO shop.t VALUES (4)"]).await?;
-    let mut changed = ask(&cluster, "GET", "/tasks/t", Value::Null).await?;
+    let mut changed = call_api_ok(&cluster, "GET", "/tasks/t", Value::Null).await?;
     changed["source_config"]["incr_migrate_conf"]["repl_threads"] = json!(3);
-    ask(&cluster, "PUT", "/tasks/t", json!({ "task": changed })).await?;
+    call_api_ok(&cluster, "PUT", "/tasks/t", json!({ "task": changed })).await?;
     target.run(&["DELETE FROM copy.t WHERE id = 1"]).await?;
-    ask(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
-    follows(&target, &[2, 3, 4]).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+    wait_for_ids(&target, &[2, 3, 4]).await?;
 
     // A task that is deleted and created again starts from scratch, including the load.
-    ask(&cluster, "DELETE", "/tasks/t?force=true", Value::Null).await?;
+    call_api_ok(&cluster, "DELETE", "/tasks/t?force=true", Value::Null).await?;
     target.run(&["DROP DATABASE copy"]).await?;
-    ask(&cluster, "POST", "/tasks", task).await?;
-    ask(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
-    follows(&target, &[1, 2, 3, 4]).await
+    call_api_ok(&cluster, "POST", "/tasks", task).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+    wait_for_ids(&target, &[1, 2, 3, 4]).await
 }

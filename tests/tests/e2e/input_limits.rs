@@ -48,9 +48,9 @@ async fn an_empty_data_dir_is_reported_with_the_directory_in_use() -> Result<()>
         let default = dir.join(format!("default.{name}"));
         std::fs::rename(dir.join(name), &default)?;
         let in_dir = ["-C".as_ref(), dir.as_os_str()];
-        cluster
-            .member_mut(name)?
-            .change(|program| program.without("--data-dir").arg("--data-dir=").under("env", in_dir));
+        cluster.member_mut(name)?.change_command(|program| {
+            program.without_args("--data-dir").arg("--data-dir=").wrapped_in("env", in_dir)
+        });
         cluster.restart(name)?;
         cluster.wait_ready().await?;
         let log = cluster.member(name)?.log_text()?;

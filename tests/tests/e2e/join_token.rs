@@ -16,7 +16,7 @@ const NEW: &str = "n3wn3wn3wn3wn3wn3wn3wn3wn3wn3wn3w";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Writes `text` to the file `name`, and returns a `--join-token-path` flag that points to it.
-fn flag(scratch: &Scratch, name: &str, text: &str) -> Result<String> {
+fn token_file_flag(scratch: &Scratch, name: &str, text: &str) -> Result<String> {
     let path = scratch.path().join(name);
     std::fs::write(&path, text)?;
     Ok(format!("--join-token-path={}", path.display()))
@@ -33,8 +33,8 @@ async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
     cluster.create_source(&SourceFile::new("s1", &source)).await?;
     cluster.start_task(&TaskFile::new("t1", "s1", &target, &["shop"])).await?;
     let scratch = Scratch::new("tokens")?;
-    let (old, new) = (flag(&scratch, "old", OLD)?, flag(&scratch, "new", NEW)?);
-    let both = flag(&scratch, "both", &format!("\u{feff}{OLD}\r\n{NEW}\r\n"))?;
+    let (old, new) = (token_file_flag(&scratch, "old", OLD)?, token_file_flag(&scratch, "new", NEW)?);
+    let both = token_file_flag(&scratch, "both", &format!("\u{feff}{OLD}\r\n{NEW}\r\n"))?;
     let outcome = async {
         let mut id = 0;
         // The test cluster's own dmctl calls have no token, and are read-only.
@@ -46,13 +46,15 @@ async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
         ] {
             for name in ["m1", "w1", "m2", "w2", "m3"] {
                 cluster.stop(name).await?;
-                cluster.member_mut(name)?.change(|program| program.without("--join-token").args(&flags));
+                cluster
+                    .member_mut(name)?
+                    .change_command(|program| program.without_args("--join-token").args(&flags));
                 cluster.restart(name)?;
                 cluster.wait_ready().await?;
                 for master in ["m1", "m2", "m3"] {
                     let listed = async || {
                         let command = [dmctl_flag, "operate-source", "show"];
-                        cluster.dmctl_by(&[master], &command).await?.success().map(|_| true)
+                        cluster.dmctl_via(&[master], &command).await?.success().map(|_| true)
                     };
                     wait_until(TIMEOUT, &format!("{master} after {name} got {flags:?}"), listed).await?;
                 }
@@ -72,13 +74,13 @@ async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
         ensure!((rejected.stdout + &rejected.stderr).contains("has a different join token"));
         cluster.dmctl(&[&new, "pause-task", "t1"]).await?.success().map(drop)
     };
-    outcome.await.with_context(|| cluster.last_words())
+    outcome.await.with_context(|| cluster.log_tails())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_without_the_token_is_read_only_and_gets_a_clear_error() -> Result<()> {
     let scratch = Scratch::new("tokens")?;
-    let (ours, other) = (flag(&scratch, "ours", OLD)?, flag(&scratch, "other", NEW)?);
+    let (ours, other) = (token_file_flag(&scratch, "ours", OLD)?, token_file_flag(&scratch, "other", NEW)?);
     let mut cluster = Cluster::start_with(ClusterOptions {
         masters: 2,
         workers: 1,
@@ -88,8 +90,8 @@ async fn a_caller_without_the_token_is_read_only_and_gets_a_clear_error() -> Res
     })
     .await?;
     let outcome = async {
-        people(&cluster, &ours).await?;
-        members(&mut cluster, &other).await?;
+        check_client_access(&cluster, &ours).await?;
+        check_member_access(&mut cluster, &other).await?;
         let mut shown = String::new();
         for (kind, name) in [("master", "m1"), ("worker", "w1")] {
             let file = cluster.dmctl(&[&ours, "config", kind, name]).await?;
@@ -98,29 +100,31 @@ async fn a_caller_without_the_token_is_read_only_and_gets_a_clear_error() -> Res
         }
         ensure!(!shown.contains(OLD) && !shown.contains(NEW), "a token leaked into a log or a configuration");
 
-        let short = flag(&scratch, "short", "secret\n")?;
+        let short = token_file_flag(&scratch, "short", "secret\n")?;
         cluster.start_worker("short", &[short])?;
         let worker = cluster.member_mut("short")?;
-        wait_until(TIMEOUT, "the worker to exit", || std::future::ready(worker.ended().map(|e| e.is_some())))
-            .await?;
+        wait_until(TIMEOUT, "the worker to exit", || {
+            std::future::ready(worker.exit_status().map(|e| e.is_some()))
+        })
+        .await?;
         ensure!(worker.log_tail(5).contains("too short"));
         Ok(())
     };
-    outcome.await.with_context(|| cluster.last_words())
+    outcome.await.with_context(|| cluster.log_tails())
 }
 
 /// Checks what dmctl and HTTP clients may do with and without the join token. `token` is dmctl's flag for it.
-async fn people(cluster: &Cluster, token: &str) -> Result<()> {
+async fn check_client_access(cluster: &Cluster, token: &str) -> Result<()> {
     let exported = cluster.dir().join("exported").display().to_string();
     let export = ["config", "export", "--path", &exported];
     let basic = format!("Basic {}", STANDARD.encode(format!("anybody:{OLD}")));
     // One of the two masters forwards the requests to the leader.
     for name in ["m1", "m2"] {
-        cluster.dmctl_by(&[name], &["list-member"]).await?.success()?;
-        let rejected = cluster.dmctl_by(&[name], &export).await?;
+        cluster.dmctl_via(&[name], &["list-member"]).await?.success()?;
+        let rejected = cluster.dmctl_via(&[name], &export).await?;
         let output = format!("{}{}", rejected.stdout, rejected.stderr);
         ensure!(rejected.code != 0 && output.contains("presented no join token"), "{rejected:?}");
-        let done = cluster.dmctl_by(&[name], &[&[token][..], &export].concat()).await?;
+        let done = cluster.dmctl_via(&[name], &[&[token][..], &export].concat()).await?;
         ensure!(done.code == 0, "{done:?}");
 
         let address = cluster.member(name)?.addr();
@@ -153,7 +157,7 @@ async fn people(cluster: &Cluster, token: &str) -> Result<()> {
 
 /// Checks that members with no token, or with the wrong token of the flag `other`, are rejected and that the
 /// reason is logged.
-async fn members(cluster: &mut Cluster, other: &str) -> Result<()> {
+async fn check_member_access(cluster: &mut Cluster, other: &str) -> Result<()> {
     let logged = async |cluster: &Cluster, names: &[&str], text: &str| {
         let has =
             |name: &&str| cluster.member(name).and_then(|m| m.log_text()).is_ok_and(|log| log.contains(text));
@@ -171,7 +175,7 @@ async fn members(cluster: &mut Cluster, other: &str) -> Result<()> {
     ensure!(!members.contains("\"none\"") && !members.contains("\"wrong\""), "{members}");
 
     // A member that has lost its token can neither send nor receive messages.
-    cluster.member_mut("m3")?.change(|program| program.without("--join-token"));
+    cluster.member_mut("m3")?.change_command(|program| program.without_args("--join-token"));
     cluster.restart("m3")?;
     logged(cluster, &["m3"], "a client has a join token, but this process has none").await?;
     logged(cluster, &["m3"], "presented no join token, but access to this port requires").await?;

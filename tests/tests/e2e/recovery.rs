@@ -27,7 +27,7 @@ async fn a_new_cluster_resumes_from_the_checkpoint_on_the_target() -> Result<()>
 }
 
 /// Waits until the target has a row that the workload commits after this call.
-async fn goes_on(workload: &Workload, target: &Database) -> Result<()> {
+async fn wait_for_new_rows(workload: &Workload, target: &Database) -> Result<()> {
     let committed = workload.committed();
     wait_until(TIMEOUT, "new rows on the target", async || {
         let count: Option<u64> = target.conn().await?.query_first("SELECT COUNT(*) FROM work.ledger").await?;
@@ -37,21 +37,21 @@ async fn goes_on(workload: &Workload, target: &Database) -> Result<()> {
 }
 
 /// Returns the ID of the cluster that owns the task according to the target.
-async fn owner(target: &Database) -> Result<String> {
+async fn owning_cluster(target: &Database) -> Result<String> {
     let sql = format!("SELECT cluster_id FROM dm_meta.{TASK}_lane WHERE lane = -1");
     target.conn().await?.query_first(sql).await?.context("no row of lane -1")
 }
 
 /// Returns the stage of the subtask, and its errors as JSON text.
-async fn state(cluster: &Cluster) -> Result<(String, String)> {
+async fn stage_and_errors(cluster: &Cluster) -> Result<(String, String)> {
     let status = cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
     Ok((status["stage"].as_str().unwrap_or_default().to_owned(), status["result"]["errors"].to_string()))
 }
 
 /// Waits until the task in `cluster` has stopped with an error that names the cluster `new_owner`.
-async fn gives_way(cluster: &Cluster, new_owner: &str) -> Result<()> {
+async fn wait_until_taken_over(cluster: &Cluster, new_owner: &str) -> Result<()> {
     wait_until(TIMEOUT, "the other cluster's task to stop", async || {
-        let (stage, errors) = state(cluster).await?;
+        let (stage, errors) = stage_and_errors(cluster).await?;
         ensure!(
             stage == "Paused" && errors.contains("51002") && errors.contains(new_owner),
             "{stage}: {errors}"
@@ -74,29 +74,29 @@ async fn a_running_cluster_yields_its_task_and_never_reclaims_it_automatically()
     first.create_source(&SourceFile::new(SOURCE, &source)).await?;
     first.start_task(&task).await?;
     first.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
-    let one = owner(&target).await?;
+    let one = owning_cluster(&target).await?;
 
     second.create_source(&SourceFile::new(SOURCE, &source)).await?;
     let file = second.write("task.yaml", &task.yaml())?.display().to_string();
     let response = second.dmctl(&["start-task", &file]).await?.success()?;
     ensure!(response["sources"][0]["msg"].as_str().is_some_and(|msg| msg.contains(&one)), "{response}");
-    let two = owner(&target).await?;
+    let two = owning_cluster(&target).await?;
     ensure!(one != two);
-    gives_way(&first, &two).await?;
+    wait_until_taken_over(&first, &two).await?;
     for member in ["w1", "m1"] {
         first.kill9(member)?;
         first.restart(member)?;
         first.wait_ready().await?;
-        gives_way(&first, &two).await.with_context(|| format!("after a restart of {member}"))?;
+        wait_until_taken_over(&first, &two).await.with_context(|| format!("after a restart of {member}"))?;
     }
-    goes_on(&workload, &target).await?;
-    ensure!(owner(&target).await? == two && state(&second).await?.0 == "Running");
+    wait_for_new_rows(&workload, &target).await?;
+    ensure!(owning_cluster(&target).await? == two && stage_and_errors(&second).await?.0 == "Running");
 
     // Only an operator's command reclaims the task, and it takes effect immediately.
     first.dmctl(&["resume-task", TASK]).await?.success()?;
-    gives_way(&second, &one).await?;
-    goes_on(&workload, &target).await?;
-    ensure!(owner(&target).await? == one);
+    wait_until_taken_over(&second, &one).await?;
+    wait_for_new_rows(&workload, &target).await?;
+    ensure!(owning_cluster(&target).await? == one);
 
     workload.stop().await?;
     wait_until(TIMEOUT, "everything to be applied", async || {
@@ -123,7 +123,7 @@ async fn scenario(
     cluster.start_task(&task).await?;
     cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
 
-    let lost = owner(target).await?;
+    let lost = owning_cluster(target).await?;
 
     // All masters and workers lose their data directories.
     let members = [cluster.names(true), cluster.names(false)].concat();
@@ -141,13 +141,13 @@ async fn scenario(
     let message = response["sources"][0]["msg"].as_str().unwrap_or_default();
     ensure!(message.contains(&format!("taken over from cluster {lost}")), "{response}");
     cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
-    goes_on(&workload, target).await?;
+    wait_for_new_rows(&workload, target).await?;
 
     // If one data directory survives, recovering from it is enough, and the workers rejoin automatically.
     cluster.recover_from("m2").await?;
     cluster.wait_ready().await?;
     cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
-    goes_on(&workload, target).await?;
+    wait_for_new_rows(&workload, target).await?;
 
     workload.stop().await?;
     wait_until(TIMEOUT, "target equal to source", async || {

@@ -26,15 +26,15 @@ async fn relay_commands_work_under_write_load() -> Result<()> {
     cluster.attach_logs(outcome)
 }
 
-async fn relay(cluster: &Cluster) -> Result<Value> {
+async fn relay_status(cluster: &Cluster) -> Result<Value> {
     let status = cluster.dmctl(&["query-status", "-s", SOURCE]).await?.success()?;
     Ok(status["sources"][0]["sourceStatus"]["relayStatus"].clone())
 }
 
 /// Waits until the relay log has caught up with the source, and returns its status.
-async fn caught_up(cluster: &Cluster) -> Result<Value> {
+async fn wait_for_relay_catch_up(cluster: &Cluster) -> Result<Value> {
     wait_until_value(TIMEOUT, "the relay log", async || {
-        let relay = relay(cluster).await?;
+        let relay = relay_status(cluster).await?;
         // GTIDs are reported only once per second.
         let has_gtids = |r: &Value| r["relayBinlogGtid"].as_str().is_some_and(|gtids| !gtids.is_empty());
         Ok(Some(relay).filter(|r| r["relayCatchUpMaster"] == true && r["stage"] == "Running" && has_gtids(r)))
@@ -46,10 +46,10 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workl
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&TaskFile::new(TASK, SOURCE, target, &SCHEMAS)).await?;
     cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
-    ensure!(relay(cluster).await?.is_null());
+    ensure!(relay_status(cluster).await?.is_null());
     let started = cluster.dmctl(&["start-relay", "-s", SOURCE]).await?.success()?;
     ensure!(started["sources"] == serde_json::json!([]), "{started}");
-    let status = caught_up(cluster).await?;
+    let status = wait_for_relay_catch_up(cluster).await?;
     ensure!(status["relaySubDir"].as_str().is_some_and(|d| d.ends_with(".000001")), "{status}");
     ensure!(status["result"].is_null(), "{status}");
 
@@ -65,17 +65,17 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workl
     let worker = cluster.bound_worker(SOURCE).await?.context("the source has no worker")?;
     let other = if worker == "w1" { "w2" } else { "w1" };
     cluster.dmctl(&["transfer-source", SOURCE, other]).await?.success()?;
-    caught_up(cluster).await?;
+    wait_for_relay_catch_up(cluster).await?;
 
     let paused = cluster.dmctl(&["pause-relay", "-s", SOURCE]).await?.success()?;
     ensure!(paused["op"] == "PauseRelay", "{paused}");
-    ensure!(relay(cluster).await?["stage"] == "Paused");
+    ensure!(relay_status(cluster).await?["stage"] == "Paused");
     cluster.dmctl(&["resume-relay", "-s", SOURCE]).await?.success()?;
-    caught_up(cluster).await?;
+    wait_for_relay_catch_up(cluster).await?;
     let file = cluster.dmctl(&["config", "source", SOURCE]).await?;
     ensure!(file.stdout.contains("enable-relay: true"), "{file:?}");
     cluster.dmctl(&["stop-relay", "-s", SOURCE]).await?.success()?;
-    ensure!(relay(cluster).await?.is_null());
+    ensure!(relay_status(cluster).await?.is_null());
 
     workload.stop().await?;
     wait_until(TIMEOUT, "target equal to source", async || {

@@ -17,14 +17,14 @@ pub const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop\n    table
                       target-table: t";
 
 /// Two sources, a target, and a cluster whose workers can be held at failpoints.
-pub struct System {
+pub struct ShardCluster {
     pub cluster: Cluster,
     pub sources: Vec<Database>,
     pub target: Database,
-    holds: Scratch,
+    failpoint_dir: Scratch,
 }
 
-impl System {
+impl ShardCluster {
     /// Creates `shards` tables with two rows each on both sources, and starts a task that merges them in the
     /// shard mode `mode`.
     pub async fn start(mode: &str, shards: usize, workers: usize) -> Result<Self> {
@@ -43,7 +43,7 @@ impl System {
                     .await?;
             }
         }
-        Self::serve((sources, target), workers, |task| {
+        Self::start_with((sources, target), workers, |task| {
             task.extra = vec![format!("shard-mode: {mode}"), ROUTES.to_owned()]
         })
         .await
@@ -51,13 +51,13 @@ impl System {
 
     /// Starts a cluster and a merge task, adjusted by `configure`, and waits until both sources are
     /// replicating.
-    pub async fn serve(
+    pub async fn start_with(
         (sources, target): (Vec<Database>, Database),
         workers: usize,
         configure: impl FnOnce(&mut TaskFile),
     ) -> Result<Self> {
-        let holds = Scratch::new("holds")?;
-        let env = vec![("RAFT_DM_HOLD_DIR".to_owned(), holds.path().display().to_string())];
+        let failpoint_dir = Scratch::new("holds")?;
+        let env = vec![("RAFT_DM_HOLD_DIR".to_owned(), failpoint_dir.path().display().to_string())];
         let cluster =
             Cluster::start_with(ClusterOptions { masters: 3, workers, env, ..ClusterOptions::default() })
                 .await?;
@@ -72,7 +72,7 @@ impl System {
         for source in SOURCES {
             cluster.wait_subtask(TIMEOUT, (TASK, source), ("Running", "Sync")).await?;
         }
-        Ok(Self { cluster, sources, target, holds })
+        Ok(Self { cluster, sources, target, failpoint_dir })
     }
 
     /// Runs `scenario`, and attaches the cluster's logs if it fails.
@@ -82,9 +82,9 @@ impl System {
     }
 
     /// Makes every worker block when it reaches `failpoint`.
-    pub fn arm(&self, failpoint: &str) -> Result<()> {
+    pub fn arm_failpoint(&self, failpoint: &str) -> Result<()> {
         for worker in self.cluster.names(false) {
-            let dir = self.holds.path().join(worker);
+            let dir = self.failpoint_dir.path().join(worker);
             std::fs::create_dir_all(&dir)?;
             std::fs::write(dir.join(failpoint), "")?;
         }
@@ -92,9 +92,10 @@ impl System {
     }
 
     /// Waits until a worker is blocked at `failpoint`, and returns its name.
-    pub async fn held(&self, failpoint: &str) -> Result<String> {
-        let held =
-            |worker: &String| self.holds.path().join(worker).join(format!("{failpoint}.held")).exists();
+    pub async fn wait_for_held_worker(&self, failpoint: &str) -> Result<String> {
+        let held = |worker: &String| {
+            self.failpoint_dir.path().join(worker).join(format!("{failpoint}.held")).exists()
+        };
         wait_until_value(TIMEOUT, failpoint, || async {
             Ok(self.cluster.names(false).into_iter().find(held))
         })
@@ -103,17 +104,17 @@ impl System {
 
     /// Waits until a worker is blocked at `failpoint`, kills it, disarms the failpoint and restarts the
     /// worker.
-    pub async fn kill_held(&mut self, failpoint: &str) -> Result<()> {
-        let dead = self.held(failpoint).await?;
+    pub async fn kill_held_worker(&mut self, failpoint: &str) -> Result<()> {
+        let dead = self.wait_for_held_worker(failpoint).await?;
         self.cluster.kill9(&dead)?;
-        self.release(failpoint);
+        self.release_failpoint(failpoint);
         self.cluster.restart(&dead)
     }
 
     /// Disarms `failpoint`, and releases the workers that are blocked at it.
-    pub fn release(&self, failpoint: &str) {
+    pub fn release_failpoint(&self, failpoint: &str) {
         for worker in self.cluster.names(false) {
-            let dir = self.holds.path().join(worker);
+            let dir = self.failpoint_dir.path().join(worker);
             let _ = std::fs::remove_file(dir.join(failpoint));
             let _ = std::fs::remove_file(dir.join(format!("{failpoint}.held")));
         }
@@ -128,7 +129,7 @@ impl System {
 
     /// Waits until `predicate` accepts a shard DDL lock and the message of `dmctl shard-ddl-lock`, and
     /// returns both.
-    pub async fn lock(
+    pub async fn wait_for_lock(
         &self,
         description: &str,
         predicate: impl Fn(&Json, &str) -> bool,
@@ -142,16 +143,17 @@ impl System {
 
     /// Waits until the merged table equals the union of the shards in `columns`, and no shard DDL lock is
     /// left.
-    pub async fn equal(&self, shards: usize, columns: &str) -> Result<()> {
+    pub async fn wait_equal(&self, shards: usize, columns: &str) -> Result<()> {
         wait_until(TIMEOUT, "the merged table to equal its shards", async || {
             let mut wanted = Vec::new();
             for source in &self.sources {
                 for shard in 1..=shards {
-                    wanted.extend(rows(source, &format!("SELECT {columns} FROM shop.t_{shard}")).await?);
+                    wanted
+                        .extend(sorted_rows(source, &format!("SELECT {columns} FROM shop.t_{shard}")).await?);
                 }
             }
             wanted.sort();
-            let found = rows(&self.target, &format!("SELECT {columns} FROM shop.t")).await?;
+            let found = sorted_rows(&self.target, &format!("SELECT {columns} FROM shop.t")).await?;
             if wanted != found {
                 let missing = wanted.iter().find(|row| !found.contains(row));
                 let extra = found.iter().find(|row| !wanted.contains(row));
@@ -174,7 +176,7 @@ impl System {
 }
 
 /// Runs the query, and returns its rows as sorted lines of comma-separated SQL literals.
-pub async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
+pub async fn sorted_rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let rows: Vec<mysql_async::Row> = conn.query(sql).await?;
     conn.disconnect().await?;
@@ -185,7 +187,7 @@ pub async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     Ok(rows)
 }
 
-pub async fn on_all(system: &System, statements: &[&str]) -> Result<()> {
+pub async fn run_on_all_sources(system: &ShardCluster, statements: &[&str]) -> Result<()> {
     for source in &system.sources {
         source.run(statements).await?;
     }
@@ -194,19 +196,23 @@ pub async fn on_all(system: &System, statements: &[&str]) -> Result<()> {
 
 #[tokio::test]
 async fn optimistic_shards_apply_their_ddl_independently() -> Result<()> {
-    System::start("optimistic", 2, 2).await?.run(in_its_own_time).await
+    ShardCluster::start("optimistic", 2, 2).await?.run(independent_ddl_scenario).await
 }
 
-async fn in_its_own_time(system: &mut System) -> Result<()> {
+async fn independent_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN a INT NOT NULL, ADD COLUMN b VARCHAR(9) DEFAULT 'x', ADD INDEX a (a)"])
         .await?;
     one.run(&["UPDATE shop.t_1 SET a = 5", "INSERT INTO shop.t_1 VALUES (11, 1, 2, 'y')"]).await?;
     // Shards without the new columns keep replicating.
-    on_all(system, &["UPDATE shop.t_2 SET v = v + 10", "INSERT INTO shop.t_2 VALUES (@@server_id, 4)"])
+    run_on_all_sources(
+        system,
+        &["UPDATE shop.t_2 SET v = v + 10", "INSERT INTO shop.t_2 VALUES (@@server_id, 4)"],
+    )
+    .await?;
+    let (lock, _) = system
+        .wait_for_lock("the lock", |lock, _| lock["synced"].as_array().is_some_and(|s| s.len() == 1))
         .await?;
-    let (lock, _) =
-        system.lock("the lock", |lock, _| lock["synced"].as_array().is_some_and(|s| s.len() == 1)).await?;
     ensure!(lock["ID"] == "merged-`shop`.`t`" && lock["mode"] == "optimistic", "{lock}");
     ensure!(
         lock["owner"] == "source-01-`shop`.`t_1`" && lock["unsynced"].as_array().map(Vec::len) == Some(3),
@@ -223,7 +229,7 @@ async fn in_its_own_time(system: &mut System) -> Result<()> {
             .await?;
         source.run(&[&format!("UPDATE shop.t_{shard} SET a = v, v = 0")]).await?;
     }
-    system.equal(2, "id, v, a, b").await?;
+    system.wait_equal(2, "id, v, a, b").await?;
 
     // Add a shard, drop a column, widen a type and truncate a shard.
     let create =
@@ -232,37 +238,39 @@ async fn in_its_own_time(system: &mut System) -> Result<()> {
     one.run(&["ALTER TABLE shop.t_1 DROP COLUMN b, MODIFY v BIGINT", "UPDATE shop.t_1 SET v = 5000000000"])
         .await?;
     two.run(&["UPDATE shop.t_1 SET b = 'still'"]).await?;
-    let matching_rows =
-        || rows(&system.target, "SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77");
+    let matching_rows = || {
+        sorted_rows(&system.target, "SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77")
+    };
     wait_until(TIMEOUT, "rows of both kinds", async || Ok(matching_rows().await?.len() >= 6)).await?;
     one.run(&["TRUNCATE TABLE shop.t_3", "DROP TABLE shop.t_3"]).await?;
     one.run(&["ALTER TABLE shop.t_2 DROP COLUMN b, MODIFY v BIGINT"]).await?;
-    on_all(system, &["INSERT INTO shop.t_2 (id, v, a) VALUES (@@server_id + 5000, 1, 1)"]).await?;
+    run_on_all_sources(system, &["INSERT INTO shop.t_2 (id, v, a) VALUES (@@server_id + 5000, 1, 1)"])
+        .await?;
     for shard in [1, 2] {
         two.run(&[&format!("ALTER TABLE shop.t_{shard} DROP COLUMN b, MODIFY v BIGINT")]).await?;
     }
     wait_until(TIMEOUT, "the column to be dropped with the last shard", async || {
-        Ok(rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
+        Ok(sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
     })
     .await?;
     ensure!(
-        rows(&system.target, "SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
+        sorted_rows(&system.target, "SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
         "the rows of a dropped shard must be kept, as in DM"
     );
     system.target.run(&["DELETE FROM shop.t WHERE id = 77"]).await?;
-    system.equal(2, "id, v, a").await
+    system.wait_equal(2, "id, v, a").await
 }
 
 #[tokio::test]
 async fn incompatible_ddl_waits_for_all_shards_or_for_the_operator() -> Result<()> {
-    System::start("pessimistic", 1, 1).await?.run(waits_for_all).await
+    ShardCluster::start("pessimistic", 1, 1).await?.run(incompatible_ddl_scenario).await
 }
 
-async fn waits_for_all(system: &mut System) -> Result<()> {
+async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let [one, _] = system.sources.as_slice() else { bail!("two sources") };
     let rename = "ALTER TABLE shop.t_1 CHANGE v w INT";
     one.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    let (lock, msg) = system.lock("the wait", |_, msg| msg.contains("is waiting")).await?;
+    let (lock, msg) = system.wait_for_lock("the wait", |_, msg| msg.contains("is waiting")).await?;
     ensure!(lock["owner"] == SOURCES[0] && lock["unsynced"] == serde_json::json!([SOURCES[1]]), "{lock}");
     ensure!(msg.contains("`shop`.`t_1` of source source-02 has not reached this change yet"), "{msg}");
     ensure!(msg.contains("dmctl shard-ddl-lock unlock 'merged-`shop`.`t`'"), "{msg}");
@@ -283,18 +291,18 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     metrics("w1", &[waits(SOURCES[0], 1.0), waits(SOURCES[1], 0.0), rows_of_one]).await?;
     // The lock survives the loss of the leader and of the worker.
     system.cluster.kill9(&leader)?;
-    system.lock("the lock at the next leader", |lock, _| lock["owner"] == SOURCES[0]).await?;
+    system.wait_for_lock("the lock at the next leader", |lock, _| lock["owner"] == SOURCES[0]).await?;
     system.cluster.restart(&leader)?;
     system.cluster.kill9("w1")?;
     system.cluster.restart("w1")?;
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     two.run(&["UPDATE shop.t_1 SET v = v + 5"]).await?;
     wait_until(TIMEOUT, "rows of the other shard", async || {
-        Ok(rows(&system.target, "SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
+        Ok(sorted_rows(&system.target, "SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    system.equal(1, "id, w").await?;
+    system.wait_equal(1, "id, w").await?;
     for name in ["dm_syncer_txn_duration_time_count", "dm_syncer_query_duration_time_count"] {
         wait_until(TIMEOUT, name, async || Ok(system.cluster.member("w1")?.metric(name, TASK).await? > 0.0))
             .await?;
@@ -312,16 +320,17 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
         );
         source.run(&[&format!("SET time_zone = '{zone}'"), &add]).await?;
     }
-    system.equal(1, "id, w, s, f").await?;
+    system.wait_equal(1, "id, w, s, f").await?;
 
     // Different defaults conflict, and only the operator can resolve that.
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 1"]).await?;
     wait_until(TIMEOUT, "the column", async || {
-        Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
+        Ok(!sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
     })
     .await?;
     two.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 2", "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    let (lock, _) = system.lock("the conflict", |_, msg| msg.contains("has a different default")).await?;
+    let (lock, _) =
+        system.wait_for_lock("the conflict", |_, msg| msg.contains("has a different default")).await?;
     let id = lock["ID"].as_str().context("the lock has no ID")?;
     let nobody = system.cluster.dmctl(&["shard-ddl-lock", "unlock", id, "-s", SOURCES[0]]).await?.json()?;
     ensure!(
@@ -330,14 +339,15 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     );
     system.cluster.dmctl(&["unlock-ddl-lock", id, "-s", SOURCES[1], "--action", "skip"]).await?.success()?;
     // The shard's rows are matched by the other columns, and get the source's value when they are updated.
-    system.equal(1, "id, w, d").await?;
+    system.wait_equal(1, "id, w, d").await?;
 
     // An operator who knows that the other shards will follow can execute the DDL early.
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     let rename = "ALTER TABLE shop.t_1 CHANGE w x INT";
     one.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;
-    let (lock, _) =
-        system.lock("the next wait", |_, msg| msg.contains("has not reached this change yet")).await?;
+    let (lock, _) = system
+        .wait_for_lock("the next wait", |_, msg| msg.contains("has not reached this change yet"))
+        .await?;
     let id = lock["ID"].as_str().context("the lock has no ID")?;
     let args = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--action", "exec"];
     system.cluster.dmctl(&args).await?.success()?;
@@ -345,19 +355,19 @@ async fn waits_for_all(system: &mut System) -> Result<()> {
     let (msg, locks) = system.locks().await?;
     ensure!(locks.is_empty(), "{msg}: {locks:?}");
     wait_until(TIMEOUT, "the new name", async || {
-        Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
+        Ok(!sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;
-    system.equal(1, "id, x, d").await
+    system.wait_equal(1, "id, x, d").await
 }
 
 #[tokio::test]
 async fn a_worker_killed_at_any_step_of_a_shards_ddl_neither_loses_nor_repeats_it() -> Result<()> {
-    System::start("pessimistic", 2, 2).await?.run(killed_at_any_step).await
+    ShardCluster::start("pessimistic", 2, 2).await?.run(kill_at_each_step_scenario).await
 }
 
-async fn killed_at_any_step(system: &mut System) -> Result<()> {
+async fn kill_at_each_step_scenario(system: &mut ShardCluster) -> Result<()> {
     let steps = [
         "before_intent",
         "after_intent",
@@ -368,14 +378,16 @@ async fn killed_at_any_step(system: &mut System) -> Result<()> {
         "after_skip",
     ];
     for (n, step) in steps.iter().enumerate() {
-        system.arm(step)?;
+        system.arm_failpoint(step)?;
         for shard in [1, 2] {
             let add = format!("ALTER TABLE shop.t_{shard} ADD COLUMN c{n} INT NOT NULL DEFAULT {n}");
             let set = format!("UPDATE shop.t_{shard} SET c{n} = c{n} + v, v = v + 1");
-            on_all(system, &[&add, &set]).await?;
+            run_on_all_sources(system, &[&add, &set]).await?;
         }
-        system.kill_held(step).await.with_context(|| (*step).to_owned())?;
-        system.equal(2, &(0..=n).fold("id, v".to_owned(), |columns, n| format!("{columns}, c{n}"))).await?;
+        system.kill_held_worker(step).await.with_context(|| (*step).to_owned())?;
+        system
+            .wait_equal(2, &(0..=n).fold("id, v".to_owned(), |columns, n| format!("{columns}, c{n}")))
+            .await?;
     }
     Ok(())
 }

@@ -15,13 +15,13 @@ use anyhow::{Context as _, Result, bail};
 use mysql_async::{Conn, Opts, prelude::Queryable as _};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
-use crate::shards::{SOURCES, System};
+use crate::shards::{SOURCES, ShardCluster};
 
 const STATEMENTS: usize = 12;
 const SHARDS: usize = 2;
 
 /// Returns random ALTER TABLE clauses for every shard to run, and the added columns that remain afterwards.
-fn script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
+fn random_ddl_script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
     let (mut script, mut columns, mut keys) = (Vec::new(), Vec::<String>::new(), Vec::new());
     for n in 0..STATEMENTS {
         let old = (!columns.is_empty()).then(|| random.random_range(0..columns.len()));
@@ -55,7 +55,7 @@ fn script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
 }
 
 /// Runs the clauses of `script` on one shard, with random DML before each.
-async fn shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng) -> Result<()> {
+async fn write_to_shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng) -> Result<()> {
     let mut conn = Conn::new(opts).await?;
     // Allow inserts to omit columns that have no default.
     conn.query_drop("SET sql_mode = ''").await?;
@@ -87,29 +87,29 @@ async fn shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng
 
 #[tokio::test]
 async fn pessimistic_merge_survives_random_ddl_and_kills() -> Result<()> {
-    merged("pessimistic", 2).await
+    run_random_merge("pessimistic", 2).await
 }
 
 #[tokio::test]
 async fn optimistic_merge_survives_random_ddl_and_kills() -> Result<()> {
-    merged("optimistic", 1).await
+    run_random_merge("optimistic", 1).await
 }
 
-async fn merged(mode: &str, seed: u64) -> Result<()> {
+async fn run_random_merge(mode: &str, seed: u64) -> Result<()> {
     let seed = std::env::var("RAFT_DM_RANDOM_SEED").map_or(Ok(seed), |seed| seed.parse())?;
-    let system = System::start(mode, SHARDS, 2).await?;
+    let system = ShardCluster::start(mode, SHARDS, 2).await?;
     system.run(async |system| scenario(system, seed).await.with_context(|| format!("seed {seed}"))).await
 }
 
-async fn scenario(system: &mut System, seed: u64) -> Result<()> {
+async fn scenario(system: &mut ShardCluster, seed: u64) -> Result<()> {
     let mut random = StdRng::seed_from_u64(seed);
-    let (script, columns) = script(&mut random);
+    let (script, columns) = random_ddl_script(&mut random);
     println!("{script:#?}");
     let mut writers = Vec::new();
     for source in &system.sources {
         for n in 1..=SHARDS {
             let random = StdRng::seed_from_u64(random.random());
-            writers.push(tokio::spawn(shard(source.opts(), n, script.clone(), random)));
+            writers.push(tokio::spawn(write_to_shard(source.opts(), n, script.clone(), random)));
         }
     }
     let written = Arc::new(AtomicBool::new(false));
@@ -145,7 +145,7 @@ async fn scenario(system: &mut System, seed: u64) -> Result<()> {
     all.await??;
     println!("killed {kills} processes while merging {SOURCES:?}");
     system
-        .equal(
+        .wait_equal(
             SHARDS,
             &["id", "v"].into_iter().chain(columns.iter().map(String::as_str)).collect::<Vec<_>>().join(", "),
         )

@@ -33,7 +33,7 @@ async fn run_for_each_task(fixture: &Fixture, command: &str) -> Result<()> {
 }
 
 /// Starts a task for each of `NAMES`: from MariaDB and MySQL, by GTID and by position.
-async fn start() -> Result<Fixture> {
+async fn start_fixture() -> Result<Fixture> {
     let by_position = || DatabaseOptions { gtid: false, ..DatabaseOptions::default() };
     let mysql = Flavor::MySql.as_source();
     let extra_sources =
@@ -59,7 +59,7 @@ async fn start() -> Result<Fixture> {
 
 #[tokio::test]
 async fn synced_refers_to_the_source_position_at_the_time_of_the_request() -> Result<()> {
-    let mut fixture = start().await?;
+    let mut fixture = start_fixture().await?;
     let outcome = scenario(&mut fixture).await;
     fixture.cluster.attach_logs(outcome)
 }

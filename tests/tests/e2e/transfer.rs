@@ -18,7 +18,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts measuring the longest interval without a new row on the target. Sending `true` ends the
 /// measurement, and the task then returns the interval.
-async fn longest_pause(target: &Database) -> Result<(watch::Sender<bool>, JoinHandle<Result<Duration>>)> {
+async fn measure_longest_pause(
+    target: &Database,
+) -> Result<(watch::Sender<bool>, JoinHandle<Result<Duration>>)> {
     let (end, ended) = watch::channel(false);
     let mut conn = target.conn().await?;
     let measured = tokio::spawn(async move {
@@ -56,7 +58,7 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workl
     for _ in 0..4 {
         let from = cluster.bound_worker(SOURCE).await?.context("the source has no worker")?;
         let to = if from == "w1" { "w2" } else { "w1" };
-        let (end, measured) = longest_pause(target).await?;
+        let (end, measured) = measure_longest_pause(target).await?;
         let response = cluster.dmctl(&["transfer-source", SOURCE, to]).await?.success()?;
         ensure!(response["msg"] == "", "{response}");
         ensure!(cluster.bound_worker(SOURCE).await?.as_deref() == Some(to));

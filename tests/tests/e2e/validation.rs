@@ -13,15 +13,15 @@ const SOURCE: &str = "source-01";
 const TASK: &str = "proven";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-async fn status(cluster: &Cluster) -> Result<Json> {
+async fn validation_status(cluster: &Cluster) -> Result<Json> {
     cluster.dmctl(&["validation", "status", TASK]).await?.json()
 }
 
 /// Waits until the validator's error counts are `rows` (`NEW/IGNORED/RESOLVED`), and returns its status.
-async fn counted(cluster: &Cluster, rows: &str) -> Result<Json> {
+async fn wait_for_error_counts(cluster: &Cluster, rows: &str) -> Result<Json> {
     let text = format!("new/ignored/resolved: {rows}");
     wait_until_value(TIMEOUT, &text, async || {
-        let status = status(cluster).await?;
+        let status = validation_status(cluster).await?;
         Ok((status["validators"][0]["errorRowsStatus"] == text).then_some(status))
     })
     .await
@@ -34,7 +34,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     file.extra.push("validators:\n  quick: {validate-interval: 200ms, row-error-delay: 1s}".to_owned());
     cluster.start_task(&file).await?;
     cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
-    let none = status(cluster).await?;
+    let none = validation_status(cluster).await?;
     ensure!(none["result"] == false && none["msg"].as_str().is_some_and(|m| m.contains("43006")), "{none}");
     let plain = cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
     ensure!(plain["validation"].is_null(), "{plain}");
@@ -42,7 +42,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     let started = cluster.dmctl(&["validation", "start", TASK]).await?.success()?;
     ensure!(started["msg"] == "success", "{started}");
     wait_until(TIMEOUT, "the validation runs", async || {
-        let status = status(cluster).await?;
+        let status = validation_status(cluster).await?;
         Ok(status["validators"][0]["validatorBinlog"].as_str().is_some_and(|text| !text.is_empty()))
     })
     .await?;
@@ -56,7 +56,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     // Delete a row on the target, then update it on the source.
     target.run(&["DELETE FROM shop.t WHERE id = 1"]).await?;
     source.run(&["ALTER TABLE shop.t ADD COLUMN w INT", "UPDATE shop.t SET w = 5 WHERE id = 1"]).await?;
-    let found = counted(cluster, "1/0/0").await?;
+    let found = wait_for_error_counts(cluster, "1/0/0").await?;
     let validator = &found["validators"][0];
     ensure!(validator["mode"] == "full" && validator["stage"] == "Running", "{found}");
     ensure!(found["tableStatuses"][0]["srcTable"] == "`shop`.`t`", "{found}");
@@ -71,21 +71,21 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     let leader = cluster.leader().await?;
     cluster.kill9(&leader)?;
     cluster.restart("w1")?;
-    counted(cluster, "1/0/0").await?;
+    wait_for_error_counts(cluster, "1/0/0").await?;
     // Rows after the validator's checkpoint are compared again, which must not duplicate the error.
     wait_until(TIMEOUT, "everything is compared", async || {
-        let status = status(cluster).await?;
+        let status = validation_status(cluster).await?;
         let Some(subtask) = cluster.subtask(TASK, SOURCE).await? else { return Ok(false) };
         let (validator, applied) = (&status["validators"][0], &subtask["sync"]["syncerBinlog"]);
         Ok(applied.as_str().is_some_and(|position| !position.is_empty())
             && validator["validatorBinlog"] == *applied)
     })
     .await?;
-    counted(cluster, "1/0/0").await?;
+    wait_for_error_counts(cluster, "1/0/0").await?;
     let unknown = cluster.dmctl(&["validation", "ignore-error", TASK, "999999"]).await?.json()?;
     ensure!(unknown["result"] == false, "{unknown}");
     cluster.dmctl(&["validation", "ignore-error", TASK, &id]).await?.success()?;
-    let at_once = status(cluster).await?;
+    let at_once = validation_status(cluster).await?;
     ensure!(at_once["validators"][0]["errorRowsStatus"] == "new/ignored/resolved: 0/1/0", "{at_once}");
     let ignored =
         cluster.dmctl(&["validation", "show-error", TASK, "--error", "ignored"]).await?.success()?;
@@ -93,7 +93,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     let left = cluster.dmctl(&["validation", "show-error", TASK]).await?.success()?;
     ensure!(left["error"].as_array().is_some_and(Vec::is_empty), "{left}");
     cluster.dmctl(&["validation", "clear-error", TASK, "--all"]).await?.success()?;
-    counted(cluster, "0/0/0").await?;
+    wait_for_error_counts(cluster, "0/0/0").await?;
     wait_until(TIMEOUT, "the error to be deleted on the target", async || {
         let mut conn = target.conn().await?;
         let sql = "SELECT COUNT(*) FROM dm_meta.proven_validation_error";
@@ -106,12 +106,12 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     let position = "(mysql-bin.999999, 4)";
     cluster.dmctl(&["validation", "update", TASK, "--cutover-binlog-pos", position]).await?.success()?;
     wait_until(TIMEOUT, "the cutover is shown", async || {
-        Ok(status(cluster).await?["validators"][0]["cutoverBinlogPos"] == position)
+        Ok(validation_status(cluster).await?["validators"][0]["cutoverBinlogPos"] == position)
     })
     .await?;
     cluster.dmctl(&["validation", "stop", "--all-task"]).await?.success()?;
     wait_until(TIMEOUT, "the validator to stop", async || {
-        Ok(status(cluster).await?["validators"][0]["stage"] == "Stopped")
+        Ok(validation_status(cluster).await?["validators"][0]["stage"] == "Stopped")
     })
     .await?;
     target.run(&["INSERT INTO shop.t VALUES (1, 1, 5)"]).await?;

@@ -4,7 +4,7 @@ use std::{env, fs, path::PathBuf};
 
 use dm_tests::Scratch;
 
-use crate::{PROGRAMS, command::shell, workspace};
+use crate::{PROGRAMS, command::run_shell, workspace_dir};
 
 #[tokio::test]
 async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
@@ -18,10 +18,10 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
         "git init -q repository; git -C '{workspace}' ls-files -z | tar -C '{workspace}' --null -T - -c | tar -C repository -x
          git -C repository add .; git -C repository -c user.name=test -c user.email=test@example.invalid commit -qm all
          mkdir home; for part in '{home}'/{{registry,config.toml}}; do [ ! -e \"$part\" ] || ln -s \"$part\" home; done",
-        workspace = workspace().display(),
+        workspace = workspace_dir().display(),
         home = home.display()
     );
-    shell(dir, &prepare).await.unwrap();
+    run_shell(dir, &prepare).await.unwrap();
 
     let crates = PROGRAMS.iter().map(|program| (*program, std::slice::from_ref(program)));
     for (name, programs) in crates.chain([("raft-dm", &PROGRAMS[..])]) {
@@ -30,7 +30,7 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
             "CARGO_HOME=$PWD/home CARGO_TARGET_DIR=$PWD/target \
              cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
         );
-        let output = shell(dir, &install).await.unwrap_err().to_string();
+        let output = run_shell(dir, &install).await.unwrap_err().to_string();
         assert!(!output.contains("no Cargo.lock"), "{output}");
         let listed = output.split_once("available bin targets:").unwrap_or_else(|| panic!("{output}")).1;
         assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{output}");
@@ -39,7 +39,7 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
 
 /// Returns the manifest's lines between `from` and `to`, without comments and without the settings of the
 /// test tools.
-fn settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
+fn manifest_settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
     let section = manifest.lines().skip_while(|line| *line != from).skip(1).take_while(|line| *line != to);
     let skipped = ["#", "dm-chaos.", "dm-tests."];
     section.filter(|line| !line.is_empty() && !skipped.iter().any(|start| line.starts_with(start))).collect()
@@ -48,13 +48,13 @@ fn settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
 /// The crate is outside the workspace, so it inherits nothing.
 #[test]
 fn the_crate_raft_dm_has_the_settings_of_the_workspace() {
-    let read = |path: &str| fs::read_to_string(workspace().join(path)).unwrap();
+    let read = |path: &str| fs::read_to_string(workspace_dir().join(path)).unwrap();
     let (root, own) = (read("Cargo.toml"), read("deploy/raft-dm/Cargo.toml"));
-    let profile = |manifest| settings(manifest, "[profile.release]", "[profile.dist]");
+    let profile = |manifest| manifest_settings(manifest, "[profile.release]", "[profile.dist]");
     assert!(!profile(&root).is_empty());
     assert_eq!(profile(&own), profile(&root));
-    let package = settings(&own, "[package]", "[workspace]");
-    assert_eq!(package[2..], settings(&root, "[workspace.package]", "[workspace.dependencies]"));
+    let package = manifest_settings(&own, "[package]", "[workspace]");
+    assert_eq!(package[2..], manifest_settings(&root, "[workspace.package]", "[workspace.dependencies]"));
     assert!(read("deploy/raft-dm/Cargo.lock") == read("Cargo.lock"), "the lock files differ");
 }
 
@@ -62,6 +62,6 @@ fn the_crate_raft_dm_has_the_settings_of_the_workspace() {
 async fn no_two_crates_of_the_workspace_build_the_same_program() {
     let list = "cargo metadata --locked --offline --no-deps --format-version 1 \
                 | jq -r '.packages[].targets[] | select(.kind == [\"bin\"]) | .name' | sort";
-    let programs = shell(&workspace(), list).await.unwrap();
+    let programs = run_shell(&workspace_dir(), list).await.unwrap();
     assert_eq!(programs.lines().collect::<Vec<_>>(), ["dm-chaos", "dm-master", "dm-worker", "dmctl"]);
 }

@@ -8,7 +8,7 @@ pub struct Dist(pub PathBuf);
 impl Dist {
     /// Returns the directory in `RAFT_DM_DIST`. If the variable is unset, panics in CI, and elsewhere prints
     /// a notice and returns `None`.
-    pub fn given() -> Option<Self> {
+    pub fn from_env() -> Option<Self> {
         let Some(dir) = env::var_os("RAFT_DM_DIST") else {
             let advice = "set RAFT_DM_DIST to the output directory of deploy/release.sh";
             assert!(env::var_os("CI").is_none(), "{advice}");

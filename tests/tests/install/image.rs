@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_tests::Scratch;
 use tokio::process::Command;
 
-use crate::{VERSION, command::run, dist::Dist};
+use crate::{VERSION, command::run_command, dist::Dist};
 
 pub struct Image {
     store: Scratch,
@@ -31,7 +31,7 @@ impl Image {
     }
 
     /// Mounts the container's root file system, and returns its path.
-    pub async fn root(&self) -> Result<PathBuf> {
+    pub async fn mount_root(&self) -> Result<PathBuf> {
         Ok(self.buildah(&["mount", "it"]).await?.trim().into())
     }
 
@@ -46,6 +46,6 @@ impl Image {
         let mut command = Command::new("buildah");
         command.arg("--root").arg(self.store.path().join("root"));
         command.arg("--runroot").arg(self.store.path().join("run"));
-        run(command.args(["--storage-driver", "vfs"]).args(args)).await
+        run_command(command.args(["--storage-driver", "vfs"]).args(args)).await
     }
 }

@@ -23,10 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const PROGRAMS: [&str; 3] = ["dm-master", "dm-worker", "dmctl"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The start of the warning about a port that is exposed without TLS.
-const EXPOSED: &str = "listening beyond this machine without TLS";
+const EXPOSED_PORT_WARNING: &str = "listening beyond this machine without TLS";
 
 /// Returns the root directory of the workspace.
-fn workspace() -> PathBuf {
+fn workspace_dir() -> PathBuf {
     let tests = PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR"));
     tests.parent().expect("the crate is inside the workspace").to_owned()
 }

@@ -1,11 +1,11 @@
 //! Extracts shell commands from the manual.
 use std::fs;
 
-use crate::workspace;
+use crate::workspace_dir;
 
 /// Returns each second-level heading of `document` that has `sh` code blocks, with those blocks.
-pub fn commands(document: &str) -> Vec<(String, Vec<String>)> {
-    let text = fs::read_to_string(workspace().join(document)).unwrap();
+pub fn commands_by_heading(document: &str) -> Vec<(String, Vec<String>)> {
+    let text = fs::read_to_string(workspace_dir().join(document)).unwrap();
     let sections = text.split("\n## ").map(|section| {
         let blocks = section.split("\n```sh\n").skip(1);
         let blocks = blocks.map(|rest| rest.split_once("\n```").expect("the end of a block").0.to_owned());
@@ -16,5 +16,5 @@ pub fn commands(document: &str) -> Vec<(String, Vec<String>)> {
 
 /// Returns the `sh` code blocks under `heading` in `document`.
 pub fn commands_under(document: &str, heading: &str) -> Vec<String> {
-    commands(document).into_iter().find(|(title, _)| title == heading).expect("the heading").1
+    commands_by_heading(document).into_iter().find(|(title, _)| title == heading).expect("the heading").1
 }

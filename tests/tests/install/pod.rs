@@ -6,15 +6,15 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use dm_tests::{Network, Running, send_http};
+use dm_tests::{ChildProcess, Network, send_http};
 use serde_json::Value;
 
-use crate::command::contained;
+use crate::command::isolated_program;
 
 pub struct Pod {
     pub name: String,
     pub address: Ipv4Addr,
-    pub running: Running,
+    pub running: ChildProcess,
     container: Value,
     log: PathBuf,
 }
@@ -40,16 +40,17 @@ impl Pod {
             pod_dir.display(),
             root.display()
         );
-        for mount in list(&container["volumeMounts"]) {
-            let (volume, path) = (text(&mount["name"])?, text(&mount["mountPath"])?);
-            let secret = list(&spec["volumes"]).iter().find(|v| v["name"] == volume).map(|v| &v["secret"]);
+        for mount in array_or_empty(&container["volumeMounts"]) {
+            let (volume, path) = (required_str(&mount["name"])?, required_str(&mount["mountPath"])?);
+            let secret =
+                array_or_empty(&spec["volumes"]).iter().find(|v| v["name"] == volume).map(|v| &v["secret"]);
             // Like `fsGroup`, change the volume's group and leave root as its owner.
             script += &match secret {
                 Some(secret) => {
                     let mode = secret["defaultMode"].as_u64().context("a mode")?;
                     format!(
                         "cp -rT ../{} {volume}; chmod {mode:o} {volume}/*\n",
-                        text(&secret["secretName"])?
+                        required_str(&secret["secretName"])?
                     )
                 }
                 None => format!("mkdir -p {volume}/lost+found; chmod 2775 {volume}\n"),
@@ -64,19 +65,19 @@ impl Pod {
         );
 
         let mut command: Vec<String> = serde_json::from_value(container["command"].clone())?;
-        for variable in list(&container["env"]) {
+        for variable in array_or_empty(&container["env"]) {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name" {
                 true => name,
-                false => text(&variable["value"])?,
+                false => required_str(&variable["value"])?,
             };
-            let placeholder = format!("$({})", text(&variable["name"])?);
+            let placeholder = format!("$({})", required_str(&variable["name"])?);
             command.iter_mut().for_each(|word| *word = word.replace(&placeholder, value));
         }
         let (network, member) = at;
         let log = pod_dir.join("log");
         // Keep the shell as PID 1. The kernel kills the pod together with it, and a change of user would
         // disable that.
-        let running = contained(network, member)?
+        let running = isolated_program(network, member)?
             .args(["bash", "-ec", &format!("({script}); exit"), "bash"])
             .args(command)
             .output_to(&log)
@@ -87,10 +88,16 @@ impl Pod {
     /// Returns whether `probe` (`livenessProbe` or `readinessProbe`) succeeds.
     pub async fn probe(&self, probe: &str) -> Result<bool> {
         let get = &self.container[probe]["httpGet"];
-        let port = list(&self.container["ports"]).iter().find(|port| port["name"] == get["port"]);
+        let port = array_or_empty(&self.container["ports"]).iter().find(|port| port["name"] == get["port"]);
         let address = format!("{}:{}", self.address, port.context("the port of the probe")?["containerPort"]);
-        let response =
-            send_http(&address, "GET", text(&get["path"])?, &format!("Host: {address}"), &Value::Null).await;
+        let response = send_http(
+            &address,
+            "GET",
+            required_str(&get["path"])?,
+            &format!("Host: {address}"),
+            &Value::Null,
+        )
+        .await;
         Ok(response.with_context(|| self.log())?.0 == 200)
     }
 
@@ -99,10 +106,10 @@ impl Pod {
     }
 }
 
-fn list(value: &Value) -> &[Value] {
+fn array_or_empty(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> Result<&str> {
+fn required_str(value: &Value) -> Result<&str> {
     value.as_str().with_context(|| format!("{value} is not a string"))
 }

@@ -5,12 +5,12 @@ use anyhow::Result;
 use dm_tests::{Flavor, Network, Scratch};
 
 use crate::{
-    EXPOSED,
-    command::{assert_has, shell},
-    databases::{database, follows},
+    EXPOSED_PORT_WARNING,
+    command::{assert_contains_all, run_shell},
+    databases::{assert_replicating, start_database},
     dist::Dist,
     host::{HOME, Host},
-    page::commands,
+    page::commands_by_heading,
 };
 
 /// The members of the network.
@@ -20,12 +20,12 @@ const WORK: &str = "/home/admin/work";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_of_the_quickstart_works() {
-    let Some(dist) = Dist::given() else { return };
+    let Some(dist) = Dist::from_env() else { return };
     let network = Network::start(NAMES.len(), 0).await.unwrap();
     let (hosts, (source, _source_port), (target, _target_port)) = tokio::try_join!(
-        hosts(&network),
-        database(&network, "m4", Flavor::MySql),
-        database(&network, "m5", Flavor::MariaDb)
+        boot_hosts(&network),
+        start_database(&network, "m4", Flavor::MySql),
+        start_database(&network, "m5", Flavor::MariaDb)
     )
     .unwrap();
     let table = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, note TEXT)";
@@ -34,38 +34,39 @@ async fn every_command_of_the_quickstart_works() {
         .await
         .unwrap();
     let dm1 = &hosts[0];
-    dm1.put(&dist.package(), WORK).unwrap();
-    dm1.put(&newer(&dist).await.path().join("raft-dm_newer.deb"), &format!("{WORK}/new")).unwrap();
+    dm1.upload(&dist.package(), WORK).unwrap();
+    dm1.upload(&build_newer_package(&dist).await.path().join("raft-dm_newer.deb"), &format!("{WORK}/new"))
+        .unwrap();
 
     let mut checked = Vec::new();
-    for (heading, blocks) in commands("docs/quickstart.md") {
-        let before = dm1.root(PIDS).await.unwrap();
-        let output = type_in(dm1, &blocks.join("\n")).await;
+    for (heading, blocks) in commands_by_heading("docs/quickstart.md") {
+        let before = dm1.run_as_root(PIDS).await.unwrap();
+        let output = run_in_session(dm1, &blocks.join("\n")).await;
         println!("## {heading}\n{output}");
         assert!(!output.contains("\"result\": false"), "{heading}");
-        let after = dm1.root(PIDS).await.unwrap();
+        let after = dm1.run_as_root(PIDS).await.unwrap();
         match heading.as_str() {
-            "A source and a task" => follows(&source, &target, "loaded").await,
+            "A source and a task" => assert_replicating(&source, &target, "loaded").await,
             "The web page" => {
                 let browse = "curl -fsS --cacert ca.pem --cert-type P12 --cert admin.p12:$(cat p12-password) \
                               https://dm1:8261/dashboard/";
-                assert_has(&type_in(dm1, browse).await, &["<html"]);
+                assert_contains_all(&run_in_session(dm1, browse).await, &["<html"]);
             }
             "Renew the certificate" => {
                 assert_eq!(before, after);
-                serve_the_new_certificate(dm1).await;
+                wait_for_new_certificate(dm1).await;
             }
             "Backup" => {
-                let files = type_in(dm1, "tar tzf raft-dm-backup.tar.gz").await;
-                assert_has(
+                let files = run_in_session(dm1, "tar tzf raft-dm-backup.tar.gz").await;
+                assert_contains_all(
                     &files,
                     &["exported/tasks/shop.yaml", "exported/sources/shop-1.yaml", "secret.key"],
                 );
             }
             "Upgrade" => {
-                assert_has(&output, &["dm-master still runs the previous version"]);
+                assert_contains_all(&output, &["dm-master still runs the previous version"]);
                 assert!(before.split_whitespace().all(|pid| !after.split_whitespace().any(|p| p == pid)));
-                follows(&source, &target, "upgraded").await;
+                assert_replicating(&source, &target, "upgraded").await;
             }
             _ => continue,
         }
@@ -74,29 +75,29 @@ async fn every_command_of_the_quickstart_works() {
     assert_eq!(checked.len(), 5, "{checked:?}");
 
     for host in &hosts {
-        let log = host.root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
-        assert_has(&log, &["[address=0.0.0.0:8291]", "[address=0.0.0.0:8262]", "[tls=true]"]);
-        assert!(!log.contains(EXPOSED), "{log}");
+        let log = host.run_as_root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
+        assert_contains_all(&log, &["[address=0.0.0.0:8291]", "[address=0.0.0.0:8262]", "[tls=true]"]);
+        assert!(!log.contains(EXPOSED_PORT_WARNING), "{log}");
     }
     // Shut down the host whose worker serves the source.
-    let workers = type_in(dm1, "dmctl query-status shop").await;
+    let workers = run_in_session(dm1, "dmctl query-status shop").await;
     let lost = NAMES.iter().position(|name| workers.contains(&format!("\"worker\": \"{name}\""))).unwrap();
     let mut hosts = hosts;
     drop(hosts.remove(lost));
-    follows(&source, &target, "failed_over").await;
+    assert_replicating(&source, &target, "failed_over").await;
 }
 
 /// Runs `commands` as `admin`, and returns their output. Variables, functions and the umask persist between
 /// calls, as in one shell.
-async fn type_in(host: &Host, commands: &str) -> String {
+async fn run_in_session(host: &Host, commands: &str) -> String {
     let script = format!(
         "cd {WORK}; . ~/shell; set -a; exec 2>&1\n{commands}\n{{ export -p; declare -f; umask -p; }} > ~/shell"
     );
-    host.admin(&script).await.unwrap()
+    host.run_as_admin(&script).await.unwrap()
 }
 
 /// Boots three hosts that meet the prerequisites of the quickstart.
-async fn hosts(network: &Network) -> Result<Vec<Host>> {
+async fn boot_hosts(network: &Network) -> Result<Vec<Host>> {
     let boot = async |n: usize| {
         let mut others = String::new();
         for other in (0..NAMES.len()).filter(|other| *other != n) {
@@ -110,32 +111,32 @@ async fn hosts(network: &Network) -> Result<Vec<Host>> {
          printf 'StrictHostKeyChecking accept-new\\nControlMaster auto\\nControlPath ~/.ssh/%%h\\nControlPersist yes\\n' > .ssh/config
          ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"
     );
-    hosts[0].admin(&prepare).await?;
+    hosts[0].run_as_admin(&prepare).await?;
     let key = fs::read_to_string(hosts[0].path(&format!("{HOME}/.ssh/id_ed25519.pub")))?;
     for host in &hosts {
-        host.admin(&format!("mkdir -p .ssh; echo '{key}' > .ssh/authorized_keys")).await?;
+        host.run_as_admin(&format!("mkdir -p .ssh; echo '{key}' > .ssh/authorized_keys")).await?;
     }
     Ok(hosts)
 }
 
 /// Builds `raft-dm_newer.deb`, a copy of the package with a later version and a changed configuration file,
 /// and returns its directory.
-async fn newer(dist: &Dist) -> Scratch {
+async fn build_newer_package(dist: &Dist) -> Scratch {
     let scratch = Scratch::new("newer").unwrap();
     let script = format!(
         "dpkg-deb --raw-extract '{}' root; sed -i 's/^Version: .*/&.1/' root/DEBIAN/control
          echo '# New.' >> root/etc/raft-dm/dm-master.toml; dpkg-deb -Zzstd -z1 --build root raft-dm_newer.deb",
         dist.package().display()
     );
-    shell(scratch.path(), &script).await.unwrap();
+    run_shell(scratch.path(), &script).await.unwrap();
     scratch
 }
 
-async fn serve_the_new_certificate(dm1: &Host) {
+async fn wait_for_new_certificate(dm1: &Host) {
     let script = format!(
         "cd {WORK}; for port in dm{{1,2,3}}:{{8261,8262}}; do
              openssl s_client -connect $port -cert admin.pem -key admin.key 2>&1 | openssl x509 | cmp - node.pem
          done"
     );
-    dm1.until(&script).await.unwrap();
+    dm1.retry_as_root(&script).await.unwrap();
 }

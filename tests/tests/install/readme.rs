@@ -2,8 +2,8 @@
 use dm_tests::{Flavor, Network};
 
 use crate::{
-    command::assert_has,
-    databases::{database, follows},
+    command::assert_contains_all,
+    databases::{assert_replicating, start_database},
     dist::Dist,
     host::{HOME, Host},
     page::commands_under,
@@ -11,14 +11,14 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_migration_works() {
-    let Some(dist) = Dist::given() else { return };
+    let Some(dist) = Dist::from_env() else { return };
     let network = Network::start(3, 0).await.unwrap();
     let [source, target] = ["m2", "m3"].map(|member| network.address(member).unwrap());
     let names = format!("{source} source-db\n{target} target-db\n");
     let (host, (source, _source_port), (target, _target_port)) = tokio::try_join!(
         Host::boot(&network, "m1", "first", &names),
-        database(&network, "m2", Flavor::MariaDb),
-        database(&network, "m3", Flavor::MariaDb)
+        start_database(&network, "m2", Flavor::MariaDb),
+        start_database(&network, "m3", Flavor::MariaDb)
     )
     .unwrap();
     for database in [&source, &target] {
@@ -30,12 +30,13 @@ async fn the_first_migration_works() {
     let install = commands_under("README.md", "Install").join("\n");
     let (release, install) = install.split_once('\n').unwrap();
     assert_eq!(release, "./deploy/release.sh --out dist", "the command that built the package");
-    host.admin("mkdir dist").await.unwrap();
-    host.put(&dist.package(), &format!("{HOME}/dist")).unwrap();
-    host.admin(install).await.unwrap();
-    host.until("curl -fsS 127.0.0.1:8262/health").await.unwrap();
-    let output = host.admin(&commands_under("README.md", "A first migration").join("\n")).await.unwrap();
+    host.run_as_admin("mkdir dist").await.unwrap();
+    host.upload(&dist.package(), &format!("{HOME}/dist")).unwrap();
+    host.run_as_admin(install).await.unwrap();
+    host.retry_as_root("curl -fsS 127.0.0.1:8262/health").await.unwrap();
+    let output =
+        host.run_as_admin(&commands_under("README.md", "A first migration").join("\n")).await.unwrap();
     assert!(!output.contains("\"result\": false"), "{output}");
-    assert_has(&output, &["TASK", "shop-1"]);
-    follows(&source, &target, "followed").await;
+    assert_contains_all(&output, &["TASK", "shop-1"]);
+    assert_replicating(&source, &target, "followed").await;
 }

@@ -5,11 +5,11 @@ use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile, with_tl
 use regex::Regex;
 use schemars::{JsonSchema, schema_for};
 
-use crate::workspace;
+use crate::workspace_dir;
 
 /// Returns `sample` unchanged, and with its settings uncommented. A setting follows its `#` directly, and
 /// prose follows a space.
-fn both(sample: &str) -> [String; 2] {
+fn original_and_uncommented(sample: &str) -> [String; 2] {
     [sample.to_owned(), Regex::new(r"(?m)^( *)#(\S)").unwrap().replace_all(sample, "$1$2").into_owned()]
 }
 
@@ -26,8 +26,8 @@ fn assert_shows_every_key<T: JsonSchema>(sample: &str) {
 
 #[test]
 fn master_and_worker_samples_are_valid_and_complete() {
-    let [plain, full] =
-        both(MasterFile::SAMPLE).map(|text| MasterFile::parse(&text).unwrap().validate().unwrap());
+    let [plain, full] = original_and_uncommented(MasterFile::SAMPLE)
+        .map(|text| MasterFile::parse(&text).unwrap().validate().unwrap());
     assert!(plain.tls.is_none() && full.tls.is_some() && full.initial_cluster.len() == 3);
     // The defaults that the sample shows must be the real defaults.
     assert_eq!(
@@ -48,8 +48,8 @@ fn master_and_worker_samples_are_valid_and_complete() {
     );
     assert_shows_every_key::<MasterFile>(MasterFile::SAMPLE);
 
-    let [plain, full] =
-        both(WorkerFile::SAMPLE).map(|text| WorkerFile::parse(&text).unwrap().validate().unwrap());
+    let [plain, full] = original_and_uncommented(WorkerFile::SAMPLE)
+        .map(|text| WorkerFile::parse(&text).unwrap().validate().unwrap());
     assert!(plain.tls.is_none() && full.tls.is_some());
     assert_eq!(plain.spool_limit_bytes, full.spool_limit_bytes);
     assert_shows_every_key::<WorkerFile>(WorkerFile::SAMPLE);
@@ -57,18 +57,18 @@ fn master_and_worker_samples_are_valid_and_complete() {
 
 #[test]
 fn source_and_task_samples_are_valid() {
-    let read = |file: &str| fs::read_to_string(workspace().join(file)).unwrap();
+    let read = |file: &str| fs::read_to_string(workspace_dir().join(file)).unwrap();
     // dmctl replaces the name of a certificate file with its content, so the file must exist.
     let ca = dm_tests::Authority::new("ca").unwrap().pem;
     let scratch = dm_tests::Scratch::new("samples").unwrap();
     let file = scratch.path().join("ca.pem");
     fs::write(&file, ca).unwrap();
-    for text in both(&read("ctl/src/commands/sample-source.yaml")) {
+    for text in original_and_uncommented(&read("ctl/src/commands/sample-source.yaml")) {
         let text = text.replace("source-ca.pem", file.to_str().unwrap());
         SourceConfig::parse(&with_tls_files(&text).unwrap()).unwrap();
     }
     for file in ["deploy/samples/task.yaml", "deploy/samples/task-merge.yaml"] {
-        for text in both(&read(file)) {
+        for text in original_and_uncommented(&read(file)) {
             TaskConfig::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
         }
     }

@@ -6,35 +6,35 @@ use serde_json::Value;
 
 use crate::{
     PROGRAMS, TIMEOUT,
-    command::{assert_has, contained, shell},
+    command::{assert_contains_all, isolated_program, run_shell},
     dist::Dist,
-    workspace,
+    workspace_dir,
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
-    let Some(dist) = Dist::given() else { return };
-    assert_eq!(shell(&dist.0, "sha256sum --check SHA256SUMS").await.unwrap().matches(": OK").count(), 3);
+    let Some(dist) = Dist::from_env() else { return };
+    assert_eq!(run_shell(&dist.0, "sha256sum --check SHA256SUMS").await.unwrap().matches(": OK").count(), 3);
     let scratch = Scratch::new("tarball").unwrap();
     let dir = scratch.path();
     let unpack = format!("mkdir -p upper/{{opt,etc}} work root; tar xzf '{}'", dist.tarball().display());
-    shell(dir, &format!("{unpack} --strip-components 1 -C upper/opt")).await.unwrap();
+    run_shell(dir, &format!("{unpack} --strip-components 1 -C upper/opt")).await.unwrap();
     for program in PROGRAMS {
         let parts =
             format!("readelf --wide --program-headers --section-headers --dynamic upper/opt/bin/{program}");
-        let parts = shell(dir, &parts).await.unwrap();
-        assert_has(&parts, &[".text"]);
+        let parts = run_shell(dir, &parts).await.unwrap();
+        assert_contains_all(&parts, &[".text"]);
         assert!(!["INTERP", "NEEDED", ".symtab", ".debug_line"].iter().any(|p| parts.contains(p)), "{parts}");
     }
     let share = dir.join("upper/opt/share");
     let copyright = fs::read_to_string(share.join("doc/raft-dm/copyright")).unwrap();
-    assert_has(&copyright, &["GNU C Library", "  sled 0.34.7: ", "==== tokio ", "==== ring "]);
-    let samples = shell(&share, "ls raft-dm/samples").await.unwrap();
-    assert_has(
+    assert_contains_all(&copyright, &["GNU C Library", "  sled 0.34.7: ", "==== tokio ", "==== ring "]);
+    let samples = run_shell(&share, "ls raft-dm/samples").await.unwrap();
+    assert_contains_all(
         &samples,
         &["dm-master.toml", "dm-worker.toml", "source.yaml", "task.yaml", "task-merge.yaml"],
     );
-    assert_eq!(share.join("raft-dm/monitoring").exists(), workspace().join("deploy/monitoring").exists());
+    assert_eq!(share.join("raft-dm/monitoring").exists(), workspace_dir().join("deploy/monitoring").exists());
 
     // The root is Debian 11 with glibc 2.31. A program that follows this nsswitch.conf cannot resolve any
     // name.
@@ -54,7 +54,7 @@ async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
         dir.display(),
         cache_dir().join("mariadb-10.5-root").display()
     );
-    let _running = contained(&network, "m1")
+    let _running = isolated_program(&network, "m1")
         .unwrap()
         .args(["sh", "-ec", &script])
         .output_to(dir.join("log"))

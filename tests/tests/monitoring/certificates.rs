@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_tests::{Scratch, replace};
+use dm_tests::{Scratch, replace_file};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 
 /// A directory with `ca.pem`, and the `.pem` and `.key` files of `node` and `prometheus`.
@@ -20,12 +20,13 @@ pub struct Certificates {
 
 impl Certificates {
     pub fn new() -> Result<Self> {
-        let (dir, mut params, key) = (Scratch::new("certificates")?, named("CA")?, KeyPair::generate()?);
+        let (dir, mut params, key) =
+            (Scratch::new("certificates")?, params_with_common_name("CA")?, KeyPair::generate()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        replace(&dir.path().join("ca.pem"), &params.self_signed(&key)?.pem())?;
+        replace_file(&dir.path().join("ca.pem"), &params.self_signed(&key)?.pem())?;
         let certificates = Self { dir, issuer: Issuer::new(params, key), key: KeyPair::generate()? };
         for name in ["node", "prometheus"] {
-            replace(&certificates.dir().join(format!("{name}.key")), &certificates.key.serialize_pem())?;
+            replace_file(&certificates.dir().join(format!("{name}.key")), &certificates.key.serialize_pem())?;
             certificates.issue(name, 365)?;
         }
         Ok(certificates)
@@ -37,14 +38,17 @@ impl Certificates {
 
     /// Writes a certificate for `name` that expires in `days` days.
     pub fn issue(&self, name: &str, days: u64) -> Result<()> {
-        let mut params = named(name)?;
+        let mut params = params_with_common_name(name)?;
         params.subject_alt_names = vec![SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];
         params.not_after = (SystemTime::now() + Duration::from_secs(days * 24 * 3600)).into();
-        replace(&self.dir().join(format!("{name}.pem")), &params.signed_by(&self.key, &self.issuer)?.pem())
+        replace_file(
+            &self.dir().join(format!("{name}.pem")),
+            &params.signed_by(&self.key, &self.issuer)?.pem(),
+        )
     }
 }
 
-fn named(name: &str) -> Result<CertificateParams> {
+fn params_with_common_name(name: &str) -> Result<CertificateParams> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)

@@ -8,7 +8,7 @@ use dm_proto::config::TaskConfig;
 use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, wait_until, within};
 use mysql_async::{Row, prelude::Queryable as _};
 
-use crate::{TIMEOUT, commands, path, read};
+use crate::{TIMEOUT, commands, read_repo_file, repo_path};
 
 const EXPORT: &str = "tests/tests/monitoring/dm-export";
 /// The exported files contain this password as DM's manual shows it, encrypted with DM's built-in key.
@@ -19,9 +19,9 @@ const SOURCES: [&str; 2] = ["mysql-01", "mariadb-02"];
 const TASKS: [(&str, &[usize]); 2] = [("shop", &[0]), ("orders", &[0, 1])];
 
 /// A binlog file name, a position and a GTID set.
-type Point = (String, u64, String);
+type BinlogPoint = (String, u64, String);
 
-struct Move {
+struct DmSwitchover {
     cluster: Cluster,
     sources: [Database; 2],
     target: Database,
@@ -49,8 +49,8 @@ async fn tasks_move_from_dm_and_back_without_a_load() -> Result<()> {
             ..ClusterOptions::default()
         }),
     )?;
-    let mut switchover = Move { cluster, sources: [one, two], target, dir, returned: 0 };
-    let outcome = switchover.follow_the_document().await;
+    let mut switchover = DmSwitchover { cluster, sources: [one, two], target, dir, returned: 0 };
+    let outcome = switchover.run_documented_steps().await;
     switchover.cluster.attach_logs(outcome)
 }
 
@@ -58,7 +58,7 @@ async fn tasks_move_from_dm_and_back_without_a_load() -> Result<()> {
 /// are set may cause a warning.
 #[test]
 fn an_exported_task_is_read_with_its_password_and_few_warnings() {
-    let file = read(&format!("{EXPORT}/tasks/shop.yaml")).replace("PORT_OF_target", "1");
+    let file = read_repo_file(&format!("{EXPORT}/tasks/shop.yaml")).replace("PORT_OF_target", "1");
     let task = TaskConfig::parse(&file).unwrap();
     assert_eq!(task.subtasks[0].target.password.expose(), PASSWORD);
     assert!(matches!(&task.warnings[..], [only] if only.contains("built-in key")), "{:?}", task.warnings);
@@ -68,32 +68,32 @@ fn an_exported_task_is_read_with_its_password_and_few_warnings() {
     }
 }
 
-impl Move {
-    async fn follow_the_document(&mut self) -> Result<()> {
-        self.as_dm_has_copied().await?;
-        let document = read("docs/coming-from-dm.md");
+impl DmSwitchover {
+    async fn run_documented_steps(&mut self) -> Result<()> {
+        self.simulate_dm_load().await?;
+        let document = read_repo_file("docs/coming-from-dm.md");
         let (forward, back) = document.split_once("## The way back").context("no way back")?;
-        self.type_all(forward).await?;
-        self.write(100).await?;
-        self.equal().await?;
+        self.run_shell_blocks(forward).await?;
+        self.write_to_sources(100).await?;
+        self.wait_equal().await?;
         let log = self.cluster.member("w1")?.log_text()?;
         ensure!(log.contains("unit=Sync") && !log.contains("unit=Load"), "tables were copied again");
-        self.type_all(back).await?;
+        self.run_shell_blocks(back).await?;
         ensure!(self.returned == TASKS.len(), "not all tasks were handed back to DM");
         Ok(())
     }
 
     /// Runs the shell blocks of `text`. A line that names the task `shop` is repeated for each task.
-    async fn type_all(&mut self, text: &str) -> Result<()> {
+    async fn run_shell_blocks(&mut self, text: &str) -> Result<()> {
         for line in commands::shell_lines(text) {
             for (task, sources) in if line.contains("shop") { &TASKS[..] } else { &TASKS[..1] } {
                 let line = line.replace("shop", task);
-                let words = commands::words(&line)?;
+                let words = commands::split_words(&line)?;
                 match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                     ["tiup", "dmctl", "--master-addr", _, ref command @ ..] => {
-                        self.as_dm(command, task, sources).await
+                        self.simulate_dm_command(command, task, sources).await
                     }
-                    _ => self.shell(&line).await,
+                    _ => self.run_shell_line(&line).await,
                 }
                 .context(line)?;
             }
@@ -101,7 +101,7 @@ impl Move {
         Ok(())
     }
 
-    async fn shell(&self, line: &str) -> Result<()> {
+    async fn run_shell_line(&self, line: &str) -> Result<()> {
         let exe = std::env::current_exe()?;
         let built = exe.ancestors().find(|dir| dir.join("dmctl").is_file()).map(Path::to_owned);
         let programs =
@@ -117,26 +117,28 @@ impl Move {
         Ok(())
     }
 
-    async fn as_dm(&mut self, command: &[&str], task: &str, sources: &[usize]) -> Result<()> {
+    async fn simulate_dm_command(&mut self, command: &[&str], task: &str, sources: &[usize]) -> Result<()> {
         match command {
-            ["config", "export", "--path", dir] => self.export(&path(EXPORT), &self.dir.path().join(dir)),
+            ["config", "export", "--path", dir] => {
+                self.copy_export(&repo_path(EXPORT), &self.dir.path().join(dir))
+            }
             ["query-status", _] | ["shard-ddl-lock"] => Ok(()),
             ["stop-task", _] => self.stop_in_dm(task, sources).await,
             ["start-task", file] => {
                 ensure!(self.dir.path().join(file).is_file(), "there is no such file");
-                self.start_in_dm(task, sources).await
+                self.check_dm_can_resume(task, sources).await
             }
             _ => bail!("the test cannot simulate this command of DM"),
         }
     }
 
     /// Copies DM's export recursively, and fills in the ports of the test servers.
-    fn export(&self, from: &Path, to: &Path) -> Result<()> {
+    fn copy_export(&self, from: &Path, to: &Path) -> Result<()> {
         if from.is_dir() {
             std::fs::create_dir(to)?;
             return std::fs::read_dir(from)?.try_for_each(|entry| {
                 let name = entry?.file_name();
-                self.export(&from.join(&name), &to.join(&name))
+                self.copy_export(&from.join(&name), &to.join(&name))
             });
         }
         let mut text = std::fs::read_to_string(from)?;
@@ -148,7 +150,7 @@ impl Move {
 
     /// Creates what running DM tasks would have left: tables and rows on the sources and the target, and
     /// checkpoints.
-    async fn as_dm_has_copied(&self) -> Result<()> {
+    async fn simulate_dm_load(&self) -> Result<()> {
         for database in self.sources.iter().chain([&self.target]) {
             database.create_user("dm", PASSWORD, "ALL").await?;
         }
@@ -186,7 +188,7 @@ impl Move {
                 ])
                 .await?;
             for &n in sources {
-                let (id, (file, pos, gtids)) = (SOURCES[n], self.end(n).await?);
+                let (id, (file, pos, gtids)) = (SOURCES[n], self.binlog_end(n).await?);
                 let table = if task == "shop" { "log" } else { "t_1" };
                 self.target
                     .run(&[
@@ -208,7 +210,7 @@ impl Move {
     async fn stop_in_dm(&self, task: &str, sources: &[usize]) -> Result<()> {
         if task == "shop" {
             self.apply_as_dm(0, "INSERT INTO shop.log VALUES (2), (2)").await?;
-            let (file, pos, gtids) = self.end(0).await?;
+            let (file, pos, gtids) = self.binlog_end(0).await?;
             let sql = format!(
                 "UPDATE dm_meta.shop_syncer_checkpoint SET binlog_name = '{file}', binlog_pos = {pos}, binlog_gtid = '{gtids}', \
                  exit_safe_binlog_name = '{file}', exit_safe_binlog_pos = {pos}, exit_safe_binlog_gtid = '{gtids}' WHERE is_global"
@@ -220,21 +222,21 @@ impl Move {
             self.apply_as_dm(n, &format!("UPDATE orders.t_1 SET id = 3{n} WHERE id = 1{n}")).await?;
             self.apply_as_dm(n, &format!("DELETE FROM orders.t_1 WHERE id = 2{n}")).await?;
         }
-        self.write(50).await
+        self.write_to_sources(50).await
     }
 
     /// Checks that DM would resume `task` at the end of each source's binlog, without safe mode and with
     /// definitions from the target.
-    async fn start_in_dm(&mut self, task: &str, sources: &[usize]) -> Result<()> {
+    async fn check_dm_can_resume(&mut self, task: &str, sources: &[usize]) -> Result<()> {
         ensure!(self.cluster.subtask(task, SOURCES[0]).await?.is_none(), "the task still runs in raft-dm");
         for &n in sources {
-            let (file, pos, gtids) = self.end(n).await?;
+            let (file, pos, gtids) = self.binlog_end(n).await?;
             let sql = format!(
                 "SELECT is_global, binlog_name, binlog_pos, exit_safe_binlog_name, exit_safe_binlog_pos, IF({n}, '', binlog_gtid) \
                  FROM dm_meta.{task}_syncer_checkpoint WHERE id = '{}'",
                 SOURCES[n]
             );
-            let found = rows(&self.target, &sql).await?;
+            let found = sorted_rows(&self.target, &sql).await?;
             ensure!(
                 found == [format!("1 {file} {pos} {file} {pos} {gtids}")],
                 "{found:?} at {file}:{pos} {gtids}"
@@ -251,7 +253,7 @@ impl Move {
     }
 
     /// Writes to every source table, with new keys starting at `id`.
-    async fn write(&self, id: usize) -> Result<()> {
+    async fn write_to_sources(&self, id: usize) -> Result<()> {
         self.sources[0].run(&["INSERT INTO shop.log VALUES (1), (3)"]).await?;
         for (n, source) in self.sources.iter().enumerate() {
             source
@@ -265,7 +267,7 @@ impl Move {
     }
 
     /// Waits until every task is `synced`, as the page instructs, and the target has the sources' rows.
-    async fn equal(&self) -> Result<()> {
+    async fn wait_equal(&self) -> Result<()> {
         wait_until(TIMEOUT, "the target has the sources' rows", async || {
             for (task, sources) in TASKS {
                 for &n in sources {
@@ -277,20 +279,20 @@ impl Move {
                     ensure!(status["sync"]["synced"] == true, "{status}");
                 }
             }
-            let mut orders = rows(&self.sources[0], "SELECT * FROM orders.t_1").await?;
-            orders.extend(rows(&self.sources[1], "SELECT * FROM orders.t_1").await?);
+            let mut orders = sorted_rows(&self.sources[0], "SELECT * FROM orders.t_1").await?;
+            orders.extend(sorted_rows(&self.sources[1], "SELECT * FROM orders.t_1").await?);
             orders.sort();
-            let merged = rows(&self.target, "SELECT * FROM orders.t").await?;
+            let merged = sorted_rows(&self.target, "SELECT * FROM orders.t").await?;
             ensure!(orders == merged, "{orders:?} became {merged:?}");
             let log = "SELECT * FROM shop.log";
-            Ok(rows(&self.sources[0], log).await? == rows(&self.target, log).await?)
+            Ok(sorted_rows(&self.sources[0], log).await? == sorted_rows(&self.target, log).await?)
         })
         .await
     }
 
     /// Returns the current binlog position of a source. Only the first source, which has `enable-gtid`,
     /// includes GTIDs.
-    async fn end(&self, source: usize) -> Result<Point> {
+    async fn binlog_end(&self, source: usize) -> Result<BinlogPoint> {
         let database = &self.sources[source];
         let sql = database.server().show_binlog_status();
         let mut conn = database.conn().await?;
@@ -305,7 +307,7 @@ impl Move {
 }
 
 /// Runs the query, and returns its rows as sorted lines of space-separated values.
-async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
+async fn sorted_rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let found: Vec<Row> = conn.query(sql).await?;
     conn.disconnect().await?;

@@ -4,10 +4,10 @@ use anyhow::{Result, anyhow};
 use clap::Parser as _;
 use dmctl::args::Root;
 
-use crate::read;
+use crate::read_repo_file;
 
 /// Returns the dmctl commands that `text` has in backticks.
-pub fn quoted(text: &str) -> Vec<String> {
+pub fn quoted_commands(text: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
     quoted.filter(|span| span.starts_with("dmctl ")).collect()
 }
@@ -19,28 +19,30 @@ pub fn shell_lines(document: &str) -> Vec<&str> {
 }
 
 /// Splits a command line into words, as a POSIX shell does.
-pub fn words(command: &str) -> Result<Vec<String>> {
+pub fn split_words(command: &str) -> Result<Vec<String>> {
     shlex::split(command).ok_or_else(|| anyhow!("{command}: invalid quoting"))
 }
 
 /// Fails if dmctl's argument parser rejects `command`.
-pub fn accepted(command: &str) -> Result<()> {
-    Root::try_parse_from(words(command)?).map(drop).map_err(|error| anyhow!("{command}: {}", error.kind()))
+pub fn check_syntax(command: &str) -> Result<()> {
+    Root::try_parse_from(split_words(command)?)
+        .map(drop)
+        .map_err(|error| anyhow!("{command}: {}", error.kind()))
 }
 
 #[test]
 fn documents_name_commands_that_dmctl_accepts() {
     let mut rejected = Vec::new();
     for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
-        let document = read(&format!("docs/{name}.md"));
+        let document = read_repo_file(&format!("docs/{name}.md"));
         let prose: String = document.split("```").step_by(2).collect();
         let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));
-        let commands: Vec<String> = lines.map(str::to_owned).chain(quoted(&prose)).collect();
+        let commands: Vec<String> = lines.map(str::to_owned).chain(quoted_commands(&prose)).collect();
         assert!(!commands.is_empty(), "{name} has no command");
         rejected.extend(
-            commands.iter().filter_map(|c| accepted(c).err()).map(|error| format!("{name}: {error}")),
+            commands.iter().filter_map(|c| check_syntax(c).err()).map(|error| format!("{name}: {error}")),
         );
     }
     assert!(rejected.is_empty(), "{rejected:#?}");
-    assert!(accepted("dmctl binlog skip").is_err(), "the parser accepts an incomplete command");
+    assert!(check_syntax("dmctl binlog skip").is_err(), "the parser accepts an incomplete command");
 }

@@ -4,27 +4,27 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value as Json;
 
 use crate::{
-    path,
     prometheus::{Prometheus, RANGE},
+    repo_path,
 };
 
 /// The values of the dashboard variables.
-const CHOICES: [(&str, &str); 4] =
+const VARIABLES: [(&str, &str); 4] =
     [("$cluster", "main"), ("$task", "shop"), ("$source", "(s1|s2)"), ("$__rate_interval", RANGE)];
 
 /// Checks that every dashboard query returns data within `times`, the Unix times of the first and the last
 /// sample.
-pub async fn every_query_has_data(prometheus: &Prometheus, times: (u64, u64)) -> Result<()> {
+pub async fn assert_all_queries_have_data(prometheus: &Prometheus, times: (u64, u64)) -> Result<()> {
     let (mut failures, mut total) = (Vec::new(), 0);
-    for file in std::fs::read_dir(path("deploy/monitoring"))? {
+    for file in std::fs::read_dir(repo_path("deploy/monitoring"))? {
         let file = file?.path();
         if file.extension().is_none_or(|extension| extension != "json") {
             continue;
         }
         let dashboard: Json = serde_json::from_str(&std::fs::read_to_string(&file)?)?;
-        for (title, query, legend) in queries(&dashboard)? {
+        for (title, query, legend) in dashboard_queries(&dashboard)? {
             total += 1;
-            if let Err(error) = has_data(prometheus, &query, &legend, times).await {
+            if let Err(error) = assert_query_has_data(prometheus, &query, &legend, times).await {
                 failures.push(format!("{}, {title}: {query}: {error:#}", dashboard["title"]));
             }
         }
@@ -35,7 +35,7 @@ pub async fn every_query_has_data(prometheus: &Prometheus, times: (u64, u64)) ->
 }
 
 /// Returns the title, query and legend of each variable and panel target of `dashboard`.
-fn queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
+fn dashboard_queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
     let list = |value: &Json| value.as_array().cloned().with_context(|| format!("no list: {value}"));
     let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
     let mut queries = Vec::new();
@@ -61,9 +61,14 @@ fn queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
 }
 
 /// Checks that `query` returns data within `times`, with every label that `legend` uses.
-async fn has_data(prometheus: &Prometheus, query: &str, legend: &str, times: (u64, u64)) -> Result<()> {
-    let query = CHOICES.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
-    let series = prometheus.series(&query, times).await?;
+async fn assert_query_has_data(
+    prometheus: &Prometheus,
+    query: &str,
+    legend: &str,
+    times: (u64, u64),
+) -> Result<()> {
+    let query = VARIABLES.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
+    let series = prometheus.query_range(&query, times).await?;
     let values = series.iter().filter_map(|one| one["values"].as_array()).flatten();
     let mut numbers = values.filter_map(|value| value[1].as_str()?.parse::<f64>().ok());
     // A metric that is never updated is still exported as 0. Only fault counters may stay at 0.

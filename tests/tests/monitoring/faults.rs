@@ -7,39 +7,39 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Disk, TaskFile, replace};
+use dm_tests::{Disk, TaskFile, replace_file};
 use mysql_async::prelude::Queryable as _;
 
-use crate::{TIMEOUT, dashboards, prometheus, read, watched::Watched};
+use crate::{TIMEOUT, dashboards, monitored_cluster::MonitoredCluster, prometheus, read_repo_file};
 
 /// The number of rows in each shard before the task starts.
-const ROWS: u32 = 40_000;
+const INITIAL_ROWS: u32 = 40_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_alert_fires_and_resolves_and_every_panel_has_data() -> Result<()> {
     let program = Command::new("prometheus").arg("--version").output().context("prometheus is not installed");
-    if let Err(reason) = program.and_then(|_| Disk::check()) {
+    if let Err(reason) = program.and_then(|_| Disk::check_mount_permitted()) {
         ensure!(std::env::var_os("CI").is_none(), reason);
         eprintln!("\n*** NOT TESTED: alerts and dashboards, because {reason:#} ***\n");
         return Ok(());
     }
     prometheus::check_files()?;
-    let mut watched = Watched::start().await?;
+    let mut watched = MonitoredCluster::start().await?;
     let outcome = scenario(&mut watched).await;
     watched.cluster.attach_logs(outcome)
 }
 
-async fn scenario(w: &mut Watched) -> Result<()> {
+async fn scenario(w: &mut MonitoredCluster) -> Result<()> {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).map(|time| time.as_secs());
     let began = now()?;
-    copies_that_stand_still(w).await?;
-    rows_are_counted(w).await?;
-    a_target_that_takes_nothing(w).await?;
-    a_shard_that_waits_and_a_full_disk(w).await?;
-    a_target_that_differs(w).await?;
-    lost_workers(w).await?;
-    lost_masters(w).await?;
-    let (rules, document) = (w.prometheus.rules().await?, read("docs/monitoring.md"));
+    check_blocked_load_alerts(w).await?;
+    check_row_counters(w).await?;
+    check_blocked_target_alerts(w).await?;
+    check_shard_lock_and_full_disk_alerts(w).await?;
+    check_sync_and_validation_alerts(w).await?;
+    check_worker_loss_alerts(w).await?;
+    check_master_loss_alerts(w).await?;
+    let (rules, document) = (w.prometheus.rules().await?, read_repo_file("docs/monitoring.md"));
     let names: BTreeSet<String> =
         rules.iter().filter_map(|rule| Some(rule["name"].as_str()?.to_owned())).collect();
     let untested: Vec<_> = names.difference(&w.fired).collect();
@@ -47,19 +47,19 @@ async fn scenario(w: &mut Watched) -> Result<()> {
     ensure!(names.len() == rules.len(), "two rules share a name, so one of them may be untested");
     let undocumented: Vec<_> = names.iter().filter(|name| !document.contains(&format!("`{name}`"))).collect();
     ensure!(undocumented.is_empty(), "docs/monitoring.md lacks {undocumented:?}");
-    dashboards::every_query_has_data(&w.prometheus, (began, now()?)).await
+    dashboards::assert_all_queries_have_data(&w.prometheus, (began, now()?)).await
 }
 
 /// Checks the alerts for blocked loads. The task `shop` merges both sources into a locked table, and
 /// `archive` hits a duplicate row.
-async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
+async fn check_blocked_load_alerts(w: &mut MonitoredCluster) -> Result<()> {
     for (n, source) in (1..).zip(&w.sources) {
         source
             .run(&[
                 "CREATE DATABASE shop",
                 "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(250))",
                 &format!(
-                    "INSERT INTO shop.t SELECT {n}000000 + seq, REPEAT('v', 250) FROM shop.seq_1_to_{ROWS}"
+                    "INSERT INTO shop.t SELECT {n}000000 + seq, REPEAT('v', 250) FROM shop.seq_1_to_{INITIAL_ROWS}"
                 ),
             ])
             .await?;
@@ -75,8 +75,8 @@ async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
     }
     // Without `local_infile`, the load writes smaller batches: one per second at this rate.
     w.target.run(&["SET GLOBAL local_infile = OFF"]).await?;
-    w.until("sum(up)", 4.0).await?;
-    w.alerts(&[]).await?;
+    w.wait_for_value("sum(up)", 4.0).await?;
+    w.wait_for_alerts(&[]).await?;
 
     let mut shop = TaskFile::new("shop", "s1", &w.target, &["shop"]);
     shop.sources.push("s2".to_owned());
@@ -90,12 +90,16 @@ async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
     archive.mode = "full".to_owned();
     w.cluster.start_task(&archive).await?;
     w.cluster.start_task(&shop).await?;
-    w.until("count(0 < dm_loader_progress{task='shop'} < 1)", 2.0).await?;
-    w.alerts(&["DM_load_process_exists_with_error s2"]).await?;
+    w.wait_for_value("count(0 < dm_loader_progress{task='shop'} < 1)", 2.0).await?;
+    w.wait_for_alerts(&["DM_load_process_exists_with_error s2"]).await?;
     let mut lock = w.target.conn().await?;
     lock.query_drop("LOCK TABLES shop.t WRITE").await?;
-    w.alerts(&["DM_no_rows_arrive s1", "DM_no_rows_arrive s2", "DM_load_process_exists_with_error s2"])
-        .await?;
+    w.wait_for_alerts(&[
+        "DM_no_rows_arrive s1",
+        "DM_no_rows_arrive s2",
+        "DM_load_process_exists_with_error s2",
+    ])
+    .await?;
 
     lock.disconnect().await?;
     w.cluster.dmctl(&["limit-load", "shop", "--rows", "0"]).await?.success()?;
@@ -104,13 +108,13 @@ async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
     for source in ["s1", "s2"] {
         w.cluster.wait_subtask(TIMEOUT, ("shop", source), ("Running", "Sync")).await?;
     }
-    w.alerts(&[]).await?;
-    w.until("absent(dm_loader_progress)", 1.0).await?;
-    w.until("sum(dumpling_dump_finished_rows{task='shop'})", f64::from(2 * ROWS)).await
+    w.wait_for_alerts(&[]).await?;
+    w.wait_for_value("absent(dm_loader_progress)", 1.0).await?;
+    w.wait_for_value("sum(dumpling_dump_finished_rows{task='shop'})", f64::from(2 * INITIAL_ROWS)).await
 }
 
 /// Checks that the metrics count inserted, updated and deleted rows exactly.
-async fn rows_are_counted(w: &mut Watched) -> Result<()> {
+async fn check_row_counters(w: &mut MonitoredCluster) -> Result<()> {
     for (n, source) in (1..).zip(&w.sources) {
         source
             .run(&[
@@ -123,17 +127,17 @@ async fn rows_are_counted(w: &mut Watched) -> Result<()> {
     for (kind, rows) in [("insert", 3), ("update", 2), ("delete", 1)] {
         let series =
             format!("dm_syncer_finished_jobs_total{{type='{kind}', target_schema='shop', target_table='t'}}");
-        w.until(&format!("count({series} == {rows})"), 2.0).await?;
+        w.wait_for_value(&format!("count({series} == {rows})"), 2.0).await?;
     }
     for histogram in ["read_binlog_duration", "flush_checkpoints_time_interval"] {
-        w.until(&format!("count(dm_syncer_{histogram}_sum > 0)"), 2.0).await?;
+        w.wait_for_value(&format!("count(dm_syncer_{histogram}_sum > 0)"), 2.0).await?;
     }
     Ok(())
 }
 
 /// Checks that a locked target raises alerts only for the source with pending writes. Also checks the alert
 /// for expiring certificates.
-async fn a_target_that_takes_nothing(w: &mut Watched) -> Result<()> {
+async fn check_blocked_target_alerts(w: &mut MonitoredCluster) -> Result<()> {
     let mut lock = w.target.conn().await?;
     lock.query_drop("LOCK TABLES shop.t WRITE").await?;
     // Log an old timestamp, as a source that is a delayed replica does.
@@ -141,29 +145,29 @@ async fn a_target_that_takes_nothing(w: &mut Watched) -> Result<()> {
         .run(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "UPDATE shop.t SET v = 2 WHERE id = 11"])
         .await?;
     w.certificates.issue("node", 13)?;
-    w.alerts(
+    w.wait_for_alerts(
         &[&["DM_no_rows_arrive s1", "DM_replication_lag s1"][..], &["DM_certificate_expires"; 4]].concat(),
     )
     .await?;
-    w.until("sum(dm_syncer_added_jobs_total) - sum(dm_syncer_finished_jobs_total)", 1.0).await?;
+    w.wait_for_value("sum(dm_syncer_added_jobs_total) - sum(dm_syncer_finished_jobs_total)", 1.0).await?;
 
     lock.disconnect().await?;
     w.certificates.issue("node", 365)?;
-    w.alerts(&[]).await?;
-    w.until("sum(dm_syncer_added_jobs_total) - sum(dm_syncer_finished_jobs_total)", 0.0).await
+    w.wait_for_alerts(&[]).await?;
+    w.wait_for_value("sum(dm_syncer_added_jobs_total) - sum(dm_syncer_finished_jobs_total)", 0.0).await
 }
 
-async fn a_shard_that_waits_and_a_full_disk(w: &mut Watched) -> Result<()> {
+async fn check_shard_lock_and_full_disk_alerts(w: &mut MonitoredCluster) -> Result<()> {
     let rename = "ALTER TABLE shop.t CHANGE v w VARCHAR(250)";
     w.sources[1].run(&[rename]).await?;
     w.disk.fill()?;
     w.sources[0]
         .run(&["CREATE DATABASE other", "CREATE TABLE other.t AS SELECT REPEAT('x', 1000000) AS text"])
         .await?;
-    replace(&w.certificates.dir().join("node.pem"), "no certificate")?;
+    replace_file(&w.certificates.dir().join("node.pem"), "no certificate")?;
     let relay = ["DM_remain_storage_of_relay_log", "DM_relay_process_exits_with_error s1"];
     // dmctl cannot use the invalid certificate either, so repair it first.
-    w.alerts(&[&["DM_pending_DDL"][..], &relay, &["DM_certificate_stale"; 4]].concat()).await?;
+    w.wait_for_alerts(&[&["DM_pending_DDL"][..], &relay, &["DM_certificate_stale"; 4]].concat()).await?;
     w.certificates.issue("node", 365)?;
     let lock = w.follow_advice("DM_pending_DDL", "shard-ddl-lock").await?;
     ensure!(lock.contains("of source s1 has not reached this change"), "{lock}");
@@ -171,47 +175,52 @@ async fn a_shard_that_waits_and_a_full_disk(w: &mut Watched) -> Result<()> {
     w.disk.free()?;
     w.follow_advice("DM_relay_process_exits_with_error", "resume-relay").await?;
     w.sources[0].run(&[rename]).await?;
-    w.alerts(&[]).await
+    w.wait_for_alerts(&[]).await
 }
 
 /// Checks the alerts for an extra and a missing row on the target, and for a paused task and an unreachable
 /// source.
-async fn a_target_that_differs(w: &mut Watched) -> Result<()> {
+async fn check_sync_and_validation_alerts(w: &mut MonitoredCluster) -> Result<()> {
     w.target.run(&["INSERT INTO shop.t VALUES (14, 99)", "DELETE FROM shop.t WHERE id = 21"]).await?;
     w.sources[0].run(&["INSERT INTO shop.t VALUES (14, 0)"]).await?;
     w.sources[1].run(&["UPDATE shop.t SET w = 3 WHERE id = 21"]).await?;
-    w.alerts(&["DM_sync_process_exists_with_error s1", "DM_validation_errors s2"]).await?;
+    w.wait_for_alerts(&["DM_sync_process_exists_with_error s1", "DM_validation_errors s2"]).await?;
     let status = w.follow_advice("DM_sync_process_exists_with_error", "query-status").await?;
     ensure!(status.contains("Duplicate entry"), "{status}");
 
     w.target.run(&["DELETE FROM shop.t WHERE id = 14", "INSERT INTO shop.t VALUES (21, 3)"]).await?;
     w.follow_advice("DM_sync_process_exists_with_error", "resume-task").await?;
     w.follow_advice("DM_validation_errors", "resolve-error").await?;
-    w.alerts(&[]).await?;
+    w.wait_for_alerts(&[]).await?;
 
     // A paused task and an unreachable source raise different alerts.
     w.cluster.dmctl(&["pause-task", "shop", "-s", "s1"]).await?.success()?;
     w.sources[1].kill9()?;
-    w.alerts(&["DM_task_state s1", "DM_sync_process_exists_with_error s2"]).await?;
+    w.wait_for_alerts(&["DM_task_state s1", "DM_sync_process_exists_with_error s2"]).await?;
 
     w.follow_advice("DM_task_state", "resume-task").await?;
     w.sources[1].restart().await?;
-    w.alerts(&[]).await
+    w.wait_for_alerts(&[]).await
 }
 
-async fn lost_workers(w: &mut Watched) -> Result<()> {
+async fn check_worker_loss_alerts(w: &mut MonitoredCluster) -> Result<()> {
     w.cluster.kill9("w1")?;
-    w.alerts(&["DM_worker_offline w1", "DM_source_without_worker s1", "DM_source_without_worker s2"]).await?;
+    w.wait_for_alerts(&[
+        "DM_worker_offline w1",
+        "DM_source_without_worker s1",
+        "DM_source_without_worker s2",
+    ])
+    .await?;
 
     w.cluster.add_worker("w2", &[]).await?;
-    w.alerts(&["DM_worker_offline w1", "DM_worker_not_scraped w2"]).await?;
+    w.wait_for_alerts(&["DM_worker_offline w1", "DM_worker_not_scraped w2"]).await?;
 
     w.follow_advice("DM_worker_offline", "offline-member").await?;
     w.scrape_all()?;
-    w.alerts(&[]).await
+    w.wait_for_alerts(&[]).await
 }
 
-async fn lost_masters(w: &mut Watched) -> Result<()> {
+async fn check_master_loss_alerts(w: &mut MonitoredCluster) -> Result<()> {
     let mut masters = w.cluster.names(true);
     // Kill the leader last: without a quorum, it must report that it no longer leads.
     let leader = w.cluster.leader().await?;
@@ -219,9 +228,9 @@ async fn lost_masters(w: &mut Watched) -> Result<()> {
     let also: [&[&str]; 3] = [&[], &["DM_master_no_leader"], &["DM_master_all_down"]];
     for (lost, (master, also)) in (1..).zip(masters.iter().zip(also)) {
         w.cluster.kill9(master)?;
-        w.alerts(&[&vec!["DM_master_down"; lost], also].concat()).await?;
+        w.wait_for_alerts(&[&vec!["DM_master_down"; lost], also].concat()).await?;
     }
     masters.iter().try_for_each(|master| w.cluster.restart(master))?;
-    w.until("sum(dm_master_is_leader)", 1.0).await?;
-    w.alerts(&[]).await
+    w.wait_for_value("sum(dm_master_is_leader)", 1.0).await?;
+    w.wait_for_alerts(&[]).await
 }

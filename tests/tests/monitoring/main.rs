@@ -6,8 +6,8 @@ mod coming_from_dm;
 mod commands;
 mod dashboards;
 mod faults;
+mod monitored_cluster;
 mod prometheus;
-mod watched;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,10 +15,10 @@ use std::{path::PathBuf, time::Duration};
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Resolves `name` relative to the repository root.
-fn path(name: &str) -> PathBuf {
+fn repo_path(name: &str) -> PathBuf {
     PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("..").join(name)
 }
 
-fn read(name: &str) -> String {
-    std::fs::read_to_string(path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+fn read_repo_file(name: &str) -> String {
+    std::fs::read_to_string(repo_path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }

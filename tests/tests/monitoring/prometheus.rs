@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Program, Running, free_port, replace};
+use dm_tests::{ChildProcess, Program, free_port, replace_file};
 use rustix::process::Signal;
 use serde_json::Value as Json;
 use tokio::{
@@ -15,20 +15,20 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::{path, read};
+use crate::{read_repo_file, repo_path};
 
 /// The duration that replaces every range in a query. It covers three samples.
 pub const RANGE: &str = "3s";
 
 pub struct Prometheus {
-    process: Running,
+    process: ChildProcess,
     config: PathBuf,
     addr: String,
 }
 
 /// Checks that `promtool` accepts the unmodified sample configuration and its rules.
 pub fn check_files() -> Result<()> {
-    let config = path("deploy/monitoring/prometheus.yml");
+    let config = repo_path("deploy/monitoring/prometheus.yml");
     let output = Command::new("promtool").args(["check", "config", "--lint-fatal"]).arg(config).output()?;
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() && text.contains("rules found"), "{text}");
@@ -40,8 +40,8 @@ impl Prometheus {
     /// and of the workers.
     pub fn start(dir: &Path, targets: [Vec<String>; 2]) -> Result<Self> {
         let (config, addr) = (dir.join("prometheus.yml"), format!("127.0.0.1:{}", free_port()));
-        std::fs::write(dir.join("alerts.yml"), quick_rules())?;
-        std::fs::write(&config, configuration(targets)?)?;
+        std::fs::write(dir.join("alerts.yml"), accelerated_rules())?;
+        std::fs::write(&config, test_configuration(targets)?)?;
         let program = Program::new("prometheus")
             .arg(format!("--config.file={}", config.display()))
             .arg(format!("--storage.tsdb.path={}", dir.join("samples").display()))
@@ -51,8 +51,8 @@ impl Prometheus {
     }
 
     /// Replaces the addresses of the scraped masters and workers.
-    pub fn scrape(&self, targets: [Vec<String>; 2]) -> Result<()> {
-        replace(&self.config, &configuration(targets)?)?;
+    pub fn set_targets(&self, targets: [Vec<String>; 2]) -> Result<()> {
+        replace_file(&self.config, &test_configuration(targets)?)?;
         self.process.signal(Signal::HUP)
     }
 
@@ -64,15 +64,16 @@ impl Prometheus {
     }
 
     /// Returns the value of an instant query that has one result.
-    pub async fn number(&self, query: &str) -> Result<f64> {
-        let data = self.get(&format!("query?query={}", encoded(query))).await?;
+    pub async fn query_value(&self, query: &str) -> Result<f64> {
+        let data = self.get(&format!("query?query={}", percent_encode(query))).await?;
         Ok(data["result"][0]["value"][1].as_str().with_context(|| format!("{query}: {data}"))?.parse()?)
     }
 
     /// Returns the series of a range query between two Unix times, with a step of one second.
-    pub async fn series(&self, query: &str, (start, end): (u64, u64)) -> Result<Vec<Json>> {
-        let data =
-            self.get(&format!("query_range?query={}&start={start}&end={end}&step=1", encoded(query))).await?;
+    pub async fn query_range(&self, query: &str, (start, end): (u64, u64)) -> Result<Vec<Json>> {
+        let data = self
+            .get(&format!("query_range?query={}&start={start}&end={end}&step=1", percent_encode(query)))
+            .await?;
         data["result"].as_array().cloned().context("no result")
     }
 
@@ -89,7 +90,7 @@ impl Prometheus {
     }
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |mut all, byte| {
         write!(all, "%{byte:02x}").unwrap();
         all
@@ -97,9 +98,9 @@ fn encoded(text: &str) -> String {
 }
 
 /// Returns the sample configuration with TLS enabled, intervals of one second and the addresses `targets`.
-fn configuration(targets: [Vec<String>; 2]) -> Result<String> {
+fn test_configuration(targets: [Vec<String>; 2]) -> Result<String> {
     let (mut targets, mut text) = (targets.into_iter(), String::new());
-    for line in read("deploy/monitoring/prometheus.yml").lines() {
+    for line in read_repo_file("deploy/monitoring/prometheus.yml").lines() {
         let line = match line.split_once("targets:") {
             Some((before, _)) => format!("{before}targets: {:?}", targets.next().context("a third job")?),
             None => line
@@ -115,7 +116,7 @@ fn configuration(targets: [Vec<String>; 2]) -> Result<String> {
 
 /// Returns the alerting rules with every `for` set to one second, and every range and offset to [`RANGE`].
 /// The thresholds are unchanged.
-fn quick_rules() -> String {
+fn accelerated_rules() -> String {
     let quick = |line: &str| match line.split_once(" for: ") {
         Some((indent, _)) if indent.trim().is_empty() => format!("{indent} for: 1s\n"),
         _ => {
@@ -127,5 +128,5 @@ fn quick_rules() -> String {
             pieces.collect::<Vec<_>>().join("[") + "\n"
         }
     };
-    read("deploy/monitoring/alerts.yml").lines().map(quick).collect()
+    read_repo_file("deploy/monitoring/alerts.yml").lines().map(quick).collect()
 }

@@ -7,7 +7,7 @@ use dm_schema::EVENT_NAMES;
 use schemars::schema_for;
 use serde_json::Value;
 
-use crate::page::{About, capitalized, code, compare, table};
+use crate::page::{HelpText, assert_page_up_to_date, capitalized, inline_code, markdown_table};
 
 const HEAD: &str = "# Configuration files
 
@@ -23,7 +23,7 @@ In the headings, `NAME` stands for a name of your choice, and `[]` for the entri
 ";
 
 /// The keys of one configuration file.
-pub struct File {
+pub struct ConfigFile {
     pub title: &'static str,
     pub sections: Vec<Section>,
 }
@@ -38,46 +38,47 @@ pub struct Section {
 pub struct Key {
     pub name: String,
     /// The type as the page shows it, such as `list of strings`.
-    pub kind: String,
-    pub about: About,
+    pub type_name: String,
+    pub about: HelpText,
 }
 
-pub fn files() -> [File; 4] {
+pub fn config_files() -> [ConfigFile; 4] {
     [
         ("The task file", TaskConfig::schema().to_value()),
         ("The source file", SourceConfig::schema().to_value()),
         ("dm-master.toml", schema_for!(MasterFile).to_value()),
         ("dm-worker.toml", schema_for!(WorkerFile).to_value()),
     ]
-    .map(|(title, schema)| File { title, sections: sections(&schema) })
+    .map(|(title, schema)| ConfigFile { title, sections: schema_sections(&schema) })
 }
 
 #[test]
 fn configuration_page_is_up_to_date() {
     let mut text = HEAD.to_owned();
-    for file in files() {
+    for file in config_files() {
         text += &format!("\n## {}\n", file.title);
         for section in &file.sections {
             if !section.path.is_empty() {
                 text += &format!("\n### `{}`\n", section.path.join(".").replace(".-", "[]"));
             }
-            text += &section.text();
+            text += &section.to_markdown();
         }
     }
-    compare("configuration.md", &text);
+    assert_page_up_to_date("configuration.md", &text);
 }
 
 impl Section {
-    fn text(&self) -> String {
+    fn to_markdown(&self) -> String {
         let rows_with_prefix = |word: &str| {
-            let to_row =
-                |key: &Key| Some(vec![code(&key.name), capitalized(key.about.meaning.strip_prefix(word)?)]);
+            let to_row = |key: &Key| {
+                Some(vec![inline_code(&key.name), capitalized(key.about.meaning.strip_prefix(word)?)])
+            };
             self.keys.iter().filter_map(to_row).collect::<Vec<_>>()
         };
         let (ignored, rejected) = (rows_with_prefix("No effect: "), rows_with_prefix("Refused: "));
         let is_effective =
             |key: &&Key| !["No effect: ", "Refused: "].iter().any(|w| key.about.meaning.starts_with(w));
-        let rows: Vec<Vec<String>> = self.keys.iter().filter(is_effective).map(Key::row).collect();
+        let rows: Vec<Vec<String>> = self.keys.iter().filter(is_effective).map(Key::table_row).collect();
         let mut text = String::new();
         for (before, head, rows) in [
             ("", &["Key", "Type", "Default", "Description"][..], rows),
@@ -85,7 +86,7 @@ impl Section {
             ("DM keys that are rejected:\n\n", &["Key", "Reason"], rejected),
         ] {
             if !rows.is_empty() {
-                text += &format!("\n{before}{}", table(head, rows));
+                text += &format!("\n{before}{}", markdown_table(head, rows));
             }
         }
         text
@@ -93,15 +94,15 @@ impl Section {
 }
 
 impl Key {
-    fn row(&self) -> Vec<String> {
-        let About { meaning, default } = &self.about;
-        vec![code(&self.name), self.kind.clone(), default.clone(), meaning.clone()]
+    fn table_row(&self) -> Vec<String> {
+        let HelpText { meaning, default } = &self.about;
+        vec![inline_code(&self.name), self.type_name.clone(), default.clone(), meaning.clone()]
     }
 }
 
 /// Returns the sections of a JSON schema, breadth first. A block that can appear in several places is
 /// described only at the first.
-fn sections(schema: &Value) -> Vec<Section> {
+fn schema_sections(schema: &Value) -> Vec<Section> {
     let mut found: Vec<Section> = Vec::new();
     let mut described = BTreeSet::new();
     let mut waiting = vec![(Vec::new(), schema.clone())];
@@ -112,12 +113,12 @@ fn sections(schema: &Value) -> Vec<Section> {
             for (name, key) in object["properties"].as_object().into_iter().flatten() {
                 let mut inside: Vec<String> = path.clone();
                 inside.push(name.clone());
-                let kind = kind(schema, key, &mut inside, &mut |name, path, block| {
+                let type_name = describe_type(schema, key, &mut inside, &mut |name, path, block| {
                     if described.insert(name.to_owned()) {
                         next.push((path.to_vec(), block.clone()));
                     }
                 });
-                keys.push(Key { name: name.clone(), kind, about: about(name, key) });
+                keys.push(Key { name: name.clone(), type_name, about: describe_key(name, key) });
             }
             found.push(Section { path, keys });
         }
@@ -127,12 +128,12 @@ fn sections(schema: &Value) -> Vec<Section> {
 }
 
 /// Returns the description of the key `name` from its JSON schema, followed by its allowed values.
-fn about(name: &str, key: &Value) -> About {
-    let mut about = About::new(key["description"].as_str().unwrap_or_default());
+fn describe_key(name: &str, key: &Value) -> HelpText {
+    let mut about = HelpText::new(key["description"].as_str().unwrap_or_default());
     let values = key["x-values"].as_array().into_iter().flatten().filter_map(Value::as_str);
     // The event names are not in the schema, because only the worker knows them.
     let events = EVENT_NAMES.iter().copied().filter(|_| name == "events");
-    let values: Vec<String> = values.chain(events).map(code).collect();
+    let values: Vec<String> = values.chain(events).map(inline_code).collect();
     if !values.is_empty() {
         about.meaning += &format!(" Values: {}.", values.join(", "));
     }
@@ -141,7 +142,7 @@ fn about(name: &str, key: &Value) -> About {
 
 /// Returns the name of the type of `key`, such as `list of blocks`. Appends each list or map level to `path`,
 /// and calls `block` with the name, path and schema of a nested block.
-fn kind(
+fn describe_type(
     root: &Value,
     key: &Value,
     path: &mut Vec<String>,
@@ -154,12 +155,12 @@ fn kind(
                 block(name, path, found);
                 "block".to_owned()
             }
-            false => kind(root, found, path, block),
+            false => describe_type(root, found, path, block),
         };
     }
     if let Some(choices) = key["anyOf"].as_array() {
         let some = choices.iter().find(|choice| choice["type"] != "null").unwrap();
-        return kind(root, some, path, block);
+        return describe_type(root, some, path, block);
     }
     let types = match &key["type"] {
         Value::Array(types) => types.clone(),
@@ -171,11 +172,11 @@ fn kind(
         Some("boolean") => "`true`, `false`".to_owned(),
         Some("array") => {
             path.push("-".to_owned());
-            format!("list of {}s", kind(root, &key["items"], path, block))
+            format!("list of {}s", describe_type(root, &key["items"], path, block))
         }
         Some("object") => {
             path.push("NAME".to_owned());
-            format!("map of {}s", kind(root, &key["additionalProperties"], path, block))
+            format!("map of {}s", describe_type(root, &key["additionalProperties"], path, block))
         }
         other => panic!("a key of type {other:?}: {key}"),
     }

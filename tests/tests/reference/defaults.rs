@@ -3,11 +3,11 @@
 use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile};
 use serde_json::{Value, json};
 
-use crate::configuration::files;
+use crate::configuration::config_files;
 
 /// Returns a minimal configuration for the file `title` that contains every block in which a key may have a
 /// default.
-fn least(title: &str) -> Value {
+fn minimal_config(title: &str) -> Value {
     let database = json!({ "host": "h", "port": 1, "user": "u" });
     match title {
         "The task file" => json!({
@@ -35,7 +35,7 @@ fn least(title: &str) -> Value {
 
 /// Parses `file` as the kind of file that `title` names, and returns the `Debug` form of the result without
 /// warnings.
-fn meaning(title: &str, file: &Value) -> String {
+fn effective_config(title: &str, file: &Value) -> String {
     let yaml = file.to_string();
     match title {
         "The task file" => {
@@ -53,31 +53,37 @@ fn meaning(title: &str, file: &Value) -> String {
 }
 
 /// Returns the value of a default that is a single literal in backticks, or `None` if it is prose.
-fn literal(default: &str) -> Option<&str> {
+fn literal_default(default: &str) -> Option<&str> {
     default.strip_prefix('`')?.strip_suffix('`').filter(|value| !value.contains('`'))
 }
 
 #[test]
 fn documented_defaults_match_the_code() {
     let mut checked = 0;
-    for file in files() {
-        let without = least(file.title);
-        let expected = meaning(file.title, &without);
+    for file in config_files() {
+        let without = minimal_config(file.title);
+        let expected = effective_config(file.title, &without);
         for section in &file.sections {
             let pointer: String = section.path.iter().map(|key| format!("/{key}")).collect();
             let pointer = pointer.replace("/-", "/0").replace("/NAME", "/x");
             for key in &section.keys {
-                let Some(default) = literal(&key.about.default) else { continue };
-                let value = match key.kind.as_str() {
+                let Some(default) = literal_default(&key.about.default) else { continue };
+                let value = match key.type_name.as_str() {
                     "string" | "list of strings" => Value::from(default),
                     _ => serde_json::from_str(default).unwrap(),
                 };
-                let value = if key.kind.starts_with("list") { json!([value]) } else { value };
+                let value = if key.type_name.starts_with("list") { json!([value]) } else { value };
                 let mut with = without.clone();
                 let block = with.pointer_mut(&pointer);
                 let block = block.unwrap_or_else(|| panic!("{}: no {pointer} for {}", file.title, key.name));
                 block[&key.name] = value;
-                assert_eq!(meaning(file.title, &with), expected, "{}: {pointer}/{}", file.title, key.name);
+                assert_eq!(
+                    effective_config(file.title, &with),
+                    expected,
+                    "{}: {pointer}/{}",
+                    file.title,
+                    key.name
+                );
                 checked += 1;
             }
         }

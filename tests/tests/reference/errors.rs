@@ -2,7 +2,7 @@
 
 use dm_proto::error::{Code, Verdict, with_task};
 
-use crate::page::{capitalized, compare, table};
+use crate::page::{assert_page_up_to_date, capitalized, markdown_table};
 
 const HEAD: &str = "# Error codes
 
@@ -32,8 +32,8 @@ fn errors_page_is_up_to_date() {
         let advice = advice.strip_prefix("Please ").map_or_else(|| advice.clone(), capitalized);
         vec![entry.number.to_string(), entry.meaning.to_owned(), advice, retry.to_owned()]
     });
-    compare(
+    assert_page_up_to_date(
         "errors.md",
-        &format!("{HEAD}{}", table(&["Code", "What happened", "What to do", "Retry"], rows)),
+        &format!("{HEAD}{}", markdown_table(&["Code", "What happened", "What to do", "Retry"], rows)),
     );
 }

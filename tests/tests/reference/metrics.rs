@@ -3,7 +3,7 @@
 use dm_net::Security;
 use dm_process::metrics::Description;
 
-use crate::page::{About, code, compare, table};
+use crate::page::{HelpText, assert_page_up_to_date, inline_code, markdown_table};
 
 const HEAD: &str = "# Metrics
 
@@ -19,18 +19,23 @@ fn metrics_page_is_up_to_date() {
     let worker = dm_worker::metrics::Metrics::new("worker", Security::default()).unwrap();
     let text = format!(
         "{HEAD}\n## dm-master\n\n{}\n## dm-worker\n\n{}",
-        rows(master.described()),
-        rows(worker.described())
+        metrics_table(master.described()),
+        metrics_table(worker.descriptions())
     );
-    compare("metrics.md", &text);
+    assert_page_up_to_date("metrics.md", &text);
 }
 
-fn rows(metrics: &[Description]) -> String {
+fn metrics_table(metrics: &[Description]) -> String {
     let mut metrics: Vec<&Description> = metrics.iter().collect();
     metrics.sort_by_key(|metric| &metric.name);
     let rows = metrics.into_iter().map(|metric| {
-        let labels: Vec<String> = metric.labels.iter().map(|label| code(label)).collect();
-        vec![code(&metric.name), metric.kind.clone(), labels.join(", "), About::new(&metric.help).meaning]
+        let labels: Vec<String> = metric.labels.iter().map(|label| inline_code(label)).collect();
+        vec![
+            inline_code(&metric.name),
+            metric.kind.clone(),
+            labels.join(", "),
+            HelpText::new(&metric.help).meaning,
+        ]
     });
-    table(&["Name", "Type", "Labels", "Description"], rows)
+    markdown_table(&["Name", "Type", "Labels", "Description"], rows)
 }

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 /// Asserts that `page` in docs/reference equals `text`. If `RAFT_DM_WRITE_REFERENCE` is set, writes the page
 /// instead.
-pub fn compare(page: &str, text: &str) {
+pub fn assert_page_up_to_date(page: &str, text: &str) {
     let root = std::env::var("CARGO_MANIFEST_DIR").unwrap();
     let file = Path::new(&root).join("../docs/reference").join(page);
     if std::env::var_os("RAFT_DM_WRITE_REFERENCE").is_some() {
@@ -20,7 +20,7 @@ pub fn compare(page: &str, text: &str) {
 }
 
 /// Formats a Markdown table with the column titles `head`.
-pub fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub fn markdown_table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let line = |cells: Vec<String>| {
         let cells: Vec<String> = cells.iter().map(|cell| cell.trim().replace('|', "\\|")).collect();
         format!("| {} |\n", cells.join(" | "))
@@ -31,7 +31,7 @@ pub fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Stri
     text
 }
 
-pub fn code(text: &str) -> String {
+pub fn inline_code(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("`{text}`") }
 }
 
@@ -41,12 +41,12 @@ pub fn capitalized(text: &str) -> String {
 }
 
 /// The parsed help text of a key or flag: `Meaning. Default: value.` or `Meaning. Required.`
-pub struct About {
+pub struct HelpText {
     pub meaning: String,
     pub default: String,
 }
 
-impl About {
+impl HelpText {
     pub fn new(text: &str) -> Self {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = text.strip_suffix('.').unwrap_or(&text);

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::Fixture;
 
-use crate::tmux::LONG;
+use crate::tmux::WAIT_TIMEOUT;
 
 /// Creates source `s1`, starts task `shop` and waits until it replicates the binlog.
 pub async fn start_shop(fixture: &Fixture) -> Result<()> {
@@ -13,7 +13,7 @@ pub async fn start_shop(fixture: &Fixture) -> Result<()> {
         .await?;
     fixture.create_source("s1").await?;
     fixture.start_task("shop", "s1", &["shop"]).await?;
-    fixture.wait_replicating(LONG, "shop", "s1").await
+    fixture.wait_replicating(WAIT_TIMEOUT, "shop", "s1").await
 }
 
 /// Starts a load of `big`.`t` that is throttled so that it outlasts the test.

@@ -3,20 +3,20 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Program, Running, Scratch, wait_until_value};
+use dm_tests::{ChildProcess, Program, Scratch, wait_until_value};
 
-pub const LONG: Duration = Duration::from_secs(120);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The text that the shell prints before the exit code of each command.
-const ENDED: &str = "ended with ";
+const EXIT_MARKER: &str = "ended with ";
 
 /// A private tmux server with one window. Dropping it stops the server.
 pub struct Terminal {
-    _server: Running,
+    _server: ChildProcess,
     scratch: Scratch,
 }
 
 /// Returns the directory that contains dmctl and the other binaries under test.
-pub fn programs() -> Result<PathBuf> {
+pub fn binary_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("DM_BIN_DIR") {
         return Ok(dir.into());
     }
@@ -32,14 +32,14 @@ impl Terminal {
             Program::new("tmux").args(["-D", "-f", "/dev/null", "-S"]).arg(scratch.path().join("socket"));
         let server = server.env("LC_ALL", "C.UTF-8").output_to(scratch.path().join("output"));
         let terminal = Self { _server: server.start().context("tmux is not installed")?, scratch };
-        let path = format!("PATH={}:/usr/bin:/bin", programs()?.display());
+        let path = format!("PATH={}:/usr/bin:/bin", binary_dir()?.display());
         let (masters, columns, rows) =
             (format!("DM_MASTER_ADDR={masters}"), columns.to_string(), rows.to_string());
         let session = ["new-session", "-d", "-x", &columns, "-y", &rows, "env", "-i", &path, &masters];
         let shell = ["TERM=screen", "LANG=C.UTF-8", "PS1=> ", "HISTFILE=", "bash", "--norc", "--noprofile"];
         let words = [&session[..], &shell].concat();
-        wait_until_value(LONG, "tmux", || async { terminal.tmux(&words).await.map(Some) }).await?;
-        terminal.until("the prompt", |screen| screen.starts_with('>')).await?;
+        wait_until_value(WAIT_TIMEOUT, "tmux", || async { terminal.tmux(&words).await.map(Some) }).await?;
+        terminal.wait_for_screen("the prompt", |screen| screen.starts_with('>')).await?;
         Ok(terminal)
     }
 
@@ -53,7 +53,7 @@ impl Terminal {
     }
 
     /// Returns the value of a tmux format string, such as `#{alternate_on}`.
-    pub async fn says(&self, format: &str) -> Result<String> {
+    pub async fn query_format(&self, format: &str) -> Result<String> {
         Ok(self.tmux(&["display-message", "-p", format]).await?.trim().to_owned())
     }
 
@@ -61,8 +61,8 @@ impl Terminal {
     pub async fn resize(&self, columns: usize, rows: usize) -> Result<()> {
         self.tmux(&["resize-window", "-x", &columns.to_string(), "-y", &rows.to_string()]).await?;
         // tmux resizes the terminal device asynchronously.
-        let (device, size) = (self.says("#{pane_tty}").await?, format!("{rows} {columns}\n"));
-        wait_until_value(LONG, "the new size", || async {
+        let (device, size) = (self.query_format("#{pane_tty}").await?, format!("{rows} {columns}\n"));
+        wait_until_value(WAIT_TIMEOUT, "the new size", || async {
             let output = tokio::process::Command::new("stty").args(["-F", &device, "size"]).output().await?;
             Ok((output.stdout == size.as_bytes()).then_some(()))
         })
@@ -79,13 +79,17 @@ impl Terminal {
     }
 
     /// Returns the output since the last command started, including its colour sequences.
-    pub async fn coloured(&self) -> Result<String> {
+    pub async fn screen_with_colours(&self) -> Result<String> {
         self.tmux(&["capture-pane", "-p", "-e", "-J", "-S", "-"]).await
     }
 
     /// Waits until the screen satisfies `condition`, and returns its text.
-    pub async fn until(&self, description: &str, condition: impl Fn(&str) -> bool) -> Result<String> {
-        let screen = wait_until_value(LONG, description, || async {
+    pub async fn wait_for_screen(
+        &self,
+        description: &str,
+        condition: impl Fn(&str) -> bool,
+    ) -> Result<String> {
+        let screen = wait_until_value(WAIT_TIMEOUT, description, || async {
             let screen = self.screen().await?;
             ensure!(condition(&screen), "the screen is:\n{screen}");
             Ok(Some(screen))
@@ -96,40 +100,41 @@ impl Terminal {
     }
 
     /// Waits for a line that contains all `words`, and returns the text of the screen.
-    pub async fn until_line(&self, words: &[&str]) -> Result<String> {
-        self.until(&format!("a line with {words:?}"), |screen| line(screen, words).is_ok()).await
+    pub async fn wait_for_line(&self, words: &[&str]) -> Result<String> {
+        self.wait_for_screen(&format!("a line with {words:?}"), |screen| find_line(screen, words).is_ok())
+            .await
     }
 
     /// Clears the screen and starts `command` without waiting for it.
-    pub async fn begin(&self, command: &str) -> Result<()> {
+    pub async fn start_command(&self, command: &str) -> Result<()> {
         self.tmux(&["send-keys", "-R", ";", "clear-history"]).await?;
-        let typed = format!(r"printf '\033[H\033[2J\033[3J'; {command}; echo {ENDED}$?");
+        let typed = format!(r"printf '\033[H\033[2J\033[3J'; {command}; echo {EXIT_MARKER}$?");
         self.tmux(&["send-keys", "-l", &typed, ";", "send-keys", "Enter"]).await.map(drop)
     }
 
     /// Waits for the running command to exit, and returns its output and exit code.
-    pub async fn end(&self) -> Result<(String, u8)> {
+    pub async fn wait_for_exit(&self) -> Result<(String, u8)> {
         let parts = |screen: &str| {
-            let (text, rest) = screen.rsplit_once(ENDED)?;
+            let (text, rest) = screen.rsplit_once(EXIT_MARKER)?;
             Some((text.trim_end().to_owned(), rest.split_once("\n>")?.0.trim().parse().ok()?))
         };
-        parts(&self.until("the command to exit", |screen| parts(screen).is_some()).await?)
+        parts(&self.wait_for_screen("the command to exit", |screen| parts(screen).is_some()).await?)
             .context("no exit code on the screen")
     }
 
     /// Runs `command` and returns its output. Fails unless the exit code is 0.
     pub async fn run(&self, command: &str) -> Result<String> {
-        self.begin(command).await?;
-        let (text, code) = self.end().await?;
+        self.start_command(command).await?;
+        let (text, code) = self.wait_for_exit().await?;
         ensure!(code == 0, "`{command}` exited with {code}:\n{text}");
         Ok(text)
     }
 
     /// Repeats `command` until it prints a line that contains all `words`, and returns that output.
     pub async fn run_until(&self, command: &str, words: &[&str]) -> Result<String> {
-        wait_until_value(LONG, command, || async {
+        wait_until_value(WAIT_TIMEOUT, command, || async {
             let text = self.run(command).await?;
-            line(&text, words)?;
+            find_line(&text, words)?;
             Ok(Some(text))
         })
         .await
@@ -137,12 +142,12 @@ impl Terminal {
 }
 
 /// Returns the first line of `text` that contains all `words`.
-pub fn line<'a>(text: &'a str, words: &[&str]) -> Result<&'a str> {
+pub fn find_line<'a>(text: &'a str, words: &[&str]) -> Result<&'a str> {
     let found = text.lines().find(|line| words.iter().all(|word| line.contains(word)));
     found.with_context(|| format!("no line with {words:?} in:\n{text}"))
 }
 
 /// Returns the width of `text` in terminal cells. The only wide characters in these tests are Chinese.
-pub fn cells(text: &str) -> usize {
+pub fn display_width(text: &str) -> usize {
     text.trim_end().chars().map(|c| if ('\u{4e00}'..='\u{9fff}').contains(&c) { 2 } else { 1 }).sum()
 }

@@ -35,14 +35,14 @@ impl ChecksumAlgorithm {
 }
 
 /// Splits an event into its contents and its trailing CRC32. Returns `None` if the event is too short.
-fn stored(event: &[u8]) -> Option<(&[u8], u32)> {
+fn split_checksum(event: &[u8]) -> Option<(&[u8], u32)> {
     let (rest, tail) = event.split_last_chunk::<CHECKSUM_LEN>()?;
     (rest.len() >= HEADER_LEN).then_some((rest, u32::from_le_bytes(*tail)))
 }
 
 /// Verifies the checksum of `event` and returns the event without it.
 pub(crate) fn verify<'a>(event: &'a [u8], header: &EventHeader) -> Result<&'a [u8], DecodeError> {
-    let Some((rest, stored)) = stored(event) else {
+    let Some((rest, stored)) = split_checksum(event) else {
         return Err(DecodeError::new(
             event.len(),
             DecodeErrorKind::Truncated { wanted: CHECKSUM_LEN as u64, left: 0 },
@@ -71,7 +71,7 @@ pub(crate) fn verify<'a>(event: &'a [u8], header: &EventHeader) -> Result<&'a [u
 /// Strips the last four bytes of an event if they are the CRC32 of the rest. This is needed where the
 /// checksum algorithm is unknown, such as before the first format description.
 pub(crate) fn strip_if_present(event: &[u8]) -> &[u8] {
-    match stored(event) {
+    match split_checksum(event) {
         Some((rest, stored)) if crc32fast::hash(rest) == stored => rest,
         _ => event,
     }

@@ -220,7 +220,7 @@ impl ColumnType {
 
     /// Returns whether the type has an entry in the charset fields of the table map. This holds for strings,
     /// for VECTOR on MySQL (MariaDB logs it as VARBINARY) and for spatial types on MariaDB.
-    pub(crate) fn is_character(self, flavor: Flavor) -> bool {
+    pub(crate) fn has_charset(self, flavor: Flavor) -> bool {
         match self {
             Self::VarChar { .. }
             | Self::Char { .. }
@@ -285,7 +285,7 @@ impl ColumnMeta {
         }
     }
 
-    pub(crate) fn forget_metadata(&mut self) {
+    pub(crate) fn clear_optional_metadata(&mut self) {
         *self = Self::new(self.type_code, self.meta, self.kind, self.nullable);
     }
 }

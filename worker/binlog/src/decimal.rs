@@ -7,7 +7,7 @@ use crate::reader::Reader;
 
 /// The number of bytes that store 0 to 9 digits.
 const DIGIT_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
-const POWERS: [u32; 10] =
+const POWERS_OF_TEN: [u32; 10] =
     [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000, 1_000_000_000];
 
 /// A validated DECIMAL value in the server's binary format. [`Decimal::write_text`] prints it without loss.
@@ -33,7 +33,7 @@ impl<'a> Decimal<'a> {
         let len = int / 9 * 4 + DIGIT_BYTES[int % 9] + frac / 9 * 4 + DIGIT_BYTES[frac % 9];
         let value = Self { raw: r.take(len)?, precision, scale };
         let mut ok = true;
-        value.groups(|digits, group| ok &= group < POWERS[digits]);
+        value.for_each_group(|digits, group| ok &= group < POWERS_OF_TEN[digits]);
         if ok { Ok(value) } else { Err(DecodeError::invalid(at, "digits of DECIMAL")) }
     }
 
@@ -43,7 +43,7 @@ impl<'a> Decimal<'a> {
 
     /// Calls `f(digits, value)` for every group of digits, integer part first.
     #[inline]
-    fn groups(&self, mut f: impl FnMut(usize, u32)) {
+    fn for_each_group(&self, mut f: impl FnMut(usize, u32)) {
         let mask = if self.is_negative() { 0xFFu8 } else { 0 };
         let (int, frac) = (usize::from(self.precision - self.scale), usize::from(self.scale));
         let mut pos = 0;
@@ -74,7 +74,7 @@ impl<'a> Decimal<'a> {
         let start = out.len();
         let mut done = 0usize;
         let mut leading = true;
-        self.groups(|digits, value| {
+        self.for_each_group(|digits, value| {
             if done == int {
                 if out.len() == start {
                     out.push(b'0');
@@ -83,7 +83,7 @@ impl<'a> Decimal<'a> {
                 leading = false;
             }
             for k in (0..digits).rev() {
-                let digit = (value / POWERS[k] % 10) as u8;
+                let digit = (value / POWERS_OF_TEN[k] % 10) as u8;
                 if !(leading && digit == 0) {
                     leading = false;
                     out.push(b'0' + digit);

@@ -20,11 +20,11 @@ use crate::rows::{self, RowsEvent};
 use crate::table_map::TableMap;
 
 /// The maximum number of table maps in one statement, and in the cache. A full cache is cleared.
-const MAX_REMEMBERED: usize = 4096;
+const MAX_TABLE_MAPS: usize = 4096;
 
 /// The size of the post-header fields that EXECUTE_LOAD_QUERY adds to those of QUERY: the file id, the
 /// position of the file name in the statement, and the handling of duplicates.
-const LOAD_FIELDS: usize = 13;
+const LOAD_QUERY_EXTRA_BYTES: usize = 13;
 
 /// A row event with this table id has no rows and only marks the end of a statement.
 const DUMMY_TABLE_ID: u64 = 0xFF_FFFF;
@@ -39,15 +39,15 @@ pub struct Decoder {
     /// `None` before the first format description.
     checksum: Option<ChecksumAlgorithm>,
     /// The table maps of the current statement.
-    active: HashMap<u64, Arc<TableMap>>,
+    statement_tables: HashMap<u64, Arc<TableMap>>,
     /// Earlier table maps with their raw bytes, so that an identical event yields the same `Arc`.
-    remembered: HashMap<u64, (Box<[u8]>, Arc<TableMap>)>,
+    table_map_cache: HashMap<u64, (Box<[u8]>, Arc<TableMap>)>,
 }
 
 impl Decoder {
     /// Creates a decoder for a new stream.
     pub fn new(flavor: Flavor) -> Self {
-        Self { flavor, checksum: None, active: HashMap::new(), remembered: HashMap::new() }
+        Self { flavor, checksum: None, statement_tables: HashMap::new(), table_map_cache: HashMap::new() }
     }
 
     /// Returns the server flavor whose events this decoder reads.
@@ -72,13 +72,13 @@ impl Decoder {
     /// Fails if the event is corrupt or has an unsupported format. The caller must then stop reading the
     /// stream.
     pub fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<(EventHeader, Event<'a>), DecodeError> {
-        let header = sized(bytes)?;
+        let header = parse_header_and_check_size(bytes)?;
         if header.type_code == code::FORMAT_DESCRIPTION {
-            return self.describe(bytes, header).map(|event| (header, event));
+            return self.decode_format_description(bytes, header).map(|event| (header, event));
         }
-        let event = self.intact(bytes, &header)?;
+        let event = self.verify_and_strip_checksum(bytes, &header)?;
         let mut reader = Reader::with_base(&event[HEADER_LEN..], HEADER_LEN);
-        self.body(&header, &mut reader).map(|event| (header, event))
+        self.decode_body(&header, &mut reader).map(|event| (header, event))
     }
 
     /// Verifies the size and the checksum of an event without decoding its body, for callers that only copy
@@ -87,22 +87,27 @@ impl Decoder {
     /// # Errors
     /// Fails if the event is corrupt.
     pub fn verify(&self, bytes: &[u8]) -> Result<EventHeader, DecodeError> {
-        let header = sized(bytes)?;
+        let header = parse_header_and_check_size(bytes)?;
         if header.type_code != code::FORMAT_DESCRIPTION {
-            self.intact(bytes, &header)?;
+            self.verify_and_strip_checksum(bytes, &header)?;
         }
         Ok(header)
     }
 
     /// If `bytes` is a valid format description event, adopts its checksum algorithm and returns the event.
     /// Returns `None` otherwise.
-    pub fn format<'a>(&mut self, bytes: &'a [u8]) -> Option<Event<'a>> {
-        let header = sized(bytes).ok().filter(|h| h.type_code == code::FORMAT_DESCRIPTION)?;
-        self.describe(bytes, header).ok()
+    pub fn observe_format_description<'a>(&mut self, bytes: &'a [u8]) -> Option<Event<'a>> {
+        let header =
+            parse_header_and_check_size(bytes).ok().filter(|h| h.type_code == code::FORMAT_DESCRIPTION)?;
+        self.decode_format_description(bytes, header).ok()
     }
 
     /// Verifies the checksum, if there is one, and returns the event without it.
-    fn intact<'a>(&self, bytes: &'a [u8], header: &EventHeader) -> Result<&'a [u8], DecodeError> {
+    fn verify_and_strip_checksum<'a>(
+        &self,
+        bytes: &'a [u8],
+        header: &EventHeader,
+    ) -> Result<&'a [u8], DecodeError> {
         // An artificial ROTATE event is between two files, whose checksum algorithms may differ.
         let artificial = header.type_code == code::ROTATE && header.next_position().is_none();
         let known = if artificial { None } else { self.checksum };
@@ -114,7 +119,11 @@ impl Decoder {
     }
 
     /// Decodes a format description event and adopts its checksum algorithm for the following events.
-    fn describe<'a>(&mut self, bytes: &'a [u8], header: EventHeader) -> Result<Event<'a>, DecodeError> {
+    fn decode_format_description<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        header: EventHeader,
+    ) -> Result<Event<'a>, DecodeError> {
         let mut reader = Reader::with_base(&bytes[HEADER_LEN..], HEADER_LEN);
         let format = FormatDescription::decode(&mut reader)?;
         if format.checksum == ChecksumAlgorithm::Crc32 {
@@ -122,30 +131,36 @@ impl Decoder {
         }
         debug_assert_eq!(reader.remaining(), CHECKSUM_LEN);
         self.checksum = Some(format.checksum);
-        self.active.clear();
+        self.statement_tables.clear();
         Ok(Event::Format(format))
     }
 
     /// Decodes the body of an event according to the type code in `header`.
-    fn body<'a>(&mut self, header: &EventHeader, r: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
+    fn decode_body<'a>(
+        &mut self,
+        header: &EventHeader,
+        r: &mut Reader<'a>,
+    ) -> Result<Event<'a>, DecodeError> {
         let mariadb = self.flavor == Flavor::MariaDb;
         Ok(match header.type_code {
             code::ROTATE => {
                 let rotate = RotateEvent::decode(r)?;
-                self.active.clear();
+                self.statement_tables.clear();
                 if !header.is_artificial() && header.timestamp != 0 {
-                    self.remembered.clear();
+                    self.table_map_cache.clear();
                 }
                 Event::Rotate(rotate)
             }
             code::STOP => Event::Stop,
             code::QUERY => Event::Query(QueryEvent::decode(r, 0, false)?),
             code::MARIA_QUERY_COMPRESSED if mariadb => Event::Query(QueryEvent::decode(r, 0, true)?),
-            code::EXECUTE_LOAD_QUERY => Event::LoadQuery(QueryEvent::decode(r, LOAD_FIELDS, false)?),
+            code::EXECUTE_LOAD_QUERY => {
+                Event::LoadQuery(QueryEvent::decode(r, LOAD_QUERY_EXTRA_BYTES, false)?)
+            }
             code::BEGIN_LOAD_QUERY | code::APPEND_BLOCK | code::DELETE_FILE => Event::LoadFile(r.rest()),
             code::XID => Event::Xid(r.u64()?),
             code::XA_PREPARE => Event::XaPrepare(XaPrepare::decode(r)?),
-            code::TABLE_MAP => Event::TableMap(self.table_map(r)?),
+            code::TABLE_MAP => Event::TableMap(self.decode_table_map(r)?),
             code::GTID => Event::Gtid(MySqlGtidEvent::decode(r, false)?),
             code::GTID_TAGGED => Event::Gtid(MySqlGtidEvent::decode_tagged(r)?),
             code::ANONYMOUS_GTID => Event::AnonymousGtid(MySqlGtidEvent::decode(r, true)?),
@@ -168,7 +183,7 @@ impl Decoder {
             code::USER_VAR => Event::UserVar(UserVar::decode(r)?),
             code::TRANSACTION_PAYLOAD => Event::Payload(PayloadEvent::decode(r, self.checksum)?),
             code::INCIDENT => Event::Incident(IncidentEvent::decode(r)?),
-            other if rows::classify(other).is_some() => self.rows(other, r)?,
+            other if rows::classify(other).is_some() => self.decode_rows(other, r)?,
             other => Event::Unknown {
                 type_code: other,
                 ignorable: header.flags & header_flags::IGNORABLE != 0,
@@ -183,51 +198,51 @@ impl Decoder {
         header: &EventHeader,
         body: &'a [u8],
     ) -> Result<Event<'a>, DecodeError> {
-        self.body(header, &mut Reader::with_base(body, HEADER_LEN))
+        self.decode_body(header, &mut Reader::with_base(body, HEADER_LEN))
     }
 
     /// Decodes a TABLE_MAP event, or finds it in the cache, and registers it for the current statement.
-    fn table_map(&mut self, r: &mut Reader<'_>) -> Result<Arc<TableMap>, DecodeError> {
+    fn decode_table_map(&mut self, r: &mut Reader<'_>) -> Result<Arc<TableMap>, DecodeError> {
         let start = r.offset();
         let raw = r.rest();
         let id = Reader::with_base(raw, start).uint_le(6)?;
-        let map = match self.remembered.get(&id) {
+        let map = match self.table_map_cache.get(&id) {
             Some((bytes, map)) if **bytes == *raw => Arc::clone(map),
             _ => {
                 let map = Arc::new(TableMap::decode(&mut Reader::with_base(raw, start), self.flavor)?);
-                if self.remembered.len() >= MAX_REMEMBERED {
-                    self.remembered.clear();
+                if self.table_map_cache.len() >= MAX_TABLE_MAPS {
+                    self.table_map_cache.clear();
                 }
-                self.remembered.insert(id, (raw.into(), Arc::clone(&map)));
+                self.table_map_cache.insert(id, (raw.into(), Arc::clone(&map)));
                 map
             }
         };
-        if self.active.len() >= MAX_REMEMBERED {
+        if self.statement_tables.len() >= MAX_TABLE_MAPS {
             return Err(DecodeError::invalid(start, "statement: it has table maps for too many tables"));
         }
-        self.active.insert(id, Arc::clone(&map));
+        self.statement_tables.insert(id, Arc::clone(&map));
         Ok(map)
     }
 
     /// Decodes a row event with its table map. Forgets the statement's table maps if the event ends the
     /// statement.
-    fn rows<'a>(&mut self, type_code: u8, r: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
+    fn decode_rows<'a>(&mut self, type_code: u8, r: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
         let at = r.offset();
         let head = RowsEvent::decode_head(r)?;
-        let event = match self.active.get(&head.0) {
+        let event = match self.statement_tables.get(&head.0) {
             Some(table) => Event::Rows(RowsEvent::decode(r, type_code, head, Arc::clone(table))?),
             None if head.0 == DUMMY_TABLE_ID => Event::Unknown { type_code, ignorable: true, body: r.rest() },
             None => return Err(DecodeError::new(at, DecodeErrorKind::NoTableMap(head.0))),
         };
         if rows::ends_statement(head.1) {
-            self.active.clear();
+            self.statement_tables.clear();
         }
         Ok(event)
     }
 }
 
 /// Parses the event header and verifies that its event size equals the length of `bytes`.
-fn sized(bytes: &[u8]) -> Result<EventHeader, DecodeError> {
+fn parse_header_and_check_size(bytes: &[u8]) -> Result<EventHeader, DecodeError> {
     let header = EventHeader::parse(bytes)?;
     if header.event_size as usize != bytes.len() || bytes.len() < HEADER_LEN {
         return Err(DecodeError::invalid(
@@ -260,17 +275,17 @@ mod tests {
     #[test]
     fn table_map_cache_is_bounded() {
         let mut decoder = Decoder::new(Flavor::MySql);
-        for id in 0..3 * MAX_REMEMBERED as u32 {
+        for id in 0..3 * MAX_TABLE_MAPS as u32 {
             decoder.decode(&map(id)).unwrap();
             // A row event without rows ends the statement.
             let id = id.to_le_bytes();
             let end = [&id[..], &[0, 0, 1, 0, 2, 0, 1, 1]].concat();
             decoder.decode(&event(code::WRITE_ROWS, &end)).unwrap();
-            assert!(decoder.active.is_empty());
-            assert!(decoder.remembered.len() <= MAX_REMEMBERED);
+            assert!(decoder.statement_tables.is_empty());
+            assert!(decoder.table_map_cache.len() <= MAX_TABLE_MAPS);
         }
         // No real statement uses this many tables.
-        let refused = (0..2 * MAX_REMEMBERED as u32).find_map(|id| decoder.decode(&map(id)).err());
+        let refused = (0..2 * MAX_TABLE_MAPS as u32).find_map(|id| decoder.decode(&map(id)).err());
         assert!(refused.unwrap().to_string().contains("too many tables"));
     }
 
@@ -283,7 +298,7 @@ mod tests {
         let mapped = event(code::TABLE_MAP, &body);
         let (_, decoded) = decoder.decode(&mapped).unwrap();
         let Event::TableMap(map) = decoded else { panic!("{decoded:?}") };
-        assert!(map.unreadable.as_ref().unwrap().to_string().contains("unsupported column type 239"));
+        assert!(map.columns_error.as_ref().unwrap().to_string().contains("unsupported column type 239"));
         let body = [&id[..], &[0, 0, 1, 0, 2, 0, 1, 1, 0, 5, 5]].concat();
         let written = event(code::WRITE_ROWS, &body);
         let (_, decoded) = decoder.decode(&written).unwrap();

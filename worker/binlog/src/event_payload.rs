@@ -31,13 +31,13 @@ pub struct PayloadItem<'r> {
 /// Decompresses and decodes the events of a transaction payload one at a time.
 #[derive(Debug)]
 pub struct PayloadReader<'a> {
-    source: Source<'a>,
+    source: PayloadData<'a>,
     decoder: Decoder,
     outer: EventHeader,
     checksum: ChecksumAlgorithm,
     /// The number of uncompressed bytes that remain, according to the payload header.
-    left: u64,
-    limit: u64,
+    remaining: u64,
+    max_event_bytes: u64,
     buffer: Vec<u8>,
 }
 
@@ -47,15 +47,21 @@ impl<'a> PayloadEvent<'a> {
     ///
     /// # Errors
     /// Fails if the compression algorithm is unknown or the zstd frame header is invalid.
-    pub fn reader(&self, outer: &EventHeader, limit: u64) -> Result<PayloadReader<'a>, DecodeError> {
+    pub fn reader(
+        &self,
+        outer: &EventHeader,
+        max_event_bytes: u64,
+    ) -> Result<PayloadReader<'a>, DecodeError> {
         let source = match self.compression {
-            ZSTD => Source::Zstd(Box::new(StreamingDecoder::new(self.data).map_err(|e| failed(&e))?)),
-            NONE => Source::Plain(self.data),
+            ZSTD => PayloadData::Zstd(Box::new(
+                StreamingDecoder::new(self.data).map_err(|e| decompression_error(&e))?,
+            )),
+            NONE => PayloadData::Plain(self.data),
             other => {
                 return Err(DecodeError::unsupported(HEADER_LEN, "transaction compression algorithm", other));
             }
         };
-        let left = match (self.compression, self.uncompressed_size) {
+        let remaining = match (self.compression, self.uncompressed_size) {
             // An uncompressed payload omits the size.
             (NONE, 0) => self.data.len() as u64,
             (_, size) => size,
@@ -65,8 +71,8 @@ impl<'a> PayloadEvent<'a> {
             decoder: Decoder::new(Flavor::MySql),
             outer: *outer,
             checksum: self.checksum,
-            left,
-            limit,
+            remaining,
+            max_event_bytes,
             buffer: Vec::new(),
         })
     }
@@ -80,7 +86,7 @@ impl PayloadReader<'_> {
     /// applied.
     pub fn advance(&mut self) -> Result<Option<PayloadItem<'_>>, DecodeError> {
         self.buffer.clear();
-        if self.left == 0 {
+        if self.remaining == 0 {
             self.fill(1)?;
             return match self.buffer.len() {
                 0 => Ok(None),
@@ -93,25 +99,25 @@ impl PayloadReader<'_> {
         self.fill(HEADER_LEN as u64)?;
         let mut header = EventHeader::parse(&self.buffer)?;
         let size = u64::from(header.event_size);
-        if size > self.limit {
-            return Err(DecodeError::new(9, DecodeErrorKind::TooLarge { size, limit: self.limit }));
+        if size > self.max_event_bytes {
+            return Err(DecodeError::new(9, DecodeErrorKind::TooLarge { size, limit: self.max_event_bytes }));
         }
         let body = size.checked_sub(HEADER_LEN as u64);
         let body = body
-            .filter(|_| size <= self.left)
+            .filter(|_| size <= self.remaining)
             .ok_or_else(|| DecodeError::invalid(9, "size of an event in a compressed transaction"))?;
         self.fill(body)?;
         if (self.buffer.len() as u64) < size {
             let left = self.buffer.len();
             return Err(DecodeError::new(left, DecodeErrorKind::Truncated { wanted: size, left }));
         }
-        self.left -= size;
-        if !may_be_inside(header.type_code) {
+        self.remaining -= size;
+        if !is_allowed_in_payload(header.type_code) {
             let kind = u64::from(header.type_code);
             return Err(DecodeError::unsupported(4, "event in a compressed transaction: type", kind));
         }
         header.log_pos = self.outer.log_pos;
-        self.frame(&mut header)?;
+        self.rewrite_as_stream_event(&mut header)?;
         let end = size as usize;
         let event = self.decoder.decode_inner(&header, &self.buffer[HEADER_LEN..end])?;
         Ok(Some(PayloadItem { header, event, raw: &self.buffer }))
@@ -121,12 +127,12 @@ impl PayloadReader<'_> {
     /// corrupt length cannot cause a large allocation.
     fn fill(&mut self, len: u64) -> Result<(), DecodeError> {
         let read = Read::by_ref(&mut self.source).take(len).read_to_end(&mut self.buffer);
-        read.map(|_| ()).map_err(|e| failed(&e))
+        read.map(|_| ()).map_err(|e| decompression_error(&e))
     }
 
     /// Rewrites the buffered event as an event of the enclosing stream: sets its size and position, and
     /// appends a checksum if the stream has checksums.
-    fn frame(&mut self, header: &mut EventHeader) -> Result<(), DecodeError> {
+    fn rewrite_as_stream_event(&mut self, header: &mut EventHeader) -> Result<(), DecodeError> {
         if self.checksum == ChecksumAlgorithm::Crc32 {
             let size = header.event_size.checked_add(4);
             header.event_size =
@@ -144,7 +150,7 @@ impl PayloadReader<'_> {
 
 /// Returns whether an event type may occur in a transaction payload. GTID events and events that control the
 /// stream may not.
-fn may_be_inside(type_code: u8) -> bool {
+fn is_allowed_in_payload(type_code: u8) -> bool {
     !matches!(
         type_code,
         code::FORMAT_DESCRIPTION
@@ -160,17 +166,17 @@ fn may_be_inside(type_code: u8) -> bool {
     )
 }
 
-fn failed(error: &dyn std::fmt::Display) -> DecodeError {
+fn decompression_error(error: &dyn std::fmt::Display) -> DecodeError {
     DecodeError::new(0, DecodeErrorKind::Decompress(error.to_string()))
 }
 
 /// The bytes of the payload's events, decompressed as they are read.
-enum Source<'a> {
+enum PayloadData<'a> {
     Plain(&'a [u8]),
     Zstd(Box<StreamingDecoder<&'a [u8], FrameDecoder>>),
 }
 
-impl std::fmt::Debug for Source<'_> {
+impl std::fmt::Debug for PayloadData<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Plain(_) => "Plain",
@@ -179,7 +185,7 @@ impl std::fmt::Debug for Source<'_> {
     }
 }
 
-impl Read for Source<'_> {
+impl Read for PayloadData<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let stream = match self {
             Self::Plain(bytes) => return bytes.read(buf),

@@ -149,9 +149,9 @@ impl<'a> StatusVars<'a> {
                     vars.collation_connection = Some(r.u16()?);
                     vars.collation_server = Some(r.u16()?);
                 }
-                5 => vars.time_zone = Some(short(r)?),
+                5 => vars.time_zone = Some(read_short_string(r)?),
                 6 => {
-                    short(r)?;
+                    read_short_string(r)?;
                 }
                 7 => vars.lc_time_names = Some(r.u16()?),
                 8 => vars.charset_database = Some(r.u16()?),
@@ -162,8 +162,8 @@ impl<'a> StatusVars<'a> {
                     r.u32()?;
                 }
                 11 => {
-                    short(r)?;
-                    short(r)?;
+                    read_short_string(r)?;
+                    read_short_string(r)?;
                 }
                 12 => {
                     const OVER_MAX_DBS: u8 = 254;
@@ -211,7 +211,7 @@ impl<'a> StatusVars<'a> {
 }
 
 /// Reads a string with a one-byte length prefix.
-fn short<'a>(r: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
+fn read_short_string<'a>(r: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
     let len = usize::from(r.u8()?);
     r.take(len)
 }

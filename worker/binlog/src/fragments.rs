@@ -8,7 +8,7 @@ use crate::reader::Reader;
 /// The flag of the first fragment, which has the size of the complete event.
 const HAS_SIZE: u8 = 1;
 /// The bytes of an event header that hold the event size.
-const SIZE: std::ops::Range<usize> = 9..13;
+const EVENT_SIZE_FIELD: std::ops::Range<usize> = 9..13;
 
 /// One fragment of a row event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl<'a> Fragment<'a> {
 
 /// Reassembles a row event from its fragments.
 #[derive(Debug, Default)]
-pub struct Fragments {
+pub struct FragmentAssembler {
     /// The number of the next expected fragment, or 0 between events.
     next: u32,
     total: u32,
@@ -41,9 +41,9 @@ pub struct Fragments {
     bytes: Vec<u8>,
 }
 
-impl Fragments {
+impl FragmentAssembler {
     /// Returns whether some, but not all, fragments of an event have arrived.
-    pub fn is_open(&self) -> bool {
+    pub fn has_partial_event(&self) -> bool {
         self.next != 0
     }
 
@@ -103,7 +103,7 @@ impl Fragments {
             return Ok(Some(bytes));
         }
         let length = size + if has_checksum { CHECKSUM_LEN as u64 } else { 0 };
-        let (Ok(length), Some(size_field)) = (u32::try_from(length), bytes.get_mut(SIZE)) else {
+        let (Ok(length), Some(size_field)) = (u32::try_from(length), bytes.get_mut(EVENT_SIZE_FIELD)) else {
             return invalid("size of a fragmented row event");
         };
         size_field.copy_from_slice(&length.to_le_bytes());
@@ -126,12 +126,12 @@ fn ends_with_checksum(event: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    const MOST: u64 = 1 << 20;
+    const MAX_BYTES: u64 = 1 << 20;
 
     fn event(checksum: bool) -> Vec<u8> {
         let mut event = vec![7; HEADER_LEN + 500];
         let length = event.len() as u32 + if checksum { 4 } else { 0 };
-        event[SIZE].copy_from_slice(&length.to_le_bytes());
+        event[EVENT_SIZE_FIELD].copy_from_slice(&length.to_le_bytes());
         if checksum {
             let sum = crc32fast::hash(&event);
             event.extend_from_slice(&sum.to_le_bytes());
@@ -139,7 +139,7 @@ mod tests {
         event
     }
 
-    fn cut(event: &[u8]) -> Vec<Fragment<'_>> {
+    fn split(event: &[u8]) -> Vec<Fragment<'_>> {
         let chunks: Vec<_> = event.chunks(200).collect();
         let total = chunks.len() as u32;
         let size = |number| (number == 1).then_some(event.len() as u64);
@@ -150,30 +150,30 @@ mod tests {
     }
 
     fn join(fragments: &[Fragment<'_>], checksum: ChecksumAlgorithm) -> Result<Option<Vec<u8>>, DecodeError> {
-        let mut all = Fragments::default();
+        let mut all = FragmentAssembler::default();
         let mut whole = None;
         for fragment in fragments {
             assert!(whole.is_none());
-            whole = all.push(fragment, Some(checksum), MOST)?;
+            whole = all.push(fragment, Some(checksum), MAX_BYTES)?;
         }
-        assert_eq!(all.is_open(), whole.is_none());
+        assert_eq!(all.has_partial_event(), whole.is_none());
         Ok(whole)
     }
 
     #[test]
     fn reassembly_restores_the_original_event() {
         let (plain, protected) = (event(false), event(true));
-        assert_eq!(join(&cut(&plain), ChecksumAlgorithm::None).unwrap().unwrap(), plain);
+        assert_eq!(join(&split(&plain), ChecksumAlgorithm::None).unwrap().unwrap(), plain);
         // With its checksum, and without.
         for sent in [&protected[..], &protected[..protected.len() - 4]] {
-            assert_eq!(join(&cut(sent), ChecksumAlgorithm::Crc32).unwrap().unwrap(), protected);
+            assert_eq!(join(&split(sent), ChecksumAlgorithm::Crc32).unwrap().unwrap(), protected);
         }
     }
 
     #[test]
     fn inconsistent_fragments_are_rejected() {
         let event = event(false);
-        let fragments = cut(&event);
+        let fragments = split(&event);
         let none = ChecksumAlgorithm::None;
         assert!(join(&fragments[..2], none).unwrap().is_none());
         assert!(join(&fragments[1..], none).is_err());
@@ -181,7 +181,7 @@ mod tests {
         assert!(join(&[fragments[0], fragments[0]], none).is_err());
         let shorter = Fragment { bytes: &fragments[1].bytes[1..], ..fragments[1] };
         assert!(join(&[fragments[0], shorter, fragments[2]], none).is_err());
-        let large = Fragment { size: Some(MOST + 1), ..fragments[0] };
+        let large = Fragment { size: Some(MAX_BYTES + 1), ..fragments[0] };
         assert!(join(&[large], none).unwrap_err().to_string().contains("exceeds the maximum event size"));
     }
 }

@@ -117,7 +117,7 @@ impl EventHeader {
     /// `log_pos` is 0 at a multiple of 4 GiB, and inside MariaDB transactions with
     /// `binlog_legacy_event_pos=OFF` (the default since 11.4). The end is then computed from `previous_end`,
     /// the end position of the previous event.
-    pub fn end_bits(&self, previous_end: u64) -> Option<u32> {
+    pub fn end_position_low_bits(&self, previous_end: u64) -> Option<u32> {
         // The format description and START_ENCRYPTION events at the start of a file are also sent when a
         // stream starts later in the file.
         let resent = previous_end <= 4 || self.type_code == type_code::MARIA_START_ENCRYPTION;
@@ -141,15 +141,15 @@ mod tests {
             log_pos,
             flags,
         };
-        assert_eq!(header(type_code::XID, 7, 0).end_bits(100), Some(7));
-        assert_eq!(header(type_code::WRITE_ROWS_V1, 0, 0).end_bits(100), Some(140));
-        assert_eq!(header(type_code::XID, 0, 0).end_bits(G4 - 40), Some(0));
-        assert_eq!(header(type_code::WRITE_ROWS_V1, 0, 0).end_bits(G4 - 10), Some(30));
+        assert_eq!(header(type_code::XID, 7, 0).end_position_low_bits(100), Some(7));
+        assert_eq!(header(type_code::WRITE_ROWS_V1, 0, 0).end_position_low_bits(100), Some(140));
+        assert_eq!(header(type_code::XID, 0, 0).end_position_low_bits(G4 - 40), Some(0));
+        assert_eq!(header(type_code::WRITE_ROWS_V1, 0, 0).end_position_low_bits(G4 - 10), Some(30));
         let artificial = header(type_code::MARIA_GTID_LIST, 7, header_flags::ARTIFICIAL);
-        assert_eq!(artificial.end_bits(100), None);
+        assert_eq!(artificial.end_position_low_bits(100), None);
         let encryption = type_code::MARIA_START_ENCRYPTION;
-        assert_eq!(header(encryption, 296, 0).end_bits(256), Some(296));
-        assert_eq!(header(encryption, 0, 0).end_bits(100), None, "it is sent again");
-        assert_eq!(header(type_code::XID, 0, 0).end_bits(4), None);
+        assert_eq!(header(encryption, 296, 0).end_position_low_bits(256), Some(296));
+        assert_eq!(header(encryption, 0, 0).end_position_low_bits(100), None, "it is sent again");
+        assert_eq!(header(type_code::XID, 0, 0).end_position_low_bits(4), None);
     }
 }

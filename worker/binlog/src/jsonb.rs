@@ -7,7 +7,7 @@
 use std::io::Write;
 
 use crate::error::DecodeError;
-use crate::jsonb_container::{Elements, Stored};
+use crate::jsonb_container::{JsonElements, RawJsonValue};
 use crate::jsonb_opaque::write_opaque;
 use crate::jsonb_string::{string_length, write_quoted};
 use crate::reader::Reader;
@@ -25,7 +25,7 @@ pub fn jsonb_to_text(data: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> 
         out.extend_from_slice(b"null");
         return Ok(());
     };
-    Printer::new(out, data.len()).value(Stored { kind: *kind, body, base: 1 }, 0)
+    JsonPrinter::new(out, data.len()).write_value(RawJsonValue { kind: *kind, body, base: 1 }, 0)
 }
 
 /// Returns the JSON text of a binary JSON document; see [`jsonb_to_text`].
@@ -36,12 +36,12 @@ pub fn jsonb_to_string(data: &[u8]) -> Result<String, DecodeError> {
 }
 
 /// Prints binary JSON as text, and limits the output to what a valid document could produce.
-pub(crate) struct Printer<'o> {
+pub(crate) struct JsonPrinter<'o> {
     out: &'o mut Vec<u8>,
     limit: usize,
 }
 
-impl<'o> Printer<'o> {
+impl<'o> JsonPrinter<'o> {
     /// Creates a printer whose output limit suits a binary document of `len` bytes.
     pub(crate) fn new(out: &'o mut Vec<u8>, len: usize) -> Self {
         let limit = out.len().saturating_add(len.saturating_mul(32)).saturating_add(256);
@@ -49,22 +49,22 @@ impl<'o> Printer<'o> {
     }
 
     /// Prints a binary JSON value that is nested `depth` levels deep.
-    pub(crate) fn value(&mut self, stored: Stored<'_>, depth: u32) -> Result<(), DecodeError> {
-        let Stored { kind, body, base } = stored;
+    pub(crate) fn write_value(&mut self, stored: RawJsonValue<'_>, depth: u32) -> Result<(), DecodeError> {
+        let RawJsonValue { kind, body, base } = stored;
         let mut r = Reader::with_base(body, base);
         if self.out.len() > self.limit {
             return Err(DecodeError::invalid(base, "JSON document: its values overlap"));
         }
         match kind {
-            0x00..=0x03 => self.container(stored, depth),
-            0x04 => self.literal(r.u8()?, base),
-            0x05 => self.display(r.u16()? as i16),
-            0x06 => self.display(r.u16()?),
-            0x07 => self.display(r.u32()? as i32),
-            0x08 => self.display(r.u32()?),
-            0x09 => self.display(r.u64()? as i64),
-            0x0A => self.display(r.u64()?),
-            0x0B => self.double(f64::from_le_bytes(r.array()?), base),
+            0x00..=0x03 => self.write_container(stored, depth),
+            0x04 => self.write_literal(r.u8()?, base),
+            0x05 => self.write_number(r.u16()? as i16),
+            0x06 => self.write_number(r.u16()?),
+            0x07 => self.write_number(r.u32()? as i32),
+            0x08 => self.write_number(r.u32()?),
+            0x09 => self.write_number(r.u64()? as i64),
+            0x0A => self.write_number(r.u64()?),
+            0x0B => self.write_double(f64::from_le_bytes(r.array()?), base),
             0x0C => {
                 let len = string_length(&mut r)?;
                 let text = r.take_u64(len)?;
@@ -82,28 +82,28 @@ impl<'o> Printer<'o> {
     }
 
     /// Prints a JSON object or array with its elements.
-    fn container(&mut self, stored: Stored<'_>, depth: u32) -> Result<(), DecodeError> {
+    fn write_container(&mut self, stored: RawJsonValue<'_>, depth: u32) -> Result<(), DecodeError> {
         if depth >= MAX_DEPTH {
             return Err(DecodeError::invalid(stored.base, "JSON document: it is nested too deeply"));
         }
-        let mut elements = Elements::open(stored)?;
+        let mut elements = JsonElements::open(stored)?;
         let object = elements.is_object();
-        self.open(object);
+        self.write_opening_bracket(object);
         let mut first = true;
         while let Some((key, element)) = elements.advance()? {
-            self.separate(&mut first, key);
-            self.value(element, depth + 1)?;
+            self.write_element_prefix(&mut first, key);
+            self.write_value(element, depth + 1)?;
         }
-        self.close(object);
+        self.write_closing_bracket(object);
         Ok(())
     }
 
-    pub(crate) fn open(&mut self, object: bool) {
+    pub(crate) fn write_opening_bracket(&mut self, object: bool) {
         self.out.push(if object { b'{' } else { b'[' });
     }
 
     /// Prints the comma before an element, unless it is the first, and then its key, if it has one.
-    pub(crate) fn separate(&mut self, first: &mut bool, key: Option<&[u8]>) {
+    pub(crate) fn write_element_prefix(&mut self, first: &mut bool, key: Option<&[u8]>) {
         if !std::mem::take(first) {
             self.out.extend_from_slice(b", ");
         }
@@ -113,12 +113,12 @@ impl<'o> Printer<'o> {
         }
     }
 
-    pub(crate) fn close(&mut self, object: bool) {
+    pub(crate) fn write_closing_bracket(&mut self, object: bool) {
         self.out.push(if object { b'}' } else { b']' });
     }
 
     /// Prints `null`, `true` or `false`. `base` is the offset to report for an invalid `code`.
-    fn literal(&mut self, code: u8, base: usize) -> Result<(), DecodeError> {
+    fn write_literal(&mut self, code: u8, base: usize) -> Result<(), DecodeError> {
         self.out.extend_from_slice(match code {
             0 => b"null",
             1 => b"true",
@@ -128,22 +128,22 @@ impl<'o> Printer<'o> {
         Ok(())
     }
 
-    fn display(&mut self, value: impl std::fmt::Display) -> Result<(), DecodeError> {
+    fn write_number(&mut self, value: impl std::fmt::Display) -> Result<(), DecodeError> {
         let written = write!(self.out, "{value}");
         debug_assert!(written.is_ok(), "writing to memory cannot fail");
         Ok(())
     }
 
     /// Prints as MySQL 8 does: always with a point or an exponent, so that the number is read back as a double.
-    fn double(&mut self, value: f64, base: usize) -> Result<(), DecodeError> {
+    fn write_double(&mut self, value: f64, base: usize) -> Result<(), DecodeError> {
         if !value.is_finite() {
             return Err(DecodeError::invalid(base, "JSON number"));
         }
         let (magnitude, is_whole) = (value.abs(), value.fract() == 0.0);
         match is_whole {
-            true if magnitude < 1e15 => self.display(format_args!("{value}.0")),
-            false if magnitude >= 1e-15 => self.display(value),
-            _ => self.display(format_args!("{value:e}")),
+            true if magnitude < 1e15 => self.write_number(format_args!("{value}.0")),
+            false if magnitude >= 1e-15 => self.write_number(value),
+            _ => self.write_number(format_args!("{value:e}")),
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::reader::Reader;
 
 /// An undecoded value inside a binary JSON document.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stored<'a> {
+pub(crate) struct RawJsonValue<'a> {
     /// The type byte.
     pub kind: u8,
     /// The bytes of the value, possibly followed by other data.
@@ -14,7 +14,7 @@ pub(crate) struct Stored<'a> {
     pub base: usize,
 }
 
-impl Stored<'_> {
+impl RawJsonValue<'_> {
     /// Returns whether the value is an object or an array.
     pub(crate) fn is_container(&self) -> bool {
         self.kind <= 0x03
@@ -23,20 +23,20 @@ impl Stored<'_> {
 
 /// The elements of an object or array.
 #[derive(Debug)]
-pub(crate) struct Elements<'a> {
+pub(crate) struct JsonElements<'a> {
     body: &'a [u8],
     base: usize,
     width: usize,
     object: bool,
-    left: u64,
+    remaining: u64,
     keys: Reader<'a>,
     values: Reader<'a>,
 }
 
-impl<'a> Elements<'a> {
+impl<'a> JsonElements<'a> {
     /// Reads the header of a JSON object or array, and positions the iterator at the first element.
-    pub(crate) fn open(stored: Stored<'a>) -> Result<Self, DecodeError> {
-        let Stored { kind, body, base } = stored;
+    pub(crate) fn open(stored: RawJsonValue<'a>) -> Result<Self, DecodeError> {
+        let RawJsonValue { kind, body, base } = stored;
         let (object, width) = match kind {
             0x00 => (true, 2),
             0x01 => (true, 4),
@@ -45,7 +45,7 @@ impl<'a> Elements<'a> {
             other => return Err(DecodeError::unsupported(base, "JSON container", u64::from(other))),
         };
         let mut r = Reader::with_base(body, base);
-        let left = r.uint_le(width)?;
+        let remaining = r.uint_le(width)?;
         let size = r.uint_le(width)?;
         let at = r.offset();
         let body = usize::try_from(size)
@@ -56,9 +56,9 @@ impl<'a> Elements<'a> {
         keys.take(2 * width)?;
         let mut values = keys;
         if object {
-            values.take_u64(left.saturating_mul(width as u64 + 2))?;
+            values.take_u64(remaining.saturating_mul(width as u64 + 2))?;
         }
-        Ok(Self { body, base, width, object, left, keys, values })
+        Ok(Self { body, base, width, object, remaining, keys, values })
     }
 
     pub(crate) fn is_object(&self) -> bool {
@@ -67,17 +67,17 @@ impl<'a> Elements<'a> {
 
     /// Returns the next element, with its key if the container is an object, or `None` at the end.
     #[allow(clippy::type_complexity)]
-    pub(crate) fn advance(&mut self) -> Result<Option<(Option<&'a [u8]>, Stored<'a>)>, DecodeError> {
-        if self.left == 0 {
+    pub(crate) fn advance(&mut self) -> Result<Option<(Option<&'a [u8]>, RawJsonValue<'a>)>, DecodeError> {
+        if self.remaining == 0 {
             return Ok(None);
         }
-        self.left -= 1;
-        let key = if self.object { Some(self.key()?) } else { None };
-        Ok(Some((key, self.element()?)))
+        self.remaining -= 1;
+        let key = if self.object { Some(self.read_key()?) } else { None };
+        Ok(Some((key, self.read_value_entry()?)))
     }
 
     /// Reads the next key entry of an object and returns the key to which it points.
-    fn key(&mut self) -> Result<&'a [u8], DecodeError> {
+    fn read_key(&mut self) -> Result<&'a [u8], DecodeError> {
         let at = self.keys.offset();
         let offset = self.keys.uint_le(self.width)?;
         let len = usize::from(self.keys.u16()?);
@@ -87,20 +87,20 @@ impl<'a> Elements<'a> {
     }
 
     /// Reads the next value entry, which holds either a small value inline or the offset of the value.
-    fn element(&mut self) -> Result<Stored<'a>, DecodeError> {
+    fn read_value_entry(&mut self) -> Result<RawJsonValue<'a>, DecodeError> {
         let kind = self.values.u8()?;
         let at = self.values.offset();
         let raw = self.values.take(self.width)?;
         let inlined = matches!(kind, 0x04..=0x06) || (self.width == 4 && matches!(kind, 0x07 | 0x08));
         if inlined {
-            return Ok(Stored { kind, body: raw, base: at });
+            return Ok(RawJsonValue { kind, body: raw, base: at });
         }
         let offset = raw.iter().rev().fold(0u64, |n, b| (n << 8) | u64::from(*b));
         // An offset into the header would let a container hold itself.
         let body = slice_from(self.body, offset)
             .filter(|_| offset >= 2 * self.width as u64)
             .ok_or_else(|| DecodeError::invalid(at, "offset of a JSON value"))?;
-        Ok(Stored { kind, body, base: self.base + offset as usize })
+        Ok(RawJsonValue { kind, body, base: self.base + offset as usize })
     }
 }
 

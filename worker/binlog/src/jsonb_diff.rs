@@ -6,9 +6,9 @@
 use std::borrow::Cow;
 
 use crate::error::DecodeError;
-use crate::jsonb::{MAX_DEPTH, Printer};
-use crate::jsonb_container::{Elements, Stored};
-use crate::jsonb_path::{self, Leg};
+use crate::jsonb::{JsonPrinter, MAX_DEPTH};
+use crate::jsonb_container::{JsonElements, RawJsonValue};
+use crate::jsonb_path::{self, PathLeg};
 use crate::reader::Reader;
 
 const REPLACE: u8 = 0;
@@ -24,7 +24,7 @@ pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> R
     let total = before.len().saturating_add(diffs.len());
     // Empty input is the JSON `null`.
     let (kind, body) = before.split_first().unwrap_or((&0x04, &[0]));
-    let mut root = Node::Stored(Stored { kind: *kind, body, base: 1 });
+    let mut root = JsonNode::Stored(RawJsonValue { kind: *kind, body, base: 1 });
     // A document has fewer elements than bytes, unless its values overlap, which the server never writes.
     let mut budget = total;
     let mut r = Reader::new(diffs);
@@ -42,9 +42,9 @@ pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> R
             parent = parent.child(leg, &mut budget, path_at)?;
         }
         match operation {
-            REPLACE => *parent.child(last, &mut budget, path_at)? = value(&mut r)?,
+            REPLACE => *parent.child(last, &mut budget, path_at)? = read_diff_value(&mut r)?,
             INSERT => {
-                let value = value(&mut r)?;
+                let value = read_diff_value(&mut r)?;
                 parent.insert(last, value, &mut budget, path_at)?;
             }
             REMOVE => parent.remove(last, &mut budget, path_at)?,
@@ -53,39 +53,39 @@ pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> R
             }
         }
     }
-    root.print(&mut Printer::new(out, total), 0)
+    root.print(&mut JsonPrinter::new(out, total), 0)
 }
 
 /// Reads the value of a diff: a length, a type byte and the binary JSON data.
-fn value<'a>(r: &mut Reader<'a>) -> Result<Node<'a>, DecodeError> {
+fn read_diff_value<'a>(r: &mut Reader<'a>) -> Result<JsonNode<'a>, DecodeError> {
     let len = r.lenenc()?;
     let at = r.offset();
     let (kind, body) = r
         .take_u64(len)?
         .split_first()
         .ok_or_else(|| DecodeError::invalid(at, "partial JSON update: the new value is missing"))?;
-    Ok(Node::Stored(Stored { kind: *kind, body, base: at + 1 }))
+    Ok(JsonNode::Stored(RawJsonValue { kind: *kind, body, base: at + 1 }))
 }
 
 /// A JSON value that is parsed only as deeply as the diffs require.
 #[derive(Debug)]
-enum Node<'a> {
-    Stored(Stored<'a>),
+enum JsonNode<'a> {
+    Stored(RawJsonValue<'a>),
     /// Sorted by length of the key, then by its bytes.
-    Object(Vec<(Cow<'a, [u8]>, Node<'a>)>),
-    Array(Vec<Node<'a>>),
+    Object(Vec<(Cow<'a, [u8]>, JsonNode<'a>)>),
+    Array(Vec<JsonNode<'a>>),
 }
 
-impl<'a> Node<'a> {
+impl<'a> JsonNode<'a> {
     /// Parses one level of a binary object or array into child nodes. Each element consumes one unit of
     /// `budget`, which bounds the work for corrupt input.
-    fn open(&mut self, budget: &mut usize) -> Result<(), DecodeError> {
+    fn expand(&mut self, budget: &mut usize) -> Result<(), DecodeError> {
         let Self::Stored(stored) = self else { return Ok(()) };
         if !stored.is_container() {
             return Ok(());
         }
         let base = stored.base;
-        let mut elements = Elements::open(*stored)?;
+        let mut elements = JsonElements::open(*stored)?;
         let (mut members, mut cells) = (Vec::new(), Vec::new());
         let object = elements.is_object();
         while let Some((key, element)) = elements.advance()? {
@@ -102,94 +102,98 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the member or array cell that `leg` selects. Fails with offset `at` if there is none.
-    fn child(&mut self, leg: &Leg<'_>, budget: &mut usize, at: usize) -> Result<&mut Self, DecodeError> {
-        self.open(budget)?;
+    fn child(&mut self, leg: &PathLeg<'_>, budget: &mut usize, at: usize) -> Result<&mut Self, DecodeError> {
+        self.expand(budget)?;
         let found = match (self, leg) {
-            (Self::Object(members), Leg::Member(name)) => {
+            (Self::Object(members), PathLeg::Member(name)) => {
                 members.iter_mut().find(|(key, _)| key == name).map(|(_, node)| node)
             }
-            (Self::Array(cells), Leg::Cell(_) | Leg::FromLast(_)) => {
+            (Self::Array(cells), PathLeg::Cell(_) | PathLeg::FromLast(_)) => {
                 leg.index(cells.len()).and_then(|i| cells.get_mut(i))
             }
             _ => None,
         };
-        found.ok_or_else(|| misfit(at))
+        found.ok_or_else(|| diff_mismatch_error(at))
     }
 
     /// Inserts `value` as the member or array cell that `leg` selects. An array index is clamped to the
     /// array, and an existing member is an error.
     fn insert(
         &mut self,
-        leg: &Leg<'a>,
+        leg: &PathLeg<'a>,
         value: Self,
         budget: &mut usize,
         at: usize,
     ) -> Result<(), DecodeError> {
-        self.open(budget)?;
+        self.expand(budget)?;
         match (self, leg) {
-            (Self::Object(members), Leg::Member(name)) => {
+            (Self::Object(members), PathLeg::Member(name)) => {
                 let order = |key: &Cow<'_, [u8]>| key.len().cmp(&name.len()).then_with(|| key.cmp(name));
                 match members.binary_search_by(|(key, _)| order(key)) {
-                    Ok(_) => return Err(misfit(at)),
+                    Ok(_) => return Err(diff_mismatch_error(at)),
                     Err(index) => members.insert(index, (name.clone(), value)),
                 }
             }
-            (Self::Array(cells), Leg::Cell(_) | Leg::FromLast(_)) => {
+            (Self::Array(cells), PathLeg::Cell(_) | PathLeg::FromLast(_)) => {
                 let index = leg.index(cells.len()).unwrap_or(0).min(cells.len());
                 cells.insert(index, value);
             }
-            _ => return Err(misfit(at)),
+            _ => return Err(diff_mismatch_error(at)),
         }
         Ok(())
     }
 
     /// Removes the member or array cell that `leg` selects. Fails with offset `at` if there is none.
-    fn remove(&mut self, leg: &Leg<'_>, budget: &mut usize, at: usize) -> Result<(), DecodeError> {
-        self.open(budget)?;
+    fn remove(&mut self, leg: &PathLeg<'_>, budget: &mut usize, at: usize) -> Result<(), DecodeError> {
+        self.expand(budget)?;
         match (self, leg) {
-            (Self::Object(members), Leg::Member(name)) => {
-                let index = members.iter().position(|(key, _)| key == name).ok_or_else(|| misfit(at))?;
+            (Self::Object(members), PathLeg::Member(name)) => {
+                let index =
+                    members.iter().position(|(key, _)| key == name).ok_or_else(|| diff_mismatch_error(at))?;
                 members.remove(index);
             }
-            (Self::Array(cells), Leg::Cell(_) | Leg::FromLast(_)) => {
-                let index = leg.index(cells.len()).filter(|i| *i < cells.len()).ok_or_else(|| misfit(at))?;
+            (Self::Array(cells), PathLeg::Cell(_) | PathLeg::FromLast(_)) => {
+                let index = leg
+                    .index(cells.len())
+                    .filter(|i| *i < cells.len())
+                    .ok_or_else(|| diff_mismatch_error(at))?;
                 cells.remove(index);
             }
-            _ => return Err(misfit(at)),
+            _ => return Err(diff_mismatch_error(at)),
         }
         Ok(())
     }
 
     /// Prints the node as JSON text. `depth` is its nesting level.
-    fn print(&self, printer: &mut Printer<'_>, depth: u32) -> Result<(), DecodeError> {
+    fn print(&self, printer: &mut JsonPrinter<'_>, depth: u32) -> Result<(), DecodeError> {
         if depth > MAX_DEPTH {
             return Err(DecodeError::invalid(0, "JSON document: it is nested too deeply"));
         }
         let mut first = true;
         match self {
-            Self::Stored(stored) => printer.value(*stored, depth)?,
+            Self::Stored(stored) => printer.write_value(*stored, depth)?,
             Self::Object(members) => {
-                printer.open(true);
+                printer.write_opening_bracket(true);
                 for (key, node) in members {
-                    printer.separate(&mut first, Some(key));
+                    printer.write_element_prefix(&mut first, Some(key));
                     node.print(printer, depth + 1)?;
                 }
-                printer.close(true);
+                printer.write_closing_bracket(true);
             }
             Self::Array(cells) => {
-                printer.open(false);
+                printer.write_opening_bracket(false);
                 for node in cells {
-                    printer.separate(&mut first, None);
+                    printer.write_element_prefix(&mut first, None);
                     node.print(printer, depth + 1)?;
                 }
-                printer.close(false);
+                printer.write_closing_bracket(false);
             }
         }
         Ok(())
     }
 }
 
-fn misfit(at: usize) -> DecodeError {
+fn diff_mismatch_error(at: usize) -> DecodeError {
     DecodeError::invalid(at, "partial JSON update: it does not apply to the value in the before image")
 }
 

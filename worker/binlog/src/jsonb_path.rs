@@ -6,7 +6,7 @@ use crate::error::DecodeError;
 
 /// One step of a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Leg<'a> {
+pub(crate) enum PathLeg<'a> {
     /// A member of an object.
     Member(Cow<'a, [u8]>),
     /// A cell of an array, counted from its start.
@@ -15,7 +15,7 @@ pub(crate) enum Leg<'a> {
     FromLast(usize),
 }
 
-impl Leg<'_> {
+impl PathLeg<'_> {
     /// Returns the index that this leg selects in an array of length `len`, or `None` for an object member or
     /// a cell before the start.
     pub(crate) fn index(&self, len: usize) -> Option<usize> {
@@ -28,7 +28,7 @@ impl Leg<'_> {
 }
 
 /// Parses a JSON path without wildcards into its legs. `base` is the offset to report in an error.
-pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<Leg<'_>>, DecodeError> {
+pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<PathLeg<'_>>, DecodeError> {
     let wrong = || DecodeError::invalid(base, "path in a partial JSON update");
     let mut rest = path.strip_prefix(b"$").ok_or_else(wrong)?;
     let mut legs = Vec::new();
@@ -37,12 +37,12 @@ pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<Leg<'_>>, DecodeErro
         (leg, rest) = match head {
             b'[' => {
                 let end = tail.iter().position(|b| *b == b']').ok_or_else(wrong)?;
-                (cell(&tail[..end]).ok_or_else(wrong)?, &tail[end + 1..])
+                (parse_array_index(&tail[..end]).ok_or_else(wrong)?, &tail[end + 1..])
             }
             b'.' => match tail.strip_prefix(b"\"") {
                 Some(quoted) => {
                     let (name, rest) = unquote(quoted).ok_or_else(wrong)?;
-                    (Leg::Member(name), rest)
+                    (PathLeg::Member(name), rest)
                 }
                 None => {
                     let end = tail.iter().position(|b| matches!(b, b'.' | b'[')).unwrap_or(tail.len());
@@ -50,7 +50,7 @@ pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<Leg<'_>>, DecodeErro
                     if name.is_empty() || name.contains(&b'*') {
                         return Err(wrong());
                     }
-                    (Leg::Member(Cow::Borrowed(name)), rest)
+                    (PathLeg::Member(Cow::Borrowed(name)), rest)
                 }
             },
             _ => return Err(wrong()),
@@ -61,15 +61,15 @@ pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<Leg<'_>>, DecodeErro
 }
 
 /// Parses the text between the brackets of a JSON path: `N`, `last` or `last-N`.
-fn cell<'a>(text: &[u8]) -> Option<Leg<'a>> {
+fn parse_array_index<'a>(text: &[u8]) -> Option<PathLeg<'a>> {
     let number = |digits: &[u8]| {
         let plain = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
         std::str::from_utf8(digits).ok().filter(|_| plain)?.parse::<usize>().ok()
     };
     match text.strip_prefix(b"last") {
-        None => number(text).map(Leg::Cell),
-        Some(b"") => Some(Leg::FromLast(0)),
-        Some(back) => number(back.strip_prefix(b"-")?).map(Leg::FromLast),
+        None => number(text).map(PathLeg::Cell),
+        Some(b"") => Some(PathLeg::FromLast(0)),
+        Some(back) => number(back.strip_prefix(b"-")?).map(PathLeg::FromLast),
     }
 }
 
@@ -117,8 +117,8 @@ fn unquote(text: &[u8]) -> Option<(Cow<'_, [u8]>, &[u8])> {
 mod tests {
     use super::*;
 
-    fn member(name: &str) -> Leg<'_> {
-        Leg::Member(Cow::Borrowed(name.as_bytes()))
+    fn member(name: &str) -> PathLeg<'_> {
+        PathLeg::Member(Cow::Borrowed(name.as_bytes()))
     }
 
     #[test]
@@ -130,9 +130,9 @@ mod tests {
             [
                 member("a"),
                 member("b c\"\\\u{1}"),
-                Leg::Cell(12),
-                Leg::FromLast(0),
-                Leg::FromLast(3),
+                PathLeg::Cell(12),
+                PathLeg::FromLast(0),
+                PathLeg::FromLast(3),
                 member("d")
             ]
         );

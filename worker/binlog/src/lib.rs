@@ -55,7 +55,7 @@ pub use event_maria::{MariaGtidEvent, MariaGtidList, MariaXid, maria_flags};
 pub use event_payload::{PayloadItem, PayloadReader};
 pub use event_query::{QueryEvent, StatusVars};
 pub use flavor::{Flavor, UnknownFlavor};
-pub use fragments::{Fragment, Fragments};
+pub use fragments::{Fragment, FragmentAssembler};
 pub use gtid::{Gtid, GtidParseError, GtidSet, MariaDbGtidPos, MySqlGtidSet, Sid, Tag};
 pub use header::{EventHeader, HEADER_LEN, header_flags, type_code};
 pub use jsonb::{jsonb_to_string, jsonb_to_text};

@@ -9,13 +9,13 @@ use crate::temporal::checked_micros;
 use crate::value::Value;
 
 /// Returns the value of the last of `decimals` fractional digits, in microseconds.
-fn unit(decimals: u8) -> u64 {
+fn fraction_unit_micros(decimals: u8) -> u64 {
     10u64.pow(6 - u32::from(decimals.min(6)))
 }
 
 /// Reads a TIME value in the old format. Without fractional digits it is the signed 3-byte number `hhmmss`.
 /// Otherwise it counts fractional units, offset by 839 hours to make it positive.
-pub(crate) fn time<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_time<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
     let at = r.offset();
     let fsp = decimals.min(6);
     if fsp == 0 {
@@ -33,9 +33,9 @@ pub(crate) fn time<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, De
     }
     const BYTES: [usize; 7] = [3, 4, 4, 5, 5, 5, 6];
     const LIMIT_SECS: u64 = 838 * 3600 + 59 * 60 + 59 + 1;
-    let zero = (LIMIT_SECS * 1_000_000 / unit(fsp)) as i64;
+    let zero = (LIMIT_SECS * 1_000_000 / fraction_unit_micros(fsp)) as i64;
     let signed = r.uint_be(BYTES[usize::from(fsp)])? as i64 - zero;
-    let micros = signed.unsigned_abs().saturating_mul(unit(fsp));
+    let micros = signed.unsigned_abs().saturating_mul(fraction_unit_micros(fsp));
     let secs = micros / 1_000_000;
     if secs >= LIMIT_SECS {
         return Err(DecodeError::invalid(at, "TIME"));
@@ -52,7 +52,7 @@ pub(crate) fn time<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, De
 
 /// Reads a DATETIME value in the old format. Without fractional digits it is the 8-byte number
 /// `YYYYMMDDhhmmss`. Otherwise its parts are packed in mixed radix.
-pub(crate) fn datetime<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_datetime<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
     let at = r.offset();
     let fsp = decimals.min(6);
     let invalid = || DecodeError::invalid(at, "DATETIME");
@@ -72,7 +72,7 @@ pub(crate) fn datetime<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>
     }
     const BYTES: [usize; 7] = [5, 6, 6, 7, 7, 7, 8];
     let packed = r.uint_be(BYTES[usize::from(fsp)])?;
-    let mut rest = packed.checked_mul(unit(fsp)).ok_or_else(invalid)?;
+    let mut rest = packed.checked_mul(fraction_unit_micros(fsp)).ok_or_else(invalid)?;
     let mut part = |radix: u64| {
         let digit = rest % radix;
         rest /= radix;
@@ -93,13 +93,13 @@ pub(crate) fn datetime<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>
 
 /// Reads a TIMESTAMP value in the old format: 4 little-endian bytes or, with fractional digits, 4 big-endian
 /// bytes and the fraction.
-pub(crate) fn timestamp<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_timestamp<'a>(r: &mut Reader<'a>, decimals: u8) -> Result<Value<'a>, DecodeError> {
     let fsp = decimals.min(6);
     if fsp == 0 {
         return Ok(Value::Timestamp { secs: r.u32()?, micros: 0, fsp });
     }
     let secs = r.uint_be(4)? as u32;
-    let raw = r.uint_be(usize::from(fsp).div_ceil(2))? * unit(fsp);
+    let raw = r.uint_be(usize::from(fsp).div_ceil(2))? * fraction_unit_micros(fsp);
     let micros = checked_micros(r, u32::try_from(raw).unwrap_or(u32::MAX))?;
     Ok(Value::Timestamp { secs, micros, fsp })
 }

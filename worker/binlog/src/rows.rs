@@ -45,9 +45,9 @@ pub struct RowsEvent<'a> {
     data_offset: usize,
     /// The row images of a compressed event, decompressed on first use. `None` if the event is not
     /// compressed.
-    expanded: Option<OnceLock<Result<Vec<u8>, DecodeError>>>,
+    decompressed: Option<OnceLock<Result<Vec<u8>, DecodeError>>>,
     /// The error that prevents reading the rows, deferred until a caller requests them.
-    unreadable: Option<DecodeError>,
+    deferred_error: Option<DecodeError>,
 }
 
 impl<'a> RowsEvent<'a> {
@@ -56,7 +56,7 @@ impl<'a> RowsEvent<'a> {
     ///
     /// # Errors
     /// Fails if the bytes are not a row event.
-    pub fn of_table(event: &'a [u8], table: Arc<TableMap>) -> Result<Self, DecodeError> {
+    pub fn decode_with_table_map(event: &'a [u8], table: Arc<TableMap>) -> Result<Self, DecodeError> {
         let header = EventHeader::parse(event)?;
         let mut body = Reader::with_base(event.get(HEADER_LEN..).unwrap_or_default(), HEADER_LEN);
         let head = Self::decode_head(&mut body)?;
@@ -88,16 +88,21 @@ impl<'a> RowsEvent<'a> {
             partial: type_code == code::PARTIAL_UPDATE_ROWS,
             data: &[],
             data_offset: 0,
-            expanded: None,
-            unreadable: None,
+            decompressed: None,
+            deferred_error: None,
         };
-        event.unreadable = event.images(r, version2, compressed).err();
+        event.deferred_error = event.locate_images(r, version2, compressed).err();
         Ok(event)
     }
 
     /// Reads the column bitmaps and records where the row images start, without decoding them.
-    fn images(&mut self, r: &mut Reader<'a>, version2: bool, compressed: bool) -> Result<(), DecodeError> {
-        if let Some(error) = &self.table.unreadable {
+    fn locate_images(
+        &mut self,
+        r: &mut Reader<'a>,
+        version2: bool,
+        compressed: bool,
+    ) -> Result<(), DecodeError> {
+        if let Some(error) = &self.table.columns_error {
             return Err(error.clone());
         }
         if version2 {
@@ -117,7 +122,7 @@ impl<'a> RowsEvent<'a> {
             RowsKind::Update => (Some(first), Some(ColumnSet::read(r, columns)?)),
         };
         (self.data_offset, self.data) = (r.offset(), r.rest());
-        self.expanded = compressed.then(OnceLock::new);
+        self.decompressed = compressed.then(OnceLock::new);
         (self.columns_before, self.columns_after) = (before, after);
         Ok(())
     }
@@ -143,7 +148,7 @@ impl<'a> RowsEvent<'a> {
     /// Returns a cursor over the rows that reuses its buffers. `hints` supplies, by column, facts from the
     /// table definition that the event may lack. It may be empty or shorter than the table.
     pub fn cursor<'r>(&'r self, hints: &[ColumnHint]) -> RowCursor<'r> {
-        let (reader, error) = match &self.expanded {
+        let (reader, error) = match &self.decompressed {
             None => (Reader::with_base(self.data, self.data_offset), None),
             Some(expanded) => match expanded.get_or_init(|| inflate_body(self.data, self.data_offset)) {
                 Ok(data) => (Reader::with_base(data, 0), None),
@@ -151,7 +156,7 @@ impl<'a> RowsEvent<'a> {
             },
         };
         let (before, after) = (self.columns_before.as_ref(), self.columns_after.as_ref());
-        let error = self.unreadable.clone().or(error);
+        let error = self.deferred_error.clone().or(error);
         RowCursor::new(reader, &self.table, (before, after), self.partial, hints, error)
     }
 

@@ -73,7 +73,8 @@ impl<'r> RowCursor<'r> {
         let row = Row { before: image(before), after: image(after) };
         // With minimal images MySQL logs `INSERT INTO t () VALUES ()` without any column. It rejects a statement that
         // would add a second row of this kind to the event.
-        let empty_row = reader.is_empty() && before.is_none() && after.is_some_and(|set| set.present() == 0);
+        let empty_row =
+            reader.is_empty() && before.is_none() && after.is_some_and(|set| set.present_count() == 0);
         let visible =
             hints.iter().position(|hint| hint.hidden).unwrap_or(usize::MAX).min(table.columns.len());
         Self { reader, plan, visible, before, after, partial, empty_row, row, error }

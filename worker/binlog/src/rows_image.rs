@@ -30,7 +30,7 @@ impl ColumnSet {
     }
 
     /// Returns the number of columns in the image.
-    pub fn present(&self) -> usize {
+    pub fn present_count(&self) -> usize {
         self.present
     }
 
@@ -58,7 +58,7 @@ pub(crate) fn read_image<'r>(
     values: &mut Vec<Option<Value<'r>>>,
 ) -> Result<(), DecodeError> {
     values.clear();
-    let nulls = r.take(set.present().div_ceil(8))?;
+    let nulls = r.take(set.present_count().div_ceil(8))?;
     let mut index = 0usize;
     let full = set.is_full();
     for (i, column) in plan.iter().enumerate() {

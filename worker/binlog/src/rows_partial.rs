@@ -34,7 +34,7 @@ pub(crate) fn read_partial_image<'r>(
         _ => r.take(plan.iter().filter(|c| is_json(c)).count().div_ceil(8))?,
     };
     let bit = |bits: &[u8], i: usize| bits.get(i / 8).is_some_and(|b| b & (1 << (i % 8)) != 0);
-    let nulls = r.take(set.present().div_ceil(8))?;
+    let nulls = r.take(set.present_count().div_ceil(8))?;
     let (mut index, mut json) = (0usize, 0usize);
     for (i, column) in plan.iter().enumerate() {
         let mut partial = false;

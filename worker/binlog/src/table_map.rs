@@ -26,9 +26,9 @@ pub struct TableMap {
     pub primary_key: Option<Box<[KeyPart]>>,
     /// The error if the column types could not be decoded, in which case `columns` is empty. It affects only
     /// callers that need the table's rows.
-    pub unreadable: Option<DecodeError>,
+    pub columns_error: Option<DecodeError>,
     /// The error if the optional metadata could not be decoded, in which case all of it is ignored.
-    pub unread_metadata: Option<DecodeError>,
+    pub metadata_error: Option<DecodeError>,
 }
 
 impl TableMap {
@@ -48,25 +48,25 @@ impl TableMap {
         let mut map = Self {
             table_id: r.uint_le(6)?,
             flags: r.u16()?,
-            schema: name(r)?,
-            table: name(r)?,
+            schema: read_name(r)?,
+            table: read_name(r)?,
             columns: Box::default(),
             primary_key: None,
-            unreadable: None,
-            unread_metadata: None,
+            columns_error: None,
+            metadata_error: None,
         };
-        match columns(r) {
+        match read_columns(r) {
             Ok(columns) => map.columns = columns,
             Err(error) => {
-                map.unreadable = Some(error);
+                map.columns_error = Some(error);
                 return Ok(map);
             }
         }
         match table_metadata::read(r, &mut map.columns, flavor) {
             Ok(key) => map.primary_key = key,
             Err(error) => {
-                map.columns.iter_mut().for_each(ColumnMeta::forget_metadata);
-                map.unread_metadata = Some(error);
+                map.columns.iter_mut().for_each(ColumnMeta::clear_optional_metadata);
+                map.metadata_error = Some(error);
             }
         }
         Ok(map)
@@ -74,7 +74,7 @@ impl TableMap {
 }
 
 /// Reads the type, the type metadata and the nullability of each column in a table map.
-fn columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
+fn read_columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
     let at = r.offset();
     let count = r.lenenc()?;
     if count > MAX_COLUMNS {
@@ -95,7 +95,7 @@ fn columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
 }
 
 /// Reads a database or table name, which has a one-byte length and a terminating NUL.
-fn name(r: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
+fn read_name(r: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
     let len = usize::from(r.u8()?);
     let bytes = r.take(len)?;
     let at = r.offset();

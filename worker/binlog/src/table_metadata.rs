@@ -22,35 +22,35 @@ pub(crate) fn read(
     flavor: Flavor,
 ) -> Result<Option<Box<[KeyPart]>>, DecodeError> {
     let mut key = None;
-    let character = |kind: ColumnType| kind.is_character(flavor);
+    let character = |kind: ColumnType| kind.has_charset(flavor);
     while !r.is_empty() {
         let field_type = r.u8()?;
         let len = r.lenenc()?;
         let at = r.offset();
         let mut field = Reader::with_base(r.take_u64(len)?, at);
         match field_type {
-            1 => signedness(&mut field, columns)?,
-            2 => default_charset(&mut field, columns, character)?,
-            3 => column_charset(&mut field, columns, character)?,
+            1 => read_signedness(&mut field, columns)?,
+            2 => read_default_charset(&mut field, columns, character)?,
+            3 => read_column_charsets(&mut field, columns, character)?,
             4 => {
                 for column in columns.iter_mut() {
-                    column.name = Some(string(&mut field)?);
+                    column.name = Some(read_lenenc_string(&mut field)?);
                 }
             }
-            5 => labels(&mut field, columns, |k| matches!(k, ColumnType::Set { .. }))?,
-            6 => labels(&mut field, columns, |k| matches!(k, ColumnType::Enum { .. }))?,
+            5 => read_labels(&mut field, columns, |k| matches!(k, ColumnType::Set { .. }))?,
+            6 => read_labels(&mut field, columns, |k| matches!(k, ColumnType::Enum { .. }))?,
             7 => {
                 for column in columns.iter_mut().filter(|c| matches!(c.kind, ColumnType::Geometry { .. })) {
                     if field.is_empty() {
                         break;
                     }
-                    column.geometry_type = Some(narrow(&mut field)?);
+                    column.geometry_type = Some(read_lenenc_u16(&mut field)?);
                 }
             }
-            8 => key = Some(primary_key(&mut field, columns.len(), false)?),
-            9 => key = Some(primary_key(&mut field, columns.len(), true)?),
-            10 => default_charset(&mut field, columns, ColumnType::is_enum_or_set)?,
-            11 => column_charset(&mut field, columns, ColumnType::is_enum_or_set)?,
+            8 => key = Some(read_primary_key(&mut field, columns.len(), false)?),
+            9 => key = Some(read_primary_key(&mut field, columns.len(), true)?),
+            10 => read_default_charset(&mut field, columns, ColumnType::is_enum_or_set)?,
+            11 => read_column_charsets(&mut field, columns, ColumnType::is_enum_or_set)?,
             12 => {
                 let bits = field.rest();
                 for (i, column) in columns.iter_mut().enumerate() {
@@ -78,7 +78,7 @@ fn msb_bit(bits: &[u8], i: usize) -> Option<bool> {
 
 /// Reads the SIGNEDNESS field into `columns`. It has one bit per numeric or YEAR column, and 1 means
 /// UNSIGNED.
-fn signedness(field: &mut Reader<'_>, columns: &mut [ColumnMeta]) -> Result<(), DecodeError> {
+fn read_signedness(field: &mut Reader<'_>, columns: &mut [ColumnMeta]) -> Result<(), DecodeError> {
     let at = field.offset();
     let bits = field.rest();
     for (i, column) in columns.iter_mut().filter(|c| c.kind.is_numeric()).enumerate() {
@@ -90,12 +90,12 @@ fn signedness(field: &mut Reader<'_>, columns: &mut [ColumnMeta]) -> Result<(), 
 
 /// Reads a DEFAULT_CHARSET field into the columns that `applies_to` selects. The field has the most frequent
 /// collation, followed by exceptions as pairs of an index among these columns and a collation.
-fn default_charset(
+fn read_default_charset(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
     applies_to: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
-    let default = narrow(field)?;
+    let default = read_lenenc_u16(field)?;
     let mut chosen: Vec<&mut ColumnMeta> = columns.iter_mut().filter(|c| applies_to(c.kind)).collect();
     for column in &mut chosen {
         column.charset = Some(default);
@@ -103,7 +103,7 @@ fn default_charset(
     while !field.is_empty() {
         let at = field.offset();
         let index = field.lenenc()?;
-        let charset = narrow(field)?;
+        let charset = read_lenenc_u16(field)?;
         let column = usize::try_from(index)
             .ok()
             .and_then(|i| chosen.get_mut(i))
@@ -114,13 +114,13 @@ fn default_charset(
 }
 
 /// Reads a COLUMN_CHARSET field, which has one collation for each column that `applies_to` selects.
-fn column_charset(
+fn read_column_charsets(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
     applies_to: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
     for column in columns.iter_mut().filter(|c| applies_to(c.kind)) {
-        column.charset = Some(narrow(field)?);
+        column.charset = Some(read_lenenc_u16(field)?);
     }
     // If entries are left over, any collation may have been assigned to the wrong column.
     match field.is_empty() {
@@ -133,7 +133,7 @@ fn column_charset(
 }
 
 /// Reads the ENUM or SET labels of each column that `applies_to` selects.
-fn labels(
+fn read_labels(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
     applies_to: impl Fn(ColumnType) -> bool,
@@ -142,7 +142,7 @@ fn labels(
         let count = field.lenenc()?;
         let mut list = Vec::new();
         for _ in 0..count {
-            list.push(string(field)?);
+            list.push(read_lenenc_string(field)?);
         }
         column.labels = Some(list.into_boxed_slice());
     }
@@ -151,7 +151,7 @@ fn labels(
 
 /// Reads the primary key field of a table map with `columns` columns. With `prefixes`, each key part has a
 /// prefix length.
-fn primary_key(
+fn read_primary_key(
     field: &mut Reader<'_>,
     columns: usize,
     prefixes: bool,
@@ -170,12 +170,12 @@ fn primary_key(
     Ok(key.into_boxed_slice())
 }
 
-fn string(field: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
+fn read_lenenc_string(field: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
     let len = field.lenenc()?;
     field.take_u64(len).map(Into::into)
 }
 
-fn narrow(field: &mut Reader<'_>) -> Result<u16, DecodeError> {
+fn read_lenenc_u16(field: &mut Reader<'_>) -> Result<u16, DecodeError> {
     let at = field.offset();
     u16::try_from(field.lenenc()?).map_err(|_| DecodeError::invalid(at, "collation or geometry type"))
 }

@@ -5,7 +5,7 @@ use crate::reader::Reader;
 use crate::value::Value;
 
 /// The unit of a fraction that is stored in 0, 1, 2 or 3 bytes, in microseconds.
-const UNITS: [u32; 4] = [0, 10_000, 100, 1];
+const FRACTION_UNIT_MICROS: [u32; 4] = [0, 10_000, 100, 1];
 
 /// Returns the number of bytes that store `fsp` fractional digits.
 fn fraction_bytes(fsp: u8) -> usize {
@@ -13,35 +13,35 @@ fn fraction_bytes(fsp: u8) -> usize {
 }
 
 /// Unpacks hours (10 bits), minutes (6 bits) and seconds (6 bits).
-fn hms(packed: u64) -> (u16, u8, u8) {
+fn unpack_hms(packed: u64) -> (u16, u8, u8) {
     (((packed >> 12) & 0x3FF) as u16, ((packed >> 6) & 0x3F) as u8, (packed & 0x3F) as u8)
 }
 
 /// Reads a TIME value: a signed 24-bit number followed by the fraction, offset to be positive. Both are read
 /// as one number, so that a negative fraction borrows correctly.
 #[inline]
-pub(crate) fn time<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_time<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let n = fraction_bytes(fsp);
     let raw = r.uint_be(3 + n)? as i64 - (0x80_0000i64 << (8 * n));
     let abs = raw.unsigned_abs();
-    let (h, m, s) = hms(abs >> (8 * n));
-    let micros = (abs & ((1u64 << (8 * n)) - 1)) as u32 * UNITS[n];
+    let (h, m, s) = unpack_hms(abs >> (8 * n));
+    let micros = (abs & ((1u64 << (8 * n)) - 1)) as u32 * FRACTION_UNIT_MICROS[n];
     Ok(Value::Time { negative: raw < 0, h, m, s, micros: checked_micros(r, micros)?, fsp })
 }
 
 /// Reads a DATETIME value: the sign (1 bit), `year * 13 + month` (17), day (5), hour (5), minute (6), second
 /// (6) and the fraction.
 #[inline]
-pub(crate) fn datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let at = r.offset();
     let n = fraction_bytes(fsp);
     let packed = r.uint_be(5)?;
-    let micros = r.uint_be(n)? as u32 * UNITS[n];
+    let micros = r.uint_be(n)? as u32 * FRACTION_UNIT_MICROS[n];
     if packed < 0x80_0000_0000 {
         return Err(DecodeError::invalid(at, "sign of DATETIME"));
     }
     let packed = packed - 0x80_0000_0000;
-    let (h, mi, s) = hms(packed & 0x1_FFFF);
+    let (h, mi, s) = unpack_hms(packed & 0x1_FFFF);
     let ymd = packed >> 17;
     let ym = ymd >> 5;
     Ok(Value::DateTime {
@@ -58,10 +58,10 @@ pub(crate) fn datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, Dec
 
 /// Reads a TIMESTAMP value: big-endian Unix seconds, followed by the fraction.
 #[inline]
-pub(crate) fn timestamp<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_timestamp<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let n = fraction_bytes(fsp);
     let secs = r.uint_be(4)? as u32;
-    let micros = r.uint_be(n)? as u32 * UNITS[n];
+    let micros = r.uint_be(n)? as u32 * FRACTION_UNIT_MICROS[n];
     Ok(Value::Timestamp { secs, micros: checked_micros(r, micros)?, fsp })
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn checked_micros(r: &Reader<'_>, micros: u32) -> Result<u32, DecodeE
 
 /// Reads a DATE value from 3 little-endian bytes: year (15 bits), month (4) and day (5).
 #[inline]
-pub(crate) fn date<'a>(r: &mut Reader<'a>) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_date<'a>(r: &mut Reader<'a>) -> Result<Value<'a>, DecodeError> {
     let raw = r.uint_le(3)?;
     Ok(Value::Date { y: (raw >> 9) as u16, m: ((raw >> 5) & 15) as u8, d: (raw & 31) as u8 })
 }
@@ -119,7 +119,7 @@ mod tests {
                             continue;
                         }
                         let bytes = stored(negative, h, m, s, frac, fsp);
-                        let got = time(&mut Reader::new(&bytes), fsp).unwrap();
+                        let got = read_time(&mut Reader::new(&bytes), fsp).unwrap();
                         let want = Value::Time {
                             negative,
                             h: h as u16,

@@ -103,7 +103,7 @@ pub enum Value<'a> {
 }
 
 /// The size limit of a decompressed value or event body, which is the largest `max_allowed_packet`.
-pub(crate) const MAX_INFLATED: u64 = 1 << 30;
+pub(crate) const MAX_INFLATED_BYTES: u64 = 1 << 30;
 
 /// Decompresses [`Value::CompressedBytes`]: a byte (method, raw-deflate flag, size of the length), the
 /// length big-endian, the compressed data (MariaDB `field_comp.cc`).
@@ -132,7 +132,7 @@ pub(crate) fn inflate(
     at: usize,
 ) -> Result<Vec<u8>, DecodeError> {
     let fail = |what: String| DecodeError::new(at, DecodeErrorKind::Decompress(what));
-    if len > MAX_INFLATED || len > (compressed as u64).saturating_mul(1100) {
+    if len > MAX_INFLATED_BYTES || len > (compressed as u64).saturating_mul(1100) {
         return Err(fail(format!(
             "the declared size of {len} bytes is too large for {compressed} compressed bytes"
         )));

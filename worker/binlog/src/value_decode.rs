@@ -9,21 +9,21 @@ use crate::{old_temporal, temporal};
 
 /// Converts an integer of `bits` bits to a 64-bit value, with sign extension unless it is `unsigned`.
 #[inline]
-fn integer<'a>(raw: u64, bits: u32, unsigned: bool) -> Value<'a> {
+fn widen_integer<'a>(raw: u64, bits: u32, unsigned: bool) -> Value<'a> {
     if unsigned { Value::UInt(raw) } else { Value::Int(((raw << (64 - bits)) as i64) >> (64 - bits)) }
 }
 
 /// Reads a CHAR or VARCHAR value. Its length prefix has two bytes if the column can hold more than 255 bytes,
 /// and one byte otherwise.
 #[inline]
-fn short_string<'a>(r: &mut Reader<'a>, max_bytes: u16) -> Result<&'a [u8], DecodeError> {
+fn read_string<'a>(r: &mut Reader<'a>, max_bytes: u16) -> Result<&'a [u8], DecodeError> {
     let len = if max_bytes < 256 { usize::from(r.u8()?) } else { usize::from(r.u16()?) };
     r.take(len)
 }
 
 /// Reads a value whose length prefix has `length_bytes` bytes.
 #[inline]
-fn long_string<'a>(r: &mut Reader<'a>, length_bytes: u8) -> Result<&'a [u8], DecodeError> {
+fn read_blob<'a>(r: &mut Reader<'a>, length_bytes: u8) -> Result<&'a [u8], DecodeError> {
     let len = r.uint_le(usize::from(length_bytes))?;
     r.take_u64(len)
 }
@@ -49,11 +49,11 @@ pub(crate) fn read_value<'a>(
 ) -> Result<Value<'a>, DecodeError> {
     Ok(match kind {
         ColumnType::Null => Value::Null,
-        ColumnType::Tiny => integer(u64::from(r.u8()?), 8, unsigned),
-        ColumnType::Short => integer(u64::from(r.u16()?), 16, unsigned),
-        ColumnType::Int24 => integer(r.uint_le(3)?, 24, unsigned),
-        ColumnType::Long => integer(u64::from(r.u32()?), 32, unsigned),
-        ColumnType::LongLong => integer(r.u64()?, 64, unsigned),
+        ColumnType::Tiny => widen_integer(u64::from(r.u8()?), 8, unsigned),
+        ColumnType::Short => widen_integer(u64::from(r.u16()?), 16, unsigned),
+        ColumnType::Int24 => widen_integer(r.uint_le(3)?, 24, unsigned),
+        ColumnType::Long => widen_integer(u64::from(r.u32()?), 32, unsigned),
+        ColumnType::LongLong => widen_integer(r.u64()?, 64, unsigned),
         ColumnType::Float => Value::Float(f32::from_le_bytes(r.array()?)),
         ColumnType::Double => Value::Double(f64::from_le_bytes(r.array()?)),
         ColumnType::Decimal { precision, scale } => Value::Decimal(Decimal::read(r, precision, scale)?),
@@ -61,25 +61,25 @@ pub(crate) fn read_value<'a>(
             0 => Value::Year(0),
             n => Value::Year(1900 + u16::from(n)),
         },
-        ColumnType::Date => temporal::date(r)?,
-        ColumnType::OldTime => old_temporal::time(r, old_decimals)?,
-        ColumnType::OldDateTime => old_temporal::datetime(r, old_decimals)?,
-        ColumnType::OldTimestamp => old_temporal::timestamp(r, old_decimals)?,
-        ColumnType::Time { fsp } => temporal::time(r, fsp)?,
-        ColumnType::DateTime { fsp } => temporal::datetime(r, fsp)?,
-        ColumnType::Timestamp { fsp } => temporal::timestamp(r, fsp)?,
+        ColumnType::Date => temporal::read_date(r)?,
+        ColumnType::OldTime => old_temporal::read_time(r, old_decimals)?,
+        ColumnType::OldDateTime => old_temporal::read_datetime(r, old_decimals)?,
+        ColumnType::OldTimestamp => old_temporal::read_timestamp(r, old_decimals)?,
+        ColumnType::Time { fsp } => temporal::read_time(r, fsp)?,
+        ColumnType::DateTime { fsp } => temporal::read_datetime(r, fsp)?,
+        ColumnType::Timestamp { fsp } => temporal::read_timestamp(r, fsp)?,
         ColumnType::VarChar { max_bytes } | ColumnType::Char { max_bytes } => {
-            Value::Bytes(short_string(r, max_bytes)?)
+            Value::Bytes(read_string(r, max_bytes)?)
         }
-        ColumnType::Blob { length_bytes } => Value::Bytes(long_string(r, length_bytes)?),
-        ColumnType::Json { length_bytes } => Value::Json(long_string(r, length_bytes)?),
-        ColumnType::Geometry { length_bytes } => Value::Geometry(long_string(r, length_bytes)?),
-        ColumnType::Vector { length_bytes } => Value::Vector(long_string(r, length_bytes)?),
+        ColumnType::Blob { length_bytes } => Value::Bytes(read_blob(r, length_bytes)?),
+        ColumnType::Json { length_bytes } => Value::Json(read_blob(r, length_bytes)?),
+        ColumnType::Geometry { length_bytes } => Value::Geometry(read_blob(r, length_bytes)?),
+        ColumnType::Vector { length_bytes } => Value::Vector(read_blob(r, length_bytes)?),
         ColumnType::Bit { bits } => Value::Bit(r.uint_be(usize::from(bits).div_ceil(8))?),
         ColumnType::Enum { bytes } => Value::Enum(r.uint_le(usize::from(bytes))? as u16),
         ColumnType::Set { bytes } => Value::Set(r.uint_le(usize::from(bytes))?),
-        ColumnType::VarCharCompressed { max_bytes } => maybe_compressed(short_string(r, max_bytes)?),
-        ColumnType::BlobCompressed { length_bytes } => maybe_compressed(long_string(r, length_bytes)?),
+        ColumnType::VarCharCompressed { max_bytes } => maybe_compressed(read_string(r, max_bytes)?),
+        ColumnType::BlobCompressed { length_bytes } => maybe_compressed(read_blob(r, length_bytes)?),
     })
 }
 

@@ -41,7 +41,7 @@ fn push_date(out: &mut Vec<u8>, y: u32, m: u32, d: u32) {
 }
 
 /// Appends a time as `hh:mm:ss`.
-fn push_clock(out: &mut Vec<u8>, h: u32, m: u32, s: u32) {
+fn push_time(out: &mut Vec<u8>, h: u32, m: u32, s: u32) {
     push_padded(out, h, 2);
     out.push(b':');
     push_padded(out, m, 2);
@@ -80,20 +80,20 @@ impl Value<'_> {
                 if negative {
                     out.push(b'-');
                 }
-                push_clock(out, u32::from(h), u32::from(m), u32::from(s));
+                push_time(out, u32::from(h), u32::from(m), u32::from(s));
                 push_fraction(out, micros, fsp);
             }
             Value::DateTime { y, mo, d, h, mi, s, micros, fsp } => {
                 push_date(out, u32::from(y), u32::from(mo), u32::from(d));
                 out.push(b' ');
-                push_clock(out, u32::from(h), u32::from(mi), u32::from(s));
+                push_time(out, u32::from(h), u32::from(mi), u32::from(s));
                 push_fraction(out, micros, fsp);
             }
             Value::Timestamp { secs, micros, fsp } => {
                 let (y, m, d) = if secs == 0 && micros == 0 { (0, 0, 0) } else { utc_date(secs) };
                 push_date(out, y, m, d);
                 out.push(b' ');
-                push_clock(out, secs / 3600 % 24, secs / 60 % 60, secs % 60);
+                push_time(out, secs / 3600 % 24, secs / 60 % 60, secs % 60);
                 push_fraction(out, micros, fsp);
             }
             Value::Json(b) => jsonb_to_text(b, out)?,

@@ -28,14 +28,14 @@ pub enum DialError {
 impl From<io::Error> for DialError {
     fn from(error: io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
-            Some(tls) => Self::Refused(explain(tls)),
+            Some(tls) => Self::Refused(describe_tls_error(tls)),
             None => Self::Lost(error),
         }
     }
 }
 
 /// Returns a message for the operator that names the failure and the settings to check.
-fn explain(error: &Tls) -> String {
+fn describe_tls_error(error: &Tls) -> String {
     match error {
         Tls::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "the server's certificate was not issued by a CA in `ssl-ca`; add the certificate of the \

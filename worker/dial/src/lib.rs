@@ -4,25 +4,27 @@
 //! A caller that requests TLS gets a TLS connection or an error, never a plaintext connection.
 
 mod error;
-mod outcome;
+mod error_class;
+mod forward;
+mod multi_statement;
 mod packet;
 mod query;
-mod relay;
 mod server_identity;
 mod session;
-mod several;
 mod sha256;
 mod signature;
 mod sql;
 mod tls;
 
 pub use error::DialError;
-pub use outcome::{Outcome, is_time_limit, is_too_large, outcome};
+pub use error_class::{
+    ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
+};
+pub use multi_statement::{RowsOrError, query_until_error};
 pub use query::Query;
 pub use server_identity::ServerIdentity;
-pub use session::{Session, Unpinned, open, pinned_value};
-pub use several::{Reply, until_refused};
-pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypted};
+pub use session::{Session, UnpinnedVariable, open, pinned_value};
+pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypt_password};
 pub use sql::connect;
-pub use tls::{Tls, request, upgrade};
+pub use tls::{Tls, prepare_ssl_request, upgrade_to_tls};
 pub use tokio_rustls::client::TlsStream;

@@ -5,7 +5,7 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// A limit far above the size of any packet of the connection phase.
-const MAX_PACKET: usize = 1 << 20;
+const MAX_PACKET_BYTES: usize = 1 << 20;
 
 /// The first payload byte of the server's packets during the connection phase.
 pub(crate) mod answer {
@@ -16,11 +16,11 @@ pub(crate) mod answer {
 }
 
 /// Reads one packet and returns it with its 4-byte header.
-pub(crate) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut packet = vec![0; 4];
     from.read_exact(&mut packet).await?;
     let len = usize::from(packet[0]) | usize::from(packet[1]) << 8 | usize::from(packet[2]) << 16;
-    if len > MAX_PACKET {
+    if len > MAX_PACKET_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "the server does not use the MySQL protocol: its handshake message is too large",
@@ -32,17 +32,17 @@ pub(crate) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<
 }
 
 /// Sends and flushes a packet that already has its header.
-pub(crate) async fn send(to: &mut (impl AsyncWrite + Unpin), packet: &[u8]) -> io::Result<()> {
+pub(crate) async fn send_packet(to: &mut (impl AsyncWrite + Unpin), packet: &[u8]) -> io::Result<()> {
     to.write_all(packet).await?;
     to.flush().await
 }
 
 /// Sends `payload` as one packet with the given sequence id.
-pub(crate) async fn write(
+pub(crate) async fn send_payload(
     to: &mut (impl AsyncWrite + Unpin),
     sequence_id: u8,
     payload: &[u8],
 ) -> io::Result<()> {
     let len = u32::try_from(payload.len()).map_err(io::Error::other)?.to_le_bytes();
-    send(to, &[&[len[0], len[1], len[2], sequence_id], payload].concat()).await
+    send_packet(to, &[&[len[0], len[1], len[2], sequence_id], payload].concat()).await
 }

@@ -55,12 +55,12 @@ impl Query for Conn {
 
     async fn query<'a, T: FromRow, Q: AsQuery + 'a>(&'a mut self, sql: Q) -> Result<Vec<T>> {
         let rows: Vec<Row> = Queryable::query(self, sql).await?;
-        rows.into_iter().map(convert).collect()
+        rows.into_iter().map(convert_row).collect()
     }
 
     async fn query_first<'a, T: FromRow, Q: AsQuery + 'a>(&'a mut self, sql: Q) -> Result<Option<T>> {
         let row: Option<Row> = Queryable::query_first(self, sql).await?;
-        row.map(convert).transpose()
+        row.map(convert_row).transpose()
     }
 
     async fn exec_first<'a, T: FromRow, P: Into<Params> + Send + 'a>(
@@ -69,7 +69,7 @@ impl Query for Conn {
         params: P,
     ) -> Result<Option<T>> {
         let row: Option<Row> = Queryable::exec_first(self, sql, params).await?;
-        row.map(convert).transpose()
+        row.map(convert_row).transpose()
     }
 
     fn ping(&mut self) -> impl Future<Output = Result<()>> + Send {
@@ -78,7 +78,7 @@ impl Query for Conn {
 }
 
 /// Converts a result row to `T`. The error names the columns and not their values, which may be user data.
-fn convert<T: FromRow>(row: Row) -> Result<T> {
+fn convert_row<T: FromRow>(row: Row) -> Result<T> {
     let columns = row.columns();
     T::from_row_opt(row).map_err(|_| {
         let names: Vec<_> = columns.iter().map(|column| column.name_str()).collect();

@@ -16,7 +16,7 @@ impl ServerIdentity {
         "'server_uuid', 'server_uid', 'server_id', 'hostname', 'port', 'lower_case_table_names'";
 
     /// Builds the identity from a server's variables. `value` returns an empty string for a missing variable.
-    pub fn of<'a>(value: impl Fn(&'static str) -> &'a str) -> Self {
+    pub fn from_variables<'a>(value: impl Fn(&'static str) -> &'a str) -> Self {
         // A copy of a data directory keeps its UUID, and an older MariaDB has only `server_id`, which is often 1.
         let text = ["server_uuid", "server_uid", "server_id", "hostname", "port"].map(&value).join("|");
         Self { text, folds_names: matches!(value("lower_case_table_names"), "1" | "2") }

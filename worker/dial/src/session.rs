@@ -6,7 +6,7 @@
 use mysql_async::{Conn, Error, Opts, Row, ServerError};
 
 use crate::{
-    several::{Reply, until_refused},
+    multi_statement::{RowsOrError, query_until_error},
     sql::connect,
     tls::Tls,
 };
@@ -17,18 +17,18 @@ const FIRST_SETTINGS: &str = "SET NAMES utf8mb4, SESSION sql_select_limit = 1844
 
 /// The values of a variable with which raft-dm works correctly.
 #[derive(Debug, Clone, Copy)]
-enum Suitable {
+enum AcceptedValues {
     /// Any of these values, as `SHOW VARIABLES` prints them. The first replaces an unsuitable value.
     OneOf(&'static [&'static str]),
     /// This number or a larger number.
     AtLeast(u64),
 }
 
-use Suitable::{AtLeast, OneOf};
+use AcceptedValues::{AtLeast, OneOf};
 
-const ON: Suitable = OneOf(&["ON", "1"]);
-const OFF: Suitable = OneOf(&["OFF", "0"]);
-const ISOLATION: Suitable = OneOf(&["REPEATABLE-READ", "READ-COMMITTED"]);
+const ON: AcceptedValues = OneOf(&["ON", "1"]);
+const OFF: AcceptedValues = OneOf(&["OFF", "0"]);
+const ISOLATION: AcceptedValues = OneOf(&["REPEATABLE-READ", "READ-COMMITTED"]);
 
 /// The session variables of MySQL, MariaDB and TiDB that can change a result. The callers of [`open`] set the time
 /// zone, `sql_mode` and the key checks, because reading and writing sessions need different values.
@@ -36,7 +36,7 @@ const ISOLATION: Suitable = OneOf(&["REPEATABLE-READ", "READ-COMMITTED"]);
 /// `default_week_format`, `div_precision_increment` and `lc_time_names` must not be pinned. A server binds them to the
 /// generated columns of a table when a session opens it, and then gives the open table to other sessions. A session with
 /// values of its own would change what the application writes to the source.
-const PINNED: &[(&str, Suitable)] = &[
+const PINNED_VARIABLES: &[(&str, AcceptedValues)] = &[
     // Transactions.
     ("autocommit", ON),
     ("completion_type", OneOf(&["NO_CHAIN"])),
@@ -82,7 +82,7 @@ const PINNED: &[(&str, Suitable)] = &[
     ("wait_timeout", AtLeast(60)),
 ];
 
-impl Suitable {
+impl AcceptedValues {
     /// Returns whether a variable can keep `value`, as printed by `SHOW VARIABLES`.
     fn accepts(self, value: &str) -> bool {
         match self {
@@ -92,7 +92,7 @@ impl Suitable {
     }
 
     /// Returns the SQL literal that replaces an unsuitable value.
-    fn literal(self) -> String {
+    fn replacement_literal(self) -> String {
         match self {
             AtLeast(minimum) => minimum.to_string(),
             // MariaDB accepts this value only as a keyword, and then ignores the global value.
@@ -106,12 +106,15 @@ impl Suitable {
 /// Returns the SQL literal that [`open`] assigns to a session variable with an unsuitable value, or `None` if
 /// the variable is not pinned.
 pub fn pinned_value(variable: &str) -> Option<String> {
-    PINNED.iter().find(|(name, _)| *name == variable).map(|(_, suitable)| suitable.literal())
+    PINNED_VARIABLES
+        .iter()
+        .find(|(name, _)| *name == variable)
+        .map(|(_, suitable)| suitable.replacement_literal())
 }
 
 /// A variable that kept an unsuitable value, because the server refused to change it.
 #[derive(Debug, Clone)]
-pub struct Unpinned {
+pub struct UnpinnedVariable {
     /// The name of the variable.
     pub variable: &'static str,
     /// The value that the session has.
@@ -129,7 +132,7 @@ pub struct Session {
     /// The rows of each of the caller's statements.
     pub results: Vec<Vec<Row>>,
     /// The variables that could not be pinned. The pre-check reports them.
-    pub unpinned: Vec<Unpinned>,
+    pub unpinned: Vec<UnpinnedVariable>,
 }
 
 /// Connects, pins the session variables, and then runs `statements`, which can override them. The statements must be
@@ -139,46 +142,47 @@ pub struct Session {
 /// Returns the driver's error, or the server's error for one of `statements`. The caller must apply a timeout.
 pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String]) -> Result<Session, Error> {
     let mut conn = connect(opts, tls).await?;
-    let names: Vec<String> = PINNED.iter().map(|(name, _)| format!("'{name}'")).collect();
+    let names: Vec<String> = PINNED_VARIABLES.iter().map(|(name, _)| format!("'{name}'")).collect();
     let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
     let request = [&[FIRST_SETTINGS.to_owned(), show], statements].concat();
-    let mut replies = until_refused(&mut conn, &request).await?;
-    let inherited = rows_of(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
-    let mut pending = unsuitable(inherited);
+    let mut replies = query_until_error(&mut conn, &request).await?;
+    let inherited = collect_rows(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
+    let mut pending = unsuitable_variables(inherited);
     let mut unpinned = Vec::new();
     while !pending.is_empty() {
         let settings = pending.iter().map(|(name, _, wanted)| format!("SET SESSION {name} = {wanted}"));
         let request: Vec<String> = settings.chain(statements.iter().cloned()).collect();
-        replies = until_refused(&mut conn, &request).await?;
+        replies = query_until_error(&mut conn, &request).await?;
         let answered = replies.len().min(pending.len());
         for ((variable, value, wanted), reply) in pending.drain(..answered).zip(replies.drain(..answered)) {
             if let Err(error) = reply {
-                unpinned.push(Unpinned { variable, value, wanted, error });
+                unpinned.push(UnpinnedVariable { variable, value, wanted, error });
             }
         }
         if pending.is_empty() && replies.is_empty() {
             // The last setting was refused, so the server did not reach the caller's statements.
-            replies = until_refused(&mut conn, statements).await?;
+            replies = query_until_error(&mut conn, statements).await?;
         }
     }
-    Ok(Session { conn, results: rows_of(replies)?, unpinned })
+    Ok(Session { conn, results: collect_rows(replies)?, unpinned })
 }
 
 /// Returns the rows of each statement, or the first server error.
-fn rows_of(replies: impl IntoIterator<Item = Reply>) -> Result<Vec<Vec<Row>>, Error> {
+fn collect_rows(replies: impl IntoIterator<Item = RowsOrError>) -> Result<Vec<Vec<Row>>, Error> {
     Ok(replies.into_iter().collect::<Result<_, _>>()?)
 }
 
 /// Returns the name, the inherited value and the wanted literal of each variable that has to change.
-fn unsuitable(inherited: Vec<Row>) -> Vec<(&'static str, String, String)> {
+fn unsuitable_variables(inherited: Vec<Row>) -> Vec<(&'static str, String, String)> {
     let text = |row: &Row, index| {
         let bytes = row.get_opt::<Vec<u8>, usize>(index)?.ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
     };
     let check = |row: Row| {
         let (variable, value) = (text(&row, 0)?, text(&row, 1)?);
-        let (name, suitable) = PINNED.iter().find(|(name, _)| name.eq_ignore_ascii_case(&variable))?;
-        (!suitable.accepts(&value)).then(|| (*name, value, suitable.literal()))
+        let (name, suitable) =
+            PINNED_VARIABLES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&variable))?;
+        (!suitable.accepts(&value)).then(|| (*name, value, suitable.replacement_literal()))
     };
     inherited.into_iter().filter_map(check).collect()
 }

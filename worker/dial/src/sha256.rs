@@ -4,13 +4,13 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::packet::{answer, read, write};
+use crate::packet::{answer, read_packet, send_payload};
 
 /// The name of the plugin in the protocol.
 pub const PLUGIN: &str = "sha256_password";
-const NONCE: usize = 20;
+const NONCE_BYTES: usize = 20;
 /// The payload that requests the server's public key.
-const WANTS_KEY: u8 = 0x01;
+const REQUEST_PUBLIC_KEY: u8 = 0x01;
 
 /// Encrypts a password for a connection without TLS: appends a NUL, XORs the result with the nonce, and
 /// encrypts it with the server's RSA public key (OAEP). The key is not verified, so only TLS protects against
@@ -18,7 +18,7 @@ const WANTS_KEY: u8 = 0x01;
 ///
 /// # Errors
 /// Fails if `key` is not a usable public key.
-pub fn encrypted(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, String> {
+pub fn encrypt_password(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, String> {
     let zeroed = password.iter().chain(&[0]);
     let mixed: Vec<u8> = zeroed.zip(nonce.iter().cycle()).map(|(byte, mask)| byte ^ mask).collect();
     mysql_common::crypto::encrypt(&mixed, key)
@@ -26,9 +26,9 @@ pub fn encrypted(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, S
 }
 
 /// Returns the nonce if `packet`, which includes its header, is a request to switch to `sha256_password`.
-pub(crate) fn asked(packet: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn parse_switch_request(packet: &[u8]) -> Option<Vec<u8>> {
     let data = packet.get(4..)?.strip_prefix(&[answer::SWITCH])?.strip_prefix(PLUGIN.as_bytes())?;
-    Some(data.strip_prefix(&[0])?.get(..NONCE)?.to_vec())
+    Some(data.strip_prefix(&[0])?.get(..NONCE_BYTES)?.to_vec())
 }
 
 /// Authenticates with `sha256_password` after the switch request that had `sequence_id`, and returns the
@@ -40,11 +40,11 @@ pub(crate) async fn log_in(
     secure: bool,
 ) -> io::Result<Vec<u8>> {
     let plaintext = [password, &[0]].concat();
-    let first = if secure || password.is_empty() { plaintext } else { vec![WANTS_KEY] };
-    write(server, sequence_id.wrapping_add(1), &first).await?;
-    let reply = read(server).await?;
+    let first = if secure || password.is_empty() { plaintext } else { vec![REQUEST_PUBLIC_KEY] };
+    send_payload(server, sequence_id.wrapping_add(1), &first).await?;
+    let reply = read_packet(server).await?;
     let Some(key) = reply[4..].strip_prefix(&[answer::MORE]).filter(|_| !secure) else { return Ok(reply) };
-    let ciphertext = encrypted(password, nonce, key).map_err(io::Error::other)?;
-    write(server, reply[3].wrapping_add(1), &ciphertext).await?;
-    read(server).await
+    let ciphertext = encrypt_password(password, nonce, key).map_err(io::Error::other)?;
+    send_payload(server, reply[3].wrapping_add(1), &ciphertext).await?;
+    read_packet(server).await
 }

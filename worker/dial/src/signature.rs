@@ -7,7 +7,7 @@ const NONCE_BYTES: usize = 32;
 
 /// Appends a NUL, which the driver strips again, to the nonce of a request to switch to `ed25519` or
 /// `parsec`. Returns whether the request names one of these plugins.
-pub fn end_nonce(switch: &mut Vec<u8>) -> bool {
+pub fn terminate_signature_nonce(switch: &mut Vec<u8>) -> bool {
     let Some(nonce) = PLUGINS.iter().find_map(|plugin| switch.get(5..)?.strip_prefix(*plugin)) else {
         return false;
     };

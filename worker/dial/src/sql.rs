@@ -9,13 +9,17 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 
-use crate::packet::{answer, read, send};
-use crate::{DialError, Tls, relay::relay, request, sha256, signature, upgrade};
+use crate::{
+    DialError, Tls,
+    forward::forward_until_closed,
+    packet::{answer, read_packet, send_packet},
+    prepare_ssl_request, sha256, signature, upgrade_to_tls,
+};
 
 const ACCESS_DENIED: u16 = 1045;
 const UNKNOWN_ERROR: u16 = 1105;
 /// The largest `max_allowed_packet` of any server. Each server still enforces its own limit.
-const LARGEST_PACKET: usize = 1 << 30;
+const MAX_ALLOWED_PACKET: usize = 1 << 30;
 
 /// Opens a SQL connection, over TLS if `tls` is given. The caller must apply a timeout; dropping the future
 /// closes the connection.
@@ -38,27 +42,28 @@ pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, E
 async fn log_in(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     // Without these options the driver queries the server for them, which costs a round trip. Only the
     // driver's pools use `wait_timeout`.
-    let builder = OptsBuilder::from_opts(opts).max_allowed_packet(Some(LARGEST_PACKET)).wait_timeout(Some(0));
+    let builder =
+        OptsBuilder::from_opts(opts).max_allowed_packet(Some(MAX_ALLOWED_PACKET)).wait_timeout(Some(0));
     let opts = Opts::from(builder);
     let Some(tls) = tls else {
         return match Conn::new(opts.clone()).await {
             Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
-                between(opts, None).await
+                connect_through_proxy(opts, None).await
             }
             // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
             // original error.
             Err(Error::Server(refusal)) if refusal.code == ACCESS_DENIED => {
-                between(opts, None).await.map_err(|_| Error::Server(refusal))
+                connect_through_proxy(opts, None).await.map_err(|_| Error::Server(refusal))
             }
             connected => connected,
         };
     };
-    between(opts, Some(tls)).await
+    connect_through_proxy(opts, Some(tls)).await
 }
 
 /// Opens a connection through an in-process proxy, which performs the TLS upgrade, assists in authentication
 /// and then forwards bytes.
-async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
+async fn connect_through_proxy(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     let mut server = TcpStream::connect((opts.ip_or_hostname(), opts.tcp_port())).await?;
     server.set_nodelay(opts.tcp_nodelay())?;
     if let Some(time) = opts.tcp_keepalive() {
@@ -69,28 +74,28 @@ async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     let listener = UnixListener::bind(&socket_name)?;
     let driver = Box::pin(Conn::new(OptsBuilder::from_opts(opts.clone()).socket(Some(socket_name))));
     let proxy = Box::pin(async {
-        let mut client = ours(&listener).await?;
+        let mut client = accept_from_own_process(&listener).await?;
         drop(listener);
-        let greeting = read(&mut server).await?;
+        let greeting = read_packet(&mut server).await?;
         client.write_all(&greeting).await?;
         if greeting.get(4) == Some(&answer::ERR) {
             return Ok(());
         }
-        let mut response = read(&mut client).await?;
+        let mut response = read_packet(&mut client).await?;
         let password = opts.pass().unwrap_or_default().as_bytes();
         // The forwarding task ends when the driver or the server closes its connection.
         match tls {
             Some(tls) => {
                 let mut ssl_request = vec![32, 0, 0, 1];
-                ssl_request.extend(request(capabilities(&greeting), &mut response[4..])?);
+                ssl_request.extend(prepare_ssl_request(server_capabilities(&greeting), &mut response[4..])?);
                 server.write_all(&ssl_request).await?;
-                let mut server = upgrade(server, tls, opts.ip_or_hostname()).await?;
-                let_in(&mut client, &mut server, response, password, true).await?;
-                tokio::spawn(relay(client, server));
+                let mut server = upgrade_to_tls(server, tls, opts.ip_or_hostname()).await?;
+                proxy_authentication(&mut client, &mut server, response, password, true).await?;
+                tokio::spawn(forward_until_closed(client, server));
             }
             None => {
-                let_in(&mut client, &mut server, response, password, false).await?;
-                tokio::spawn(relay(client, server));
+                proxy_authentication(&mut client, &mut server, response, password, false).await?;
+                tokio::spawn(forward_until_closed(client, server));
             }
         }
         Ok::<_, Error>(())
@@ -102,7 +107,7 @@ async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
 
 /// Accepts the driver's connection. Connections from other processes are dropped, because any local process
 /// could connect first.
-async fn ours(listener: &UnixListener) -> io::Result<UnixStream> {
+async fn accept_from_own_process(listener: &UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;
         if stream.peer_cred()?.pid().is_some_and(|pid| u32::try_from(pid) == Ok(std::process::id())) {
@@ -114,7 +119,7 @@ async fn ours(listener: &UnixListener) -> io::Result<UnixStream> {
 /// Forwards the authentication exchange until the server accepts or rejects the client, and handles
 /// `sha256_password` on behalf of the driver. With TLS (`secure`), the server's sequence ids are one ahead of
 /// the driver's, because the proxy has sent the `SSLRequest` packet.
-async fn let_in(
+async fn proxy_authentication(
     client: &mut UnixStream,
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
     mut response: Vec<u8>,
@@ -127,18 +132,18 @@ async fn let_in(
         let next = response[3].wrapping_add(1);
         response[3] = response[3].wrapping_add(sequence_offset);
         // If the write fails, the next read returns the server's reason for closing the connection.
-        let _ = send(server, &response).await;
+        let _ = send_packet(server, &response).await;
         loop {
-            let mut packet = read(server).await?;
+            let mut packet = read_packet(server).await?;
             packet[3] = packet[3].wrapping_sub(sequence_offset);
             if packet.get(4) == Some(&answer::SWITCH) {
-                signature_requested = signature::end_nonce(&mut packet);
+                signature_requested = signature::terminate_signature_nonce(&mut packet);
             }
-            if let Some(nonce) = sha256::asked(&packet) {
+            if let Some(nonce) = sha256::parse_switch_request(&packet) {
                 let number = packet[3].wrapping_add(sequence_offset);
                 packet = sha256::log_in(server, number, (password, &nonce), secure).await?;
                 packet[3] = next;
-            } else if !secure && !may_pass_in_clear(&packet, signature_requested) {
+            } else if !secure && !is_safe_without_tls(&packet, signature_requested) {
                 // The driver considers a Unix socket secure, and could send the password in plaintext.
                 let message = "the authentication plugin of the database account changed during login";
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, message).into());
@@ -151,19 +156,19 @@ async fn let_in(
                 _ => break,
             }
         }
-        response = read(client).await?;
+        response = read_packet(client).await?;
     }
 }
 
 /// Returns whether a server packet can be forwarded to the driver without the risk that it responds with the
 /// plaintext password. `signature_requested` is whether the latest plugin switch requested a signature.
-fn may_pass_in_clear(packet: &[u8], signature_requested: bool) -> bool {
+fn is_safe_without_tls(packet: &[u8], signature_requested: bool) -> bool {
     signature_requested || matches!(packet[4..], [answer::OK | answer::ERR, ..])
 }
 
 /// Returns the lower 16 capability flags of the server's handshake packet, or 0 if the packet is malformed.
 /// The flags follow the version, the connection id, the nonce and a filler byte.
-fn capabilities(greeting: &[u8]) -> u32 {
+fn server_capabilities(greeting: &[u8]) -> u32 {
     let after_version = greeting.iter().skip(5).position(|b| *b == 0).map(|at| 5 + at + 1);
     let flags = after_version.and_then(|at| greeting.get(at + 4 + 8 + 1..)?.first_chunk::<2>());
     flags.map_or(0, |bytes| u16::from_le_bytes(*bytes).into())

@@ -16,20 +16,20 @@ pub type Tls = Arc<ClientConfig>;
 const CLIENT_SSL: u32 = 0x800;
 /// The size of an `SSLRequest`, which equals the start of a handshake response: capabilities, maximum packet
 /// size, character set and filler.
-const REQUEST: usize = 32;
+const SSL_REQUEST_BYTES: usize = 32;
 
 /// Sets `CLIENT_SSL` in the client's handshake response, and returns the `SSLRequest` payload that must
 /// precede it in plaintext.
 ///
 /// # Errors
 /// Fails if the server does not offer TLS, or if `response` is too short.
-pub fn request(server_capabilities: u32, response: &mut [u8]) -> Result<Vec<u8>, DialError> {
+pub fn prepare_ssl_request(server_capabilities: u32, response: &mut [u8]) -> Result<Vec<u8>, DialError> {
     if server_capabilities & CLIENT_SSL == 0 {
         return Err(DialError::NotOffered);
     }
     let too_short =
         || DialError::Refused("cannot request TLS: the client's handshake response is too short".to_owned());
-    let request = response.get_mut(..REQUEST).ok_or_else(too_short)?;
+    let request = response.get_mut(..SSL_REQUEST_BYTES).ok_or_else(too_short)?;
     request[1] |= (CLIENT_SSL >> 8) as u8;
     Ok(request.to_vec())
 }
@@ -38,7 +38,11 @@ pub fn request(server_capabilities: u32, response: &mut [u8]) -> Result<Vec<u8>,
 ///
 /// # Errors
 /// Fails if either side rejects the other's certificate, or if the connection is lost.
-pub async fn upgrade(stream: TcpStream, tls: &Tls, host: &str) -> Result<TlsStream<TcpStream>, DialError> {
+pub async fn upgrade_to_tls(
+    stream: TcpStream,
+    tls: &Tls,
+    host: &str,
+) -> Result<TlsStream<TcpStream>, DialError> {
     // The name is sent for proxies that require SNI. The `tls` settings decide which names are verified.
     let name = ServerName::try_from(host.to_owned());
     let name = name.unwrap_or(ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));

@@ -9,10 +9,10 @@ use dm_proto::config::SourceConfig;
 use dm_tests::{Authority, Certificate, Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::{Conn, Error, Opts, OptsBuilder, prelude::Queryable};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn tls(authority: &Authority, own: Option<&Certificate>) -> Result<Tls> {
-    let security = authority.security(own, "");
+    let security = authority.security_yaml(own, "");
     let file = format!("source-id: s\nfrom: {{host: h, port: 1, user: u, security: {security}}}\n");
     Ok(SourceConfig::parse(&file)?.from.tls.unwrap().client().clone())
 }
@@ -113,7 +113,7 @@ async fn accounts_of_mariadb_with_ed25519_can_log_in() -> Result<()> {
     Ok(())
 }
 
-async fn sessions(conn: &mut Conn) -> Result<u64> {
+async fn count_test_user_sessions(conn: &mut Conn) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = 'somebody'";
     Ok(conn.query_first(sql).await?.unwrap())
 }
@@ -126,7 +126,7 @@ async fn dropping_a_connection_closes_its_server_session() -> Result<()> {
     let mut watching = database.conn().await?;
     let idle = connect(tcp(&database, "somebody"), Some(&tls)).await?;
     let mut busy = connect(tcp(&database, "somebody"), Some(&tls)).await?;
-    assert_eq!(sessions(&mut watching).await?, 2);
+    assert_eq!(count_test_user_sessions(&mut watching).await?, 2);
     // The server reads nothing while it is frozen, and the driver has more to send than fits into any buffer.
     database.freeze()?;
     let text = format!("SELECT LENGTH('{}')", "x".repeat(60 << 20));
@@ -134,14 +134,14 @@ async fn dropping_a_connection_closes_its_server_session() -> Result<()> {
     drop((idle, busy));
     // An established connection to the server, as the kernel lists it.
     let connected = format!("0100007F:{:04X} 01 ", database.port());
-    wait_until(DEADLINE, "our sockets are closed", || async {
+    wait_until(WAIT_TIMEOUT, "our sockets are closed", || async {
         Ok(!std::fs::read_to_string("/proc/self/net/tcp")?.contains(&connected))
     })
     .await?;
     database.thaw()?;
-    wait_until(DEADLINE, "no session is left", || async {
+    wait_until(WAIT_TIMEOUT, "no session is left", || async {
         let mut conn = database.conn().await?;
-        Ok(sessions(&mut conn).await? == 0)
+        Ok(count_test_user_sessions(&mut conn).await? == 0)
     })
     .await
 }

@@ -7,7 +7,7 @@ use std::{
 
 use tracing::info;
 
-use crate::{error::RelayError, folder::Folder};
+use crate::{directory::RelayDir, error::RelayError};
 
 /// Removes each relay log under `base` that is not named in `keep`, is not locked, and has not been modified
 /// for `min_age`.
@@ -17,13 +17,13 @@ use crate::{error::RelayError, folder::Folder};
 pub fn remove_abandoned(base: &Path, keep: &[String], min_age: Duration) -> Result<(), RelayError> {
     let Ok(entries) = fs::read_dir(base) else { return Ok(()) };
     let cutoff = SystemTime::now().checked_sub(min_age).unwrap_or(SystemTime::UNIX_EPOCH);
-    for path in entries.flatten().map(|entry| entry.path()).filter(|path| Folder::is_one(path)) {
+    for path in entries.flatten().map(|entry| entry.path()).filter(|path| RelayDir::is_relay_dir(path)) {
         let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
-        if keep.iter().any(|n| n == name) || newest(&path) > cutoff {
+        if keep.iter().any(|n| n == name) || last_modified(&path) > cutoff {
             continue;
         }
         // Opening fails for a relay log that is in use or has a newer format, so such a log is kept.
-        if let Ok(folder) = Folder::open(&path) {
+        if let Ok(folder) = RelayDir::open(&path) {
             fs::remove_dir_all(folder.path()).map_err(RelayError::io("remove", &path))?;
             info!(folder = %path.display(), "removed the relay log of a source that has moved to another worker");
         }
@@ -32,7 +32,7 @@ pub fn remove_abandoned(base: &Path, keep: &[String], min_age: Duration) -> Resu
 }
 
 /// Returns the latest modification time of the entries in a relay directory and its subdirectories.
-fn newest(relay_dir: &Path) -> SystemTime {
+fn last_modified(relay_dir: &Path) -> SystemTime {
     let list = |dir: &Path| {
         fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect::<Vec<PathBuf>>()
     };

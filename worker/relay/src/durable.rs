@@ -8,15 +8,15 @@ use crate::error::RelayError;
 
 /// Replaces a small file atomically and durably: a crash leaves either the complete old file or the complete
 /// new file.
-pub(crate) fn replace(path: &Path, text: &str) -> Result<(), RelayError> {
+pub(crate) fn write_atomically(path: &Path, text: &str) -> Result<(), RelayError> {
     let temporary = path.with_extension("tmp");
     fs::write(&temporary, text).map_err(RelayError::io("write", &temporary))?;
-    sync(&temporary)?;
+    fsync_path(&temporary)?;
     fs::rename(&temporary, path).map_err(RelayError::io("write", path))?;
-    sync(path.parent().unwrap_or(path))
+    fsync_path(path.parent().unwrap_or(path))
 }
 
 /// Flushes a file, or the entries of a directory, to disk.
-pub(crate) fn sync(path: &Path) -> Result<(), RelayError> {
+pub(crate) fn fsync_path(path: &Path) -> Result<(), RelayError> {
     File::open(path).and_then(|f| f.sync_all()).map_err(RelayError::io("flush", path))
 }

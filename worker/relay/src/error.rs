@@ -24,7 +24,7 @@ pub enum RelayError {
     InUse(PathBuf),
     /// A newer release wrote the relay log.
     #[error("relay log metadata {} has format {found}, but this dm-worker supports only formats up to {known}", path.display())]
-    Later {
+    NewerFormat {
         /// The `relay.meta` file that records the format.
         path: PathBuf,
         /// The format version of the relay log.
@@ -34,17 +34,17 @@ pub enum RelayError {
     },
     /// An event is corrupt or out of order.
     #[error("{0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The source no longer has the events that were read from it: it is a different server, or its binlog
     /// was reset or restored.
     #[error("the source's binlog has diverged from the relay log at {0}")]
-    AnotherHistory(String),
+    Diverged(String),
     /// The requested binlog file is not in the relay log.
     #[error("the relay log has no file {0}")]
-    Absent(String),
+    FileNotFound(String),
     /// This reader or writer cannot continue. A new one may succeed.
     #[error("cannot continue to use the relay log: {0}")]
-    Ended(&'static str),
+    Unavailable(&'static str),
 }
 
 impl RelayError {
@@ -54,12 +54,12 @@ impl RelayError {
     }
 
     /// Returns a `map_err` adapter that adds the binlog position to a decoding error.
-    pub(crate) fn event(file: &str, pos: u64) -> impl FnOnce(DecodeError) -> Self {
-        move |error| Self::Damaged(format!("the binlog event at ({file}, {pos}) is corrupt: {error}"))
+    pub(crate) fn corrupt_event(file: &str, pos: u64) -> impl FnOnce(DecodeError) -> Self {
+        move |error| Self::Corrupt(format!("the binlog event at ({file}, {pos}) is corrupt: {error}"))
     }
 
     /// Returns whether the cause is a full disk, an exceeded quota or a file size limit.
-    pub fn is_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         matches!(self, Self::Io { cause, .. } if [StorageFull, QuotaExceeded, FileTooLarge].contains(&cause.kind()))
     }

@@ -3,22 +3,22 @@ use dm_binlog::{Decoder, Event, EventHeader, Flavor, Gtid, GtidSet, type_code as
 
 /// Collects the GTIDs of the transactions whose last event has been read.
 #[derive(Debug, Clone)]
-pub(crate) struct Gtids {
+pub(crate) struct GtidTracker {
     pub set: GtidSet,
-    open: Option<Gtid>,
+    current_gtid: Option<Gtid>,
     /// Whether `BEGIN` has been read, so that an ordinary statement does not end the transaction.
-    begun: bool,
+    in_transaction: bool,
 }
 
-impl Gtids {
+impl GtidTracker {
     pub fn new(flavor: Flavor) -> Self {
-        Self { set: GtidSet::new(flavor), open: None, begun: false }
+        Self { set: GtidSet::new(flavor), current_gtid: None, in_transaction: false }
     }
 
     /// Updates the GTID set with the next raw event. Ignores events that cannot be decoded.
-    pub fn see(&mut self, decoder: &mut Decoder, header: &EventHeader, bytes: &[u8]) {
+    pub fn observe(&mut self, decoder: &mut Decoder, header: &EventHeader, bytes: &[u8]) {
         match header.type_code {
-            code::XID | code::XA_PREPARE | code::TRANSACTION_PAYLOAD => self.end(),
+            code::XID | code::XA_PREPARE | code::TRANSACTION_PAYLOAD => self.end_transaction(),
             code::GTID
             | code::GTID_TAGGED
             | code::PREVIOUS_GTIDS
@@ -27,7 +27,7 @@ impl Gtids {
             | code::MARIA_GTID
             | code::MARIA_GTID_LIST => {
                 if let Ok((_, event)) = decoder.decode(bytes) {
-                    self.event(&event);
+                    self.observe_decoded(&event);
                 }
             }
             _ => {}
@@ -35,22 +35,22 @@ impl Gtids {
     }
 
     /// Updates the GTID set and the current transaction with a decoded event.
-    fn event(&mut self, event: &Event<'_>) {
+    fn observe_decoded(&mut self, event: &Event<'_>) {
         match event {
             Event::PreviousGtids(set) => self.set.union(&GtidSet::MySql(set.clone())),
             Event::MariaGtidList(list) => self.set.union(&GtidSet::MariaDb(list.position())),
-            Event::Gtid(gtid) => (self.open, self.begun) = (gtid.gtid.clone(), false),
+            Event::Gtid(gtid) => (self.current_gtid, self.in_transaction) = (gtid.gtid.clone(), false),
             Event::MariaGtid(gtid) => {
-                (self.open, self.begun) = (Some(gtid.gtid.clone()), !gtid.is_standalone());
+                (self.current_gtid, self.in_transaction) = (Some(gtid.gtid.clone()), !gtid.is_standalone());
             }
             Event::Query(query) => {
                 let is = |word: &str| query.query.eq_ignore_ascii_case(word.as_bytes());
                 let begins =
                     is("BEGIN") || query.query.get(..8).is_some_and(|q| q.eq_ignore_ascii_case(b"XA START"));
                 if begins {
-                    self.begun = true;
-                } else if !self.begun || is("COMMIT") || is("ROLLBACK") {
-                    self.end();
+                    self.in_transaction = true;
+                } else if !self.in_transaction || is("COMMIT") || is("ROLLBACK") {
+                    self.end_transaction();
                 }
             }
             _ => {}
@@ -58,9 +58,9 @@ impl Gtids {
     }
 
     /// Adds the GTID of the current transaction, if it has one, to the set.
-    fn end(&mut self) {
-        self.begun = false;
-        if let Some(gtid) = self.open.take() {
+    fn end_transaction(&mut self) {
+        self.in_transaction = false;
+        if let Some(gtid) = self.current_gtid.take() {
             self.set.add(&gtid);
         }
     }

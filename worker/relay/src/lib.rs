@@ -8,13 +8,13 @@
 //! This crate does not connect to the source.
 
 mod abandoned;
+mod artificial;
+mod directory;
 mod durable;
 mod error;
-mod events;
-mod folder;
+mod file_reader;
 mod gtids;
 mod log;
-mod made_up;
 mod meta;
 mod name;
 mod purge;
@@ -26,7 +26,7 @@ mod writer;
 
 pub use abandoned::remove_abandoned;
 pub use error::RelayError;
-pub use log::{Flow, Head, Kept, RelayLog};
-pub use purge::{Purge, Purged, Space};
-pub use reader::Reader;
-pub use writer::Writer;
+pub use log::{RelayAvailability, RelayHead, RelayLog, StoredEvent};
+pub use purge::{DiskSpace, PurgePolicy, PurgeSummary};
+pub use reader::RelayReader;
+pub use writer::RelayWriter;

@@ -8,40 +8,40 @@ use tokio::sync::watch;
 use tracing::Span;
 
 use crate::{
+    directory::RelayDir,
     error::RelayError,
-    events::{Events, FIRST},
-    folder::Folder,
+    file_reader::{BinlogFileReader, FIRST_EVENT_POS},
 };
 
 /// Whether the relay log can serve readers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Flow {
+pub enum RelayAvailability {
     /// The relay is paused, stopped or has failed. Readers must switch to the source.
     #[default]
-    Off,
+    Inactive,
     /// The source is unreachable. Existing readers continue with the stored events, but no new reader is
     /// opened.
-    Away,
+    SourceUnreachable,
     /// The source's binlog is verified to continue the relay log, and new events arrive as the source writes
     /// them.
-    On,
+    Streaming,
 }
 
 /// The durable end of the relay log. Readers see nothing beyond it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct RelayHead {
     /// The current subdirectory, or an empty string if there is none.
-    pub history: String,
+    pub subdir: String,
     /// The identity of the server whose binlog is in the current subdirectory.
     pub server: String,
     /// The durable end of the file that is being written.
     pub end: BinlogPosition,
-    pub flow: Flow,
+    pub availability: RelayAvailability,
 }
 
 /// An event from the relay log, with the properties of its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoredEvent {
     /// The time at which the source created the file, in Unix seconds.
     pub created: u32,
     /// The checksum algorithm of the file.
@@ -53,8 +53,8 @@ pub struct Kept {
 /// One source's relay log.
 #[derive(Debug)]
 pub struct RelayLog {
-    pub(crate) folder: Folder,
-    pub(crate) head: watch::Sender<Head>,
+    pub(crate) dir: RelayDir,
+    pub(crate) head: watch::Sender<RelayHead>,
     pub(crate) flavor: Flavor,
 }
 
@@ -65,13 +65,13 @@ impl RelayLog {
     /// # Errors
     /// Fails on an I/O error, if another process uses the directory, or if a newer release wrote it.
     pub fn open(path: &Path, flavor: Flavor) -> Result<Arc<Self>, RelayError> {
-        let folder = Folder::open(path)?;
-        Ok(Arc::new(Self { folder, head: watch::Sender::new(Head::default()), flavor }))
+        let dir = RelayDir::open(path)?;
+        Ok(Arc::new(Self { dir, head: watch::Sender::new(RelayHead::default()), flavor }))
     }
 
     /// Returns the relay directory.
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Returns the flavor of the source.
@@ -80,13 +80,14 @@ impl RelayLog {
     }
 
     /// Returns the durable end of the relay log and its availability.
-    pub fn head(&self) -> Head {
+    pub fn head(&self) -> RelayHead {
         self.head.borrow().clone()
     }
 
     /// Sets whether the relay log can serve readers, and wakes the readers if the value has changed.
-    pub fn set_flow(&self, availability: Flow) {
-        self.head.send_if_modified(|head| std::mem::replace(&mut head.flow, availability) != availability);
+    pub fn set_availability(&self, availability: RelayAvailability) {
+        self.head
+            .send_if_modified(|head| std::mem::replace(&mut head.availability, availability) != availability);
     }
 
     /// Returns the event that starts at position `at` in the binlog of `server`. Returns `None` if the event
@@ -98,56 +99,71 @@ impl RelayLog {
         self: &Arc<Self>,
         server: &str,
         at: &BinlogPosition,
-    ) -> Result<Option<Kept>, RelayError> {
+    ) -> Result<Option<StoredEvent>, RelayError> {
         let head = self.head();
-        if head.flow != Flow::On || head.server != server {
+        if head.availability != RelayAvailability::Streaming || head.server != server {
             return Ok(None);
         }
         let (log, at) = (Arc::clone(self), at.clone());
-        blocking(move || log.event(&head, &at)).await
+        run_blocking(move || log.read_event(&head, &at)).await
     }
 
     /// Reads the event at position `at` of the current subdirectory, with blocking I/O. Returns `None` unless
     /// an event starts there and records its own end position.
-    pub(crate) fn event(&self, head: &Head, at: &BinlogPosition) -> Result<Option<Kept>, RelayError> {
-        if at.pos < FIRST || !self.has(head, at)? {
+    pub(crate) fn read_event(
+        &self,
+        head: &RelayHead,
+        at: &BinlogPosition,
+    ) -> Result<Option<StoredEvent>, RelayError> {
+        if at.pos < FIRST_EVENT_POS || !self.contains_position(head, at)? {
             return Ok(None);
         }
         let BinlogPosition { file, pos } = at;
-        let path = self.folder.path().join(&head.history).join(file);
-        let Some(format) = Events::open(&path, FIRST)?.next(self.end_of(head, file)?)? else {
+        let path = self.dir.path().join(&head.subdir).join(file);
+        let Some(format) =
+            BinlogFileReader::open(&path, FIRST_EVENT_POS)?.next_event(self.durable_size(head, file)?)?
+        else {
             return Ok(None);
         };
-        let created = EventHeader::parse(&format).map_err(RelayError::event(file, FIRST))?.timestamp;
+        let created =
+            EventHeader::parse(&format).map_err(RelayError::corrupt_event(file, FIRST_EVENT_POS))?.timestamp;
         let mut decoder = Decoder::new(self.flavor);
-        decoder.format(&format);
-        let event = Events::open(&path, *pos)?.next(self.end_of(head, file)?)?;
+        decoder.observe_format_description(&format);
+        let event = BinlogFileReader::open(&path, *pos)?.next_event(self.durable_size(head, file)?)?;
         // Bytes in the middle of an event can look like a header, so verify the end position.
         let end = |event: &Bytes| (*pos as u32).wrapping_add(event.len() as u32);
         let event = event.filter(|e| EventHeader::parse(e).is_ok_and(|h| h.log_pos == end(e)));
-        Ok(event.map(|event| Kept { created, checksum: decoder.checksum(), event }))
+        Ok(event.map(|event| StoredEvent { created, checksum: decoder.checksum(), event }))
     }
 
     /// Returns whether position `at` is within the durable part of a file in the current subdirectory,
     /// including the end of the file.
-    pub(crate) fn has(&self, head: &Head, at: &BinlogPosition) -> Result<bool, RelayError> {
-        let files = self.folder.files(&head.history)?;
-        Ok(files.iter().any(|f| f.name == at.file) && at.pos <= self.end_of(head, &at.file)?)
+    pub(crate) fn contains_position(
+        &self,
+        head: &RelayHead,
+        at: &BinlogPosition,
+    ) -> Result<bool, RelayError> {
+        let files = self.dir.list_files(&head.subdir)?;
+        Ok(files.iter().any(|f| f.name == at.file) && at.pos <= self.durable_size(head, &at.file)?)
     }
 
     /// Returns the offset up to which a file in the current subdirectory may be read.
-    pub(crate) fn end_of(&self, head: &Head, file: &str) -> Result<u64, RelayError> {
+    pub(crate) fn durable_size(&self, head: &RelayHead, file: &str) -> Result<u64, RelayError> {
         if head.end.file == file {
             return Ok(head.end.pos);
         }
-        let path = self.folder.path().join(&head.history).join(file);
+        let path = self.dir.path().join(&head.subdir).join(file);
         std::fs::metadata(&path).map(|m| m.len()).map_err(RelayError::io("read", &path))
     }
 
     /// Returns the file in which a stream that resumes after `set` must start: the newest file whose
     /// preceding transactions are all in `set`.
-    pub(crate) fn file_before(&self, head: &Head, set: &GtidSet) -> Result<Option<String>, RelayError> {
-        for file in self.folder.files(&head.history)?.into_iter().rev() {
+    pub(crate) fn start_file_for_gtids(
+        &self,
+        head: &RelayHead,
+        set: &GtidSet,
+    ) -> Result<Option<String>, RelayError> {
+        for file in self.dir.list_files(&head.subdir)?.into_iter().rev() {
             let before = self.gtids_before(head, &file.name)?;
             if before.is_some_and(|before| before.is_subset_of(set)) {
                 return Ok(Some(file.name));
@@ -158,12 +174,13 @@ impl RelayLog {
 
     /// Returns the GTIDs of all earlier files, as recorded at the start of `file`, or `None` if the file has
     /// no such event.
-    fn gtids_before(&self, head: &Head, file: &str) -> Result<Option<GtidSet>, RelayError> {
-        let end = self.end_of(head, file)?;
-        let mut events = Events::open(&self.folder.path().join(&head.history).join(file), FIRST)?;
+    fn gtids_before(&self, head: &RelayHead, file: &str) -> Result<Option<GtidSet>, RelayError> {
+        let end = self.durable_size(head, file)?;
+        let mut events =
+            BinlogFileReader::open(&self.dir.path().join(&head.subdir).join(file), FIRST_EVENT_POS)?;
         let mut decoder = Decoder::new(self.flavor);
-        while let Some(bytes) = events.next(end)? {
-            match decoder.decode(&bytes).map_err(RelayError::event(file, events.pos()))?.1 {
+        while let Some(bytes) = events.next_event(end)? {
+            match decoder.decode(&bytes).map_err(RelayError::corrupt_event(file, events.pos()))?.1 {
                 Event::PreviousGtids(set) => return Ok(Some(GtidSet::MySql(set))),
                 Event::MariaGtidList(list) => return Ok(Some(GtidSet::MariaDb(list.position()))),
                 // The ignorable event is the `START_ENCRYPTION_EVENT` of an encrypted binlog.
@@ -176,12 +193,16 @@ impl RelayLog {
 
     /// Returns the oldest file that a stream starting at `at` needs. Falls back to the oldest stored file if
     /// the start is not found.
-    pub(crate) fn needed(&self, head: &Head, at: &StartAt) -> Result<Option<String>, RelayError> {
+    pub(crate) fn oldest_needed_file(
+        &self,
+        head: &RelayHead,
+        at: &StartAt,
+    ) -> Result<Option<String>, RelayError> {
         let known = match at {
             StartAt::Position(position) => Some(position.file.clone()),
-            StartAt::Gtid(set) => self.file_before(head, set)?,
+            StartAt::Gtid(set) => self.start_file_for_gtids(head, set)?,
         };
-        let files = self.folder.files(&head.history)?;
+        let files = self.dir.list_files(&head.subdir)?;
         let stored = known.filter(|known| files.iter().any(|f| f.name == *known));
         Ok(stored.or_else(|| files.first().map(|f| f.name.clone())))
     }
@@ -190,11 +211,12 @@ impl RelayLog {
 #[cfg(test)]
 impl RelayLog {
     /// Returns the offset of the first event at or after `pos` whose header has an end position.
-    pub fn event_after(&self, head: &Head, file: &str, pos: u64) -> u64 {
-        let mut events = Events::open(&self.path().join(&head.history).join(file), FIRST).unwrap();
+    pub fn event_after(&self, head: &RelayHead, file: &str, pos: u64) -> u64 {
+        let mut events =
+            BinlogFileReader::open(&self.path().join(&head.subdir).join(file), FIRST_EVENT_POS).unwrap();
         loop {
             let begin = events.pos();
-            let event = events.next(u64::MAX).unwrap().unwrap();
+            let event = events.next_event(u64::MAX).unwrap().unwrap();
             if begin >= pos && EventHeader::parse(&event).unwrap().next_position().is_some() {
                 return begin;
             }
@@ -203,12 +225,12 @@ impl RelayLog {
 }
 
 /// Runs disk I/O on a blocking thread, so that a slow disk does not stall other async tasks.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RelayError> + Send + 'static,
 ) -> Result<T, RelayError> {
     let span = Span::current();
     match tokio::task::spawn_blocking(move || span.in_scope(work)).await {
         Ok(done) => done,
-        Err(_) => Err(RelayError::Ended("a background disk operation panicked or was cancelled")),
+        Err(_) => Err(RelayError::Unavailable("a background disk operation panicked or was cancelled")),
     }
 }

@@ -5,16 +5,16 @@ use std::{fs, io::ErrorKind, path::Path};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::{durable::replace, error::RelayError, name};
+use crate::{durable::write_atomically, error::RelayError, name};
 
-const NAME: &str = "relay.meta";
+const META_FILE: &str = "relay.meta";
 /// The format version of the relay log, which also applies if `relay.meta` has no `format` key.
-const FORMAT: i64 = 1;
+const FORMAT_VERSION: i64 = 1;
 
 /// The contents of `relay.meta`. The first three keys are the same as in DM.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub(crate) struct Meta {
+pub(crate) struct RelayMeta {
     pub binlog_name: String,
     pub binlog_pos: u64,
     pub binlog_gtid: String,
@@ -22,11 +22,11 @@ pub(crate) struct Meta {
     pub server: String,
 }
 
-impl Meta {
+impl RelayMeta {
     /// Reads the `relay.meta` of a subdirectory. Returns `None` if it is missing or corrupt: the origin of
     /// the binlog files is then unknown, so they must be fetched from the source again.
     pub fn read(dir: &Path) -> Result<Option<Self>, RelayError> {
-        let Some(text) = text(dir)? else { return Ok(None) };
+        let Some(text) = read_meta_text(dir)? else { return Ok(None) };
         let meta = toml::from_str(&text).inspect_err(|error| {
             warn!(folder = %dir.display(), %error, "relay.meta is corrupt; restarting the relay log in a new subdirectory");
         });
@@ -35,10 +35,10 @@ impl Meta {
 
     /// Atomically replaces the `relay.meta` in `dir`.
     pub fn write(&self, dir: &Path) -> Result<(), RelayError> {
-        let path = dir.join(NAME);
+        let path = dir.join(META_FILE);
         let text = toml::to_string(self)
-            .map_err(|e| RelayError::Damaged(format!("cannot serialise {NAME}: {e}")))?;
-        replace(&path, &text)
+            .map_err(|e| RelayError::Corrupt(format!("cannot serialise {META_FILE}: {e}")))?;
+        write_atomically(&path, &text)
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn check_format(log: &Path) -> Result<(), RelayError> {
     for entry in fs::read_dir(log).map_err(RelayError::io("read", log))? {
         let dir = entry.map_err(RelayError::io("read", log))?.path();
         if dir.file_name().and_then(|n| n.to_str()).and_then(name::parse).is_some() {
-            text(&dir)?;
+            read_meta_text(&dir)?;
         }
     }
     Ok(())
@@ -55,8 +55,8 @@ pub(crate) fn check_format(log: &Path) -> Result<(), RelayError> {
 
 /// Returns the text of a subdirectory's `relay.meta`, or `None` if the file is missing. Fails if its format
 /// is newer than this release supports.
-fn text(dir: &Path) -> Result<Option<String>, RelayError> {
-    let path = dir.join(NAME);
+fn read_meta_text(dir: &Path) -> Result<Option<String>, RelayError> {
+    let path = dir.join(META_FILE);
     let bytes = match fs::read(&path) {
         Err(cause) if matches!(cause.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Ok(None);
@@ -66,7 +66,9 @@ fn text(dir: &Path) -> Result<Option<String>, RelayError> {
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let keys = toml::from_str::<toml::Table>(&text).ok();
     match keys.and_then(|keys| keys.get("format")?.as_integer()) {
-        Some(found) if found > FORMAT => Err(RelayError::Later { path, found, known: FORMAT }),
+        Some(found) if found > FORMAT_VERSION => {
+            Err(RelayError::NewerFormat { path, found, known: FORMAT_VERSION })
+        }
         _ => Ok(Some(text)),
     }
 }

@@ -8,12 +8,12 @@ pub(crate) fn parse(file: &str) -> Option<(&str, u64)> {
 }
 
 /// Returns whether `next` is the binlog file that directly follows `file`.
-pub(crate) fn follows(file: &str, next: &str) -> bool {
+pub(crate) fn is_next_file(file: &str, next: &str) -> bool {
     matches!((parse(file), parse(next)), (Some((a, m)), Some((b, n))) if a == b && n == m + 1)
 }
 
 /// Returns the name of a relay subdirectory, such as `UUID.000001`.
-pub(crate) fn folder(server: &str, number: u64) -> String {
+pub(crate) fn subdir_name(server: &str, number: u64) -> String {
     format!("{server}.{number:06}")
 }
 
@@ -23,12 +23,14 @@ mod tests {
 
     #[test]
     fn names_compare_numerically_and_cannot_escape_the_directory() {
-        assert!(follows("mysql-bin.999999", "mysql-bin.1000000") && !follows("a.000001", "a.000003"));
-        assert!(!follows("a.000001", "b.000002"));
+        assert!(
+            is_next_file("mysql-bin.999999", "mysql-bin.1000000") && !is_next_file("a.000001", "a.000003")
+        );
+        assert!(!is_next_file("a.000001", "b.000002"));
         assert_eq!(parse("my.bin.000017"), Some(("my.bin", 17)));
         for bad in ["relay.meta", "../x.000001", "x", ".000001", "x.", "x.+1"] {
             assert_eq!(parse(bad).filter(|_| bad != "x."), None, "{bad}");
         }
-        assert_eq!(folder("0-1", 12), "0-1.000012");
+        assert_eq!(subdir_name("0-1", 12), "0-1.000012");
     }
 }

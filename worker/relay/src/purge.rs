@@ -11,22 +11,22 @@ use rustix::fs::statvfs;
 use tracing::info;
 
 use crate::{
+    directory::LogFile,
     error::RelayError,
-    folder::LogFile,
-    log::{RelayLog, blocking},
+    log::{RelayLog, run_blocking},
 };
 
 /// The disk space that the relay log leaves free. On a small disk, the reserve is 1/16 of the capacity.
-const RESERVE: u64 = 256 << 20;
+const RESERVED_BYTES: u64 = 256 << 20;
 
 /// Selects the files to purge among those that no task needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Purge {
+pub enum PurgePolicy {
     /// All files before the given file.
     Before {
         /// The subdirectory of the file. An empty string selects the newest subdirectory that contains the
         /// file.
-        folder: String,
+        subdir: String,
         /// The name of the first file to keep.
         file: String,
     },
@@ -38,18 +38,18 @@ pub enum Purge {
 
 /// The size and the free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     pub capacity: u64,
     /// The free space that this process may use.
     pub available: u64,
 }
 
-impl Space {
+impl DiskSpace {
     /// Returns the size and the free space of the file system that contains `path`.
     ///
     /// # Errors
     /// Fails if `statvfs` fails.
-    pub fn of(path: &std::path::Path) -> Result<Self, RelayError> {
+    pub fn for_path(path: &std::path::Path) -> Result<Self, RelayError> {
         let found =
             statvfs(path).map_err(|e| RelayError::io("check the free disk space of", path)(e.into()))?;
         Ok(Self { capacity: found.f_blocks * found.f_frsize, available: found.f_bavail * found.f_frsize })
@@ -58,7 +58,7 @@ impl Space {
 
 /// The result of a purge.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Purged {
+pub struct PurgeSummary {
     /// The number of removed files.
     pub files: usize,
     /// The total size of the removed files.
@@ -70,15 +70,15 @@ impl RelayLog {
     ///
     /// # Errors
     /// Fails if `statvfs` fails.
-    pub fn space(&self) -> Result<Space, RelayError> {
-        Space::of(self.folder.path())
+    pub fn disk_space(&self) -> Result<DiskSpace, RelayError> {
+        DiskSpace::for_path(self.dir.path())
     }
 
     /// Fails with a disk-full error if writing `bytes` would use the space that is reserved for the worker
     /// and other programs.
-    pub(crate) fn must_have_room(&self, bytes: u64) -> Result<(), RelayError> {
-        let space = self.space()?;
-        if space.available > bytes + RESERVE.min(space.capacity / 16) {
+    pub(crate) fn ensure_free_space(&self, bytes: u64) -> Result<(), RelayError> {
+        let space = self.disk_space()?;
+        if space.available > bytes + RESERVED_BYTES.min(space.capacity / 16) {
             return Ok(());
         }
         Err(RelayError::io("write to relay log directory", self.path())(io::ErrorKind::StorageFull.into()))
@@ -90,43 +90,46 @@ impl RelayLog {
     ///
     /// # Errors
     /// Fails on an I/O error, or if `policy` names a file that does not exist.
-    pub async fn purge(self: &Arc<Self>, policy: Purge, needed: Vec<StartAt>) -> Result<Purged, RelayError> {
+    pub async fn purge(
+        self: &Arc<Self>,
+        policy: PurgePolicy,
+        needed: Vec<StartAt>,
+    ) -> Result<PurgeSummary, RelayError> {
         let log = Arc::clone(self);
-        blocking(move || log.purge_now(&policy, &needed)).await
+        run_blocking(move || log.purge_blocking(&policy, &needed)).await
     }
 
     /// Implements [`Self::purge`] with blocking I/O. Also removes previous subdirectories that have no binlog
     /// files left.
-    fn purge_now(&self, policy: &Purge, needed: &[StartAt]) -> Result<Purged, RelayError> {
+    fn purge_blocking(&self, policy: &PurgePolicy, needed: &[StartAt]) -> Result<PurgeSummary, RelayError> {
         let head = self.head();
         let mut first_needed = head.end.file_number();
         for at in needed {
-            let file = self.needed(&head, at)?;
+            let file = self.oldest_needed_file(&head, at)?;
             first_needed = first_needed.min(file.map_or(0, |file| file_number(&file)));
         }
-        let subdirs = self.folder.histories()?;
+        let subdirs = self.dir.list_subdirs()?;
         let limit = match policy {
-            Purge::Before { folder, file } => Some(self.find(&subdirs, folder, file)?),
+            PurgePolicy::Before { subdir: folder, file } => Some(self.locate_file(&subdirs, folder, file)?),
             _ => None,
         };
         let now = SystemTime::now();
-        let mut purged = Purged::default();
+        let mut purged = PurgeSummary::default();
         for (index, subdir) in subdirs.iter().enumerate() {
-            let is_current =
-                *subdir == head.history || (head.history.is_empty() && index + 1 == subdirs.len());
+            let is_current = *subdir == head.subdir || (head.subdir.is_empty() && index + 1 == subdirs.len());
             let mut remove_subdir = !is_current;
-            for file in self.folder.files(subdir)? {
+            for file in self.dir.list_files(subdir)? {
                 let number = file_number(&file.name);
                 let selected = match policy {
-                    Purge::Before { .. } => limit.is_some_and(|limit| (index, number) < limit),
-                    Purge::OlderThan(age) => is_older(&file, now, *age),
-                    Purge::KeepFree(bytes) => self.space()?.available < *bytes,
+                    PurgePolicy::Before { .. } => limit.is_some_and(|limit| (index, number) < limit),
+                    PurgePolicy::OlderThan(age) => is_older_than(&file, now, *age),
+                    PurgePolicy::KeepFree(bytes) => self.disk_space()?.available < *bytes,
                 };
                 if !selected || (is_current && number >= first_needed) {
                     remove_subdir = false;
                     break;
                 }
-                let path = self.folder.path().join(subdir).join(&file.name);
+                let path = self.dir.path().join(subdir).join(&file.name);
                 std::fs::remove_file(&path).map_err(RelayError::io("remove", &path))?;
                 info!(file = %path.display(), bytes = file.size, "purged a relay log file");
                 purged.files += 1;
@@ -135,25 +138,30 @@ impl RelayLog {
             if !remove_subdir {
                 break;
             }
-            self.folder.remove(subdir)?;
+            self.dir.remove_subdir(subdir)?;
         }
         Ok(purged)
     }
 
     /// Returns the index in `subdirs` of the newest subdirectory that contains `file`, and the file's
     /// sequence number. A non-empty `only_subdir` restricts the search.
-    fn find(&self, subdirs: &[String], only_subdir: &str, file: &str) -> Result<(usize, u64), RelayError> {
+    fn locate_file(
+        &self,
+        subdirs: &[String],
+        only_subdir: &str,
+        file: &str,
+    ) -> Result<(usize, u64), RelayError> {
         for (index, subdir) in subdirs.iter().enumerate().rev() {
             let eligible = only_subdir.is_empty() || subdir == only_subdir;
-            if eligible && self.folder.files(subdir)?.iter().any(|f| f.name == file) {
+            if eligible && self.dir.list_files(subdir)?.iter().any(|f| f.name == file) {
                 return Ok((index, file_number(file)));
             }
         }
         let location = if only_subdir.is_empty() { String::new() } else { format!(" in {only_subdir}") };
-        Err(RelayError::Absent(format!("{file}{location}")))
+        Err(RelayError::FileNotFound(format!("{file}{location}")))
     }
 }
 
-fn is_older(file: &LogFile, now: SystemTime, age: Duration) -> bool {
+fn is_older_than(file: &LogFile, now: SystemTime, age: Duration) -> bool {
     now.duration_since(file.modified).is_ok_and(|old| old > age)
 }

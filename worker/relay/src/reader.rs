@@ -7,14 +7,15 @@ use dm_replication::StartAt;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
+    artificial,
     error::RelayError,
-    events::{Events, FIRST},
-    log::{Flow, Head, RelayLog, blocking},
-    made_up, name,
+    file_reader::{BinlogFileReader, FIRST_EVENT_POS},
+    log::{RelayAvailability, RelayHead, RelayLog, run_blocking},
+    name,
 };
 
 /// The same interval that the worker requests from a source.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl RelayLog {
     /// Opens a reader of the binlog of `server`, starting at `at`. Returns `None` if the relay log cannot
@@ -22,31 +23,37 @@ impl RelayLog {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn read(self: &Arc<Self>, server: &str, at: &StartAt) -> Result<Option<Reader>, RelayError> {
+    pub async fn open_reader(
+        self: &Arc<Self>,
+        server: &str,
+        at: &StartAt,
+    ) -> Result<Option<RelayReader>, RelayError> {
         let head = self.head();
-        if head.flow != Flow::On || head.server != server {
+        if head.availability != RelayAvailability::Streaming || head.server != server {
             return Ok(None);
         }
         let (log, at) = (Arc::clone(self), at.clone());
-        blocking(move || {
+        run_blocking(move || {
             let position = match at {
                 StartAt::Position(position) => Some(position),
-                StartAt::Gtid(set) => {
-                    log.file_before(&head, &set)?.map(|file| BinlogPosition::new(file, FIRST))
-                }
+                StartAt::Gtid(set) => log
+                    .start_file_for_gtids(&head, &set)?
+                    .map(|file| BinlogPosition::new(file, FIRST_EVENT_POS)),
             };
             let Some(at) = position else { return Ok(None) };
             // Leave it to the source to reject a position that is not an event boundary.
-            let is_event_start = || match log.event(&head, &at) {
-                Err(RelayError::Damaged(_)) => Ok(false),
+            let is_event_start = || match log.read_event(&head, &at) {
+                Err(RelayError::Corrupt(_)) => Ok(false),
                 event => event.map(|event| event.is_some()),
             };
-            let stored = log.has(&head, &at)?
-                && (at.pos == FIRST || at.pos == log.end_of(&head, &at.file)? || is_event_start()?);
+            let stored = log.contains_position(&head, &at)?
+                && (at.pos == FIRST_EVENT_POS
+                    || at.pos == log.durable_size(&head, &at.file)?
+                    || is_event_start()?);
             if !stored {
                 return Ok(None);
             }
-            Reader::open(log, head, &at).map(Some)
+            RelayReader::open(log, head, &at).map(Some)
         })
         .await
     }
@@ -56,23 +63,25 @@ impl RelayLog {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn take_over(
+    pub async fn open_reader_after(
         self: &Arc<Self>,
         server: &str,
         end: &BinlogPosition,
         event: Bytes,
-    ) -> Result<Option<Reader>, RelayError> {
+    ) -> Result<Option<RelayReader>, RelayError> {
         let head = self.head();
         let ahead = head.end.file == end.file && head.end.pos < end.pos;
-        if head.flow != Flow::On || head.server != server || ahead {
+        if head.availability != RelayAvailability::Streaming || head.server != server || ahead {
             return Ok(None);
         }
         let (log, end) = (Arc::clone(self), end.clone());
         let begin = BinlogPosition::new(&end.file, end.pos.saturating_sub(event.len() as u64));
-        blocking(move || match log.event(&head, &begin)? {
+        run_blocking(move || match log.read_event(&head, &begin)? {
             // An event has only the lower 32 bits of its position, which are ambiguous in a larger file.
-            Some(kept) if kept.event == event && log.end_of(&head, &end.file)? <= u64::from(u32::MAX) => {
-                Reader::go_on(log, head, &end).map(Some)
+            Some(kept)
+                if kept.event == event && log.durable_size(&head, &end.file)? <= u64::from(u32::MAX) =>
+            {
+                RelayReader::open_without_preamble(log, head, &end).map(Some)
             }
             _ => Ok(None),
         })
@@ -83,57 +92,63 @@ impl RelayLog {
 /// A stream of events from one relay subdirectory. It never continues into another subdirectory, because the
 /// caller must verify the source fingerprint again first.
 #[derive(Debug)]
-pub struct Reader {
+pub struct RelayReader {
     log: Arc<RelayLog>,
-    head: watch::Receiver<Head>,
-    history: String,
+    head: watch::Receiver<RelayHead>,
+    subdir: String,
     dir: PathBuf,
     file: String,
-    events: Option<Events>,
+    events: Option<BinlogFileReader>,
     /// Artificial events to return before the events of the file.
-    first: VecDeque<Bytes>,
+    preamble: VecDeque<Bytes>,
     /// Tracks the checksum algorithm of the current file.
     decoder: Decoder,
 }
 
-impl Reader {
+impl RelayReader {
     /// Opens a reader at `at`. Like a server, it starts with a ROTATE event and the file's format
     /// description.
-    fn open(log: Arc<RelayLog>, head: Head, at: &BinlogPosition) -> Result<Self, RelayError> {
-        let mut reader = Self::go_on(log, head, at)?;
-        reader.first.push_back(made_up::rotate(&at.file, at.pos));
-        if at.pos > FIRST {
-            let format = reader.format()?;
-            reader.first.push_back(made_up::format_again(&format));
+    fn open(log: Arc<RelayLog>, head: RelayHead, at: &BinlogPosition) -> Result<Self, RelayError> {
+        let mut reader = Self::open_without_preamble(log, head, at)?;
+        reader.preamble.push_back(artificial::rotate_event(&at.file, at.pos));
+        if at.pos > FIRST_EVENT_POS {
+            let format = reader.read_format_description()?;
+            reader.preamble.push_back(artificial::format_description_without_position(&format));
         }
         Ok(reader)
     }
 
     /// Opens a reader at `at` without the artificial events that start a new stream.
-    fn go_on(log: Arc<RelayLog>, head: Head, at: &BinlogPosition) -> Result<Self, RelayError> {
-        let dir = log.folder.path().join(&head.history);
+    fn open_without_preamble(
+        log: Arc<RelayLog>,
+        head: RelayHead,
+        at: &BinlogPosition,
+    ) -> Result<Self, RelayError> {
+        let dir = log.dir.path().join(&head.subdir);
         let mut reader = Self {
             head: log.head.subscribe(),
-            events: Some(Events::open(&dir.join(&at.file), at.pos)?),
+            events: Some(BinlogFileReader::open(&dir.join(&at.file), at.pos)?),
             decoder: Decoder::new(log.flavor),
-            first: VecDeque::new(),
-            history: head.history,
+            preamble: VecDeque::new(),
+            subdir: head.subdir,
             file: at.file.clone(),
             dir,
             log,
         };
-        if at.pos > FIRST {
-            reader.format()?;
+        if at.pos > FIRST_EVENT_POS {
+            reader.read_format_description()?;
         }
         Ok(reader)
     }
 
     /// Reads the format description event of the current file, and adopts its checksum algorithm.
-    fn format(&mut self) -> Result<Bytes, RelayError> {
-        let mut events = Events::open(&self.dir.join(&self.file), FIRST)?;
-        let end = events.len()?;
-        let format = events.next(end)?.ok_or(RelayError::Ended("a file has no format description event"))?;
-        self.decoder.decode(&format).map_err(RelayError::event(&self.file, FIRST))?;
+    fn read_format_description(&mut self) -> Result<Bytes, RelayError> {
+        let mut events = BinlogFileReader::open(&self.dir.join(&self.file), FIRST_EVENT_POS)?;
+        let end = events.file_size()?;
+        let format = events
+            .next_event(end)?
+            .ok_or(RelayError::Unavailable("a file has no format description event"))?;
+        self.decoder.decode(&format).map_err(RelayError::corrupt_event(&self.file, FIRST_EVENT_POS))?;
         Ok(format)
     }
 
@@ -144,28 +159,31 @@ impl Reader {
     /// Returns [`RelayError::Unavailable`] when the relay log can no longer replace the source.
     pub async fn next(&mut self) -> Result<Bytes, RelayError> {
         loop {
-            if let Some(event) = self.first.pop_front() {
+            if let Some(event) = self.preamble.pop_front() {
                 return Ok(event);
             }
             let head = self.head.borrow_and_update().clone();
-            if head.history != self.history {
-                return Err(RelayError::Ended("the source's binlog history has changed"));
+            if head.subdir != self.subdir {
+                return Err(RelayError::Unavailable("the source's binlog history has changed"));
             }
-            let mut events =
-                self.events.take().ok_or(RelayError::Ended("an earlier read was cancelled or failed"))?;
-            if let Some(event) = events.take()? {
+            let mut events = self
+                .events
+                .take()
+                .ok_or(RelayError::Unavailable("an earlier read was cancelled or failed"))?;
+            if let Some(event) = events.take_buffered()? {
                 self.events = Some(events);
-                let header = EventHeader::parse(&event).map_err(RelayError::event(&self.file, FIRST))?;
-                if made_up::is_filler(&header) {
+                let header = EventHeader::parse(&event)
+                    .map_err(RelayError::corrupt_event(&self.file, FIRST_EVENT_POS))?;
+                if artificial::is_filler(&header) {
                     continue;
                 }
-                self.decoder.format(&event);
+                self.decoder.observe_format_description(&event);
                 return Ok(event);
             }
             let writing = head.end.file == self.file;
-            let (read, back) = blocking(move || {
-                let end = if writing { head.end.pos } else { events.len()? };
-                Ok((events.read(end)?, events))
+            let (read, back) = run_blocking(move || {
+                let end = if writing { head.end.pos } else { events.file_size()? };
+                Ok((events.fill_buffer(end)?, events))
             })
             .await?;
             let pos = back.pos();
@@ -174,23 +192,23 @@ impl Reader {
                 continue;
             }
             if !writing {
-                self.next_file()?;
-            } else if self.head.borrow().flow == Flow::Off {
-                return Err(RelayError::Ended("the relay is paused, is stopped or has failed"));
-            } else if timeout(HEARTBEAT, self.head.changed()).await.is_err() {
+                self.open_next_file()?;
+            } else if self.head.borrow().availability == RelayAvailability::Inactive {
+                return Err(RelayError::Unavailable("the relay is paused, is stopped or has failed"));
+            } else if timeout(HEARTBEAT_INTERVAL, self.head.changed()).await.is_err() {
                 let checksum = self.decoder.checksum().unwrap_or(ChecksumAlgorithm::None);
-                return Ok(made_up::heartbeat(&self.file, pos, checksum));
+                return Ok(artificial::heartbeat_event(&self.file, pos, checksum));
             }
         }
     }
 
     /// Moves to the start of the next binlog file and queues a ROTATE event. Fails if that file was purged.
-    fn next_file(&mut self) -> Result<(), RelayError> {
-        let files = self.log.folder.files(&self.history)?;
-        let next = files.into_iter().find(|f| name::follows(&self.file, &f.name));
-        self.file = next.ok_or(RelayError::Ended("the next file was purged"))?.name;
-        self.events = Some(Events::open(&self.dir.join(&self.file), FIRST)?);
-        self.first.push_back(made_up::rotate(&self.file, FIRST));
+    fn open_next_file(&mut self) -> Result<(), RelayError> {
+        let files = self.log.dir.list_files(&self.subdir)?;
+        let next = files.into_iter().find(|f| name::is_next_file(&self.file, &f.name));
+        self.file = next.ok_or(RelayError::Unavailable("the next file was purged"))?.name;
+        self.events = Some(BinlogFileReader::open(&self.dir.join(&self.file), FIRST_EVENT_POS)?);
+        self.preamble.push_back(artificial::rotate_event(&self.file, FIRST_EVENT_POS));
         Ok(())
     }
 }

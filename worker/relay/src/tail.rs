@@ -6,12 +6,12 @@ use dm_binlog::{Decoder, Event, Flavor};
 use tracing::warn;
 
 use crate::{
-    durable::sync,
+    artificial::is_filler,
+    directory::list_binlog_files,
+    durable::fsync_path,
     error::RelayError,
-    events::{Events, FIRST},
-    folder::files,
-    gtids::Gtids,
-    made_up::is_filler,
+    file_reader::{BinlogFileReader, FIRST_EVENT_POS},
+    gtids::GtidTracker,
 };
 
 /// The last stored event. After a reconnection, the source must send it again before anything is appended.
@@ -21,7 +21,7 @@ pub(crate) struct Tail {
     /// The time at which the source created the file, in Unix seconds.
     pub created: u32,
     /// The offset at which the event starts.
-    pub last: u64,
+    pub start: u64,
     /// The offset at which the event ends.
     pub end: u64,
     pub event: Bytes,
@@ -29,11 +29,11 @@ pub(crate) struct Tail {
 
 /// Truncates the newest binlog file in `dir` after its last valid event, and returns that event and the GTIDs
 /// up to it. Removes trailing files that have no event, and returns `None` if no file is left.
-pub(crate) fn recover(dir: &Path, flavor: Flavor) -> Result<Option<(Tail, Gtids)>, RelayError> {
-    let mut files = files(dir)?;
+pub(crate) fn recover_tail(dir: &Path, flavor: Flavor) -> Result<Option<(Tail, GtidTracker)>, RelayError> {
+    let mut files = list_binlog_files(dir)?;
     while let Some(file) = files.pop() {
         let path = dir.join(&file.name);
-        let (tail, gtids) = scan(&path, &file.name, flavor)?;
+        let (tail, gtids) = scan_valid_events(&path, &file.name, flavor)?;
         let Some(tail) = tail else {
             warn!(file = %path.display(), "removing a relay log file that contains no events");
             std::fs::remove_file(&path).map_err(RelayError::io("remove", &path))?;
@@ -45,7 +45,7 @@ pub(crate) fn recover(dir: &Path, flavor: Flavor) -> Result<Option<(Tail, Gtids)
             truncated.map_err(RelayError::io("truncate", &path))?;
         }
         // The previous process may not have flushed these events, and they are about to count as durable.
-        sync(&path)?;
+        fsync_path(&path)?;
         return Ok(Some((tail, gtids)));
     }
     Ok(None)
@@ -53,18 +53,22 @@ pub(crate) fn recover(dir: &Path, flavor: Flavor) -> Result<Option<(Tail, Gtids)
 
 /// Reads a binlog file up to the first incomplete or corrupt event. Returns the last valid event and the
 /// GTIDs up to it.
-fn scan(path: &Path, name: &str, flavor: Flavor) -> Result<(Option<Tail>, Gtids), RelayError> {
-    let mut events = Events::open(path, FIRST)?;
+fn scan_valid_events(
+    path: &Path,
+    name: &str,
+    flavor: Flavor,
+) -> Result<(Option<Tail>, GtidTracker), RelayError> {
+    let mut events = BinlogFileReader::open(path, FIRST_EVENT_POS)?;
     let mut decoder = Decoder::new(flavor);
-    let mut gtids = Gtids::new(flavor);
+    let mut gtids = GtidTracker::new(flavor);
     let mut tail: Option<Tail> = None;
-    let end = events.len()?;
+    let end = events.file_size()?;
     loop {
-        let begin = events.pos();
+        let start = events.pos();
         // An error marks the end of the valid part of the file.
-        let Ok(Some(event)) = events.next(end) else { break };
+        let Ok(Some(event)) = events.next_event(end) else { break };
         let Ok(header) = decoder.verify(&event) else { break };
-        let created = match (&tail, decoder.format(&event)) {
+        let created = match (&tail, decoder.observe_format_description(&event)) {
             (None, Some(Event::Format(_))) => header.timestamp,
             (Some(tail), None) => tail.created,
             _ => break,
@@ -72,11 +76,11 @@ fn scan(path: &Path, name: &str, flavor: Flavor) -> Result<(Option<Tail>, Gtids)
         if is_filler(&header) {
             continue;
         }
-        if header.end_bits(begin) != Some(events.pos() as u32) {
+        if header.end_position_low_bits(start) != Some(events.pos() as u32) {
             break;
         }
-        gtids.see(&mut decoder, &header, &event);
-        tail = Some(Tail { file: name.to_owned(), created, last: begin, end: events.pos(), event });
+        gtids.observe(&mut decoder, &header, &event);
+        tail = Some(Tail { file: name.to_owned(), created, start, end: events.pos(), event });
     }
     Ok((tail, gtids))
 }

@@ -5,7 +5,10 @@ use bytes::Bytes;
 use dm_binlog::{BinlogPosition, ChecksumAlgorithm, EventHeader, Flavor, GtidSet, header_flags, type_code};
 use dm_replication::StartAt;
 
-use crate::{Flow, Purge, Reader, RelayError, RelayLog, Writer, made_up, remove_abandoned};
+use crate::{
+    PurgePolicy, RelayAvailability, RelayError, RelayLog, RelayReader, RelayWriter, artificial,
+    remove_abandoned,
+};
 
 const MARIADB: &[u8] = include_bytes!("../../binlog/tests/captured/mariadb.binlog");
 const MYSQL: &[u8] = include_bytes!("../../binlog/tests/captured/mysql.binlog");
@@ -25,7 +28,7 @@ fn closed(file: &[u8]) -> Vec<u8> {
 
 /// Returns the events that a server would send for `file`, starting at offset `from`.
 fn stream(name: &str, file: &[u8], from: u64) -> Vec<Bytes> {
-    let mut events = vec![made_up::rotate(name, from)];
+    let mut events = vec![artificial::rotate_event(name, from)];
     let mut at = 4;
     while at < file.len() {
         let size = EventHeader::parse(&file[at..]).unwrap().event_size as usize;
@@ -33,25 +36,25 @@ fn stream(name: &str, file: &[u8], from: u64) -> Vec<Bytes> {
         if at as u64 >= from {
             events.push(event);
         } else if at == 4 {
-            events.push(made_up::format_again(&event));
+            events.push(artificial::format_description_without_position(&event));
         }
         at += size;
     }
     events
 }
 
-fn write(writer: &mut Writer, events: &[Bytes]) -> Result<(), RelayError> {
-    events.iter().try_for_each(|event| writer.take(event))?;
+fn write(writer: &mut RelayWriter, events: &[Bytes]) -> Result<(), RelayError> {
+    events.iter().try_for_each(|event| writer.append(event))?;
     writer.flush()
 }
 
-fn open(dir: &Path, flavor: Flavor) -> (Arc<RelayLog>, Writer) {
+fn open(dir: &Path, flavor: Flavor) -> (Arc<RelayLog>, RelayWriter) {
     let log = RelayLog::open(dir, flavor).unwrap();
-    let writer = Writer::open(Arc::clone(&log), SERVER, "uuid").unwrap();
+    let writer = RelayWriter::open(Arc::clone(&log), SERVER, "uuid").unwrap();
     (log, writer)
 }
 
-async fn read(reader: &mut Reader, until: &str) -> Vec<Bytes> {
+async fn read_until_heartbeat(reader: &mut RelayReader, until: &str) -> Vec<Bytes> {
     let mut events = Vec::new();
     loop {
         let event = reader.next().await.unwrap();
@@ -70,33 +73,33 @@ async fn files_and_streams_match_the_source() {
         let (dir, file) = (tempfile::tempdir().unwrap(), closed(file));
         let (log, mut writer) = open(dir.path(), flavor);
         assert_eq!(writer.resume(), None);
-        assert!(!writer.is_proven());
+        assert!(!writer.is_verified());
         for name in ["b.000009", "b.000010"] {
             write(&mut writer, &stream(name, &file, 4)).unwrap();
             assert!(std::fs::read(dir.path().join("uuid.000001").join(name)).unwrap() == file);
         }
-        assert!(writer.is_proven());
+        assert!(writer.is_verified());
         // Start in the middle of the first file and continue into the second.
         let from = log.event_after(&log.head(), "b.000009", file.len() as u64 / 2);
         let at = StartAt::Position(BinlogPosition::new("b.000009", from));
-        let mut reader = log.read(SERVER, &at).await.unwrap().unwrap();
+        let mut reader = log.open_reader(SERVER, &at).await.unwrap().unwrap();
         let wanted = [stream("b.000009", &file, from), stream("b.000010", &file, 4)].concat();
-        assert!(read(&mut reader, "b.000010").await == wanted);
+        assert!(read_until_heartbeat(&mut reader, "b.000010").await == wanted);
 
-        assert!(log.read("another", &at).await.unwrap().is_none());
+        assert!(log.open_reader("another", &at).await.unwrap().is_none());
         let beyond = StartAt::Position(BinlogPosition::new("b.000010", file.len() as u64 + 1));
-        assert!(log.read(SERVER, &beyond).await.unwrap().is_none());
+        assert!(log.open_reader(SERVER, &beyond).await.unwrap().is_none());
         let between = StartAt::Position(BinlogPosition::new("b.000009", from + 1));
-        assert!(log.read(SERVER, &between).await.unwrap().is_none());
+        assert!(log.open_reader(SERVER, &between).await.unwrap().is_none());
         let purged = StartAt::Position(BinlogPosition::new("b.000008", 4));
-        assert!(log.read(SERVER, &purged).await.unwrap().is_none());
-        log.set_flow(Flow::Away);
+        assert!(log.open_reader(SERVER, &purged).await.unwrap().is_none());
+        log.set_availability(RelayAvailability::SourceUnreachable);
         assert!(
-            log.read(SERVER, &at).await.unwrap().is_none(),
+            log.open_reader(SERVER, &at).await.unwrap().is_none(),
             "no reader opens while the source is unreachable"
         );
-        log.set_flow(Flow::Off);
-        assert!(matches!(reader.next().await, Err(RelayError::Ended(_))));
+        log.set_availability(RelayAvailability::Inactive);
+        assert!(matches!(reader.next().await, Err(RelayError::Unavailable(_))));
     }
 }
 
@@ -109,7 +112,7 @@ async fn reader_by_gtid_starts_in_the_newest_possible_file() {
         let all = writer.gtids().clone();
         let begins = |set: GtidSet| {
             let log = Arc::clone(&log);
-            async move { log.read(SERVER, &StartAt::Gtid(set)).await.unwrap().is_some() }
+            async move { log.open_reader(SERVER, &StartAt::Gtid(set)).await.unwrap().is_some() }
         };
         assert!(!all.is_empty() && begins(all).await, "{flavor}");
     }
@@ -135,13 +138,13 @@ async fn files_of_an_encrypted_binlog_are_purged_too() {
             let end = EventHeader::parse(event).unwrap().log_pos + 40;
             *event = rewritten(event, &|event| event[13..17].copy_from_slice(&end.to_le_bytes()));
         }
-        let like = made_up::filler(40, begin + 40, ChecksumAlgorithm::Crc32).unwrap();
+        let like = artificial::filler_event(40, begin + 40, ChecksumAlgorithm::Crc32).unwrap();
         events.insert(2, rewritten(&like, &|event| event[4] = type_code::MARIA_START_ENCRYPTION));
         write(&mut writer, &events).unwrap();
     }
     let all = StartAt::Gtid(writer.gtids().clone());
-    assert!(log.read(SERVER, &all).await.unwrap().is_some());
-    assert_eq!(log.purge(Purge::OlderThan(Duration::ZERO), vec![all]).await.unwrap().files, 1);
+    assert!(log.open_reader(SERVER, &all).await.unwrap().is_some());
+    assert_eq!(log.purge(PurgePolicy::OlderThan(Duration::ZERO), vec![all]).await.unwrap().files, 1);
 }
 
 /// The writer completes a file wherever a crash has truncated it.
@@ -164,7 +167,7 @@ fn writer_recovers_from_truncation_at_any_offset() {
             };
             assert!(from <= cut as u64 || from == 4);
             write(&mut writer, &stream("b.000001", &file, from)).unwrap();
-            assert!(writer.is_proven());
+            assert!(writer.is_verified());
             assert!(
                 std::fs::read(dir.path().join(folder).join("b.000001")).unwrap() == file,
                 "{flavor} {cut}"
@@ -180,7 +183,7 @@ async fn diverged_binlog_is_not_appended() {
         let (log, mut writer) = open(dir.path(), flavor);
         write(&mut writer, &stream("b.000001", &file, 4)).unwrap();
         let at = StartAt::Position(BinlogPosition::new("b.000001", 4));
-        let mut reader = log.read(SERVER, &at).await.unwrap().unwrap();
+        let mut reader = log.open_reader(SERVER, &at).await.unwrap().unwrap();
         let Some(StartAt::Position(BinlogPosition { pos, .. })) = writer.resume() else {
             panic!("the relay log is empty")
         };
@@ -188,10 +191,10 @@ async fn diverged_binlog_is_not_appended() {
         let mut other = file.clone();
         other[4] ^= 1;
         let mut events = stream("b.000001", &other, pos);
-        let again = writer.take(&events[0]).and_then(|()| writer.take(&events[1]));
-        assert!(matches!(again, Err(RelayError::AnotherHistory(_))), "{again:?}");
+        let again = writer.append(&events[0]).and_then(|()| writer.append(&events[1]));
+        assert!(matches!(again, Err(RelayError::Diverged(_))), "{again:?}");
         // The creation time matches, but the last event differs.
-        writer.begin_anew();
+        writer.restart_in_new_subdir();
         write(&mut writer, &stream("b.000001", &file, 4)).unwrap();
         assert!(dir.path().join("uuid.000002/b.000001").exists());
         writer.resume();
@@ -202,14 +205,14 @@ async fn diverged_binlog_is_not_appended() {
         let sum = crc32fast::hash(&last[..end]).to_le_bytes();
         last[end..].copy_from_slice(&sum);
         events.push(last.into());
-        assert!(matches!(write(&mut writer, &events), Err(RelayError::AnotherHistory(_))));
+        assert!(matches!(write(&mut writer, &events), Err(RelayError::Diverged(_))));
         // A reader of the previous subdirectory does not continue into the new one.
         let ended = loop {
             if let Err(error) = reader.next().await {
                 break error;
             }
         };
-        assert!(matches!(ended, RelayError::Ended(_)));
+        assert!(matches!(ended, RelayError::Unavailable(_)));
     }
 }
 
@@ -218,11 +221,11 @@ async fn purge_keeps_needed_files() {
     let (dir, file) = (tempfile::tempdir().unwrap(), closed(MARIADB));
     let (log, mut writer) = open(dir.path(), Flavor::MariaDb);
     write(&mut writer, &stream("b.000007", &file, 4)).unwrap();
-    writer.begin_anew();
+    writer.restart_in_new_subdir();
     for n in 1..=5 {
         write(&mut writer, &stream(&format!("b.{n:06}"), &file, 4)).unwrap();
     }
-    let before = |file: &str| Purge::Before { folder: String::new(), file: file.into() };
+    let before = |file: &str| PurgePolicy::Before { subdir: String::new(), file: file.into() };
     let needed = |n: u32| vec![StartAt::Position(BinlogPosition::new(format!("b.{n:06}"), 90))];
     let left = || {
         let names = |dir: std::path::PathBuf| {
@@ -232,16 +235,16 @@ async fn purge_keeps_needed_files() {
         };
         (names(dir.path().join("uuid.000001")), names(dir.path().join("uuid.000002")))
     };
-    assert!(matches!(log.purge(before("b.000009"), vec![]).await, Err(RelayError::Absent(_))));
-    assert_eq!(log.purge(Purge::OlderThan(Duration::from_secs(3600)), vec![]).await.unwrap().files, 0);
+    assert!(matches!(log.purge(before("b.000009"), vec![]).await, Err(RelayError::FileNotFound(_))));
+    assert_eq!(log.purge(PurgePolicy::OlderThan(Duration::from_secs(3600)), vec![]).await.unwrap().files, 0);
     assert_eq!(log.purge(before("b.000003"), needed(2)).await.unwrap().files, 2);
     assert_eq!(left(), (0, 4));
     assert!(!dir.path().join("uuid.000001").exists());
     // A position that is not in the relay log protects all files.
     assert_eq!(log.purge(before("b.000005"), needed(1)).await.unwrap().files, 0);
-    assert_eq!(log.purge(Purge::KeepFree(1), needed(5)).await.unwrap().files, 0);
-    assert_eq!(log.purge(Purge::KeepFree(u64::MAX), needed(4)).await.unwrap().files, 2);
-    assert_eq!(log.purge(Purge::OlderThan(Duration::ZERO), vec![]).await.unwrap().files, 1);
+    assert_eq!(log.purge(PurgePolicy::KeepFree(1), needed(5)).await.unwrap().files, 0);
+    assert_eq!(log.purge(PurgePolicy::KeepFree(u64::MAX), needed(4)).await.unwrap().files, 2);
+    assert_eq!(log.purge(PurgePolicy::OlderThan(Duration::ZERO), vec![]).await.unwrap().files, 1);
     assert_eq!(left(), (0, 1), "the file that is written stays");
 }
 
@@ -278,7 +281,7 @@ fn newer_format_is_left_untouched_and_corrupt_metadata_restarts_the_log() {
 
     for later in [format!("format = 2\n{written}"), "format = 2\nserver = [1]\n".to_owned()] {
         std::fs::write(&meta, &later).unwrap();
-        assert!(matches!(RelayLog::open(&dir, Flavor::MySql), Err(RelayError::Later { found: 2, .. })));
+        assert!(matches!(RelayLog::open(&dir, Flavor::MySql), Err(RelayError::NewerFormat { found: 2, .. })));
         remove_abandoned(base.path(), &[], Duration::ZERO).unwrap();
         assert_eq!(std::fs::read_to_string(&meta).unwrap(), later);
     }

@@ -17,34 +17,34 @@ use dm_replication::StartAt;
 use tracing::info;
 
 use crate::{
-    durable::sync,
+    artificial,
+    durable::fsync_path,
     error::RelayError,
-    events::FIRST,
-    gtids::Gtids,
-    log::{Flow, RelayLog},
-    made_up,
-    meta::Meta,
+    file_reader::FIRST_EVENT_POS,
+    gtids::GtidTracker,
+    log::{RelayAvailability, RelayLog},
+    meta::RelayMeta,
     name,
-    tail::{Tail, recover},
+    tail::{Tail, recover_tail},
 };
 
 const MAGIC: &[u8] = b"\xFEbin";
-const META_EVERY: Duration = Duration::from_secs(30);
+const META_WRITE_INTERVAL: Duration = Duration::from_secs(30);
 /// After a flush, the write buffer shrinks to this capacity.
-const BUFFER: usize = 4 << 20;
+const RETAINED_BUFFER_BYTES: usize = 4 << 20;
 
 /// The single writer of a [`RelayLog`].
 #[derive(Debug)]
-pub struct Writer {
+pub struct RelayWriter {
     log: Arc<RelayLog>,
     /// Identity of the server.
     server: String,
     /// The prefix of the subdirectory names.
     uuid: String,
     /// The current subdirectory. If the string is empty, the next file creates a subdirectory.
-    history: String,
+    subdir: String,
     tail: Option<Tail>,
-    gtids: Gtids,
+    gtids: GtidTracker,
     file: Option<File>,
     /// Events that are not written yet.
     buffer: Vec<u8>,
@@ -52,16 +52,16 @@ pub struct Writer {
     // The remaining fields describe the current stream.
     decoder: Decoder,
     /// The file that the source is sending.
-    sent: String,
+    stream_file: String,
     /// The offset of the next event in `stream_file`.
-    here: u64,
+    stream_pos: u64,
     /// Whether the source's binlog is verified to continue from `tail`.
-    proven: bool,
+    verified: bool,
     /// Whether an error may have left the files inconsistent with this state.
-    broken: bool,
+    failed: bool,
 }
 
-impl Writer {
+impl RelayWriter {
     /// Opens the writer and recovers the stored binlog of `server`, if there is one. `uuid` is the prefix of
     /// new subdirectory names. Blocks while it scans the newest file.
     ///
@@ -69,33 +69,34 @@ impl Writer {
     /// Fails on an I/O error.
     pub fn open(log: Arc<RelayLog>, server: &str, uuid: &str) -> Result<Self, RelayError> {
         let flavor = log.flavor;
-        let last = log.folder.histories()?.pop();
-        let dir = |name: &String| log.folder.path().join(name);
-        let meta = last.as_ref().map(|name| Meta::read(&dir(name))).transpose()?.flatten();
+        let last = log.dir.list_subdirs()?.pop();
+        let dir = |name: &String| log.dir.path().join(name);
+        let meta = last.as_ref().map(|name| RelayMeta::read(&dir(name))).transpose()?.flatten();
         let last = last.filter(|_| meta.is_some_and(|meta| meta.server == server));
-        let found = last.as_ref().map(|name| recover(&dir(name), flavor)).transpose()?.flatten();
-        let (tail, gtids) = found.map_or((None, Gtids::new(flavor)), |(tail, gtids)| (Some(tail), gtids));
+        let found = last.as_ref().map(|name| recover_tail(&dir(name), flavor)).transpose()?.flatten();
+        let (tail, gtids) =
+            found.map_or((None, GtidTracker::new(flavor)), |(tail, gtids)| (Some(tail), gtids));
         Ok(Self {
             server: server.to_owned(),
             uuid: uuid.to_owned(),
-            history: last.filter(|_| tail.is_some()).unwrap_or_default(),
+            subdir: last.filter(|_| tail.is_some()).unwrap_or_default(),
             gtids,
             file: None,
             buffer: Vec::new(),
             meta_written: Instant::now(),
             decoder: Decoder::new(flavor),
-            sent: String::new(),
-            here: FIRST,
-            proven: tail.is_none(),
+            stream_file: String::new(),
+            stream_pos: FIRST_EVENT_POS,
+            verified: tail.is_none(),
             tail,
-            broken: false,
+            failed: false,
             log,
         })
     }
 
     /// Returns whether an error has made the writer unusable, so that it must be reopened.
-    pub fn is_broken(&self) -> bool {
-        self.broken
+    pub fn has_failed(&self) -> bool {
+        self.failed
     }
 
     /// Returns the identity of the server whose binlog is written.
@@ -107,26 +108,26 @@ impl Writer {
     /// event is sent again. Returns `None` if no event is stored.
     pub fn resume(&mut self) -> Option<StartAt> {
         self.decoder = Decoder::new(self.log.flavor);
-        self.sent.clear();
-        self.proven = self.tail.is_none();
+        self.stream_file.clear();
+        self.verified = self.tail.is_none();
         let tail = self.tail.as_ref()?;
-        Some(StartAt::at_or_before(BinlogPosition::new(&tail.file, tail.last)))
+        Some(StartAt::at_or_before(BinlogPosition::new(&tail.file, tail.start)))
     }
 
     /// Stops appending to the stored binlog, so that the next file starts a new subdirectory.
-    pub fn begin_anew(&mut self) {
-        self.history.clear();
+    pub fn restart_in_new_subdir(&mut self) {
+        self.subdir.clear();
         self.tail = None;
-        self.gtids = Gtids::new(self.log.flavor);
+        self.gtids = GtidTracker::new(self.log.flavor);
         self.file = None;
         self.buffer.clear();
-        self.broken = false;
+        self.failed = false;
         self.resume();
     }
 
     /// Returns whether the relay log has events and the source's binlog is verified to continue from them.
-    pub fn is_proven(&self) -> bool {
-        self.proven && self.tail.is_some()
+    pub fn is_verified(&self) -> bool {
+        self.verified && self.tail.is_some()
     }
 
     /// Returns the GTIDs of the transactions up to the last event.
@@ -139,91 +140,99 @@ impl Writer {
     ///
     /// # Errors
     /// Fails on an I/O error, a corrupt event or a diverged binlog. The writer is unusable afterwards.
-    pub fn take(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let result = self.step(event);
-        self.broken |= result.is_err();
+    pub fn append(&mut self, event: &Bytes) -> Result<(), RelayError> {
+        let result = self.process_event(event);
+        self.failed |= result.is_err();
         result
     }
 
     /// Verifies an event and buffers it, unless it is artificial or already stored. Pads any gap before the
     /// event with a filler event.
-    fn step(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let header = self.decoder.verify(event).map_err(RelayError::event(&self.sent, self.here))?;
+    fn process_event(&mut self, event: &Bytes) -> Result<(), RelayError> {
+        let header = self
+            .decoder
+            .verify(event)
+            .map_err(RelayError::corrupt_event(&self.stream_file, self.stream_pos))?;
         match header.type_code {
             code::HEARTBEAT | code::HEARTBEAT_V2 => return Ok(()),
-            code::ROTATE if header.next_position().is_none() => return self.moved(event),
-            code::FORMAT_DESCRIPTION => return self.format(&header, event),
+            code::ROTATE if header.next_position().is_none() => return self.handle_rotate(event),
+            code::FORMAT_DESCRIPTION => return self.handle_format_description(&header, event),
             _ if header.is_artificial() => return Ok(()),
             _ => {}
         }
-        let Some(end) = header.end_bits(self.here) else { return Ok(()) };
+        let Some(end) = header.end_position_low_bits(self.stream_pos) else { return Ok(()) };
         let size = u64::from(header.event_size);
-        let gap = end.wrapping_sub(header.event_size).wrapping_sub(self.here as u32);
-        let begin = self.here + u64::from(gap);
-        self.here = begin + size;
-        if self.is_kept(begin, event)? {
+        let gap = end.wrapping_sub(header.event_size).wrapping_sub(self.stream_pos as u32);
+        let begin = self.stream_pos + u64::from(gap);
+        self.stream_pos = begin + size;
+        if self.check_already_stored(begin, event)? {
             return Ok(());
         }
         let Some(tail) = &mut self.tail else {
-            return Err(RelayError::Damaged(format!(
+            return Err(RelayError::Corrupt(format!(
                 "binlog file {} does not begin with a format description event",
-                self.sent
+                self.stream_file
             )));
         };
         if gap > 0 {
             let checksum = self.decoder.checksum().unwrap_or(ChecksumAlgorithm::None);
-            let filler = made_up::filler(u64::from(gap), begin, checksum);
+            let filler = artificial::filler_event(u64::from(gap), begin, checksum);
             let out_of_order = || {
-                RelayError::Damaged(format!(
+                RelayError::Corrupt(format!(
                     "the source sent binlog events out of order: position ({}, {begin}) followed offset {}",
                     tail.file, tail.end
                 ))
             };
             self.buffer.extend_from_slice(&filler.filter(|_| gap < 1 << 30).ok_or_else(out_of_order)?);
         }
-        (tail.last, tail.end) = (begin, self.here);
+        (tail.start, tail.end) = (begin, self.stream_pos);
         tail.event.clone_from(event);
         self.buffer.extend_from_slice(event);
-        self.gtids.see(&mut self.decoder, &header, event);
+        self.gtids.observe(&mut self.decoder, &header, event);
         Ok(())
     }
 
     /// Sets the file and offset of the stream from an artificial ROTATE event.
-    fn moved(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let decoded = self.decoder.decode(event).map_err(RelayError::event(&self.sent, self.here))?;
+    fn handle_rotate(&mut self, event: &Bytes) -> Result<(), RelayError> {
+        let decoded = self
+            .decoder
+            .decode(event)
+            .map_err(RelayError::corrupt_event(&self.stream_file, self.stream_pos))?;
         if let Event::Rotate(rotate) = decoded.1 {
             let file = String::from_utf8_lossy(rotate.file).into_owned();
             if name::parse(&file).is_none() {
-                return Err(RelayError::Damaged(format!(
+                return Err(RelayError::Corrupt(format!(
                     "the source sent the invalid binlog file name `{file}`"
                 )));
             }
-            (self.sent, self.here) = (file, rotate.position);
+            (self.stream_file, self.stream_pos) = (file, rotate.position);
         }
         Ok(())
     }
 
     /// Handles a format description event: verifies the creation time if the file is already stored, and
     /// otherwise starts a new file.
-    fn format(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
-        self.decoder.decode(event).map_err(RelayError::event(&self.sent, self.here))?;
+    fn handle_format_description(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
+        self.decoder.decode(event).map_err(RelayError::corrupt_event(&self.stream_file, self.stream_pos))?;
         let begins = header.next_position().is_some();
-        if let Some(tail) = self.tail.as_ref().filter(|t| t.file == self.sent) {
+        if let Some(tail) = self.tail.as_ref().filter(|t| t.file == self.stream_file) {
             if tail.created != header.timestamp {
-                return Err(another(tail, "the source's file has a different creation time"));
+                return Err(diverged_error(tail, "the source's file has a different creation time"));
             }
             if begins {
-                self.proven |= tail.last == FIRST;
-                self.here = FIRST + event.len() as u64;
+                self.verified |= tail.start == FIRST_EVENT_POS;
+                self.stream_pos = FIRST_EVENT_POS + event.len() as u64;
             }
             return Ok(());
         }
         match &self.tail {
-            Some(tail) if !self.proven => return Err(another(tail, "the source sent a different file")),
+            Some(tail) if !self.verified => {
+                return Err(diverged_error(tail, "the source sent a different file"));
+            }
             _ if !begins => {
-                return Err(RelayError::Damaged(format!(
+                return Err(RelayError::Corrupt(format!(
                     "cannot start a relay log file: the source's stream begins in the middle of binlog file {}",
-                    self.sent
+                    self.stream_file
                 )));
             }
             _ => {}
@@ -233,16 +242,16 @@ impl Writer {
 
     /// Returns whether the event at offset `begin` is already stored. Marks the stream as verified when the
     /// source repeats the last stored event, and fails if that event differs or is missing.
-    fn is_kept(&mut self, begin: u64, event: &Bytes) -> Result<bool, RelayError> {
+    fn check_already_stored(&mut self, begin: u64, event: &Bytes) -> Result<bool, RelayError> {
         let Some(tail) = &self.tail else { return Ok(false) };
-        if begin == tail.last && !self.proven {
+        if begin == tail.start && !self.verified {
             if tail.event != *event {
-                return Err(another(tail, "the source has a different event at that position"));
+                return Err(diverged_error(tail, "the source has a different event at that position"));
             }
-            self.proven = true;
+            self.verified = true;
         }
-        if begin >= tail.end && !self.proven {
-            return Err(another(tail, "the source has no event at that position"));
+        if begin >= tail.end && !self.verified {
+            return Err(diverged_error(tail, "the source has no event at that position"));
         }
         Ok(begin < tail.end)
     }
@@ -251,29 +260,30 @@ impl Writer {
     /// Starts a new subdirectory if the file names are not consecutive.
     fn begin_file(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
         self.flush()?;
-        let has_gap = self.tail.as_ref().is_some_and(|tail| !name::follows(&tail.file, &self.sent));
-        if self.history.is_empty() || has_gap {
-            self.history = self.log.folder.begin(&self.uuid)?;
-            info!(server = %self.server, folder = %self.history, file = %self.sent, "created a relay log subdirectory");
+        let has_gap =
+            self.tail.as_ref().is_some_and(|tail| !name::is_next_file(&tail.file, &self.stream_file));
+        if self.subdir.is_empty() || has_gap {
+            self.subdir = self.log.dir.create_subdir(&self.uuid)?;
+            info!(server = %self.server, folder = %self.subdir, file = %self.stream_file, "created a relay log subdirectory");
         }
-        let path = self.dir().join(&self.sent);
+        let path = self.subdir_path().join(&self.stream_file);
         self.file = Some(File::create(&path).map_err(RelayError::io("create", &path))?);
         self.buffer.extend_from_slice(MAGIC);
         self.buffer.extend_from_slice(event);
-        self.here = FIRST + event.len() as u64;
+        self.stream_pos = FIRST_EVENT_POS + event.len() as u64;
         self.tail = Some(Tail {
-            file: self.sent.clone(),
+            file: self.stream_file.clone(),
             created: header.timestamp,
-            last: FIRST,
-            end: self.here,
+            start: FIRST_EVENT_POS,
+            end: self.stream_pos,
             event: event.clone(),
         });
         self.write_meta()?;
-        sync(&self.dir())
+        fsync_path(&self.subdir_path())
     }
 
-    fn dir(&self) -> PathBuf {
-        self.log.folder.path().join(&self.history)
+    fn subdir_path(&self) -> PathBuf {
+        self.log.dir.path().join(&self.subdir)
     }
 
     /// Makes the appended events durable and visible to readers. Blocks on disk I/O.
@@ -281,21 +291,21 @@ impl Writer {
     /// # Errors
     /// Fails on an I/O error. The writer is unusable afterwards.
     pub fn flush(&mut self) -> Result<(), RelayError> {
-        if self.broken {
-            return Err(RelayError::Ended("an earlier write has failed"));
+        if self.failed {
+            return Err(RelayError::Unavailable("an earlier write has failed"));
         }
-        let written = self.write();
-        self.broken |= written.is_err();
+        let written = self.write_and_publish();
+        self.failed |= written.is_err();
         written
     }
 
     /// Writes and syncs the buffer, publishes the new end to readers if the stream is verified, and
     /// periodically updates `relay.meta`.
-    fn write(&mut self) -> Result<(), RelayError> {
+    fn write_and_publish(&mut self) -> Result<(), RelayError> {
         let Some(tail) = &self.tail else { return Ok(()) };
         if !self.buffer.is_empty() {
-            self.log.must_have_room(self.buffer.len() as u64)?;
-            let path = self.dir().join(&tail.file);
+            self.log.ensure_free_space(self.buffer.len() as u64)?;
+            let path = self.subdir_path().join(&tail.file);
             let mut file = match self.file.take() {
                 Some(file) => file,
                 None => OpenOptions::new().append(true).open(&path).map_err(RelayError::io("open", &path))?,
@@ -307,21 +317,21 @@ impl Writer {
             hold(Failpoint::AfterRelay);
             self.file = Some(file);
             self.buffer.clear();
-            self.buffer.shrink_to(BUFFER);
+            self.buffer.shrink_to(RETAINED_BUFFER_BYTES);
         }
-        if self.proven {
+        if self.verified {
             self.log.head.send_if_modified(|head| {
-                let before = (head.end.pos, head.flow);
-                if head.end.file != tail.file || head.history != self.history || head.server != self.server {
-                    head.history.clone_from(&self.history);
+                let before = (head.end.pos, head.availability);
+                if head.end.file != tail.file || head.subdir != self.subdir || head.server != self.server {
+                    head.subdir.clone_from(&self.subdir);
                     head.server.clone_from(&self.server);
                     head.end = BinlogPosition::new(&tail.file, 0);
                 }
-                (head.end.pos, head.flow) = (tail.end, Flow::On);
-                before != (head.end.pos, head.flow)
+                (head.end.pos, head.availability) = (tail.end, RelayAvailability::Streaming);
+                before != (head.end.pos, head.availability)
             });
         }
-        if self.meta_written.elapsed() >= META_EVERY {
+        if self.meta_written.elapsed() >= META_WRITE_INTERVAL {
             self.write_meta()?;
         }
         Ok(())
@@ -332,18 +342,18 @@ impl Writer {
     /// # Errors
     /// Fails on an I/O error.
     pub fn write_meta(&mut self) -> Result<(), RelayError> {
-        let Some(tail) = self.tail.as_ref().filter(|_| !self.history.is_empty()) else { return Ok(()) };
+        let Some(tail) = self.tail.as_ref().filter(|_| !self.subdir.is_empty()) else { return Ok(()) };
         self.meta_written = Instant::now();
-        let meta = Meta {
+        let meta = RelayMeta {
             binlog_name: tail.file.clone(),
             binlog_pos: tail.end,
             binlog_gtid: self.gtids.set.to_string(),
             server: self.server.clone(),
         };
-        meta.write(&self.dir())
+        meta.write(&self.subdir_path())
     }
 }
 
-fn another(tail: &Tail, reason: &str) -> RelayError {
-    RelayError::AnotherHistory(format!("({}, {}): {reason}", tail.file, tail.last))
+fn diverged_error(tail: &Tail, reason: &str) -> RelayError {
+    RelayError::Diverged(format!("({}, {}): {reason}", tail.file, tail.start))
 }

@@ -9,10 +9,12 @@ use driver_auth::scramble::{create_response_for_ed25519, create_response_for_par
 use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
 use mysql_common::auth::plugins::mysql_native_password::scramble_native;
 
-use crate::config::Password;
-use crate::error::{ReplicationError, ReplicationErrorKind};
-use crate::greeting::{Greeting, nul_terminated};
-use crate::packet::PacketStream;
+use crate::{
+    config::Password,
+    error::{ReplicationError, ReplicationErrorKind},
+    handshake::{ServerHandshake, split_at_nul},
+    packet::PacketStream,
+};
 
 const CACHING_SHA2: &str = "caching_sha2_password";
 const NATIVE: &str = "mysql_native_password";
@@ -35,7 +37,7 @@ mod answer {
 /// `timeout` applies to each read and write.
 pub(crate) async fn authenticate(
     packets: &mut PacketStream,
-    greeting: &Greeting,
+    greeting: &ServerHandshake,
     user: &str,
     password: &Password,
     timeout: Duration,
@@ -45,8 +47,8 @@ pub(crate) async fn authenticate(
     let mut nonce = greeting.nonce.clone();
     let auth_data = scramble(plugin, &nonce, password)?;
     let mut response = greeting.response(user, plugin, &auth_data)?;
-    if packets.is_secure() {
-        dm_dial::request(greeting.capabilities, &mut response)?;
+    if packets.is_tls() {
+        dm_dial::prepare_ssl_request(greeting.capabilities, &mut response)?;
     }
     packets.write(&response, timeout).await?;
     for _ in 0..MAX_ROUNDS {
@@ -55,9 +57,9 @@ pub(crate) async fn authenticate(
             Some((&answer::OK, _)) => return Ok(()),
             Some((&answer::ERR, _)) => return Err(ReplicationError::from_packet(&packet)),
             Some((&answer::SWITCH, rest)) => {
-                (plugin, nonce) = switch(rest)?;
+                (plugin, nonce) = parse_auth_switch(rest)?;
                 let auth_data = match plugin {
-                    SHA256 if packets.is_secure() || password.as_bytes().is_empty() => {
+                    SHA256 if packets.is_tls() || password.as_bytes().is_empty() => {
                         [password.as_bytes(), &[0]].concat()
                     }
                     // Request the server's public key to encrypt the password.
@@ -70,21 +72,21 @@ pub(crate) async fn authenticate(
                 // Fast authentication succeeded, and an OK packet follows.
                 [0x03] => {}
                 // Full authentication needs the password itself, which may be sent unencrypted only over TLS.
-                [0x04] if packets.is_secure() => {
+                [0x04] if packets.is_tls() => {
                     packets.write(&[password.as_bytes(), &[0]].concat(), timeout).await?;
                 }
                 // Without TLS, request the server's public key.
                 [0x04] => packets.write(&[0x02], timeout).await?,
-                key => packets.write(&encrypt(password, &nonce, key)?, timeout).await?,
+                key => packets.write(&encrypt_password(password, &nonce, key)?, timeout).await?,
             },
             Some((&answer::MORE, key)) if plugin == SHA256 => {
-                packets.write(&encrypt(password, &nonce, key)?, timeout).await?;
+                packets.write(&encrypt_password(password, &nonce, key)?, timeout).await?;
             }
             // The packet contains the salt of the password. The first server versions sent it without the
             // status byte.
             Some((&first, rest)) if plugin == PARSEC => {
                 let salt = if first == answer::MORE { rest } else { &packet[..] };
-                packets.write(&signed(password, &nonce, salt)?, timeout).await?;
+                packets.write(&parsec_response(password, &nonce, salt)?, timeout).await?;
             }
             _ => {
                 return Err(ReplicationError::protocol(
@@ -99,7 +101,7 @@ pub(crate) async fn authenticate(
 }
 
 /// Returns the plugin and the nonce of an `AuthSwitchRequest`. Fails if the plugin is not supported.
-fn switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
+fn parse_auth_switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
     let unsupported = |name: &str| {
         ReplicationError::new(
             ReplicationErrorKind::Auth,
@@ -109,7 +111,7 @@ fn switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
             ),
         )
     };
-    let Some((name, data)) = nul_terminated(packet) else {
+    let Some((name, data)) = split_at_nul(packet) else {
         return Err(unsupported("mysql_old_password"));
     };
     // A trailing zero byte may be part of the nonce or a terminator, so rely on the plugin's nonce length.
@@ -146,7 +148,7 @@ fn scramble(plugin: &str, nonce: &[u8], password: &Password) -> Result<Vec<u8>, 
 
 /// Computes the authentication response for MariaDB's `parsec` plugin, by signing the nonce with a key
 /// derived from the password and the salt.
-fn signed(password: &Password, nonce: &[u8], salt: &[u8]) -> Result<Vec<u8>, ReplicationError> {
+fn parsec_response(password: &Password, nonce: &[u8], salt: &[u8]) -> Result<Vec<u8>, ReplicationError> {
     let nonce = nonce.try_into().map_err(|_| {
         ReplicationError::protocol("the authentication nonce from the source is not 32 bytes long")
     })?;
@@ -159,6 +161,6 @@ fn signed(password: &Password, nonce: &[u8], salt: &[u8]) -> Result<Vec<u8>, Rep
 }
 
 /// Encrypts the password with the server's RSA public key, for a connection without TLS.
-fn encrypt(password: &Password, nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, ReplicationError> {
-    dm_dial::encrypted(password.as_bytes(), nonce, key).map_err(ReplicationError::protocol)
+fn encrypt_password(password: &Password, nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, ReplicationError> {
+    dm_dial::encrypt_password(password.as_bytes(), nonce, key).map_err(ReplicationError::protocol)
 }

@@ -14,7 +14,7 @@ use crate::packet::PacketStream;
 
 /// The initial read timeout for a MariaDB stream that starts at a GTID position. The server may scan a whole
 /// file for the position, and sends no heartbeats meanwhile.
-const SEARCH: Duration = Duration::from_secs(60);
+const GTID_SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A stream of binlog events from one source.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct BinlogClient {
     packets: PacketStream,
     read_timeout: Duration,
     /// Whether MariaDB may still be searching for the requested GTID position.
-    searches: bool,
+    searching_gtid: bool,
     server_version: String,
     connection_id: u32,
 }
@@ -43,9 +43,9 @@ impl BinlogClient {
     ///
     /// # Errors
     /// Fails like [`Self::connect`].
-    pub async fn park(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
+    pub async fn connect_to_retain_binlog(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         let mut conn = Connection::open(config).await?;
-        conn.packets.narrow()?;
+        conn.packets.minimise_receive_buffer()?;
         // The source closes a connection that is not read within this timeout. One year is the maximum.
         conn.query("SET SESSION net_write_timeout = 31536000").await?;
         Self::start(conn, config).await
@@ -56,7 +56,7 @@ impl BinlogClient {
     /// # Errors
     /// Fails like [`Self::connect`].
     pub async fn start(mut conn: Connection, config: &ReplicationConfig) -> Result<Self, ReplicationError> {
-        match timeout(config.connect_timeout, dump::start(&mut conn, config)).await {
+        match timeout(config.connect_timeout, dump::request_binlog(&mut conn, config)).await {
             Ok(result) => result?,
             Err(_) => {
                 return Err(ReplicationError::lost("timed out requesting the binlog stream from the source"));
@@ -67,7 +67,7 @@ impl BinlogClient {
             connection_id: conn.connection_id(),
             packets: conn.packets,
             read_timeout: config.read_timeout,
-            searches: config.flavor == Flavor::MariaDb && matches!(config.start, StartAt::Gtid(_)),
+            searching_gtid: config.flavor == Flavor::MariaDb && matches!(config.start, StartAt::Gtid(_)),
         })
     }
 
@@ -89,12 +89,13 @@ impl BinlogClient {
     /// timeout counts from the call or the last received byte, and is longer while MariaDB searches for a
     /// GTID position. The client is unusable after an error.
     pub async fn next(&mut self) -> Result<Bytes, ReplicationError> {
-        let idle_timeout = if self.searches { self.read_timeout.max(SEARCH) } else { self.read_timeout };
+        let idle_timeout =
+            if self.searching_gtid { self.read_timeout.max(GTID_SEARCH_TIMEOUT) } else { self.read_timeout };
         let mut packet = self.packets.read(idle_timeout).await?;
         match packet.first() {
             Some(0x00) => {
                 packet.advance(1);
-                self.searches &= begins_a_file(&packet);
+                self.searching_gtid &= is_file_header_event(&packet);
                 Ok(packet)
             }
             Some(0xFF) => Err(ReplicationError::from_packet(&packet)),
@@ -116,7 +117,7 @@ impl BinlogClient {
 
 /// Returns whether the event belongs to the start of a binlog file, which MariaDB sends before it searches
 /// for a GTID position.
-fn begins_a_file(event: &[u8]) -> bool {
+fn is_file_header_event(event: &[u8]) -> bool {
     let first = [
         code::ROTATE,
         code::FORMAT_DESCRIPTION,

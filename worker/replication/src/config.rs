@@ -49,19 +49,19 @@ pub enum StartAt {
 }
 
 /// The offset of the first event in a binlog file.
-const FIRST_EVENT: u64 = 4;
+const FIRST_EVENT_POS: u64 = 4;
 
 impl StartAt {
     /// Starts at the first event of a binlog file. An empty name selects the oldest file.
-    pub fn file(name: &str) -> Self {
-        Self::Position(BinlogPosition::new(name, FIRST_EVENT))
+    pub fn beginning_of_file(name: &str) -> Self {
+        Self::Position(BinlogPosition::new(name, FIRST_EVENT_POS))
     }
 
     /// Starts at `position`, or at the beginning of its file if the offset exceeds the protocol's 32 bits. In
     /// that case the caller must skip the events before `position`.
     pub fn at_or_before(position: BinlogPosition) -> Self {
         if position.pos > LAST_32_BIT_POSITION {
-            Self::file(&position.file)
+            Self::beginning_of_file(&position.file)
         } else {
             Self::Position(position)
         }

@@ -6,12 +6,10 @@ use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::auth::authenticate;
-use crate::config::ReplicationConfig;
-use crate::error::ReplicationError;
-use crate::greeting::Greeting;
-use crate::packet::PacketStream;
-use crate::result_set;
+use crate::{
+    auth::authenticate, config::ReplicationConfig, error::ReplicationError, handshake::ServerHandshake,
+    packet::PacketStream, result_set,
+};
 
 /// One row of a text result; `None` is NULL.
 pub type TextRow = Vec<Option<Bytes>>;
@@ -20,8 +18,8 @@ pub type TextRow = Vec<Option<Bytes>>;
 #[derive(Debug)]
 pub struct Connection {
     pub(crate) packets: PacketStream,
-    greeting: Greeting,
-    limit: Duration,
+    greeting: ServerHandshake,
+    io_timeout: Duration,
 }
 
 impl Connection {
@@ -30,7 +28,7 @@ impl Connection {
     /// # Errors
     /// See [`crate::ReplicationErrorKind`].
     pub async fn open(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
-        let limit = config.connect_timeout;
+        let io_timeout = config.connect_timeout;
         let open = async {
             let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(|e| {
                 ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
@@ -38,19 +36,19 @@ impl Connection {
             // Commands are small and each waits for its response, so they must not be delayed.
             stream.set_nodelay(true).map_err(|e| ReplicationError::lost(e.to_string()))?;
             let mut packets = PacketStream::new(stream);
-            let greeting = Greeting::parse(&packets.read(limit).await?)?;
+            let greeting = ServerHandshake::parse(&packets.read(io_timeout).await?)?;
             greeting.check_flavor(config.flavor)?;
             if let Some(tls) = &config.tls {
-                packets = packets.secure(&greeting, tls, &config.host, limit).await?;
+                packets = packets.upgrade_to_tls(&greeting, tls, &config.host, io_timeout).await?;
             }
-            authenticate(&mut packets, &greeting, &config.user, &config.password, limit).await?;
-            packets.set_let_in();
-            Ok(Self { packets, greeting, limit })
+            authenticate(&mut packets, &greeting, &config.user, &config.password, io_timeout).await?;
+            packets.mark_authenticated();
+            Ok(Self { packets, greeting, io_timeout })
         };
-        match timeout(limit, open).await {
+        match timeout(io_timeout, open).await {
             Ok(result) => result,
             Err(_) => {
-                let ms = limit.as_millis();
+                let ms = io_timeout.as_millis();
                 Err(ReplicationError::lost(format!(
                     "timed out connecting to {}:{} after {ms} ms",
                     config.host, config.port
@@ -79,14 +77,14 @@ impl Connection {
         let mut command = Vec::with_capacity(sql.len() + 1);
         command.push(COM_QUERY);
         command.extend_from_slice(sql.as_bytes());
-        self.packets.command(&command, self.limit).await?;
-        result_set::read(&mut self.packets, self.limit).await
+        self.packets.send_command(&command, self.io_timeout).await?;
+        result_set::read(&mut self.packets, self.io_timeout).await
     }
 
     /// Sends a protocol command and waits for its OK or ERR packet.
     pub(crate) async fn simple_command(&mut self, command: &[u8]) -> Result<(), ReplicationError> {
-        self.packets.command(command, self.limit).await?;
-        let answer = self.packets.read(self.limit).await?;
+        self.packets.send_command(command, self.io_timeout).await?;
+        let answer = self.packets.read(self.io_timeout).await?;
         match answer.first() {
             Some(0x00) => Ok(()),
             Some(0xFF) => Err(ReplicationError::from_packet(&answer)),

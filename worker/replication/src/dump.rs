@@ -14,22 +14,25 @@ const SEND_ANNOTATE_ROWS: u16 = 0x2;
 /// The MySQL flag that announces a GTID set in the command.
 const THROUGH_GTID: u16 = 0x4;
 /// Position of a file's first event.
-const FIRST_EVENT: u32 = 4;
+const FIRST_EVENT_POS: u32 = 4;
 
 /// Sets the replica's session variables, registers it and sends the dump command. The source then starts to
 /// send events.
-pub(crate) async fn start(conn: &mut Connection, config: &ReplicationConfig) -> Result<(), ReplicationError> {
+pub(crate) async fn request_binlog(
+    conn: &mut Connection,
+    config: &ReplicationConfig,
+) -> Result<(), ReplicationError> {
     let command = dump_command(config)?;
-    for sql in settings(config) {
+    for sql in session_statements(config) {
         conn.query(&sql).await?;
     }
-    conn.simple_command(&register(config)).await?;
-    conn.packets.command(&command, config.connect_timeout).await
+    conn.simple_command(&register_command(config)).await?;
+    conn.packets.send_command(&command, config.connect_timeout).await
 }
 
 /// Returns the `SET` statements that a replica runs before the dump command. They set the old and the new
 /// name of each variable; a server reads one and ignores the other.
-fn settings(config: &ReplicationConfig) -> Vec<String> {
+fn session_statements(config: &ReplicationConfig) -> Vec<String> {
     let period = config.heartbeat.as_nanos();
     // The UUID depends only on the server id, so that a new connection with that id replaces the old one on
     // the server.
@@ -52,7 +55,7 @@ fn settings(config: &ReplicationConfig) -> Vec<String> {
 }
 
 /// Builds the `COM_REGISTER_SLAVE` command.
-fn register(config: &ReplicationConfig) -> Vec<u8> {
+fn register_command(config: &ReplicationConfig) -> Vec<u8> {
     let mut out = vec![COM_REGISTER_SLAVE];
     out.extend_from_slice(&config.server_id.to_le_bytes());
     // The host, user and password for `SHOW REPLICAS` are empty, length-prefixed strings.
@@ -75,7 +78,7 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
                      GiB require GTID mode"),
                 )
             })?;
-            Ok(plain_dump(config, flags, file, pos))
+            Ok(position_dump_command(config, flags, file, pos))
         }
         StartAt::Gtid(set) if set.flavor() != config.flavor => Err(ReplicationError::new(
             ReplicationErrorKind::WrongFlavor,
@@ -86,13 +89,13 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
             ),
         )),
         // MariaDB reads the GTID position from `@slave_connect_state`.
-        StartAt::Gtid(GtidSet::MariaDb(_)) => Ok(plain_dump(config, flags, "", FIRST_EVENT)),
+        StartAt::Gtid(GtidSet::MariaDb(_)) => Ok(position_dump_command(config, flags, "", FIRST_EVENT_POS)),
         StartAt::Gtid(GtidSet::MySql(set)) => {
             let mut out = vec![COM_BINLOG_DUMP_GTID];
             out.extend_from_slice(&THROUGH_GTID.to_le_bytes());
             out.extend_from_slice(&config.server_id.to_le_bytes());
             out.extend_from_slice(&0u32.to_le_bytes());
-            out.extend_from_slice(&u64::from(FIRST_EVENT).to_le_bytes());
+            out.extend_from_slice(&u64::from(FIRST_EVENT_POS).to_le_bytes());
             let mut encoded = Vec::new();
             set.encode(&mut encoded);
             out.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
@@ -103,7 +106,7 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
 }
 
 /// Builds the `COM_BINLOG_DUMP` command for a file and an offset.
-fn plain_dump(config: &ReplicationConfig, flags: u16, file: &str, pos: u32) -> Vec<u8> {
+fn position_dump_command(config: &ReplicationConfig, flags: u16, file: &str, pos: u32) -> Vec<u8> {
     let mut out = vec![COM_BINLOG_DUMP];
     out.extend_from_slice(&pos.to_le_bytes());
     out.extend_from_slice(&flags.to_le_bytes());

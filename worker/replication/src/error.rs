@@ -2,15 +2,15 @@
 
 use std::fmt;
 
-use dm_dial::{DialError, Outcome, outcome};
+use dm_dial::{DialError, ServerErrorClass, classify_server_error};
 
 /// How the caller should recover from a replication error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RecoveryAction {
     /// Reconnect with backoff and resume at the position reached.
     Retry,
     /// A retry cannot succeed until the operator changes something.
-    NeedsPerson,
+    Manual,
 }
 
 /// The category of a [`ReplicationError`].
@@ -45,11 +45,11 @@ pub enum ReplicationErrorKind {
 
 impl ReplicationErrorKind {
     /// Returns whether an error of this kind can be retried or needs action by the operator.
-    pub fn verdict(self) -> Verdict {
+    pub fn recovery_action(self) -> RecoveryAction {
         match self {
             // A protocol error usually means a corrupted connection. Otherwise the caller's retry limit ends
             // the attempts.
-            Self::Lost | Self::Protocol => Verdict::Retry,
+            Self::Lost | Self::Protocol => RecoveryAction::Retry,
             Self::Auth
             | Self::Tls
             | Self::Privilege
@@ -59,7 +59,7 @@ impl ReplicationErrorKind {
             | Self::DuplicateServerId
             | Self::WrongFlavor
             | Self::Unsupported
-            | Self::Server => Verdict::NeedsPerson,
+            | Self::Server => RecoveryAction::Manual,
         }
     }
 }
@@ -92,8 +92,8 @@ impl ReplicationError {
     }
 
     /// Returns whether the error can be retried or needs action by the operator.
-    pub fn verdict(&self) -> Verdict {
-        self.kind.verdict()
+    pub fn recovery_action(&self) -> RecoveryAction {
+        self.kind.recovery_action()
     }
 
     /// Parses and classifies an ERR packet: 0xFF, the error number, `#` with a five-character SQLSTATE, and
@@ -164,7 +164,7 @@ fn classify(code: u16, message: &str) -> ReplicationErrorKind {
                 K::Server
             }
         }
-        code if outcome(code, "") != Outcome::Final => K::Lost,
+        code if classify_server_error(code, "") != ServerErrorClass::Permanent => K::Lost,
         _ => K::Server,
     }
 }
@@ -181,15 +181,15 @@ mod tests {
         );
         let e = ReplicationError::from_packet(&packet);
         assert_eq!((e.kind, e.code), (ReplicationErrorKind::DuplicateServerId, Some(1236)));
-        assert_eq!(e.verdict(), Verdict::NeedsPerson);
+        assert_eq!(e.recovery_action(), RecoveryAction::Manual);
         assert_eq!(ReplicationError::from_packet(&[0xFF, 1]).kind, ReplicationErrorKind::Protocol);
         assert_eq!(
             ReplicationError::from_packet(b"\xFF\x10\x04Too many connections").message,
             "Too many connections"
         );
         assert_eq!(
-            ReplicationError::from_packet(b"\xFF\x10\x04Too many connections").verdict(),
-            Verdict::Retry
+            ReplicationError::from_packet(b"\xFF\x10\x04Too many connections").recovery_action(),
+            RecoveryAction::Retry
         );
     }
 
@@ -202,7 +202,11 @@ mod tests {
             (3168, "Server isn't available"),
         ] {
             let packet = [&[0xFF], &code.to_le_bytes()[..], b"#HY000", text.as_bytes()].concat();
-            assert_eq!(ReplicationError::from_packet(&packet).verdict(), Verdict::Retry, "{text}");
+            assert_eq!(
+                ReplicationError::from_packet(&packet).recovery_action(),
+                RecoveryAction::Retry,
+                "{text}"
+            );
         }
     }
 }

@@ -9,20 +9,18 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::ReplicationError;
-use crate::greeting::Greeting;
-use crate::socket::Socket;
+use crate::{error::ReplicationError, handshake::ServerHandshake, socket::Socket};
 
 /// A payload of this size continues in the next packet.
-const FULL: usize = 0xFF_FFFF;
+const MAX_FRAME_BYTES: usize = 0xFF_FFFF;
 /// The limit for a reassembled payload: the largest `max_allowed_packet` (1 GiB), plus a margin for event
 /// headers.
-const MAX_PAYLOAD: usize = (1 << 30) + (1 << 20);
+const MAX_PAYLOAD_BYTES: usize = (1 << 30) + (1 << 20);
 /// The buffer lets one read fetch many small packets.
-const READ_BUFFER: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The minimum wait of a read that resumes after its deadline, so that a slow caller does not cause a false
 /// timeout.
-const GRACE: Duration = Duration::from_millis(200);
+const READ_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// A connection that reads and writes MySQL packets. Reading is cancel-safe.
 #[derive(Debug)]
@@ -32,7 +30,7 @@ pub(crate) struct PacketStream {
     /// The received part of a payload that spans several packets.
     partial: Option<BytesMut>,
     sequence: u8,
-    let_in: bool,
+    authenticated: bool,
     /// The time from which the idle timeout of the pending read is counted.
     waiting_since: Option<Instant>,
 }
@@ -41,23 +39,24 @@ impl PacketStream {
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self {
             stream: Socket::Plain(stream),
-            buffer: BytesMut::with_capacity(READ_BUFFER),
+            buffer: BytesMut::with_capacity(READ_BUFFER_BYTES),
             partial: None,
             sequence: 0,
-            let_in: false,
+            authenticated: false,
             waiting_since: None,
         }
     }
 
     /// Sends the `SSLRequest` packet and performs the TLS handshake.
-    pub(crate) async fn secure(
+    pub(crate) async fn upgrade_to_tls(
         mut self,
-        greeting: &Greeting,
+        greeting: &ServerHandshake,
         tls: &dm_dial::Tls,
         host: &str,
         timeout: Duration,
     ) -> Result<Self, ReplicationError> {
-        let request = dm_dial::request(greeting.capabilities, &mut greeting.response("", "", &[])?)?;
+        let request =
+            dm_dial::prepare_ssl_request(greeting.capabilities, &mut greeting.response("", "", &[])?)?;
         self.write(&request, timeout).await?;
         // Data that arrived in plaintext must not be mistaken for data that arrived over TLS.
         if !self.buffer.is_empty() {
@@ -65,33 +64,33 @@ impl PacketStream {
                 "the source sent unexpected plaintext data before the TLS handshake",
             ));
         }
-        self.stream = self.stream.secure(tls, host).await?;
+        self.stream = self.stream.upgrade_to_tls(tls, host).await?;
         Ok(self)
     }
 
     /// Records that authentication has succeeded, after which any TLS error counts as a lost connection. An
     /// earlier TLS error may be the server's rejection of the client certificate, which TLS 1.3 delivers
     /// after the handshake.
-    pub(crate) fn set_let_in(&mut self) {
-        self.let_in = true;
+    pub(crate) fn mark_authenticated(&mut self) {
+        self.authenticated = true;
     }
 
     /// Converts an I/O error to a lost connection, or to a TLS rejection if TLS failed before authentication.
-    fn broke(&self, error: io::Error) -> ReplicationError {
+    fn map_read_error(&self, error: io::Error) -> ReplicationError {
         let lost = ReplicationError::lost(format!("lost the connection to the source: {error}"));
         match DialError::from(error) {
-            refused @ DialError::Refused(_) if !self.let_in => refused.into(),
+            refused @ DialError::Refused(_) if !self.authenticated => refused.into(),
             _ => lost,
         }
     }
 
-    pub(crate) fn is_secure(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         matches!(self.stream, Socket::Secure(_))
     }
 
     /// Shrinks the socket's receive buffer to the minimum, so that the server can send little ahead of the
     /// reader.
-    pub(crate) fn narrow(&self) -> Result<(), ReplicationError> {
+    pub(crate) fn minimise_receive_buffer(&self) -> Result<(), ReplicationError> {
         let socket = SockRef::from(self.stream.tcp());
         socket.set_recv_buffer_size(1).map_err(|e| ReplicationError::lost(e.to_string()))
     }
@@ -105,12 +104,12 @@ impl PacketStream {
             }
             let now = Instant::now();
             let since = *self.waiting_since.get_or_insert(now);
-            let deadline = (since + idle_timeout).max(now + GRACE.min(idle_timeout));
+            let deadline = (since + idle_timeout).max(now + READ_GRACE_PERIOD.min(idle_timeout));
             let read = timeout_at(deadline, self.stream.read_buf(&mut self.buffer)).await;
             match read {
                 Ok(Ok(0)) => return Err(ReplicationError::lost("the source closed the connection")),
                 Ok(Ok(_)) => self.waiting_since = Some(Instant::now()),
-                Ok(Err(e)) => return Err(self.broke(e)),
+                Ok(Err(e)) => return Err(self.map_read_error(e)),
                 Err(_) => {
                     let silent = since.elapsed().as_millis();
                     return Err(ReplicationError::lost(format!(
@@ -126,13 +125,13 @@ impl PacketStream {
     fn take_buffered(&mut self) -> Result<Option<Bytes>, ReplicationError> {
         loop {
             let Some(&[a, b, c, sequence]) = self.buffer.first_chunk::<4>() else {
-                self.buffer.reserve(READ_BUFFER);
+                self.buffer.reserve(READ_BUFFER_BYTES);
                 return Ok(None);
             };
             let len = usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16;
             let missing = (4 + len).saturating_sub(self.buffer.len());
             if missing > 0 {
-                self.buffer.reserve(missing.max(READ_BUFFER));
+                self.buffer.reserve(missing.max(READ_BUFFER_BYTES));
                 return Ok(None);
             }
             // The ERR packet of a server that closes the connection on its own may have any sequence id.
@@ -147,12 +146,12 @@ impl PacketStream {
             let mut packet = self.buffer.split_to(4 + len);
             let payload = packet.split_off(4);
             let joined = self.partial.as_ref().map_or(0, BytesMut::len) + payload.len();
-            if joined > MAX_PAYLOAD {
+            if joined > MAX_PAYLOAD_BYTES {
                 return Err(ReplicationError::protocol(format!(
-                    "the source sent a message larger than the limit of {MAX_PAYLOAD} bytes"
+                    "the source sent a message larger than the limit of {MAX_PAYLOAD_BYTES} bytes"
                 )));
             }
-            match (self.partial.take(), len == FULL) {
+            match (self.partial.take(), len == MAX_FRAME_BYTES) {
                 (None, false) => return Ok(Some(payload.freeze())),
                 (None, true) => self.partial = Some(payload),
                 (Some(mut whole), more) => {
@@ -169,14 +168,14 @@ impl PacketStream {
     /// Sends a payload with the next sequence id, split into several packets if necessary.
     pub(crate) async fn write(&mut self, payload: &[u8], timeout: Duration) -> Result<(), ReplicationError> {
         let mut out = Vec::with_capacity(payload.len() + 8);
-        let mut chunks = payload.chunks(FULL);
+        let mut chunks = payload.chunks(MAX_FRAME_BYTES);
         loop {
             let chunk = chunks.next().unwrap_or_default();
             out.extend_from_slice(&(chunk.len() as u32).to_le_bytes()[..3]);
             out.push(self.sequence);
             self.sequence = self.sequence.wrapping_add(1);
             out.extend_from_slice(chunk);
-            if chunk.len() < FULL {
+            if chunk.len() < MAX_FRAME_BYTES {
                 break;
             }
         }
@@ -188,7 +187,7 @@ impl PacketStream {
     }
 
     /// Sends a command, which restarts the sequence ids at 0.
-    pub(crate) async fn command(
+    pub(crate) async fn send_command(
         &mut self,
         payload: &[u8],
         timeout: Duration,

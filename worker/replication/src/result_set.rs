@@ -8,7 +8,7 @@ use crate::error::ReplicationError;
 use crate::packet::PacketStream;
 
 /// The size limit of a result set. It is ample, because the queries only read settings.
-const MAX_RESULT: usize = 16 << 20;
+const MAX_RESULT_BYTES: usize = 16 << 20;
 
 /// Reads the response to `COM_QUERY` and returns its rows, if any. `None` stands for NULL.
 pub(crate) async fn read(
@@ -24,9 +24,9 @@ pub(crate) async fn read(
         }
         Some(_) => {}
     }
-    let columns = lenenc(&mut first).ok_or_else(bad)?;
+    let columns = take_lenenc_int(&mut first).ok_or_else(malformed_result_error)?;
     if columns > 4096 {
-        return Err(bad());
+        return Err(malformed_result_error());
     }
     // Skip the column definitions, which end with an EOF packet.
     while !is_eof(&read_part(packets, timeout).await?) {}
@@ -38,14 +38,14 @@ pub(crate) async fn read(
             return Ok(rows);
         }
         size = size.saturating_add(packet.len());
-        if size > MAX_RESULT {
+        if size > MAX_RESULT_BYTES {
             return Err(ReplicationError::protocol(
                 "a query result from the source is too large for the replication connection",
             ));
         }
         let mut row = Vec::with_capacity(columns as usize);
         for _ in 0..columns {
-            row.push(value(&mut packet)?);
+            row.push(take_value(&mut packet)?);
         }
         rows.push(row);
     }
@@ -62,17 +62,17 @@ fn is_eof(packet: &[u8]) -> bool {
 }
 
 /// Removes the next column value from a row packet. Returns `None` for NULL.
-fn value(packet: &mut Bytes) -> Result<Option<Bytes>, ReplicationError> {
+fn take_value(packet: &mut Bytes) -> Result<Option<Bytes>, ReplicationError> {
     if packet.first() == Some(&0xFB) {
         packet.advance(1);
         return Ok(None);
     }
-    let len = lenenc(packet).and_then(|n| usize::try_from(n).ok()).filter(|n| *n <= packet.len());
-    Ok(Some(packet.split_to(len.ok_or_else(bad)?)))
+    let len = take_lenenc_int(packet).and_then(|n| usize::try_from(n).ok()).filter(|n| *n <= packet.len());
+    Ok(Some(packet.split_to(len.ok_or_else(malformed_result_error)?)))
 }
 
 /// Removes a length-encoded integer from the start of `packet`. Returns `None` if it is invalid or truncated.
-fn lenenc(packet: &mut Bytes) -> Option<u64> {
+fn take_lenenc_int(packet: &mut Bytes) -> Option<u64> {
     let size = match *packet.first()? {
         n @ 0..=250 => {
             packet.advance(1);
@@ -90,6 +90,6 @@ fn lenenc(packet: &mut Bytes) -> Option<u64> {
     Some(packet.get_uint_le(size))
 }
 
-fn bad() -> ReplicationError {
+fn malformed_result_error() -> ReplicationError {
     ReplicationError::protocol("the source sent a malformed query result")
 }

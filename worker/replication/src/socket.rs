@@ -17,9 +17,11 @@ pub(crate) enum Socket {
 
 impl Socket {
     /// Performs the TLS handshake, unless the connection already uses TLS.
-    pub(crate) async fn secure(self, tls: &Tls, host: &str) -> Result<Self, DialError> {
+    pub(crate) async fn upgrade_to_tls(self, tls: &Tls, host: &str) -> Result<Self, DialError> {
         match self {
-            Self::Plain(stream) => Ok(Self::Secure(Box::new(dm_dial::upgrade(stream, tls, host).await?))),
+            Self::Plain(stream) => {
+                Ok(Self::Secure(Box::new(dm_dial::upgrade_to_tls(stream, tls, host).await?)))
+            }
             secure @ Self::Secure(_) => Ok(secure),
         }
     }

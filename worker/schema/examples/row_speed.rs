@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use dm_binlog::{Decoder, Event, Flavor, RowsEvent, Value};
 use dm_schema::{
-    Pieces, RowChange, RowPieces, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel, WriteError,
+    EncodedChange, RowChange, RowWriter, RowWriterOptions, SqlFragments, SqlMode, TableDefaults, TableModel,
+    WriteError,
 };
 use rustix::time::{ClockId, clock_gettime};
 
@@ -118,18 +119,18 @@ fn insert(
     sql: &mut Vec<u8>,
     mut tokens: Option<&mut Vec<u64>>,
 ) -> Result<(), WriteError> {
-    let mut pieces = Pieces::default();
-    let mut changes: Vec<RowPieces> = Vec::with_capacity(ROWS);
+    let mut pieces = SqlFragments::default();
+    let mut changes: Vec<EncodedChange> = Vec::with_capacity(ROWS);
     let mut cursor = event.cursor(&[]);
     while let Some(row) = cursor.advance()? {
         let Some(after) = row.after.as_deref() else { continue };
         let change = RowChange::Insert { after };
         if let Some(tokens) = tokens.as_mut() {
-            writer.tokens(change, tokens)?;
+            writer.conflict_tokens(change, tokens)?;
         }
-        changes.push(writer.pieces(&mut pieces, change)?);
+        changes.push(writer.encode(&mut pieces, change)?);
     }
-    writer.statement(sql, &pieces, &changes);
+    writer.push_statement(sql, &pieces, &changes);
     Ok(())
 }
 
@@ -140,21 +141,21 @@ fn updates(
     sql: &mut Vec<u8>,
     tokens: &mut Vec<u64>,
 ) -> Result<(), WriteError> {
-    let mut pieces = Pieces::default();
-    let mut changes: Vec<RowPieces> = Vec::with_capacity(ROWS);
+    let mut pieces = SqlFragments::default();
+    let mut changes: Vec<EncodedChange> = Vec::with_capacity(ROWS);
     let mut cursor = event.cursor(&[]);
     while let Some(row) = cursor.advance()? {
         if let Some(after) = row.after.as_deref() {
             let mut before = after.to_vec();
             before.iter_mut().skip(1).for_each(|v| *v = Some(Value::Null));
             let change = RowChange::Update { before: &before, after };
-            writer.tokens(change, tokens)?;
-            changes.push(writer.pieces(&mut pieces, change)?);
+            writer.conflict_tokens(change, tokens)?;
+            changes.push(writer.encode(&mut pieces, change)?);
         }
     }
-    let max_rows = changes.first().map_or(1, |change| writer.most_rows(change));
+    let max_rows = changes.first().map_or(1, |change| writer.max_rows_per_statement(change));
     for batch in changes.chunks(max_rows) {
-        writer.statement(sql, &pieces, batch);
+        writer.push_statement(sql, &pieces, batch);
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub fn charset_of_collation(collation: &str) -> Option<&str> {
 }
 
 /// Character sets whose `_bin` collation compares the stored bytes, ignoring trailing spaces (0x20).
-const BYTE_ORDERED: [&str; 29] = [
+const BYTE_ORDERED_CHARSETS: [&str; 29] = [
     "utf8mb4", "utf8mb3", "ascii", "latin1", "latin2", "latin5", "latin7", "cp1250", "cp1251", "cp1256",
     "cp1257", "cp850", "cp852", "cp866", "koi8r", "koi8u", "greek", "hebrew", "macce", "macroman", "keybcs2",
     "armscii8", "geostd8", "gbk", "gb2312", "big5", "euckr", "dec8", "hp8",
@@ -34,14 +34,14 @@ const BYTE_ORDERED: [&str; 29] = [
 
 /// Returns whether `name` is the canonical name of a MySQL or MariaDB character set.
 pub(crate) fn is_charset(name: &str) -> bool {
-    BYTE_ORDERED.contains(&name) || char_bytes(name) > 1 || matches!(name, "swe7" | "tis620")
+    BYTE_ORDERED_CHARSETS.contains(&name) || max_char_bytes(name) > 1 || matches!(name, "swe7" | "tis620")
 }
 
 /// Returns whether values that are equal under the collation have equal bytes once trailing spaces are
 /// removed. Under NO PAD the spaces count, but removing them only makes unequal values look equal, which is
 /// safe.
-pub fn equality_is_bytes(charset: &str, collation: &str) -> bool {
-    collation.ends_with("_bin") && BYTE_ORDERED.contains(&charset)
+pub fn compares_bytewise(charset: &str, collation: &str) -> bool {
+    collation.ends_with("_bin") && BYTE_ORDERED_CHARSETS.contains(&charset)
 }
 
 /// Returns the collation that `SHOW CREATE TABLE` implies when it prints only a character set. Servers with a
@@ -59,12 +59,12 @@ pub fn default_collation(charset: &str) -> Option<&'static str> {
 
 /// Returns whether the character set needs several bytes even for a space. A session cannot use such a
 /// character set.
-pub fn is_wide(charset: &str) -> bool {
+pub fn is_wide_charset(charset: &str) -> bool {
     matches!(charset, "ucs2" | "utf16" | "utf16le" | "utf32")
 }
 
 /// Returns the maximum number of bytes per character.
-pub(crate) fn char_bytes(charset: &str) -> u64 {
+pub(crate) fn max_char_bytes(charset: &str) -> u64 {
     match charset {
         "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => 4,
         "utf8mb3" | "utf8" | "ujis" | "eucjpms" => 3,

@@ -7,31 +7,31 @@ use crate::model::{TableDefaults, TableModel};
 use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
-const TRANSACTIONAL: [&str; 5] = ["InnoDB", "RocksDB", "TokuDB", "ndbcluster", "NDB"];
+const TRANSACTIONAL_ENGINES: [&str; 5] = ["InnoDB", "RocksDB", "TokuDB", "ndbcluster", "NDB"];
 /// Non-transactional engines that store their own rows and write them to the binlog, as InnoDB does.
-const PLAIN: [&str; 6] = ["MyISAM", "MEMORY", "HEAP", "Aria", "ARCHIVE", "CSV"];
+const CONVERTIBLE_ENGINES: [&str; 6] = ["MyISAM", "MEMORY", "HEAP", "Aria", "ARCHIVE", "CSV"];
 /// Table options of other engines that InnoDB, or another server family, rejects.
-const OPTIONS: [&str; 4] = ["PAGE_CHECKSUM", "TABLE_CHECKSUM", "TRANSACTIONAL", "INSERT_METHOD"];
+const NON_INNODB_OPTIONS: [&str; 4] = ["PAGE_CHECKSUM", "TABLE_CHECKSUM", "TRANSACTIONAL", "INSERT_METHOD"];
 const INNODB: &str = "ENGINE=InnoDB";
 
-fn one_of(names: &[&str], word: &str) -> bool {
+fn contains_ignoring_case(names: &[&str], word: &str) -> bool {
     names.iter().any(|name| name.eq_ignore_ascii_case(word))
 }
 
 /// Returns whether the storage engine supports transactions.
 pub fn is_transactional(engine: &str) -> bool {
-    one_of(&TRANSACTIONAL, engine)
+    contains_ignoring_case(&TRANSACTIONAL_ENGINES, engine)
 }
 
 /// Returns whether the storage engine is non-transactional and is replaced with InnoDB on the target.
 pub fn becomes_innodb(engine: &str) -> bool {
-    one_of(&PLAIN, engine)
+    contains_ignoring_case(&CONVERTIBLE_ENGINES, engine)
 }
 
 /// Rewrites a CREATE or ALTER TABLE to use InnoDB instead of a non-transactional engine, and replaces the
 /// options that InnoDB rejects. Calls `on_change` for each replaced engine and added index. All names in
 /// `sql` must be quoted, as by [`crate::ddl::quote_names`].
-pub fn with_innodb<'s>(sql: &'s str, mut on_change: impl FnMut(&str)) -> Cow<'s, str> {
+pub fn convert_to_innodb<'s>(sql: &'s str, mut on_change: impl FnMut(&str)) -> Cow<'s, str> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
     let mut c = Cursor::new(&tokens);
     let creates = c.eat_word("CREATE");
@@ -39,37 +39,37 @@ pub fn with_innodb<'s>(sql: &'s str, mut on_change: impl FnMut(&str)) -> Cow<'s,
         return Cow::Borrowed(sql);
     }
     let mut changes: Vec<(usize, usize, String)> = Vec::new();
-    if let Some((at, column)) = creates.then(|| counted_in_groups(sql, &tokens)).flatten() {
+    if let Some((at, column)) = creates.then(|| missing_auto_increment_index(sql, &tokens)).flatten() {
         on_change(&format!(
             "AUTO_INCREMENT column {column} is not the first column of any index, so it gets its own index"
         ));
         changes.push((at, at, format!("KEY ({}), ", quote_identifier(&column))));
     }
-    let named = |i: usize| engine_of(&tokens[i..]).is_some_and(|(_, name)| becomes_innodb(&name));
+    let named = |i: usize| engine_option(&tokens[i..]).is_some_and(|(_, name)| becomes_innodb(&name));
     let converts = (0..tokens.len()).any(named);
     while let Some(token) = c.peek() {
         let rest = &tokens[c.index()..];
         c.take();
-        if let Some((value, name)) = engine_of(rest) {
+        if let Some((value, name)) = engine_option(rest) {
             if becomes_innodb(&name) {
                 on_change(&format!("ENGINE={name}"));
                 changes.push((value.start, value.end, "InnoDB".to_owned()));
             }
         } else if token.is_word("ROW_FORMAT") {
             // FIXED is a MyISAM format, and PAGE is an Aria format.
-            if let Some(value) = value_of(rest).filter(|v| v.is_word("FIXED") || v.is_word("PAGE")) {
+            if let Some(value) = option_value(rest).filter(|v| v.is_word("FIXED") || v.is_word("PAGE")) {
                 changes.push((value.start, value.end, "DEFAULT".to_owned()));
             }
         } else if token.is_word("KEY_BLOCK_SIZE") {
             // The other engines count in bytes, while InnoDB counts in KiB.
-            let value = value_of(rest).filter(|v| v.text.parse::<u64>().is_ok_and(|n| n > 16));
+            let value = option_value(rest).filter(|v| v.text.parse::<u64>().is_ok_and(|n| n > 16));
             changes.extend(value.map(|value| (value.start, value.end, "0".to_owned())));
-        } else if one_of(&OPTIONS, token.text) && token.kind == TokenKind::Word {
-            changes.extend(value_of(rest).map(|value| (token.start, value.end, INNODB.to_owned())));
+        } else if contains_ignoring_case(&NON_INNODB_OPTIONS, token.text) && token.kind == TokenKind::Word {
+            changes.extend(option_value(rest).map(|value| (token.start, value.end, INNODB.to_owned())));
         } else if converts && (token.is_word("DATA") || token.is_word("INDEX")) {
             // The directory is a path on the source host.
             let directory = rest.get(1).is_some_and(|t| t.is_word("DIRECTORY"));
-            let value = value_of(&rest[1..]).filter(|_| directory);
+            let value = option_value(&rest[1..]).filter(|_| directory);
             changes.extend(value.map(|value| (token.start, value.end, INNODB.to_owned())));
         }
     }
@@ -90,31 +90,31 @@ pub fn with_innodb<'s>(sql: &'s str, mut on_change: impl FnMut(&str)) -> Cow<'s,
 }
 
 /// Returns the value of the table option that starts at the first token.
-fn value_of<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<&'t Token<'a>> {
+fn option_value<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<&'t Token<'a>> {
     tokens.iter().skip(1).find(|t| !t.is_punct('='))
 }
 
 /// Returns the value token and the engine name if `tokens` start with an ENGINE option.
-fn engine_of<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<(&'t Token<'a>, Cow<'a, str>)> {
-    let value = tokens.first().filter(|t| t.is_word("ENGINE")).and_then(|_| value_of(tokens))?;
+fn engine_option<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<(&'t Token<'a>, Cow<'a, str>)> {
+    let value = tokens.first().filter(|t| t.is_word("ENGINE")).and_then(|_| option_value(tokens))?;
     Some((value, value.identifier().or_else(|| value.string_value())?))
 }
 
 /// Finds an AUTO_INCREMENT column that is not the first column of any index, which InnoDB rejects. Returns
 /// the byte offset at which an index can be inserted, and the column name.
-fn counted_in_groups(sql: &str, tokens: &[Token<'_>]) -> Option<(usize, String)> {
+fn missing_auto_increment_index(sql: &str, tokens: &[Token<'_>]) -> Option<(usize, String)> {
     let counts = tokens.iter().any(|t| t.is_word("AUTO_INCREMENT"));
     let model = counts
         .then(|| TableModel::parse_create(sql, SqlMode::default(), "", &TableDefaults::default()).ok())
         .flatten()?;
-    let column = model.counted_in_groups()?.to_owned();
+    let column = model.grouped_auto_increment_column()?.to_owned();
     Some((tokens.iter().find(|t| t.is_punct('('))?.end, column))
 }
 
 impl TableModel {
     /// Returns the AUTO_INCREMENT column if it is indexed, but never as the first column. Each group of rows
     /// then has its own sequence, which only non-transactional engines support.
-    pub fn counted_in_groups(&self) -> Option<&str> {
+    pub fn grouped_auto_increment_column(&self) -> Option<&str> {
         let column = self.columns.iter().find(|c| c.auto_increment)?;
         let begins = |key: &crate::model::Key| {
             key.parts
@@ -156,7 +156,7 @@ mod tests {
                 "CREATE TABLE `t` (KEY (`n`), `g` int, `n` int AUTO_INCREMENT, PRIMARY KEY (`g`,`n`)) ENGINE=InnoDB",
             ),
         ] {
-            assert_eq!(with_innodb(sql, |_| {}), expected);
+            assert_eq!(convert_to_innodb(sql, |_| {}), expected);
         }
         for same in [
             "CREATE TABLE `t` (`a` int AUTO_INCREMENT PRIMARY KEY) ENGINE=InnoDB ROW_FORMAT=COMPRESSED KEY_BLOCK_SIZE=8 DATA DIRECTORY='/x'",
@@ -165,7 +165,7 @@ mod tests {
             "CREATE DATABASE `engine`",
             "DROP TABLE `t`",
         ] {
-            assert_eq!(with_innodb(same, |what| panic!("{what}")), same);
+            assert_eq!(convert_to_innodb(same, |what| panic!("{what}")), same);
         }
     }
 }

@@ -18,6 +18,7 @@ extern crate self as dm_schema;
 pub mod charset;
 pub mod collation;
 pub mod ddl;
+mod default_collations;
 mod dialect;
 mod engine;
 mod expression;
@@ -30,36 +31,37 @@ mod quote;
 mod row;
 mod sql_mode;
 mod transcode;
-mod unnamed;
 
 pub use charset::normalise_charset;
+pub use default_collations::{DefaultCollations, reset_early_collation};
 pub use dialect::{Dialect, ServerVersion, Servers};
-pub use engine::{becomes_innodb, is_transactional, with_innodb};
+pub use engine::{becomes_innodb, convert_to_innodb, is_transactional};
 pub use expression::{BoundExpression, EvaluationError, Expression, ExpressionError, SUPPORTED_EXPRESSIONS};
 pub use filter::{
     AllowReason, BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule,
-    EventTypes, ExtractRule, Extracted, FilterAction, FilterError, IdleEntry, NEVER as NEVER_EVENTS,
-    NamePart, OnlineNames, OnlineRole, RouteRule, Router, TablePattern, Verdict, databases, is_system_schema,
+    EventTypes, ExtractRule, ExtractedColumn, FilterAction, FilterDecision, FilterError,
+    NEVER as NEVER_EVENTS, NamePart, OnlineNames, OnlineRole, RouteRule, Router, TablePattern, UnusedEntry,
+    is_system_schema, target_databases,
 };
 pub use merge::{
-    AlterClauses, Differs, Left, Merge, MergeNotes, MergeTurn, OtherShard, SourceOf, left_of, renames_of,
-    same_table, split_alter,
+    AlterClauses, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge, ShardMergeState,
+    ShardSourceState, column_renames, describe_table_mismatch, remaining_ddl, split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
-    TableDefaults, TableModel, TableOption, TypeKind, Wording, create_from_events, on_one_line,
-    open_timestamps, plain_types, shown, utf8_names,
+    TableDefaults, TableModel, TableOption, TypeKind, Verbatim, create_table_from_map, format_on_one_line,
+    implicit_timestamp_attributes, repair_show_create, utf8_alias_offsets, with_portable_types,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
 #[cfg(feature = "broken")]
 pub use row::BrokenTokens;
 pub use row::{
-    CheckStatement, CheckedRow, Expect, Fit, Incomparable, LineWriter, LoadWriter, Misfit, MisfitKind,
-    MisfitReason, Pieces, ROW_ITSELF, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowNeeds,
-    RowPieces, RowWriter, RowWriterOptions, TableTokenReason, Terms, TokenMode, WriteError, extract_misfits,
-    has_unchecked_generated_columns, misfits, narrower,
+    CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable,
+    LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, ROW_EXISTENCE_BIT, RowChange, RowComparer,
+    RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, SqlFragments, StrictModeNeeds,
+    TableTokenReason, TokenMode, WriteError, extracted_column_errors, has_unchecked_generated_columns,
+    incompatible_columns, narrower_columns,
 };
 pub use sql_mode::SqlMode;
 pub use transcode::Transcoder;
-pub use unnamed::{Unnamed, reset_early_collation};

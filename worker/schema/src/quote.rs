@@ -30,10 +30,10 @@ pub(crate) fn push_quoted_bytes(out: &mut Vec<u8>, value: &[u8]) {
     out.reserve(value.len() + 2);
     out.push(b'\'');
     let mut rest = value;
-    while let Some(at) = rest.iter().position(|b| escape_of(*b).is_some()) {
+    while let Some(at) = rest.iter().position(|b| escape_character(*b).is_some()) {
         out.extend_from_slice(&rest[..at]);
         out.push(b'\\');
-        out.push(escape_of(rest[at]).unwrap_or(rest[at]));
+        out.push(escape_character(rest[at]).unwrap_or(rest[at]));
         rest = &rest[at + 1..];
     }
     out.extend_from_slice(rest);
@@ -41,11 +41,11 @@ pub(crate) fn push_quoted_bytes(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Appends a field of a line that `LOAD DATA` reads with tabs between fields and backslashes as escapes.
-pub(crate) fn push_field(out: &mut Vec<u8>, value: &[u8]) {
+pub(crate) fn push_load_data_field(out: &mut Vec<u8>, value: &[u8]) {
     let escaped = |byte: u8| match byte {
         b'\t' => Some(b't'),
         b'\'' => None,
-        other => escape_of(other),
+        other => escape_character(other),
     };
     let mut rest = value;
     while let Some(at) = rest.iter().position(|b| escaped(*b).is_some()) {
@@ -57,7 +57,7 @@ pub(crate) fn push_field(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Returns the character that follows the backslash if `byte` must be escaped.
-fn escape_of(byte: u8) -> Option<u8> {
+fn escape_character(byte: u8) -> Option<u8> {
     Some(match byte {
         0 => b'0',
         b'\n' => b'n',

@@ -30,7 +30,7 @@ impl SqlMode {
 
     /// Returns this mode with the server family set to MariaDB or MySQL.
     #[must_use]
-    pub const fn read_by(self, mariadb: bool) -> Self {
+    pub const fn with_mariadb(self, mariadb: bool) -> Self {
         let bits = self.bits & !Self::MARIADB;
         SqlMode { bits: if mariadb { bits | Self::MARIADB } else { bits } }
     }
@@ -38,7 +38,7 @@ impl SqlMode {
     /// Returns only the flags that still apply to a statement in canonical form, which does not depend on
     /// quoting modes.
     #[must_use]
-    pub const fn of_canonical(self) -> Self {
+    pub const fn for_canonical_sql(self) -> Self {
         SqlMode { bits: self.bits & (Self::REAL_AS_FLOAT | Self::MARIADB) }
     }
 

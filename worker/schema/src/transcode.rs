@@ -24,7 +24,7 @@ pub enum Transcoder {
 
 impl Transcoder {
     /// Returns the transcoder for a MySQL character set.
-    pub fn of(charset: &str) -> Self {
+    pub fn for_charset(charset: &str) -> Self {
         Self::Table(match normalise_charset(charset).as_str() {
             "utf8mb4" | "utf8mb3" => return Self::Utf8,
             "utf32" => return Self::Utf32,

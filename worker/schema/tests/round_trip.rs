@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use dm_binlog::{Decoder, Event};
 use dm_schema::{
-    LoadWriter, Pieces, RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel,
+    LoadWriter, RowChange, RowWriter, RowWriterOptions, SqlFragments, SqlMode, TableDefaults, TableModel,
     TableName, TokenMode,
 };
 use dm_tests::{Database, DatabaseOptions, Flavor, Pair, Server, pairs};
@@ -52,14 +52,14 @@ const ROWS: [&str; 12] = [
     "i=5, s='', e=1, js='\"x\"', upd='2001-02-03 04:05:06.789', vc='  lead'",
 ];
 
-async fn strict(db: &Database, setup: &str) -> Result<Conn> {
+async fn connect_with_setup(db: &Database, setup: &str) -> Result<Conn> {
     let opts = OptsBuilder::from_opts(db.opts()).client_found_rows(true);
     let mut conn = Conn::new(opts).await?;
     conn.query_drop(setup).await?;
     Ok(conn)
 }
 
-async fn model(conn: &mut Conn, name: &TableName) -> Result<TableModel> {
+async fn read_model(conn: &mut Conn, name: &TableName) -> Result<TableModel> {
     let row: Option<Row> = conn.query_first(format!("SHOW CREATE TABLE {name}")).await?;
     let sql: String = row.context("no table")?.get(1).context("no text")?;
     let mut model =
@@ -81,7 +81,7 @@ fn events(file: &[u8]) -> Vec<&[u8]> {
 }
 
 /// Runs `work` on the source and returns the content of a binlog file with only these statements.
-async fn logged(db: &Database, work: &[String]) -> Result<Vec<u8>> {
+async fn record_binlog(db: &Database, work: &[String]) -> Result<Vec<u8>> {
     let mut conn = db.conn().await?;
     conn.query_drop("FLUSH BINARY LOGS").await?;
     let name: String = conn.query::<Row, _>("SHOW BINARY LOGS").await?.last().unwrap().get(0).unwrap();
@@ -111,7 +111,7 @@ async fn replay(
     merge_updates: bool,
 ) -> Result<u64> {
     let mut decoder = Decoder::new(flavor(db));
-    let (mut pieces, mut merged) = (Pieces::default(), Vec::new());
+    let (mut pieces, mut merged) = (SqlFragments::default(), Vec::new());
     let mut changes = 0;
     for bytes in events(file) {
         let (_, event) = decoder.decode(bytes)?;
@@ -131,7 +131,7 @@ async fn replay(
                 (None, None) => continue,
             };
             if merge_updates {
-                let encoded = writer.pieces(&mut pieces, change)?;
+                let encoded = writer.encode(&mut pieces, change)?;
                 if encoded.merges_with(merged.first().unwrap_or(&encoded), &pieces) {
                     merged.push(encoded);
                     continue;
@@ -140,7 +140,7 @@ async fn replay(
             let mut sql = Vec::new();
             let expect = writer.write(&mut sql, change)?;
             let mut tokens = Vec::new();
-            writer.tokens(change, &mut tokens)?;
+            writer.conflict_tokens(change, &mut tokens)?;
             ensure!(!tokens.is_empty());
             let text = String::from_utf8_lossy(&sql).into_owned();
             target.query_drop(sql).await.with_context(|| text.clone())?;
@@ -160,7 +160,7 @@ async fn replay(
     }
     if merge_updates {
         let mut sql = Vec::new();
-        let expect = tables[0].1.statement(&mut sql, &pieces, &merged);
+        let expect = tables[0].1.push_statement(&mut sql, &pieces, &merged);
         ensure!(String::from_utf8_lossy(&sql).contains("END END"), "only {} rows were merged", merged.len());
         target.query_drop(sql).await?;
         ensure!((target.affected_rows(), target.get_warnings()) == (expect.rows, 0));
@@ -169,7 +169,7 @@ async fn replay(
 }
 
 /// Returns the sorted rows of a table, in the exact text that the load reads.
-async fn content(conn: &mut Conn, model: &TableModel) -> Result<Vec<Vec<Option<Vec<u8>>>>> {
+async fn read_rows(conn: &mut Conn, model: &TableModel) -> Result<Vec<Vec<Option<Vec<u8>>>>> {
     let writer = LoadWriter::new(model, model)?;
     let rows: Vec<Row> = conn.query(format!("SELECT {} FROM {}", writer.select_list(), model.name)).await?;
     let mut out: Vec<Vec<Option<Vec<u8>>>> = rows
@@ -189,7 +189,7 @@ async fn content(conn: &mut Conn, model: &TableModel) -> Result<Vec<Vec<Option<V
     Ok(out)
 }
 
-async fn every_type((from, to): Pair) -> Result<()> {
+async fn replicate_every_type((from, to): Pair) -> Result<()> {
     let source = Database::start(from, DatabaseOptions::default()).await?;
     let other = if from == to { None } else { Some(Database::start(to, DatabaseOptions::default()).await?) };
     let target_db = other.as_ref().unwrap_or(&source);
@@ -214,12 +214,12 @@ async fn every_type((from, to): Pair) -> Result<()> {
             target_db.run(&[&format!("CREATE TABLE {schema}.{table} {body}")]).await?;
         }
     }
-    let mut reader = strict(&source, READER).await?;
-    let mut target = strict(target_db, STRICT).await?;
+    let mut reader = connect_with_setup(&source, READER).await?;
+    let mut target = connect_with_setup(target_db, STRICT).await?;
     let (mut tables, mut targets) = (Vec::new(), Vec::new());
     for table in ["k", "n"] {
-        let source_model = model(&mut reader, &TableName::new("src", table)).await?;
-        let target_model = model(&mut target, &TableName::new("dst", table)).await?;
+        let source_model = read_model(&mut reader, &TableName::new("src", table)).await?;
+        let target_model = read_model(&mut target, &TableName::new("dst", table)).await?;
         let writer = RowWriter::new(&source_model, &target_model, RowWriterOptions::default())?;
         assert_eq!(writer.is_keyless(), table == "n");
         assert_eq!(*writer.token_mode() == TokenMode::Keys, table == "k");
@@ -247,37 +247,38 @@ async fn every_type((from, to): Pair) -> Result<()> {
             rows.iter().enumerate().map(|(n, set)| format!("INSERT INTO src.{table} SET id={n}, {set}")),
         );
     }
-    let inserts = logged(&source, &work).await?;
+    let inserts = record_binlog(&source, &work).await?;
     let changes = replay(&source, &inserts, &mut target, &tables, false).await?;
     assert_eq!(changes as usize, 2 * rows.len());
-    same(&mut reader, &mut target, &tables, &targets).await?;
+    compare_tables(&mut reader, &mut target, &tables, &targets).await?;
 
     // Copy the same rows with the INSERT of the load.
     for ((source_model, _), target_model) in tables.iter().zip(&targets) {
         let into = target_model.renamed(TableName::new("ld", target_model.name.table.clone()));
         let load = LoadWriter::new(source_model, &into)?;
         let mut sql = Vec::new();
-        load.begin(&mut sql);
-        for (n, row) in content(&mut reader, source_model).await?.iter().enumerate() {
-            load.row(&mut sql, n == 0, row)?;
+        load.push_insert_header(&mut sql);
+        for (n, row) in read_rows(&mut reader, source_model).await?.iter().enumerate() {
+            load.push_row(&mut sql, n == 0, row)?;
         }
         target.query_drop(sql).await.context("load")?;
         assert_eq!(target.get_warnings(), 0);
-        compare(&mut reader, &mut target, source_model, &into).await?;
+        compare_table(&mut reader, &mut target, source_model, &into).await?;
 
         // Copy them with LOAD DATA.
         let into = target_model.renamed(TableName::new("ln", target_model.name.table.clone()));
-        let lines =
-            LoadWriter::new(source_model, &into)?.lines().context("the table does not support LOAD DATA")?;
+        let lines = LoadWriter::new(source_model, &into)?
+            .load_data_writer()
+            .context("the table does not support LOAD DATA")?;
         let mut text = Vec::new();
-        for row in content(&mut reader, source_model).await? {
-            lines.row(&mut text, &row)?;
+        for row in read_rows(&mut reader, source_model).await? {
+            lines.push_row(&mut text, &row)?;
         }
         target.set_infile_handler(async move { Ok(stream::iter([Ok(Bytes::from(text))]).boxed()) });
         target.query_drop(lines.statement()).await.context("LOAD DATA failed")?;
         ensure!(target.get_warnings() == 0, "{:?}", target.query::<Row, _>("SHOW WARNINGS").await?);
         assert_eq!(target.affected_rows() as usize, rows.len());
-        compare(&mut reader, &mut target, source_model, &into).await?;
+        compare_table(&mut reader, &mut target, source_model, &into).await?;
     }
 
     let mut work = Vec::new();
@@ -289,34 +290,39 @@ async fn every_type((from, to): Pair) -> Result<()> {
         work.push(format!("DELETE FROM src.{table} WHERE id % 2 = 0"));
         work.push(format!("UPDATE src.{table} SET id=id+100, upd='2003-03-03'"));
     }
-    let file = logged(&source, &work).await?;
+    let file = record_binlog(&source, &work).await?;
     assert!(replay(&source, &file, &mut target, &tables, false).await? as usize >= 2 * rows.len());
-    same(&mut reader, &mut target, &tables, &targets).await?;
+    compare_tables(&mut reader, &mut target, &tables, &targets).await?;
 
     // Merge many rows into one UPDATE. Some groups of rows have only NULL in a column.
     let ids = 1000..1000 + 5 * rows.len();
     let work: Vec<String> = ids.clone().map(|id| format!("INSERT INTO src.k SET id={id}")).collect();
-    replay(&source, &logged(&source, &work).await?, &mut target, &tables, false).await?;
+    replay(&source, &record_binlog(&source, &work).await?, &mut target, &tables, false).await?;
     let work: Vec<String> =
         ids.map(|id| format!("UPDATE src.k SET {} WHERE id={id}", rows[id % rows.len()])).collect();
-    replay(&source, &logged(&source, &work).await?, &mut target, &tables, true).await?;
-    same(&mut reader, &mut target, &tables, &targets).await
+    replay(&source, &record_binlog(&source, &work).await?, &mut target, &tables, true).await?;
+    compare_tables(&mut reader, &mut target, &tables, &targets).await
 }
 
-async fn same(
+async fn compare_tables(
     reader: &mut Conn,
     target: &mut Conn,
     tables: &[(TableModel, RowWriter)],
     targets: &[TableModel],
 ) -> Result<()> {
     for ((source_model, _), target_model) in tables.iter().zip(targets) {
-        compare(reader, target, source_model, target_model).await?;
+        compare_table(reader, target, source_model, target_model).await?;
     }
     Ok(())
 }
 
-async fn compare(reader: &mut Conn, target: &mut Conn, from: &TableModel, to: &TableModel) -> Result<()> {
-    let (a, b) = (content(reader, from).await?, content(target, to).await?);
+async fn compare_table(
+    reader: &mut Conn,
+    target: &mut Conn,
+    from: &TableModel,
+    to: &TableModel,
+) -> Result<()> {
+    let (a, b) = (read_rows(reader, from).await?, read_rows(target, to).await?);
     ensure!(a.len() == b.len(), "{} rows and {}", a.len(), b.len());
     let names: Vec<_> = from.columns.iter().filter(|c| !c.is_generated()).map(|c| &c.name).collect();
     for (x, y) in a.iter().zip(&b) {
@@ -324,7 +330,7 @@ async fn compare(reader: &mut Conn, target: &mut Conn, from: &TableModel, to: &T
             let text = |v: &Option<Vec<u8>>| v.as_ref().map(|v| String::from_utf8_lossy(v).into_owned());
             // The whitespace in JSON differs: MariaDB keeps the text, and MySQL reformats it.
             let json = p.is_some() && q.is_some() && names[i] == "js";
-            let (p, q) = if json { (squeeze(p), squeeze(q)) } else { (p.clone(), q.clone()) };
+            let (p, q) = if json { (normalise_json(p), normalise_json(q)) } else { (p.clone(), q.clone()) };
             let (p, q) = (&p, &q);
             ensure!(p == q, "{} column {}: {:?} and {:?}", to.name, names[i], text(p), text(q));
         }
@@ -334,7 +340,7 @@ async fn compare(reader: &mut Conn, target: &mut Conn, from: &TableModel, to: &T
 
 /// Returns the sorted bytes of a JSON text without spaces and zeros, because the servers differ in key order,
 /// whitespace and the format of 2.50.
-fn squeeze(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
+fn normalise_json(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
     text.as_ref().map(|t| {
         let mut t: Vec<u8> = t.iter().copied().filter(|b| !matches!(b, b' ' | b'0')).collect();
         t.sort_unstable();
@@ -344,27 +350,27 @@ fn squeeze(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
 
 #[tokio::test]
 async fn every_type_mysql_to_mariadb() -> Result<()> {
-    every_type(pairs::MYSQL_80_TO_MARIADB).await
+    replicate_every_type(pairs::MYSQL_80_TO_MARIADB).await
 }
 
 #[tokio::test]
 async fn every_type_mariadb_to_mysql() -> Result<()> {
-    every_type((Server::MariaDb, Server::MySql84)).await
+    replicate_every_type((Server::MariaDb, Server::MySql84)).await
 }
 
 #[tokio::test]
 async fn every_type_mariadb() -> Result<()> {
-    every_type(pairs::MARIADB_TO_MARIADB).await
+    replicate_every_type(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test]
 async fn every_type_mysql() -> Result<()> {
-    every_type(pairs::MYSQL_80_TO_84).await
+    replicate_every_type(pairs::MYSQL_80_TO_84).await
 }
 
 #[tokio::test]
 async fn every_type_mysql_97() -> Result<()> {
-    every_type((Server::MySql97, Server::MySql97)).await
+    replicate_every_type((Server::MySql97, Server::MySql97)).await
 }
 
 /// Replicates changes of keyless rows that differ only in case, accent, trailing space, the sign of zero or
@@ -377,10 +383,10 @@ async fn keyless_rows_are_matched_exactly(which: Flavor) -> Result<()> {
         .await?;
     // The latin1 column is utf8mb4 on the target, so the same value has different bytes.
     db.run(&["CREATE TABLE dst.n (v VARCHAR(10), c CHAR(5), l VARCHAR(10), f FLOAT, d DOUBLE)"]).await?;
-    let mut reader = strict(&db, READER).await?;
-    let mut target = strict(&db, STRICT).await?;
-    let from = model(&mut reader, &TableName::new("src", "n")).await?;
-    let to = model(&mut target, &TableName::new("dst", "n")).await?;
+    let mut reader = connect_with_setup(&db, READER).await?;
+    let mut target = connect_with_setup(&db, STRICT).await?;
+    let from = read_model(&mut reader, &TableName::new("src", "n")).await?;
+    let to = read_model(&mut target, &TableName::new("dst", "n")).await?;
     let writer = RowWriter::new(&from, &to, RowWriterOptions::default())?;
     let tables = [(from.clone(), writer)];
 
@@ -418,7 +424,7 @@ async fn keyless_rows_are_matched_exactly(which: Flavor) -> Result<()> {
     for (n, condition) in conditions.iter().enumerate() {
         work.push(format!("UPDATE src.n SET c='{n}' WHERE {condition}"));
     }
-    let file = logged(&db, &work).await?;
+    let file = record_binlog(&db, &work).await?;
     let changes = replay(&db, &file, &mut target, &tables, false).await?;
     assert_eq!(changes as usize, 4 * values.len());
     // The latin1 and utf8mb4 bytes differ, so convert both sides to utf8mb4.

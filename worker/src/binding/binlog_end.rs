@@ -13,25 +13,25 @@ use crate::{
     connection::QueryTimeout,
     context::Process,
     failure::Failure,
-    source::{EndReader, SourceEnd},
-    status::{BinlogEndQuestions, SubtaskStatus},
+    source::{BinlogEndReader, SourceEnd},
+    status::{BinlogEndRequests, SubtaskStatus},
 };
 
 /// The interval of polls that nobody requested. They keep the lag metric of a paused task current.
-const EVERY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the poller checks whether any subtask replicates from the source.
-const LOOK: Duration = Duration::from_secs(1);
+const SUBTASK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the connection stays open after a request while all tasks are paused. Such requests tend to
 /// repeat.
-const KEEP: Duration = Duration::from_secs(10);
+const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this timeout the poller reconnects. Requesters do not wait that long.
-const DEADLINE: QueryTimeout = QueryTimeout::source(Duration::from_secs(5));
+const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(5));
 /// How long a response waits for subtasks with little lag to reach the polled position.
-const CATCH_UP: Duration = Duration::from_millis(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(120);
 /// A response waits for the guards as long as their last check took, up to this limit, plus the slack.
 const MAX_GUARD_TIME: Duration = Duration::from_secs(1);
 const GUARD_SLACK: Duration = Duration::from_millis(100);
-const STEP: Duration = Duration::from_millis(5);
+const WAIT_STEP: Duration = Duration::from_millis(5);
 
 /// Polls the end of the source's binlog, periodically and on request, while a subtask is in the sync unit.
 /// Runs until `cancel` fires or the process shuts down.
@@ -39,44 +39,46 @@ pub async fn watch_binlog_end(
     process: Arc<Process>,
     source_id: String,
     mut config: watch::Receiver<Arc<str>>,
-    requests: Arc<BinlogEndQuestions>,
+    requests: Arc<BinlogEndRequests>,
     cancel: CancellationToken,
 ) {
     let shutdown = process.shutdown.clone();
     tokio::select! {
         () = shutdown.cancelled() => {}
         () = cancel.cancelled() => {}
-        () = ask_for_ever(&process, &source_id, &mut config, &requests) => {}
+        () = poll_forever(&process, &source_id, &mut config, &requests) => {}
     }
 }
 
 /// Reads the binlog's end whenever a poll is due or requested, publishes it, and requests a guard check from
 /// the subtasks that have reached it. Never returns.
-async fn ask_for_ever(
+async fn poll_forever(
     process: &Process,
     source_id: &str,
     config: &mut watch::Receiver<Arc<str>>,
-    requests: &BinlogEndQuestions,
+    requests: &BinlogEndRequests,
 ) {
     let mut new_requests = requests.subscribe();
     let (mut reader, mut next_poll, mut last_request) = (None, Instant::now(), Instant::now());
     loop {
         new_requests.mark_unchanged();
-        let request = requests.begin();
-        let requested = !requests.has_answered(request);
+        let request = requests.start_poll();
+        let requested = !requests.is_completed(request);
         let mut subtasks = process.statuses.subtasks(source_id);
         subtasks.retain(|s| s.unit() == Some(UnitKind::Sync) && s.stage() != Stage::Stopped);
         if !subtasks.is_empty() && (requested || Instant::now() >= next_poll) {
             let changed = config.has_changed().unwrap_or(false);
             let kept = reader.take().filter(|_| !changed);
             let started = Instant::now();
-            let result = match kept.map_or_else(|| open(&config.borrow_and_update()), Ok) {
-                Ok(mut opened) => match timeout(DEADLINE.duration(), opened.read()).await {
+            let result = match kept.map_or_else(|| reader_from_config(&config.borrow_and_update()), Ok) {
+                Ok(mut opened) => match timeout(QUERY_TIMEOUT.duration(), opened.read()).await {
                     Ok(result) => {
                         reader = Some(opened);
                         result.map_err(|failure| failure.to_string())
                     }
-                    Err(_) => Err(DEADLINE.expired("cannot read the source's binlog position").to_string()),
+                    Err(_) => {
+                        Err(QUERY_TIMEOUT.expired("cannot read the source's binlog position").to_string())
+                    }
                 },
                 Err(failure) => Err(failure.to_string()),
             };
@@ -84,14 +86,14 @@ async fn ask_for_ever(
             // guards.
             let guard_time = subtasks.iter().map(|s| s.guards.check_duration()).max().unwrap_or_default();
             let guard_time = guard_time.min(MAX_GUARD_TIME);
-            tell(requests, &subtasks, result, started.elapsed() + guard_time);
+            publish_poll_result(requests, &subtasks, result, started.elapsed() + guard_time);
             for subtask in &subtasks {
                 // A paused task has no running unit to update these gauges.
-                process.metrics.sync.of(subtask.task(), source_id).show(&subtask.sync);
+                process.metrics.sync.for_subtask(subtask.task(), source_id).set_positions(&subtask.sync);
             }
             if requested {
                 last_request = Instant::now();
-                caught_up(&subtasks).await;
+                wait_for_catch_up(&subtasks).await;
             }
             let requested_at = Instant::now();
             let at_end: Vec<&SubtaskStatus> = subtasks
@@ -101,31 +103,31 @@ async fn ask_for_ever(
                 .collect();
             at_end.iter().for_each(|s| s.guards.request_check());
             if requested {
-                guards_checked(&at_end, requested_at, guard_time).await;
+                wait_for_guard_checks(&at_end, requested_at, guard_time).await;
             }
-            next_poll = Instant::now() + EVERY;
+            next_poll = Instant::now() + POLL_INTERVAL;
         }
-        let recently_requested = !subtasks.is_empty() && last_request.elapsed() < KEEP;
+        let recently_requested = !subtasks.is_empty() && last_request.elapsed() < IDLE_CONNECTION_TIMEOUT;
         if !recently_requested && !subtasks.iter().any(|s| s.stage() == Stage::Running) {
             // Paused tasks must not keep a connection to the source.
             reader = None;
         }
-        requests.end(request);
+        requests.complete(request);
         if requested {
             process.statuses.notify();
         }
         // The sender outlives this loop, so only the timeout or a request ends the wait.
-        let _ = timeout(LOOK, new_requests.changed()).await;
+        let _ = timeout(SUBTASK_CHECK_INTERVAL, new_requests.changed()).await;
     }
 }
 
-fn open(config: &str) -> Result<EndReader, Failure> {
-    Ok(EndReader::new(Arc::new(SourceConfig::parse(config)?)))
+fn reader_from_config(config: &str) -> Result<BinlogEndReader, Failure> {
+    Ok(BinlogEndReader::new(Arc::new(SourceConfig::parse(config)?)))
 }
 
 /// Stores the result of a poll in the subtasks' statuses and for the reports.
-fn tell(
-    requests: &BinlogEndQuestions,
+fn publish_poll_result(
+    requests: &BinlogEndRequests,
     subtasks: &[Arc<SubtaskStatus>],
     result: Result<SourceEnd, String>,
     elapsed: Duration,
@@ -135,27 +137,27 @@ fn tell(
         Ok(end) => subtasks.iter().for_each(|s| s.sync.set_end(Arc::clone(end))),
         Err(error) => debug!(%error, "cannot read the source's binlog position"),
     }
-    requests.set_answer(result.map(|end| end.read_at), elapsed);
+    requests.set_result(result.map(|end| end.read_at), elapsed);
 }
 
 /// Briefly waits for subtasks with at most one second of lag to reach the polled position. Otherwise a busy
 /// source would never appear synced.
-async fn caught_up(subtasks: &[Arc<SubtaskStatus>]) {
-    let deadline = Instant::now() + CATCH_UP;
+async fn wait_for_catch_up(subtasks: &[Arc<SubtaskStatus>]) {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     let close = |s: &&Arc<SubtaskStatus>| s.stage() == Stage::Running && s.sync.lag_seconds() <= 1;
     while Instant::now() < deadline && subtasks.iter().filter(close).any(|s| !s.sync.has_reached_end()) {
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(WAIT_STEP).await;
     }
 }
 
 /// Waits for the guard checks that were requested at `requested_at`. If the binlog has not grown since an
 /// earlier check, a slow target delays the response only by the slack.
-async fn guards_checked(subtasks: &[&SubtaskStatus], requested_at: Instant, guard_time: Duration) {
+async fn wait_for_guard_checks(subtasks: &[&SubtaskStatus], requested_at: Instant, guard_time: Duration) {
     let is_pending = |s: &&SubtaskStatus| {
         let limit = if s.sync.awaits_guard_check() { GUARD_SLACK + guard_time } else { GUARD_SLACK };
         requested_at.elapsed() < limit && !s.guards.has_checked_since(requested_at)
     };
     while subtasks.iter().any(is_pending) {
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(WAIT_STEP).await;
     }
 }

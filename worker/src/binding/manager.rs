@@ -5,29 +5,29 @@ use dm_proto::worker::Assignment;
 use tokio::{sync::watch, time::MissedTickBehavior};
 use tracing::{info, warn};
 
-use super::bound::Bound;
+use super::source_actors::SourceActors;
 use crate::context::Process;
 
 /// How often the manager checks for lost masters and for unbound sources that have finished stopping.
-const TICK: Duration = Duration::from_millis(200);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Owns every bound source of this process.
 pub struct SourceManager {
     process: Arc<Process>,
     assignment: watch::Receiver<Option<Arc<Assignment>>>,
-    bound: BTreeMap<String, Bound>,
-    leaving: BTreeMap<String, Bound>,
-    lost: bool,
+    bound: BTreeMap<String, SourceActors>,
+    leaving: BTreeMap<String, SourceActors>,
+    masters_lost: bool,
 }
 
 impl SourceManager {
     pub fn new(process: Arc<Process>, assignment: watch::Receiver<Option<Arc<Assignment>>>) -> Self {
-        Self { process, assignment, bound: BTreeMap::new(), leaving: BTreeMap::new(), lost: false }
+        Self { process, assignment, bound: BTreeMap::new(), leaving: BTreeMap::new(), masters_lost: false }
     }
 
     /// Reconciles until the process shuts down, then waits for all sources to drain.
     pub async fn run(mut self) {
-        let mut tick = tokio::time::interval(TICK);
+        let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let shutdown = self.process.shutdown.clone();
         loop {
@@ -36,7 +36,7 @@ impl SourceManager {
                 _ = tick.tick() => {}
                 () = shutdown.cancelled() => break,
             }
-            self.watch_masters();
+            self.check_master_contact();
             self.reconcile();
         }
         // The actors see the shutdown themselves.
@@ -47,23 +47,23 @@ impl SourceManager {
     }
 
     /// Updates whether `master-loss-grace` has expired, and logs each change.
-    fn watch_masters(&mut self) {
-        let lost = self.process.contact.lost();
-        if lost != self.lost {
+    fn check_master_contact(&mut self) {
+        let lost = self.process.contact.is_lost();
+        if lost != self.masters_lost {
             if lost {
                 warn!("stopping all subtasks: no contact with a master for longer than master-loss-grace");
             } else {
                 info!("contact with a master is restored");
             }
         }
-        self.lost = lost;
+        self.masters_lost = lost;
     }
 
     /// Starts, updates and stops sources to match the assignment. Stops all of them while the masters are
     /// lost.
     fn reconcile(&mut self) {
         let Some(wanted) = self.assignment.borrow_and_update().clone() else { return };
-        let sources: &[_] = if self.lost { &[] } else { &wanted.sources };
+        let sources: &[_] = if self.masters_lost { &[] } else { &wanted.sources };
         let gone: Vec<String> =
             self.bound.keys().filter(|id| !sources.iter().any(|s| s.source_id == **id)).cloned().collect();
         for source_id in gone {
@@ -75,7 +75,7 @@ impl SourceManager {
         }
         let statuses = &self.process.statuses;
         self.leaving.retain(|source_id, bound| {
-            let released = bound.released();
+            let released = bound.is_released();
             if released {
                 statuses.release_source(source_id);
                 info!(source = %source_id, "source released");
@@ -93,7 +93,7 @@ impl SourceManager {
                 .or_insert_with(|| {
                     info!(source = %source.source_id, epoch = source.epoch, "source bound");
                     process.statuses.forget_source(&source.source_id);
-                    Bound::new(Arc::clone(process), &source.source_id)
+                    SourceActors::new(Arc::clone(process), &source.source_id)
                 })
                 .update(source);
         }

@@ -1,6 +1,6 @@
 //! The sources bound to this worker.
 mod binlog_end;
-mod bound;
 mod manager;
+mod source_actors;
 
 pub use manager::SourceManager;

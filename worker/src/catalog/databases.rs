@@ -3,7 +3,7 @@ use dm_dial::Query as _;
 use mysql_async::{Conn, Result};
 
 use super::tables::SYSTEM_DATABASES;
-use crate::connection::Ask;
+use crate::connection::BatchQuery;
 
 const DATABASES_SQL: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA";
 
@@ -24,6 +24,6 @@ pub async fn list_database_charsets(conn: &mut Conn) -> Result<Vec<(String, Stri
 }
 
 /// Lists every name that the server reports as a database, unfiltered and unsorted.
-pub async fn list_visible_databases(server: &mut impl Ask) -> Result<Vec<String>> {
-    server.rows(DATABASES_SQL.to_owned()).await
+pub async fn list_visible_databases(server: &mut impl BatchQuery) -> Result<Vec<String>> {
+    server.query_rows(DATABASES_SQL.to_owned()).await
 }

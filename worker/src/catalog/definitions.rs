@@ -3,7 +3,7 @@ use dm_dial::Query as _;
 use dm_schema::TableName;
 use mysql_async::{Conn, Result, Row};
 
-use crate::connection::{Found, none_if_missing};
+use crate::connection::{StatementRows, none_if_missing};
 
 /// Returns the definition of an object. `kind` is a keyword such as `TABLE` or `DATABASE`.
 ///
@@ -24,11 +24,11 @@ pub fn show_create_table_sql(table: &TableName) -> String {
 }
 
 /// Extracts the definition from the result of `SHOW CREATE`. Returns `None` if the object does not exist.
-pub fn definition_from_result(result: Found) -> Option<String> {
+pub fn definition_from_result(result: StatementRows) -> Option<String> {
     definition_from_row(result?.first()?)
 }
 
 fn definition_from_row(row: &Row) -> Option<String> {
     let definition: Vec<u8> = row.get_opt(1)?.ok()?;
-    Some(dm_schema::shown(&definition).into_owned())
+    Some(dm_schema::repair_show_create(&definition).into_owned())
 }

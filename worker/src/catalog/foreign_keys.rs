@@ -5,25 +5,26 @@ use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
 use mysql_async::Conn;
 
 use super::{definition_from_result, show_create_table_sql};
-use crate::connection::{Ask, NO_SUCH_TABLE};
+use crate::connection::{BatchQuery, NO_SUCH_TABLE};
 
 const FOREIGN_KEYS_SQL: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
      NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
      FROM information_schema.REFERENTIAL_CONSTRAINTS";
 
-const RULES: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+const RULES_SQL: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
      UPDATE_RULE, DELETE_RULE FROM information_schema.REFERENTIAL_CONSTRAINTS";
 
 /// Child and parent tables. SELECT is enough to see these rows, but they lack the referential actions.
-const REFERENCES: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME \
+const REFERENCES_SQL: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME \
      FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL";
 
 /// Lists foreign keys as (child, parent, whether a referential action changes the child's rows), with one query.
 /// MariaDB omits the tables on which the account has only SELECT.
 pub async fn list_referential_constraints(
-    server: &mut impl Ask,
+    server: &mut impl BatchQuery,
 ) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
-    let rows: Vec<(String, String, String, String, bool)> = server.rows(FOREIGN_KEYS_SQL.to_owned()).await?;
+    let rows: Vec<(String, String, String, String, bool)> =
+        server.query_rows(FOREIGN_KEYS_SQL.to_owned()).await?;
     let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, cascades)| {
         (TableName::new(schema, table), TableName::new(parent_schema, parent_table), cascades)
     });
@@ -44,7 +45,7 @@ pub enum ReferentialAction {
 impl ReferentialAction {
     /// Parses an `UPDATE_RULE` or `DELETE_RULE` of `information_schema`. InnoDB treats SET DEFAULT as
     /// RESTRICT.
-    fn of(rule: &str) -> Self {
+    fn from_rule(rule: &str) -> Self {
         match rule {
             "CASCADE" => Self::Cascade,
             "SET NULL" => Self::SetNull,
@@ -53,7 +54,7 @@ impl ReferentialAction {
     }
 
     /// Reads the action that follows `ON DELETE` or `ON UPDATE` in a key's definition.
-    fn in_definition(text: &str, change: &str) -> Self {
+    fn from_definition(text: &str, change: &str) -> Self {
         let Ok(tokens) = tokenize(text, SqlMode::default()) else { return Self::Unknown };
         let clause = tokens.windows(2).position(|pair| pair[0].is_word("ON") && pair[1].is_word(change));
         match clause.map(|at| &tokens[at + 2..]) {
@@ -82,33 +83,37 @@ impl ForeignKeyRules {
 
 /// Lists the foreign keys of every table that the account can read, as (child, parent, whether a referential
 /// action changes the child's rows).
-pub async fn foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
-    let keys = key_rules(conn).await?;
+pub async fn list_foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
+    let keys = list_foreign_key_rules(conn).await?;
     Ok(keys.iter().map(|key| (key.child.clone(), key.parent.clone(), key.cascades())).collect())
 }
 
 /// Returns the keys in `REFERENTIAL_CONSTRAINTS`. The list is complete for an account that may write to the tables.
-pub async fn listed_key_rules(conn: &mut impl Ask) -> mysql_async::Result<Vec<ForeignKeyRules>> {
-    let rows: Vec<(String, String, String, String, String, String)> = conn.rows(RULES.to_owned()).await?;
+pub async fn list_visible_foreign_key_rules(
+    conn: &mut impl BatchQuery,
+) -> mysql_async::Result<Vec<ForeignKeyRules>> {
+    let rows: Vec<(String, String, String, String, String, String)> =
+        conn.query_rows(RULES_SQL.to_owned()).await?;
     let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, on_update, on_delete)| {
         ForeignKeyRules {
             child: TableName::new(schema, table),
             parent: TableName::new(parent_schema, parent_table),
-            on_update: ReferentialAction::of(&on_update),
-            on_delete: ReferentialAction::of(&on_delete),
+            on_update: ReferentialAction::from_rule(&on_update),
+            on_delete: ReferentialAction::from_rule(&on_delete),
         }
     });
     Ok(keys.collect())
 }
 
 /// Returns the foreign keys of every table that the account can read, with their actions.
-pub async fn key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRules>> {
-    let references: Vec<(String, String, String, String)> = conn.rows(REFERENCES.to_owned()).await?;
+pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRules>> {
+    let references: Vec<(String, String, String, String)> =
+        conn.query_rows(REFERENCES_SQL.to_owned()).await?;
     // MariaDB and MySQL 5.7 open every table for each of the two lists.
     if references.is_empty() {
         return Ok(Vec::new());
     }
-    let mut keys = listed_key_rules(conn).await?;
+    let mut keys = list_visible_foreign_key_rules(conn).await?;
     let listed: HashSet<TableName> = keys.iter().map(|key| key.child.clone()).collect();
     let mut unlisted: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
     for (schema, table, parent_schema, parent_table) in references {
@@ -129,7 +134,7 @@ pub async fn key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRul
             Some(table) => keys.extend(table.foreign_keys.iter().map(|own| {
                 let parent =
                     TableName::new(own.parent_schema.as_ref().unwrap_or(&child.schema), &own.parent_table);
-                let action = |change| ReferentialAction::in_definition(&own.rest.0, change);
+                let action = |change| ReferentialAction::from_definition(&own.reference_tail.0, change);
                 key(parent, action("UPDATE"), action("DELETE"))
             })),
             None => keys.extend(
@@ -153,7 +158,7 @@ async fn read_definitions(
     let mut models = Vec::with_capacity(names.len());
     while let Some(batch) = names[models.len()..].chunks(STATEMENTS_PER_REQUEST).next() {
         let statements: Vec<String> = batch.iter().copied().map(show_create_table_sql).collect();
-        for (name, reply) in batch.iter().zip(dm_dial::until_refused(conn, &statements).await?) {
+        for (name, reply) in batch.iter().zip(dm_dial::query_until_error(conn, &statements).await?) {
             let rows = match reply {
                 Err(e) if matches!(e.code, TABLE_ACCESS_DENIED | NO_SUCH_TABLE) => Vec::new(),
                 reply => reply?,
@@ -172,7 +177,7 @@ mod tests {
     use dm_tests::{Database, DatabaseOptions, Server};
 
     use super::*;
-    use crate::connection::{open, source_of};
+    use crate::connection::{open, test_source_config};
 
     #[tokio::test]
     async fn an_account_with_only_select_sees_every_foreign_key() -> anyhow::Result<()> {
@@ -187,7 +192,7 @@ mod tests {
                      FOREIGN KEY (q) REFERENCES d.q (id))",
                 ])
                 .await?;
-            let mut keys = foreign_keys(&mut open(&source_of(&source).from).await?).await?;
+            let mut keys = list_foreign_keys(&mut open(&test_source_config(&source).from).await?).await?;
             keys.sort();
             let table = |name| TableName::new("d", name);
             assert_eq!(keys, [(table("c"), table("p"), true), (table("c"), table("q"), false)], "{server}");

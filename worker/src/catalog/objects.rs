@@ -3,7 +3,7 @@ use dm_schema::{TableName, quote_string};
 use mysql_async::Result;
 
 use super::tables::tables_sql;
-use crate::connection::Ask;
+use crate::connection::BatchQuery;
 
 /// A kind of stored object.
 #[derive(Debug, Clone, Copy)]
@@ -17,7 +17,7 @@ pub enum StoredObjectKind {
 /// Lists the stored objects of one kind as (database, name, table). The table is the view itself or the table of the
 /// trigger, and is empty for routines and events.
 pub async fn list_stored_objects(
-    server: &mut impl Ask,
+    server: &mut impl BatchQuery,
     kind: StoredObjectKind,
 ) -> Result<Vec<(String, String, String)>> {
     let select = |columns: &str, table: &str| format!("SELECT {columns} FROM information_schema.{table}");
@@ -27,7 +27,7 @@ pub async fn list_stored_objects(
         StoredObjectKind::Routine => select("ROUTINE_SCHEMA, ROUTINE_NAME, ''", "ROUTINES"),
         StoredObjectKind::Event => select("EVENT_SCHEMA, EVENT_NAME, ''", "EVENTS"),
     };
-    server.rows(sql).await
+    server.query_rows(sql).await
 }
 
 /// Builds a query that returns `trigger db.name` if the table has a trigger, or `view db.name` if it is a view.

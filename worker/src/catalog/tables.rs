@@ -8,7 +8,7 @@ use dm_dial::Query as _;
 use dm_schema::{TableName, quote_string};
 use mysql_async::{Conn, Result};
 
-use crate::connection::{Ask, Found, none_if_missing};
+use crate::connection::{BatchQuery, StatementRows, none_if_missing};
 
 const IS_BASE_TABLE: &str = "TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
 pub(super) const SYSTEM_DATABASES: &str = "('mysql', 'information_schema', 'performance_schema', 'sys')";
@@ -35,14 +35,14 @@ pub async fn list_base_tables(conn: &mut Conn) -> Result<Vec<TableName>> {
 }
 
 /// Lists the base tables outside the system databases.
-pub async fn list_user_tables(server: &mut impl Ask) -> Result<Vec<TableName>> {
+pub async fn list_user_tables(server: &mut impl BatchQuery) -> Result<Vec<TableName>> {
     let condition = format!("{IS_BASE_TABLE} AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");
-    server.rows(tables_sql(NAMES, &condition)).await.map(to_table_names)
+    server.query_rows(tables_sql(NAMES, &condition)).await.map(to_table_names)
 }
 
 /// Lists the tables, views and sequences of all databases.
-pub async fn list_all_tables(server: &mut impl Ask) -> Result<Vec<TableName>> {
-    server.rows(format!("SELECT {NAMES} FROM information_schema.TABLES")).await.map(to_table_names)
+pub async fn list_all_tables(server: &mut impl BatchQuery) -> Result<Vec<TableName>> {
+    server.query_rows(format!("SELECT {NAMES} FROM information_schema.TABLES")).await.map(to_table_names)
 }
 
 /// Lists the sequences of all databases.
@@ -92,7 +92,7 @@ async fn list_table_engines(conn: &mut Conn, condition: &str) -> Result<Vec<(Tab
 /// Returns the subset of `tables` that exists on the server. Set `ignore_case` if the server compares table names
 /// case-insensitively.
 pub async fn existing_tables(
-    server: &mut impl Ask,
+    server: &mut impl BatchQuery,
     tables: &[&TableName],
     ignore_case: bool,
 ) -> Result<HashSet<TableName>> {
@@ -102,7 +102,7 @@ pub async fn existing_tables(
     let schemas: BTreeSet<String> =
         tables.iter().map(|t| format!("LOWER({})", quote_string(&t.schema))).collect();
     let sql = tables_sql(NAMES, &format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", ")));
-    let listed = to_table_names(server.rows(sql).await?);
+    let listed = to_table_names(server.query_rows(sql).await?);
     let key = |name: &TableName| match ignore_case {
         true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
         false => name.clone(),
@@ -116,10 +116,10 @@ pub async fn existing_tables(
 ///
 /// Each missing table would cost a round trip, so the function first lists the existing tables.
 pub async fn query_each_table(
-    server: &mut impl Ask,
+    server: &mut impl BatchQuery,
     tables: &[&TableName],
     build_sql: fn(&TableName) -> String,
-) -> Result<Vec<Found>> {
+) -> Result<Vec<StatementRows>> {
     if tables.is_empty() {
         return Ok(Vec::new());
     }
@@ -127,14 +127,14 @@ pub async fn query_each_table(
         tables.iter().map(|t| quote_string(&t.schema.to_ascii_lowercase())).collect();
     let condition = format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", "));
     let sql = tables_sql("LOWER(TABLE_SCHEMA), LOWER(TABLE_NAME)", &condition);
-    let listed: HashSet<(String, String)> = server.rows(sql).await?.into_iter().collect();
+    let listed: HashSet<(String, String)> = server.query_rows(sql).await?.into_iter().collect();
     // Only the server knows whether names are case-sensitive, and which non-ASCII letters are equal.
     let may_exist = |t: &TableName| {
         !(t.schema.is_ascii() && t.table.is_ascii())
             || listed.contains(&(t.schema.to_ascii_lowercase(), t.table.to_ascii_lowercase()))
     };
     let queries: Vec<String> = tables.iter().filter(|t| may_exist(t)).map(|t| build_sql(t)).collect();
-    let mut results = server.each(&queries).await?.into_iter();
+    let mut results = server.query_batch(&queries).await?.into_iter();
     Ok(tables.iter().map(|t| if may_exist(t) { results.next().flatten() } else { None }).collect())
 }
 
@@ -176,7 +176,10 @@ pub async fn table_occupancy(conn: &mut Conn, quoted_table: &str) -> Result<Occu
 }
 
 /// Checks for each table whether it exists and contains rows. The results are in the order of `tables`.
-pub async fn table_occupancies(server: &mut impl Ask, tables: &[&TableName]) -> Result<Vec<Occupancy>> {
+pub async fn table_occupancies(
+    server: &mut impl BatchQuery,
+    tables: &[&TableName],
+) -> Result<Vec<Occupancy>> {
     let results = query_each_table(server, tables, |table| any_row_sql(&table.quoted())).await?;
     let occupancies = results.into_iter().map(|rows| match rows {
         None => Occupancy::Missing,

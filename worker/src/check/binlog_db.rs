@@ -4,24 +4,24 @@ use std::collections::BTreeSet;
 use dm_proto::error::{Code, Scope};
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     failure::Failure,
-    source::{BinlogEnd, binlog_end},
+    source::{BinlogStatus, read_binlog_status},
 };
 
 const ITEM: &str = "binlog_db";
 
 /// Checks that `binlog-do-db` and `binlog-ignore-db` on the source exclude none of the migrated databases.
-pub async fn check(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut Items) {
-    let end = match binlog_end(source).await {
+pub async fn check_binlog_filters(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut CheckItems) {
+    let end = match read_binlog_status(source).await {
         Ok(Some(end)) => end,
         // A separate item reports a disabled binlog.
         Ok(None) => return,
         Err(failure) => return items.fail(ITEM, &failure),
     };
-    let missing: Vec<&str> = schemas.into_iter().filter(|schema| !logged(&end, schema)).collect();
-    items.expect(ITEM, missing.is_empty(), || {
+    let missing: Vec<&str> = schemas.into_iter().filter(|schema| !is_database_logged(&end, schema)).collect();
+    items.require(ITEM, missing.is_empty(), || {
         let schemas = missing.join("`, `");
         Failure::new(
             Code::CheckFailed,
@@ -40,7 +40,7 @@ pub async fn check(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut Items
 
 /// Returns whether the source logs changes of a database. As on the server, `binlog-ignore-db` has no effect
 /// if `binlog-do-db` is set.
-fn logged(status: &BinlogEnd, schema: &str) -> bool {
+fn is_database_logged(status: &BinlogStatus, schema: &str) -> bool {
     let is_listed = |list: &str| list.split(',').any(|name| name == schema);
     match status.do_db.is_empty() {
         true => !is_listed(&status.ignore_db),
@@ -54,12 +54,16 @@ mod tests {
 
     #[test]
     fn do_db_overrides_ignore_db() {
-        let end = |do_db: &str, ignore_db: &str| BinlogEnd {
+        let end = |do_db: &str, ignore_db: &str| BinlogStatus {
             do_db: do_db.into(),
             ignore_db: ignore_db.into(),
             ..Default::default()
         };
-        assert!(logged(&end("", ""), "a") && logged(&end("", "b"), "a") && !logged(&end("", "b,a"), "a"));
-        assert!(logged(&end("a,b", "a"), "a") && !logged(&end("b", ""), "a"));
+        assert!(
+            is_database_logged(&end("", ""), "a")
+                && is_database_logged(&end("", "b"), "a")
+                && !is_database_logged(&end("", "b,a"), "a")
+        );
+        assert!(is_database_logged(&end("a,b", "a"), "a") && !is_database_logged(&end("b", ""), "a"));
     }
 }

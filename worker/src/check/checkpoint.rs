@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Returns whether the target has a checkpoint for this subtask, written by raft-dm or by DM.
-pub async fn exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
+pub async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
     let id = quote_string(&subtask.source_id);
     let conditions = [
         ("checkpoint", format!("source_id = {id} AND stream = {}", dm_target::MAIN_STREAM)),

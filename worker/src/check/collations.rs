@@ -7,7 +7,7 @@ use dm_schema::{TableName, collation::same_rules};
 use dm_target::Profile;
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog,
     failure::{Failure, from_mysql},
@@ -16,12 +16,17 @@ use crate::{
 
 const ITEM: &str = "collations";
 /// With more tables, listing all columns takes too long, so only the default collations are checked.
-const MOST_TABLES: usize = 1000;
+const MAX_TABLES_FOR_COLUMN_SCAN: usize = 1000;
 
 /// Warns if the load will replace a collation of these source tables, or of their databases, because the
 /// target lacks it.
-pub async fn check(tables: &[&TableName], source: &mut Conn, target: &Profile, items: &mut Items) {
-    match replaced(tables, source, target).await {
+pub async fn check_collations(
+    tables: &[&TableName],
+    source: &mut Conn,
+    target: &Profile,
+    items: &mut CheckItems,
+) {
+    match collation_replacements(tables, source, target).await {
         Ok(replaced) if replaced.is_empty() => items.pass(ITEM),
         Ok(replaced) => {
             let list: Vec<String> =
@@ -39,14 +44,14 @@ pub async fn check(tables: &[&TableName], source: &mut Conn, target: &Profile, i
 
 /// Maps each collation that these tables use and the target lacks to its replacement. Omits replacements with
 /// the same comparison rules.
-async fn replaced(
+async fn collation_replacements(
     tables: &[&TableName],
     source: &mut Conn,
     target: &Profile,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the collations of the source's tables");
     let mut used = catalog::list_default_collations(source).await.map_err(failed)?;
-    if tables.len() <= MOST_TABLES {
+    if tables.len() <= MAX_TABLES_FOR_COLUMN_SCAN {
         used.extend(catalog::list_column_collations(source).await.map_err(failed)?);
     }
     let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
@@ -61,7 +66,7 @@ async fn replaced(
         .map(|(_, _, name)| name)
         .collect();
     // The flavour of the source does not affect the translation of collations.
-    let dialect = translation::between(Flavor::MySql, target);
+    let dialect = translation::definition_dialect(Flavor::MySql, target);
     let mut replaced = BTreeMap::new();
     for name in used {
         dialect.translate(&format!("COLLATE {name}"), |from, to| {

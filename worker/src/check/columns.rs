@@ -8,31 +8,31 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::{
-    SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extract_misfits,
-    has_unchecked_generated_columns, misfits, narrower,
+    SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extracted_column_errors,
+    has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
 use dm_target::Profile;
 use mysql_async::Conn;
 use tokio::time::Instant;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog::{self, definition_from_result, show_create_table_sql},
     failure::{Failure, from_mysql, server_role},
     rules::Rules,
-    translation::{no_extract_target, unfit},
+    translation::{missing_extract_table_error, unsupported_table_reason},
 };
 
 const ITEM: &str = "target_columns";
 /// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
-const MOST_TABLES: usize = 1000;
+const MAX_COMPARED_TABLES: usize = 1000;
 /// No further table is compared after this time, so that a slow link does not use up the timeout of the
 /// entire pre-check.
-const LONGEST: Duration = Duration::from_secs(10);
-const MOST_LINES: usize = 20;
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_MESSAGE_ENTRIES: usize = 20;
 
 /// The flavour and the major and minor version of a server.
-struct Server {
+struct ServerVersion {
     flavor: Flavor,
     version: Vec<u32>,
 }
@@ -42,55 +42,57 @@ struct Server {
 ///
 /// If the task `resumes` from a checkpoint, a mismatch is only a warning, because the unread binlog may
 /// contain the DDL that resolves it.
-pub async fn check(
+pub async fn check_columns(
     subtask: &SubtaskConfig,
     resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
     target: (&mut Conn, &Profile),
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
-    if let Err(failure) = compare(subtask, resumes, rules, pairs, source, target, items).await {
+    if let Err(failure) = compare_tables(subtask, resumes, rules, pairs, source, target, items).await {
         items.fail(ITEM, &failure);
     }
 }
 
 /// Adds the items for incompatible columns, missing keys and storage engines. Fails if a definition cannot be
 /// read.
-async fn compare(
+async fn compare_tables(
     subtask: &SubtaskConfig,
     resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
     (target, profile): (&mut Conn, &Profile),
-    items: &mut Items,
+    items: &mut CheckItems,
 ) -> Result<(), Failure> {
     let target_version = match profile.version.as_str() {
-        "" => Server::look(target, Scope::Downstream).await?,
-        version => Server::of(version),
+        "" => ServerVersion::read(target, Scope::Downstream).await?,
+        version => ServerVersion::parse(version),
     };
-    let source_flavor = Server::look(source, Scope::Upstream).await?.flavor;
+    let source_flavor = ServerVersion::read(source, Scope::Upstream).await?.flavor;
     let mut unchecked = Vec::new();
     let (mut errors, mut warnings, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
     let mut narrow = Vec::new();
     let (mut non_transactional, mut grouped_counters, mut text_foreign_keys) =
         (Vec::new(), Vec::new(), Vec::new());
     let (started, mut compared) = (Instant::now(), 0);
-    let targets: Vec<&TableName> = pairs.iter().take(MOST_TABLES).map(|(_, to)| to).collect();
+    let targets: Vec<&TableName> = pairs.iter().take(MAX_COMPARED_TABLES).map(|(_, to)| to).collect();
     let on_target = catalog::query_each_table(target, &targets, show_create_table_sql).await;
     let on_target = on_target.map_err(|e| {
         from_mysql(&e, Scope::Downstream, "cannot read the definitions of the target's tables")
     })?;
     for ((name, to), on_target) in pairs.iter().zip(on_target) {
-        if started.elapsed() > LONGEST {
+        if started.elapsed() > COMPARE_TIMEOUT {
             break;
         }
         compared += 1;
-        let extracted = rules.extracted(name)?;
-        let Some((model, create)) = with_text(source, name, Scope::Upstream).await? else { continue };
-        if let Some(reason) = unfit(&model) {
+        let extracted = rules.extracted_columns(name)?;
+        let Some((model, create)) = read_model_and_sql(source, name, Scope::Upstream).await? else {
+            continue;
+        };
+        if let Some(reason) = unsupported_table_reason(&model) {
             let rejected =
                 if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
             rejected.push(format!("table {name} cannot be replicated: {reason}"));
@@ -106,33 +108,40 @@ async fn compare(
             non_transactional.push(format!("{name} ({engine})"));
         }
         if (source_flavor, target_version.flavor) == (Flavor::MySql, Flavor::MariaDb)
-            && refers_by_text(&model)
+            && has_text_foreign_key(&model)
         {
             text_foreign_keys.push(name.to_string());
         }
-        grouped_counters.extend(model.counted_in_groups().map(|column| format!("{column} of {name}")));
+        grouped_counters
+            .extend(model.grouped_auto_increment_column().map(|column| format!("{column} of {name}")));
         match definition_from_result(on_target)
-            .map(|create| parsed(&create, to, Scope::Downstream))
+            .map(|create| parse_definition(&create, to, Scope::Downstream))
             .transpose()?
         {
             Some(other) => {
                 let other = other.renamed(to.clone());
-                errors.extend(misfits(&model, &other).iter().map(ToString::to_string));
-                narrow.extend(narrower(&model, &other).iter().map(ToString::to_string));
-                errors.extend(extract_misfits(&model, &other, &extracted).iter().map(ToString::to_string));
+                errors.extend(incompatible_columns(&model, &other).iter().map(ToString::to_string));
+                narrow.extend(narrower_columns(&model, &other).iter().map(ToString::to_string));
+                errors.extend(
+                    extracted_column_errors(&model, &other, &extracted).iter().map(ToString::to_string),
+                );
             }
             None if !extracted.is_empty() => {
-                errors.push(no_extract_target(name, to, &extracted).error.message.clone());
+                errors.push(missing_extract_table_error(name, to, &extracted).error.message.clone());
             }
             None => {
                 // Without a load, either the operator or a DDL statement in the binlog creates the table.
                 let missing =
                     if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
-                let (rejected, ignored) = super::profile::lacking(profile, &model, &create);
-                missing
-                    .extend(target_version.lacks(&model, source_flavor, profile).into_iter().chain(rejected));
+                let (rejected, ignored) = super::profile::unsupported_features(profile, &model, &create);
+                missing.extend(
+                    target_version
+                        .unsupported_features(&model, source_flavor, profile)
+                        .into_iter()
+                        .chain(rejected),
+                );
                 warnings.extend(ignored);
-                warnings.extend(target_version.shows(&model));
+                warnings.extend(target_version.invisible_column_warnings(&model));
             }
         }
     }
@@ -145,7 +154,7 @@ async fn compare(
         );
     }
     if !keyless.is_empty() {
-        let tables = lines(&keyless);
+        let tables = format_entries(&keyless);
         items.warn(
             "table_keys",
             format!("tables without a primary key or a unique index on NOT NULL columns: {tables}"),
@@ -159,7 +168,7 @@ async fn compare(
             format!(
                 "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
                  worker cannot compare the values with the source's: {}",
-                lines(&unchecked)
+                format_entries(&unchecked)
             ),
             "Add a primary key on the source, or create the tables on the target with ordinary columns in their place.",
         );
@@ -169,20 +178,20 @@ async fn compare(
             "table_engine",
             format!(
                 "non-transactional tables become InnoDB tables on the target: {}",
-                lines(&non_transactional)
+                format_entries(&non_transactional)
             ),
             "No action is needed. Tables with a key stay writable on the source during the load. Writes \
              to the other tables block until their rows have been read.",
         );
     }
     if !text_foreign_keys.is_empty() {
-        items.tell(
+        items.pass_with_message(
             "foreign_keys",
             format!(
                 "tables with foreign keys on text columns: {}. MySQL can change the character set or \
              collation of such columns with foreign_key_checks=0, but MariaDB cannot. Such a statement \
              stops the task, and the error names the key to drop on the target",
-                lines(&text_foreign_keys)
+                format_entries(&text_foreign_keys)
             ),
         );
     }
@@ -192,19 +201,23 @@ async fn compare(
             format!(
                 "these AUTO_INCREMENT columns are numbered per group of a composite key, which InnoDB does \
              not support: {}",
-                lines(&grouped_counters)
+                format_entries(&grouped_counters)
             ),
             "All rows keep their values, and the column gets its own index on the target. New rows on the \
              target are numbered differently, so have the application set the column explicitly.",
         );
     }
     if !warnings.is_empty() {
-        items.warn(ITEM, lines(&warnings), "If this matters, create the tables on the target manually.");
+        items.warn(
+            ITEM,
+            format_entries(&warnings),
+            "If this matters, create the tables on the target manually.",
+        );
     }
     if errors.is_empty() && !narrow.is_empty() {
         items.warn(
             ITEM,
-            lines(&narrow),
+            format_entries(&narrow),
             "No action is needed as long as all values fit. Values are never truncated: the task stops at \
              the first value that does not fit, and reports it.",
         );
@@ -213,14 +226,14 @@ async fn compare(
     if resumes && !errors.is_empty() {
         items.warn(
             ITEM,
-            lines(&errors),
+            format_entries(&errors),
             "No action is needed if the source table was altered while the task was stopped, because the \
              task will apply the same change. Otherwise the task stops at the first row of the table.",
         );
         return Ok(());
     }
-    items.expect(ITEM, errors.is_empty(), || {
-        Failure::new(Code::CheckFailed, lines(&errors)).scope(Scope::Downstream).workaround(
+    items.require(ITEM, errors.is_empty(), || {
+        Failure::new(Code::CheckFailed, format_entries(&errors)).scope(Scope::Downstream).workaround(
             "Change the columns on the target to the source's types or to wider types (ALTER TABLE ... \
              MODIFY), or exclude the tables with block-allow-list.",
         )
@@ -229,29 +242,29 @@ async fn compare(
 }
 
 /// Returns whether a foreign key of the table includes a column with a character set.
-fn refers_by_text(model: &TableModel) -> bool {
+fn has_text_foreign_key(model: &TableModel) -> bool {
     let columns = model.foreign_keys.iter().flat_map(|key| &key.columns);
     columns.filter_map(|name| model.column(name)).any(|column| column.ty.kind.has_charset())
 }
 
 /// Joins entries with semicolons for a message, and replaces the entries beyond the limit with their count.
-fn lines(all: &[String]) -> String {
-    let mut text = all.iter().take(MOST_LINES).cloned().collect::<Vec<_>>().join("; ");
-    if all.len() > MOST_LINES {
-        text.push_str(&format!("; and {} more", all.len() - MOST_LINES));
+fn format_entries(all: &[String]) -> String {
+    let mut text = all.iter().take(MAX_MESSAGE_ENTRIES).cloned().collect::<Vec<_>>().join("; ");
+    if all.len() > MAX_MESSAGE_ENTRIES {
+        text.push_str(&format!("; and {} more", all.len() - MAX_MESSAGE_ENTRIES));
     }
     text
 }
 
-impl Server {
-    async fn look(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
+impl ServerVersion {
+    async fn read(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
         let version: Option<String> = conn.query_first("SELECT VERSION()").await.map_err(|e| {
             from_mysql(&e, scope, format!("cannot read the version of the {}", server_role(scope)))
         })?;
-        Ok(Self::of(&version.unwrap_or_default()))
+        Ok(Self::parse(&version.unwrap_or_default()))
     }
 
-    fn of(version: &str) -> Self {
+    fn parse(version: &str) -> Self {
         let maria = version.to_lowercase().contains("mariadb");
         Self {
             flavor: if maria { Flavor::MariaDb } else { Flavor::MySql },
@@ -261,7 +274,7 @@ impl Server {
 
     /// Describes the column types and indexes of a source table that this target server cannot create. `from`
     /// is the flavour of the source.
-    fn lacks(&self, model: &TableModel, from: Flavor, profile: &Profile) -> Vec<String> {
+    fn unsupported_features(&self, model: &TableModel, from: Flavor, profile: &Profile) -> Vec<String> {
         let server = match self.flavor {
             Flavor::MySql => "MySQL",
             Flavor::MariaDb => "MariaDB",
@@ -294,7 +307,7 @@ impl Server {
     }
 
     /// Describes the invisible columns of a source table that may become visible on this target server.
-    fn shows(&self, model: &TableModel) -> Vec<String> {
+    fn invisible_column_warnings(&self, model: &TableModel) -> Vec<String> {
         // MySQL prints INVISIBLE inside a version comment, which MariaDB skips.
         let visible =
             |c: &&dm_schema::Column| self.flavor == Flavor::MariaDb && c.invisible && !c.is_generated();
@@ -310,17 +323,17 @@ impl Server {
 }
 
 /// Reads and parses the definition of a table. Returns `None` if the table does not exist.
-pub(super) async fn definition(
+pub(super) async fn read_table_model(
     conn: &mut Conn,
     name: &TableName,
     scope: Scope,
 ) -> Result<Option<TableModel>, Failure> {
-    Ok(with_text(conn, name, scope).await?.map(|(model, _)| model))
+    Ok(read_model_and_sql(conn, name, scope).await?.map(|(model, _)| model))
 }
 
 /// Returns the parsed definition of a table and its `CREATE TABLE` statement, or `None` if the table does not
 /// exist.
-async fn with_text(
+async fn read_model_and_sql(
     conn: &mut Conn,
     name: &TableName,
     scope: Scope,
@@ -333,10 +346,10 @@ async fn with_text(
         )
     };
     let create = catalog::table_definition(conn, name).await.map_err(failed)?;
-    create.map(|create| Ok((parsed(&create, name, scope)?, create))).transpose()
+    create.map(|create| Ok((parse_definition(&create, name, scope)?, create))).transpose()
 }
 
-fn parsed(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
+fn parse_definition(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
     TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default()).map_err(
         |e| {
             Failure::new(

@@ -3,16 +3,16 @@ use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::failure::{Failure, from_mysql, server_role};
 
 const ITEM: &str = "conn_number";
 
 /// Fails the item if `max_connections` is below `needed`, and warns if fewer than `needed` connections are
 /// currently free.
-pub async fn check(conn: &mut Conn, needed: u64, scope: Scope, items: &mut Items) {
+pub async fn check_free_connections(conn: &mut Conn, needed: u64, scope: Scope, items: &mut CheckItems) {
     let server = server_role(scope);
-    let (max, used) = match read(conn).await {
+    let (max, used) = match read_connection_usage(conn).await {
         Ok(found) => found,
         Err(error) => {
             return items
@@ -38,23 +38,23 @@ pub async fn check(conn: &mut Conn, needed: u64, scope: Scope, items: &mut Items
 }
 
 /// Returns the server's connection limit and the number of connections in use.
-pub async fn read(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
+pub async fn read_connection_usage(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
     let max: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await?;
     let used: Option<(String, u64)> = conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await?;
-    Ok((limit(max), used.map_or(0, |(_, used)| used)))
+    Ok((effective_limit(max), used.map_or(0, |(_, used)| used)))
 }
 
 /// Returns the connection limit for a value of `max_connections`. TiDB reports 0 for no limit.
-fn limit(max_connections: Option<u64>) -> u64 {
+fn effective_limit(max_connections: Option<u64>) -> u64 {
     max_connections.filter(|max| *max > 0).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::limit;
+    use super::effective_limit;
 
     #[test]
     fn zero_max_connections_on_tidb_is_unlimited() {
-        assert_eq!((limit(Some(0)), limit(Some(151))), (u64::MAX, 151));
+        assert_eq!((effective_limit(Some(0)), effective_limit(Some(151))), (u64::MAX, 151));
     }
 }

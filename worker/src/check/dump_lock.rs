@@ -4,24 +4,24 @@ use dm_proto::{
     error::{Code, Scope},
 };
 
-use super::Items;
+use super::CheckItems;
 use crate::{failure::Failure, privileges::Grants, source::SourceIdentity};
 
 pub const ITEM: &str = "dump_lock";
-const EVERYTHING: &[&str] = &["RELOAD", "FLUSH_TABLES"];
-const TABLES: &[&str] = &["LOCK TABLES"];
+const GLOBAL_LOCK_PRIVILEGES: &[&str] = &["RELOAD", "FLUSH_TABLES"];
+const TABLE_LOCK_PRIVILEGES: &[&str] = &["LOCK TABLES"];
 
 /// Reports how the load will get a consistent snapshot: with a global read lock, with table locks, or without
 /// a lock by GTID. Fails the item if no method is available.
 ///
 /// The load tries the methods in the same order. If a managed server rejects a lock despite the grant, the
 /// load uses the next method.
-pub fn check(
+pub fn check_dump_lock(
     identity: &SourceIdentity,
     subtask: &SubtaskConfig,
     grants: &Grants,
     user: &str,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     let reads = matches!(subtask.task_mode, TaskMode::Full | TaskMode::All | TaskMode::Dump);
     if !reads || identity.flavor != dm_binlog::Flavor::MySql {
@@ -29,15 +29,15 @@ pub fn check(
     }
     let kind = subtask.mydumper.consistency;
     let can_use = |lock: Consistency, names: &[&str]| {
-        (kind == Consistency::Auto || kind == lock) && grants.somewhere(names)
+        (kind == Consistency::Auto || kind == lock) && grants.has_anywhere(names)
     };
-    if can_use(Consistency::Flush, EVERYTHING) {
+    if can_use(Consistency::Flush, GLOBAL_LOCK_PRIVILEGES) {
         return items.pass(ITEM);
     }
     let lacks = format!("source account {user} lacks RELOAD");
-    if can_use(Consistency::Lock, TABLES) {
+    if can_use(Consistency::Lock, TABLE_LOCK_PRIVILEGES) {
         let prefix = if kind == Consistency::Auto { format!("{lacks}: ") } else { String::new() };
-        return items.tell(
+        return items.pass_with_message(
             ITEM,
             format!("{prefix}the snapshot is opened under LOCK TABLES ... READ on the copied tables"),
         );
@@ -45,7 +45,7 @@ pub fn check(
     let privilege = if kind == Consistency::Flush { "RELOAD" } else { "LOCK TABLES" };
     let remedy = format!("Run 'GRANT {privilege} ON *.* TO {user};' on the source.");
     let allows_no_lock = matches!(kind, Consistency::Auto | Consistency::None);
-    if allows_no_lock && identity.has_gtids() {
+    if allows_no_lock && identity.enforces_gtids() {
         let prefix =
             if kind == Consistency::Auto { format!("{lacks} and LOCK TABLES: ") } else { String::new() };
         let message = format!(
@@ -53,7 +53,7 @@ pub fn check(
              the source is written to continuously"
         );
         return match kind {
-            Consistency::None => items.tell(ITEM, message),
+            Consistency::None => items.pass_with_message(ITEM, message),
             _ => items.warn(ITEM, message, remedy),
         };
     }
@@ -78,7 +78,7 @@ pub fn check(
         }
         _ => remedy,
     };
-    if grants.roles() {
+    if grants.has_roles() {
         items.warn(ITEM, format!("{message}, unless a role grants it"), remedy);
     } else {
         items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
@@ -96,7 +96,7 @@ mod tests {
     fn reports_the_snapshot_method() {
         let identity = |gtids: &str| {
             let variables = [("version", "8.0.36"), ("gtid_mode", gtids)];
-            SourceIdentity::of(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+            SourceIdentity::from_variables(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
         };
         let run_check = |gtids: &str, grant: &str, arguments: &str| {
             let file = format!(
@@ -106,8 +106,8 @@ mod tests {
             let subtask = TaskConfig::parse(&file).unwrap().subtask("s").unwrap();
             let grants =
                 Grants::parse([format!("GRANT SELECT{grant} ON *.* TO `u`@`%`").as_str()].into_iter());
-            let mut items = Items::default();
-            check(&identity(gtids), &subtask, &grants, "'u'@'%'", &mut items);
+            let mut items = CheckItems::default();
+            check_dump_lock(&identity(gtids), &subtask, &grants, "'u'@'%'", &mut items);
             let item = items.into_list().remove(0);
             (item.state, item.message, item.instruction)
         };

@@ -5,12 +5,12 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::{Items, load_privileges, other_objects};
+use super::{CheckItems, load_privileges, other_objects};
 use crate::{
     failure::Failure,
     guards::{
         Hazard, MigratedTables,
-        automation::{Automation, Offenders},
+        automation::{Offenders, TriggersAndEvents},
         cascades::{self, TargetKeys},
         replica::ReplicaState,
         visibility,
@@ -20,30 +20,30 @@ use crate::{
 };
 
 /// Records the results of the checks.
-struct Report<'a> {
-    items: &'a mut Items,
+struct HazardReport<'a> {
+    items: &'a mut CheckItems,
     /// The task resumes, and was first started by a release without these checks.
     lenient: bool,
 }
 
-impl Report<'_> {
+impl HazardReport<'_> {
     /// Passes the item if `failure` is `None`. Otherwise fails the item, or only warns in lenient mode.
-    fn fail(&mut self, item: &str, failure: Option<Failure>) {
+    fn add_result(&mut self, item: &str, failure: Option<Failure>) {
         match failure {
             None => self.items.pass(item),
-            Some(failure) if self.lenient => self.items.warn_of(item, &failure),
+            Some(failure) if self.lenient => self.items.warn_about(item, &failure),
             Some(failure) => self.items.fail(item, &failure),
         }
     }
 
     /// Records the item of a hazard, which passes if there are no offending `objects`.
-    fn hazard(&mut self, hazard: Hazard, objects: &[String]) {
-        self.fail(hazard.item(), hazard.failure(objects));
+    fn add_hazard(&mut self, hazard: Hazard, objects: &[String]) {
+        self.add_result(hazard.item(), hazard.failure(objects));
     }
 
-    fn automation(&mut self, offenders: &Offenders) {
-        self.hazard(Hazard::Triggers, &offenders.triggers);
-        self.hazard(Hazard::Events, &offenders.events);
+    fn add_triggers_and_events(&mut self, offenders: &Offenders) {
+        self.add_hazard(Hazard::Triggers, &offenders.triggers);
+        self.add_hazard(Hazard::Events, &offenders.events);
     }
 }
 
@@ -51,50 +51,51 @@ impl Report<'_> {
 /// foreign key cascades, unlogged replication and hidden objects.
 ///
 /// `resumes` is true if the task has a checkpoint. `target` is `None` for a dump.
-pub async fn check(
+pub async fn check_hazards(
     subtask: &SubtaskConfig,
     resumes: bool,
     source: &mut Conn,
     target: Option<&mut Conn>,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     // Invalid rules are reported by the check of the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    if let Err(failure) = Box::pin(run(subtask, &rules, resumes, source, target, items)).await {
+    if let Err(failure) = Box::pin(run_hazard_checks(subtask, &rules, resumes, source, target, items)).await {
         items.fail(visibility::ITEM, &failure);
     }
 }
 
 /// Checks the target for triggers and events, for a task that only loads dump files.
-pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, items: &mut Items) {
+pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, items: &mut CheckItems) {
     let Ok(rules) = Rules::new(subtask) else { return };
-    match Automation::read(target, subtask).await {
-        Ok(automation) => Report { items, lenient: false }.automation(&automation.by_rules(&rules)),
+    match TriggersAndEvents::read(target, subtask).await {
+        Ok(automation) => HazardReport { items, lenient: false }
+            .add_triggers_and_events(&automation.affecting_rules(&rules)),
         Err(failure) => items.fail(Hazard::Triggers.item(), &failure),
     }
 }
 
 /// Adds an item for each hazard that applies to the task's mode. Fails if a query fails.
-async fn run(
+async fn run_hazard_checks(
     subtask: &SubtaskConfig,
     rules: &Rules,
     resumes: bool,
     source: &mut Conn,
     mut target: Option<&mut Conn>,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) -> Result<(), Failure> {
     let identity = SourceIdentity::read(source).await?;
     let migrated = MigratedTables::read(source, rules).await?;
-    let mut report = Report { items, lenient: false };
+    let mut report = HazardReport { items, lenient: false };
     let mut target_is_tidb = false;
     if let Some(target) = target.as_deref_mut() {
-        let automation = Automation::read(target, subtask).await?;
+        let automation = TriggersAndEvents::read(target, subtask).await?;
         report.lenient = resumes && automation.legacy_task;
-        report.automation(&automation.on_tables(&migrated));
+        report.add_triggers_and_events(&automation.affecting_tables(&migrated));
         let grants = visibility::read_grants(target, Scope::Downstream).await?;
         target_is_tidb = grants.is_tidb();
-        for finding in visibility::hidden_automation(&grants, &migrated) {
-            report.items.warn_of(visibility::ITEM, &finding);
+        for finding in visibility::hidden_triggers_and_events(&grants, &migrated) {
+            report.items.warn_about(visibility::ITEM, &finding);
         }
     }
     let grants = visibility::read_grants(source, Scope::Upstream).await?;
@@ -102,48 +103,49 @@ async fn run(
     let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
     match visibility::hidden_tables(&grants, &schemas, subtask, rules) {
         // The stream does not skip a hidden table: it stops at the table's first change.
-        Some(finding) if !copies => report.items.warn_of(visibility::ITEM, &finding),
-        failure => report.fail(visibility::ITEM, failure),
+        Some(finding) if !copies => report.items.warn_about(visibility::ITEM, &finding),
+        failure => report.add_result(visibility::ITEM, failure),
     }
     if copies && let Some(finding) = visibility::hidden_databases(&grants, subtask) {
-        report.items.warn_of(visibility::ITEM, &finding);
+        report.items.warn_about(visibility::ITEM, &finding);
     }
-    other_objects::check(rules, &grants, &schemas, &migrated, source, report.items).await;
+    other_objects::check_unmigrated_objects(rules, &grants, &schemas, &migrated, source, report.items).await;
     if copies && !resumes {
-        load_privileges::check(subtask, rules, &identity, &grants, source, report.items).await?;
+        load_privileges::check_load_privileges(subtask, rules, &identity, &grants, source, report.items)
+            .await?;
     }
     let Some(target) = target.filter(|_| subtask.task_mode.syncs()) else { return Ok(()) };
     check_replica(&identity, source, &mut report).await;
     if identity.logs_cascades() {
         return Ok(());
     }
-    let mut keys = cascades::source_keys(source).await?;
+    let mut keys = cascades::read_cascading_keys(source).await?;
     keys.retain(|key| rules.migrates(&key.child));
     let mut lost = cascades::lost_to_filters(&keys, subtask, rules);
     if !keys.is_empty() {
-        let missing = TargetKeys::read(target, !target_is_tidb).await?.missing(&keys, rules);
-        match Hazard::Cascades.failure(&cascades::describe(&missing)) {
+        let missing = TargetKeys::read(target, !target_is_tidb).await?.missing_cascades(&keys, rules);
+        match Hazard::Cascades.failure(&cascades::describe_lost_cascades(&missing)) {
             // The stream may still add the key. The running task checks again when it has caught up.
-            Some(finding) if resumes => report.items.warn_of(Hazard::Cascades.item(), &finding),
+            Some(finding) if resumes => report.items.warn_about(Hazard::Cascades.item(), &finding),
             _ => lost.extend(missing),
         }
     }
-    report.hazard(Hazard::Cascades, &cascades::describe(&lost));
+    report.add_hazard(Hazard::Cascades, &cascades::describe_lost_cascades(&lost));
     Ok(())
 }
 
 /// Checks whether the source is a replica that does not log its updates. A stopped replica is only a warning.
-async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut Report<'_>) {
+async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut HazardReport<'_>) {
     let hazard = Hazard::UnloggedReplica;
     let finding = match ReplicaState::read(source, identity).await {
         Ok(ReplicaState::Stopped) => {
             hazard.failure(&["the source is or was a replica, now stopped".to_owned()])
         }
-        Ok(state) => return report.hazard(hazard, &state.offenders()),
+        Ok(state) => return report.add_hazard(hazard, &state.offenders()),
         // The missing REPLICATION CLIENT privilege is a failure of its own.
         Err(failure) => Some(failure),
     };
     if let Some(finding) = finding {
-        report.items.warn_of(hazard.item(), &finding);
+        report.items.warn_about(hazard.item(), &finding);
     }
 }

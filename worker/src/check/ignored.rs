@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use dm_proto::CheckState;
 
 use super::{
-    Items,
+    CheckItems,
     items::{SOURCE_CONNECTION, TARGET_CONNECTION},
-    start_point::START_TIME,
+    start_point::START_TIME_ITEM,
 };
 
 /// The items that cannot be ignored, because the task cannot be checked or run without them.
-const NEVER: [&str; 9] = [
+const MANDATORY_ITEMS: [&str; 9] = [
     SOURCE_CONNECTION,
     TARGET_CONNECTION,
     "source_config",
@@ -19,10 +19,10 @@ const NEVER: [&str; 9] = [
     "table_map",
     "rules",
     "replication_loop",
-    START_TIME,
+    START_TIME_ITEM,
 ];
 /// Pairs of a name in `ignore-checking-items` and an additional item that the name covers.
-const PARTS: [(&str, &str); 6] = [
+const ITEM_ALIASES: [(&str, &str); 6] = [
     ("table_schema", "table_keys"),
     ("primary_key", "table_keys"),
     ("table_schema", "target_columns"),
@@ -33,11 +33,11 @@ const PARTS: [(&str, &str); 6] = [
 
 /// Removes the warnings of ignored items, and downgrades their failures to warnings. The operator thus still
 /// sees what may stop the task later.
-pub fn apply(ignored: &BTreeSet<String>, items: &mut Items) {
+pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
     let all = ignored.contains("all");
     let covers = |item: &str| {
-        let part = PARTS.iter().any(|(name, of)| *of == item && ignored.contains(*name));
-        !NEVER.contains(&item) && (all || part || ignored.contains(item))
+        let part = ITEM_ALIASES.iter().any(|(name, of)| *of == item && ignored.contains(*name));
+        !MANDATORY_ITEMS.contains(&item) && (all || part || ignored.contains(item))
     };
     let list = items.list_mut();
     list.retain(|item| item.state() != CheckState::Warning || !covers(&item.name));
@@ -57,12 +57,12 @@ mod tests {
     use dm_proto::error::Code;
 
     fn states(ignored: &[&str]) -> Vec<(String, String)> {
-        let mut items = Items::default();
-        for name in ["version", "binlog_format", "target_columns", "source_connection", START_TIME] {
+        let mut items = CheckItems::default();
+        for name in ["version", "binlog_format", "target_columns", "source_connection", START_TIME_ITEM] {
             items.fail(name, &Failure::new(Code::CheckFailed, "why"));
         }
         items.warn("server_id", "m", "");
-        apply(&ignored.iter().map(ToString::to_string).collect(), &mut items);
+        apply_ignored_items(&ignored.iter().map(ToString::to_string).collect(), &mut items);
         items.into_list().into_iter().map(|i| (i.name, i.state)).collect()
     }
 
@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(state(&["table_schema"], "target_columns").as_deref(), Some("warning"));
         assert_eq!(state(&["all"], "version").as_deref(), Some("warning"));
         assert_eq!(state(&["all"], "source_connection").as_deref(), Some("failure"));
-        assert_eq!(state(&["all"], START_TIME).as_deref(), Some("failure"));
+        assert_eq!(state(&["all"], START_TIME_ITEM).as_deref(), Some("failure"));
         assert_eq!(state(&["version"], "server_id").as_deref(), Some("warning"));
         assert_eq!(state(&["server_id"], "server_id"), None);
     }

@@ -6,7 +6,7 @@ use dm_proto::{CheckState, worker::CheckItem};
 use crate::failure::Failure;
 
 /// Limits the pre-check of one subtask, so that a hung database cannot block the response.
-pub const DEADLINE: Duration = Duration::from_secs(20);
+pub const PRE_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The item that reports whether the source accepts connections.
 pub const SOURCE_CONNECTION: &str = "source_connection";
@@ -16,21 +16,21 @@ pub const TARGET_CONNECTION: &str = "target_connection";
 /// The results of a pre-check, in the order of checking. Items have the names that `ignore-checking-items`
 /// uses.
 #[derive(Debug)]
-pub struct Items {
-    begun: Instant,
+pub struct CheckItems {
+    started: Instant,
     list: Vec<CheckItem>,
 }
 
-impl Default for Items {
+impl Default for CheckItems {
     fn default() -> Self {
-        Self { begun: Instant::now(), list: Vec::new() }
+        Self { started: Instant::now(), list: Vec::new() }
     }
 }
 
-impl Items {
+impl CheckItems {
     /// Returns the time since the pre-check started.
     pub fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 
     /// Records that the item `name` has passed.
@@ -43,7 +43,7 @@ impl Items {
     }
 
     /// Records that the item `name` has passed, with an informational message.
-    pub fn tell(&mut self, name: &str, message: String) {
+    pub fn pass_with_message(&mut self, name: &str, message: String) {
         self.list.push(CheckItem {
             name: name.to_owned(),
             state: CheckState::Success.into(),
@@ -53,7 +53,7 @@ impl Items {
     }
 
     /// Appends the results of checks that ran concurrently.
-    pub fn append(&mut self, other: Items) {
+    pub fn append(&mut self, other: CheckItems) {
         self.list.extend(other.list);
     }
 
@@ -74,19 +74,19 @@ impl Items {
     }
 
     /// Records an error as a warning.
-    pub fn warn_of(&mut self, name: &str, failure: &Failure) {
+    pub fn warn_about(&mut self, name: &str, failure: &Failure) {
         self.warn(name, failure.message_with_cause(), failure.error.workaround.to_string());
     }
 
     /// Records that a rule of the task matches something on this source. The master needs this because other
     /// sources may share the rule without matching it.
-    pub fn used(&mut self, name: &str, rule: String) {
+    pub fn mark_rule_used(&mut self, name: &str, rule: String) {
         self.pass(name);
-        self.of_rule(rule);
+        self.set_last_rule(rule);
     }
 
     /// Attributes the most recent result to a rule of the task.
-    pub fn of_rule(&mut self, rule: String) {
+    pub fn set_last_rule(&mut self, rule: String) {
         if let Some(item) = self.list.last_mut() {
             item.rule = rule;
         }
@@ -105,7 +105,7 @@ impl Items {
     }
 
     /// Downgrades the failures of the item `name` to warnings, and appends `explanation` to their messages.
-    pub fn only_warn(&mut self, name: &str, explanation: &str) {
+    pub fn downgrade_to_warning(&mut self, name: &str, explanation: &str) {
         for item in
             self.list.iter_mut().filter(|item| item.name == name && item.state() == CheckState::Failure)
         {
@@ -116,7 +116,7 @@ impl Items {
     }
 
     /// Passes the item `name` if `condition` is true, and otherwise fails it with the result of `failure`.
-    pub fn expect(&mut self, name: &str, condition: bool, failure: impl FnOnce() -> Failure) {
+    pub fn require(&mut self, name: &str, condition: bool, failure: impl FnOnce() -> Failure) {
         if condition { self.pass(name) } else { self.fail(name, &failure()) }
     }
 

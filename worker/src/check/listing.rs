@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 
-use super::{items::DEADLINE, subtask};
+use super::{items::PRE_CHECK_TIMEOUT, parse_subtasks};
 use crate::{
     catalog,
     failure::{Failure, from_mysql},
@@ -15,12 +15,12 @@ use crate::{
 };
 
 /// Handles a request to list a source's tables, with a timeout. An error is returned inside the response.
-pub async fn run(request: &TablesRequest) -> TablesResponse {
-    let listed = match tokio::time::timeout(DEADLINE, list(request)).await {
+pub async fn list_source_tables(request: &TablesRequest) -> TablesResponse {
+    let listed = match tokio::time::timeout(PRE_CHECK_TIMEOUT, query_table_routes(request)).await {
         Ok(listed) => listed,
         Err(_) => {
             let message = format!(
-                "cannot list the tables of source {}: timed out after {DEADLINE:?}",
+                "cannot list the tables of source {}: timed out after {PRE_CHECK_TIMEOUT:?}",
                 request.source_id
             );
             Err(Failure::new(Code::CheckOpenDatabase, message))
@@ -32,11 +32,11 @@ pub async fn run(request: &TablesRequest) -> TablesResponse {
 
 /// Lists the source's databases and tables. If the request has a task, returns only the migrated tables, with
 /// their target names.
-async fn list(request: &TablesRequest) -> Result<TablesResponse, Failure> {
+async fn query_table_routes(request: &TablesRequest) -> Result<TablesResponse, Failure> {
     let source = SourceConfig::parse(&request.source_config)?;
     let rules = match request.task_config.as_str() {
         "" => None,
-        task => Some(Rules::new(&subtask(task, &request.source_id)?.0.with_source(&source))?),
+        task => Some(Rules::new(&parse_subtasks(task, &request.source_id)?.0.with_source(&source))?),
     };
     let mut conn = source::connect(&source).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables");

@@ -7,11 +7,11 @@ use dm_proto::{
 use dm_schema::{TableName, becomes_innodb, quote_identifier};
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog,
     failure::{Failure, from_mysql},
-    guards::name_list,
+    guards::format_name_list,
     privileges::Grants,
     rules::Rules,
     source::SourceIdentity,
@@ -21,26 +21,26 @@ const ITEM: &str = "dump_privilege";
 
 /// Checks that the source account has PROCESS if `max-history-length` needs it, and LOCK TABLES for
 /// non-transactional tables.
-pub async fn check(
+pub async fn check_load_privileges(
     subtask: &SubtaskConfig,
     rules: &Rules,
     identity: &SourceIdentity,
     grants: &Grants,
     source: &mut Conn,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) -> Result<(), Failure> {
     let account = grants.account();
     // MariaDB reports the history length in a status variable, which needs no privilege.
     if subtask.loader.max_history_length > 0
         && identity.flavor == Flavor::MySql
-        && !grants.global(&["PROCESS"])
+        && !grants.has_global(&["PROCESS"])
     {
         let message =
             format!("account {account} lacks PROCESS on the source, which `max-history-length` needs");
         let remedy = format!("Run \"GRANT PROCESS ON *.* TO {account};\" on the source.");
         items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
     }
-    if grants.global(&["LOCK TABLES"]) {
+    if grants.has_global(&["LOCK TABLES"]) {
         return Ok(());
     }
     let rows = catalog::list_non_innodb_tables(source).await;
@@ -50,7 +50,9 @@ pub async fn check(
         .into_iter()
         .filter(|(.., engine)| becomes_innodb(engine))
         .map(|(table, _)| table)
-        .filter(|table| rules.copies(table) && !grants.on_schema(&table.schema, &["LOCK TABLES"]))
+        .filter(|table| {
+            rules.selects_for_load(table) && !grants.has_on_schema(&table.schema, &["LOCK TABLES"])
+        })
         .collect();
     if let Some(first) = tables.first() {
         // Whether a table needs the lock depends on its keys and on the target. The load stops before it copies a row.
@@ -60,7 +62,7 @@ pub async fn check(
             format!(
                 "account {account} lacks LOCK TABLES on the source, which the load may need for these \
                  non-transactional tables: {}",
-                name_list(&names)
+                format_name_list(&names)
             ),
             format!(
                 "Run \"GRANT LOCK TABLES ON {}.* TO {account};\" on the source, for each of their databases.",

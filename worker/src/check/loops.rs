@@ -17,31 +17,31 @@ use futures::{StreamExt as _, stream};
 use mysql_async::{Conn, Row};
 use tracing::warn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog,
-    connection::{self, typed},
+    connection::{self, convert_rows},
     failure::{Failure, from_mysql},
-    guards::loops::{Origin, maps_to_itself},
+    guards::loops::{Origin, self_replication_failure},
     rules::Rules,
 };
 
 const ITEM: &str = "replication_loop";
 /// A server of another task that is down must not block this task. The stream still detects a loop through it.
 const OTHER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
-const CONCURRENT_SERVERS: usize = 32;
+const MAX_CONCURRENT_SERVERS: usize = 32;
 /// Stands for the future tables of a task that has no table yet.
 const ANY_NAME: &str = "*";
 
 /// A task or a native replication channel that copies changes from one server to another.
-struct Link {
+struct ReplicationLink {
     from: ServerIdentity,
     to: ServerIdentity,
     /// The task and its rules; `None` for native replication.
     task: Option<(String, Rules)>,
 }
 
-impl Link {
+impl ReplicationLink {
     /// Returns the table to which this link writes the changes of `table`, or `None` if it does not replicate
     /// the table.
     fn target_of(&self, table: &TableName) -> Option<TableName> {
@@ -54,12 +54,12 @@ impl Link {
 }
 
 /// Fails the item if the task's writes would return to the source tables that it reads.
-pub async fn check(
+pub async fn check_replication_loops(
     request: &CheckRequest,
     subtask: &SubtaskConfig,
     source: &mut Conn,
     target: &mut Conn,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     // The check of the tables reports invalid rules.
     let Ok(rules) = Rules::new(subtask) else { return };
@@ -83,19 +83,20 @@ async fn find_loop(
     let target_failure = |error| {
         from_mysql(&error, Scope::Downstream, "cannot query the target for the replication loop check")
     };
-    let (source_variables, target_variables) = tokio::join!(Variables::read(source), Variables::read(target));
+    let (source_variables, target_variables) =
+        tokio::join!(IdentityVariables::read(source), IdentityVariables::read(target));
     let (source_variables, target_variables) =
         (source_variables.map_err(source_failure)?, target_variables.map_err(target_failure)?);
     let (from, to) = (source_variables.identity(), target_variables.identity());
 
-    let tables = tables(subtask, &rules, source).await.map_err(source_failure)?;
+    let tables = migrated_tables(subtask, &rules, source).await.map_err(source_failure)?;
     let mut links = links_into(&from, &tables, &request.running).await;
     if is_replica_of(source, &target_variables).await.map_err(source_failure)? {
-        links.push(Link { from: to.clone(), to: from.clone(), task: None });
+        links.push(ReplicationLink { from: to.clone(), to: from.clone(), task: None });
     }
-    let own = Link { from, to, task: Some((subtask.task.clone(), rules)) };
+    let own = ReplicationLink { from, to, task: Some((subtask.task.clone(), rules)) };
     for table in &tables {
-        if let Some(path) = way_back(table, &own, &links) {
+        if let Some(path) = find_return_path(table, &own, &links) {
             return Err(loop_error(table, &path));
         }
     }
@@ -103,7 +104,7 @@ async fn find_loop(
 }
 
 /// Lists the migrated tables. If there is none yet, returns names that stand for the tables that will be migrated.
-async fn tables(
+async fn migrated_tables(
     subtask: &SubtaskConfig,
     rules: &Rules,
     source: &mut Conn,
@@ -121,12 +122,16 @@ async fn tables(
 }
 
 /// Returns the links after `own` over which a change of `table` returns to that table.
-fn way_back<'a>(table: &TableName, own: &'a Link, others: &'a [Link]) -> Option<Vec<&'a Link>> {
-    let start = Origin::of(&own.from, table);
+fn find_return_path<'a>(
+    table: &TableName,
+    own: &'a ReplicationLink,
+    others: &'a [ReplicationLink],
+) -> Option<Vec<&'a ReplicationLink>> {
+    let start = Origin::new(&own.from, table);
     let mut pending = vec![(&own.to, own.target_of(table)?, Vec::new())];
     let mut visited = HashSet::new();
     while let Some((server, name, path)) = pending.pop() {
-        let origin = Origin::of(server, &name);
+        let origin = Origin::new(server, &name);
         if origin == start {
             return Some(path);
         }
@@ -141,9 +146,9 @@ fn way_back<'a>(table: &TableName, own: &'a Link, others: &'a [Link]) -> Option<
 }
 
 /// Builds the failure for changes of `table` that would return to the source over the links in `path`.
-fn loop_error(table: &TableName, path: &[&Link]) -> Failure {
-    let Some(last) = path.last() else { return maps_to_itself(table) };
-    let name = |link: &&Link| match &link.task {
+fn loop_error(table: &TableName, path: &[&ReplicationLink]) -> Failure {
+    let Some(last) = path.last() else { return self_replication_failure(table) };
+    let name = |link: &&ReplicationLink| match &link.task {
         Some((task, _)) => format!("task {task}"),
         None => "native replication".to_owned(),
     };
@@ -158,29 +163,37 @@ fn loop_error(table: &TableName, path: &[&Link]) -> Failure {
 }
 
 /// Finds the running subtasks that write to `source`, those that write to their sources, and so on.
-async fn links_into(source: &ServerIdentity, tables: &[TableName], running: &[RunningSubtask]) -> Vec<Link> {
-    let mut others: Vec<_> = running.iter().filter_map(following).collect();
-    if !others.iter().any(|(_, _, rules)| tables.iter().any(|table| rules.may_feed(table))) {
+async fn links_into(
+    source: &ServerIdentity,
+    tables: &[TableName],
+    running: &[RunningSubtask],
+) -> Vec<ReplicationLink> {
+    let mut others: Vec<_> = running.iter().filter_map(parse_syncing_subtask).collect();
+    if !others.iter().any(|(_, _, rules)| tables.iter().any(|table| rules.may_write_to(table))) {
         return Vec::new();
     }
-    let targets = identify(others.iter().map(|(_, subtask, _)| &subtask.target)).await;
+    let targets = identify_servers(others.iter().map(|(_, subtask, _)| &subtask.target)).await;
     let (mut links, mut reached) = (Vec::new(), vec![source.clone()]);
     while let Some(to) = reached.pop() {
         let writers: Vec<_> = others
             .extract_if(.., |(_, subtask, _)| targets.get(&address(&subtask.target)) == Some(&to))
             .collect();
-        let sources = identify(writers.iter().map(|(source, ..)| &source.from)).await;
+        let sources = identify_servers(writers.iter().map(|(source, ..)| &source.from)).await;
         for (source, subtask, rules) in writers {
             let Some(from) = sources.get(&address(&source.from)) else { continue };
             reached.push(from.clone());
-            links.push(Link { from: from.clone(), to: to.clone(), task: Some((subtask.task, rules)) });
+            links.push(ReplicationLink {
+                from: from.clone(),
+                to: to.clone(),
+                task: Some((subtask.task, rules)),
+            });
         }
     }
     links
 }
 
 /// Returns the configuration of a subtask that follows the binlog. A subtask with an invalid file cannot run.
-fn following(running: &RunningSubtask) -> Option<(SourceConfig, SubtaskConfig, Rules)> {
+fn parse_syncing_subtask(running: &RunningSubtask) -> Option<(SourceConfig, SubtaskConfig, Rules)> {
     let source = SourceConfig::parse(&running.source_config).ok()?;
     let subtask =
         TaskConfig::parse(&running.task_config).ok()?.subtask(&running.source_id)?.with_source(&source);
@@ -193,11 +206,13 @@ fn address(server: &Endpoint) -> String {
 }
 
 /// Returns the identities of the servers that respond, by address.
-async fn identify<'a>(servers: impl Iterator<Item = &'a Endpoint>) -> HashMap<String, ServerIdentity> {
+async fn identify_servers<'a>(
+    servers: impl Iterator<Item = &'a Endpoint>,
+) -> HashMap<String, ServerIdentity> {
     let distinct: HashMap<String, Endpoint> =
         servers.map(|server| (address(server), server.clone())).collect();
     let identified = stream::iter(distinct).map(|(address, server)| async move {
-        let reading = async { Variables::read(&mut connection::open(&server).await?).await };
+        let reading = async { IdentityVariables::read(&mut connection::open(&server).await?).await };
         let reason = match tokio::time::timeout(OTHER_SERVER_TIMEOUT, Box::pin(reading)).await {
             Ok(Ok(variables)) => return Some((address, variables.identity())),
             Ok(Err(error)) => error.to_string(),
@@ -206,16 +221,16 @@ async fn identify<'a>(servers: impl Iterator<Item = &'a Endpoint>) -> HashMap<St
         warn!(server = %address, %reason, "the check for replication loops cannot reach a server of another task");
         None
     });
-    identified.buffer_unordered(CONCURRENT_SERVERS).filter_map(std::future::ready).collect().await
+    identified.buffer_unordered(MAX_CONCURRENT_SERVERS).filter_map(std::future::ready).collect().await
 }
 
 /// The variables that identify a server.
-struct Variables(BTreeMap<String, String>);
+struct IdentityVariables(BTreeMap<String, String>);
 
-impl Variables {
+impl IdentityVariables {
     async fn read(conn: &mut Conn) -> mysql_async::Result<Self> {
         let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", ServerIdentity::VARIABLES);
-        Ok(Self(typed::<(String, String)>(conn.query(sql).await?)?.into_iter().collect()))
+        Ok(Self(convert_rows::<(String, String)>(conn.query(sql).await?)?.into_iter().collect()))
     }
 
     fn get(&self, name: &str) -> &str {
@@ -223,12 +238,12 @@ impl Variables {
     }
 
     fn identity(&self) -> ServerIdentity {
-        ServerIdentity::of(|name| self.get(name))
+        ServerIdentity::from_variables(|name| self.get(name))
     }
 }
 
 /// Returns whether the source is applying all changes of the target as a replica.
-async fn is_replica_of(source: &mut Conn, target: &Variables) -> mysql_async::Result<bool> {
+async fn is_replica_of(source: &mut Conn, target: &IdentityVariables) -> mysql_async::Result<bool> {
     for sql in ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"] {
         match source.query::<Row, _>(sql).await {
             Ok(channels) => return Ok(channels.iter().any(|channel| replicates_from(channel, target))),
@@ -241,7 +256,7 @@ async fn is_replica_of(source: &mut Conn, target: &Variables) -> mysql_async::Re
 }
 
 /// Returns whether a row of `SHOW REPLICA STATUS` describes a running, unfiltered channel from the target.
-fn replicates_from(channel: &Row, target: &Variables) -> bool {
+fn replicates_from(channel: &Row, target: &IdentityVariables) -> bool {
     let field = |name: &str| {
         let names = [name.to_owned(), name.replace("Master", "Source").replace("Slave", "Replica")];
         names.iter().find_map(|name| channel.get_opt::<String, &str>(name)?.ok()).unwrap_or_default()

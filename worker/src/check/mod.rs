@@ -1,5 +1,5 @@
 //! Pre-checks report what would stop a subtask later. Only [`definitions`] writes: to a scratch table in the meta schema.
-mod added;
+mod added_tables;
 mod binlog_db;
 mod checkpoint;
 mod collations;
@@ -31,83 +31,101 @@ use dm_proto::{
     worker::{CheckRequest, CheckResponse},
 };
 
-use items::DEADLINE;
-pub use items::Items;
+pub use items::CheckItems;
+use items::PRE_CHECK_TIMEOUT;
 
 use crate::{
     checkpoint::check_stored_format,
-    context::{CheckedTarget, lanes},
+    context::{ProfileCache, lane_count},
     failure::Failure,
     unit::added::ADDED_TABLES,
 };
 
 /// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.
 /// Stores the target's profile in `checked_target`.
-pub async fn run(request: &CheckRequest, checked_target: &CheckedTarget) -> CheckResponse {
-    let mut items = Items::default();
-    if tokio::time::timeout(DEADLINE, check(request, checked_target, &mut items)).await.is_err() {
+pub async fn run_pre_check(request: &CheckRequest, checked_target: &ProfileCache) -> CheckResponse {
+    let mut items = CheckItems::default();
+    if tokio::time::timeout(PRE_CHECK_TIMEOUT, run_all_checks(request, checked_target, &mut items))
+        .await
+        .is_err()
+    {
         items.fail(
             "deadline",
-            &Failure::new(Code::CheckOpenDatabase, format!("the pre-check timed out after {DEADLINE:?}")),
+            &Failure::new(
+                Code::CheckOpenDatabase,
+                format!("the pre-check timed out after {PRE_CHECK_TIMEOUT:?}"),
+            ),
         );
     }
     CheckResponse { items: items.into_list() }
 }
 
 /// Runs every check that applies to the request, and adds the results to `items`.
-async fn check(request: &CheckRequest, checked_target: &CheckedTarget, items: &mut Items) {
+async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, items: &mut CheckItems) {
     let source = match SourceConfig::parse(&request.source_config) {
         Ok(source) => source,
         Err(error) => return items.fail("source_config", &error.into()),
     };
     let subtask = if request.task_config.is_empty() {
         // No task can start on a source with invalid filters.
-        if let Err(failure) = crate::rules::events(&source.filters, source.case_sensitive) {
+        if let Err(failure) = crate::rules::compile_event_filters(&source.filters, source.case_sensitive) {
             items.fail("source_config", &failure);
         }
         None
     } else {
-        match subtask(&request.task_config, &request.source_id) {
+        match parse_subtasks(&request.task_config, &request.source_id) {
             Ok((subtask, others)) => Some((subtask.with_source(&source), others)),
             Err(failure) => return items.fail("task_config", &failure),
         }
     };
     let (subtask, others) = subtask.unzip();
-    let (mut source_conn, identity) = source::check(&source, subtask.as_ref(), items).await.unzip();
+    let (mut source_conn, identity) = source::check_source(&source, subtask.as_ref(), items).await.unzip();
     let Some(subtask) = subtask else {
         if !source.relay.enable {
-            items.only_warn(
+            items.downgrade_to_warning(
                 "replication_privilege",
                 "only tasks that copy tables without replicating the binlog can run",
             );
         }
         if let Some(conn) = &mut source_conn {
-            start_point::of_relay_log(&source, conn, items).await;
+            start_point::check_relay_start_position(&source, conn, items).await;
         }
         return;
     };
     if let Some(conn) = &mut source_conn {
-        connections::check(conn, at_source(&subtask), Scope::Upstream, items).await;
+        connections::check_free_connections(
+            conn,
+            source_connections_needed(&subtask),
+            Scope::Upstream,
+            items,
+        )
+        .await;
     }
     if subtask.task_mode == TaskMode::Dump {
         // A dump writes nothing to the target, which need not exist.
         if let Some(conn) = &mut source_conn {
-            hazards::check(&subtask, false, conn, None, items).await;
+            hazards::check_hazards(&subtask, false, conn, None, items).await;
         }
-        return ignored::apply(&subtask.ignore_checks, items);
+        return ignored::apply_ignored_items(&subtask.ignore_checks, items);
     }
     // These checks use separate connections, so they run concurrently.
-    let (mut session_items, mut profile_items) = (Items::default(), Items::default());
+    let (mut session_items, mut profile_items) = (CheckItems::default(), CheckItems::default());
     let server_checks = async {
-        let mut conn = target::check(&subtask, items).await?;
-        connections::check(&mut conn, at_target(&subtask), Scope::Downstream, items).await;
-        let has_checkpoint = checkpoint::exists(&subtask, &mut conn).await;
+        let mut conn = target::check_target(&subtask, items).await?;
+        connections::check_free_connections(
+            &mut conn,
+            target_connections_needed(&subtask),
+            Scope::Downstream,
+            items,
+        )
+        .await;
+        let has_checkpoint = checkpoint::checkpoint_exists(&subtask, &mut conn).await;
         let readable = check_stored_format(&mut conn, &subtask, &subtask.source_id).await;
         Some((conn, has_checkpoint, readable))
     };
     let (session, profile) = (
-        session::check(&subtask, identity.as_ref(), &mut session_items),
-        profile::check(&subtask, &mut profile_items),
+        session::check_target_session(&subtask, identity.as_ref(), &mut session_items),
+        profile::check_target_profile(&subtask, &mut profile_items),
     );
     let reached = async { server_checks.await.ok_or(()) };
     let concurrent_checks = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
@@ -130,44 +148,56 @@ async fn check(request: &CheckRequest, checked_target: &CheckedTarget, items: &m
             Ok(exists) => exists && !request.begins_anew,
             Err(failure) => {
                 items.fail("target_columns", &failure);
-                return ignored::apply(&subtask.ignore_checks, items);
+                return ignored::apply_ignored_items(&subtask.ignore_checks, items);
             }
         };
         let profile = profile.unwrap_or_default();
-        loops::check(request, &subtask, &mut conn, &mut target, items).await;
-        tables::check(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
-        hazards::check(&subtask, resumes, &mut conn, Some(&mut target), items).await;
-        definitions::check(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
-        start_point::check(request, &source, &subtask, resumes, &mut conn, items).await;
+        loops::check_replication_loops(request, &subtask, &mut conn, &mut target, items).await;
+        tables::check_tables(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
+        hazards::check_hazards(&subtask, resumes, &mut conn, Some(&mut target), items).await;
+        definitions::check_target_definitions(&subtask, &profile, resumes, &mut conn, &mut target, items)
+            .await;
+        start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);
         } else if resumes {
-            added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;
+            added_tables::check_added_tables(
+                &source,
+                &subtask,
+                &others.unwrap_or_default(),
+                &mut conn,
+                &mut target,
+                items,
+            )
+            .await;
         }
     }
-    ignored::apply(&subtask.ignore_checks, items);
+    ignored::apply_ignored_items(&subtask.ignore_checks, items);
 }
 
 /// The connections for catalog queries, DDL and locks, in addition to those that read or write rows.
-const OTHER_CONNECTIONS: u64 = 3;
+const AUXILIARY_CONNECTIONS: u64 = 3;
 
 /// Returns how many connections the subtask opens to the source at most.
-fn at_source(subtask: &SubtaskConfig) -> u64 {
+fn source_connections_needed(subtask: &SubtaskConfig) -> u64 {
     let readers = match subtask.task_mode {
         TaskMode::Full | TaskMode::All | TaskMode::Dump => subtask.mydumper.threads,
         TaskMode::Incremental | TaskMode::Load | TaskMode::LoadSync => 0,
     };
-    u64::from(readers) + OTHER_CONNECTIONS
+    u64::from(readers) + AUXILIARY_CONNECTIONS
 }
 
 /// Returns how many connections the subtask opens to the target at most. The load closes its connections
 /// before the sync starts.
-fn at_target(subtask: &SubtaskConfig) -> u64 {
-    u64::from(lanes(subtask.loader.pool_size.max(subtask.syncer.worker_count))) + OTHER_CONNECTIONS
+fn target_connections_needed(subtask: &SubtaskConfig) -> u64 {
+    u64::from(lane_count(subtask.loader.pool_size.max(subtask.syncer.worker_count))) + AUXILIARY_CONNECTIONS
 }
 
 /// Parses a task file, and returns the subtask of `source_id` and the subtasks of the other sources.
-fn subtask(task_config: &str, source_id: &str) -> Result<(SubtaskConfig, Vec<SubtaskConfig>), Failure> {
+fn parse_subtasks(
+    task_config: &str,
+    source_id: &str,
+) -> Result<(SubtaskConfig, Vec<SubtaskConfig>), Failure> {
     let task = TaskConfig::parse(task_config)?;
     let own = task.subtask(source_id).ok_or_else(|| {
         Failure::new(
@@ -187,8 +217,8 @@ mod tests {
         let task = |count: u32| {
             let target = "target-database: {host: h, port: 1, user: u}";
             let instances = format!("mysql-instances: [{{source-id: s, syncer-thread: {count}}}]");
-            subtask(&format!("name: t\ntask-mode: all\n{target}\n{instances}\n"), "s").unwrap().0
+            parse_subtasks(&format!("name: t\ntask-mode: all\n{target}\n{instances}\n"), "s").unwrap().0
         };
-        assert_eq!((at_target(&task(20)), at_target(&task(500))), (23, 67));
+        assert_eq!((target_connections_needed(&task(20)), target_connections_needed(&task(500))), (23, 67));
     }
 }

@@ -3,11 +3,11 @@ use dm_proto::error::Scope;
 use dm_schema::TableName;
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog::{self, StoredObjectKind},
     failure::{Failure, from_mysql},
-    guards::{MigratedTables, name_list, visibility::cannot_see},
+    guards::{MigratedTables, format_name_list, visibility::visibility_finding},
     privileges::Grants,
     rules::Rules,
 };
@@ -23,13 +23,13 @@ const KINDS: [(&str, StoredObjectKind); 4] = [
 
 /// Warns about the views, triggers, stored routines and events in the migrated databases, because the task
 /// does not migrate them. `schemas` are the databases that the account can see.
-pub async fn check(
+pub async fn check_unmigrated_objects(
     rules: &Rules,
     grants: &Grants,
     schemas: &[String],
     migrated: &MigratedTables,
     source: &mut Conn,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     let mut wanted = migrated.source_schemas();
     wanted.extend(
@@ -58,7 +58,7 @@ pub async fn check(
             .collect();
         names.sort();
         if !names.is_empty() {
-            lists.push(format!("{label} {}", name_list(&names)));
+            lists.push(format!("{label} {}", format_name_list(&names)));
         }
     }
     let hidden: Vec<TableName> = wanted
@@ -69,7 +69,7 @@ pub async fn check(
         })
         .collect();
     let what = "all triggers, events and stored routines, which are not migrated,";
-    findings.extend(cannot_see(grants, Scope::Upstream, what, "TRIGGER, EVENT, EXECUTE", &hidden));
+    findings.extend(visibility_finding(grants, Scope::Upstream, what, "TRIGGER, EVENT, EXECUTE", &hidden));
     if !lists.is_empty() {
         items.warn(
             ITEM,
@@ -81,6 +81,6 @@ pub async fn check(
         items.pass(ITEM);
     }
     for finding in &findings {
-        items.warn_of(ITEM, finding);
+        items.warn_about(ITEM, finding);
     }
 }

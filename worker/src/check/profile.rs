@@ -9,26 +9,28 @@ use dm_schema::{SqlMode, TableModel, TableName, Transcoder, TypeKind, lex::token
 use dm_target::{Feature, Profile, probe};
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog,
     context::target_address,
-    failure::{Failure, Next, from_mysql},
+    failure::{Failure, RetryPolicy, from_mysql},
     source::SourceIdentity,
-    target::errors::classify,
+    target::errors::classify_target_error,
 };
 
 const ITEM: &str = "target_profile";
 
 /// Probes the capabilities of the target, and reports them as an item. Returns `None` if the probe fails.
-pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Profile> {
-    match probe(&target_address(subtask), &subtask.meta_schema, &subtask.task).await.map_err(|e| classify(&e))
+pub async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Profile> {
+    match probe(&target_address(subtask), &subtask.meta_schema, &subtask.task)
+        .await
+        .map_err(|e| classify_target_error(&e))
     {
         Ok(profile) => {
-            items.tell(ITEM, profile.to_string());
+            items.pass_with_message(ITEM, profile.to_string());
             return Some(profile);
         }
-        Err(failure) if failure.next == Next::Unreachable => {
+        Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
             items.warn(
                 ITEM,
                 failure.message_with_cause(),
@@ -42,7 +44,7 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Profile
 
 /// Reports a failure if a case-insensitive target would merge two tables whose target names differ only in
 /// letter case.
-pub fn names(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut Items) {
+pub fn check_name_case(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut CheckItems) {
     let mut seen = BTreeMap::new();
     for (name, to) in pairs.iter().filter(|_| profile.folds_names) {
         if let Some((other, _)) =
@@ -63,7 +65,7 @@ pub fn names(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut It
 
 /// Fails if a migrated table has a cascading foreign key, the source does not log cascades, and the target
 /// does not enforce foreign keys. The child rows on the target would stay unchanged.
-pub async fn cascades(
+pub async fn check_cascade_support(
     profile: &Profile,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
@@ -71,7 +73,7 @@ pub async fn cascades(
     if !profile.lacks.contains(&Feature::ForeignKeys) || SourceIdentity::read(source).await?.logs_cascades() {
         return Ok(());
     }
-    let keys = catalog::foreign_keys(source).await;
+    let keys = catalog::list_foreign_keys(source).await;
     let keys =
         keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
     let migrated = |child: &TableName| pairs.iter().any(|(name, _)| name == child);
@@ -89,7 +91,11 @@ pub async fn cascades(
 
 /// Describes the features of a table definition that the target lacks. Returns first the features that the
 /// target rejects, then the features that it ignores or supports only in part.
-pub fn lacking(profile: &Profile, model: &TableModel, create: &str) -> (Vec<String>, Vec<String>) {
+pub fn unsupported_features(
+    profile: &Profile,
+    model: &TableModel,
+    create: &str,
+) -> (Vec<String>, Vec<String>) {
     let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
     let has_keyword = |word: &str| tokens.iter().any(|token| token.is_word(word));
     let (mut rejected, mut ignored) = (Vec::new(), Vec::new());
@@ -131,7 +137,7 @@ pub fn lacking(profile: &Profile, model: &TableModel, create: &str) -> (Vec<Stri
     }
     for column in model.columns.iter().filter(|c| !profile.converts_text && c.ty.kind.is_text()) {
         let Some(charset) = column.charset.as_deref().filter(|charset| *charset != "ascii") else { continue };
-        let problem = match (Transcoder::of(charset), column.ty.kind) {
+        let problem = match (Transcoder::for_charset(charset), column.ty.kind) {
             (Transcoder::AsciiOnly | Transcoder::Unknown, _) => {
                 "cannot be converted exactly, so a non-ASCII value"
             }

@@ -4,28 +4,28 @@ use dm_proto::error::{Code, Scope};
 use dm_target::Profile;
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     catalog,
     failure::{Failure, from_mysql},
     rules::Rules,
 };
 
-const NAME: &str = "sequences";
+const ITEM: &str = "sequences";
 
 /// Fails the item if the target is not MariaDB and the task migrates sequences, or tables whose defaults use
 /// sequences.
-pub async fn check(
+pub async fn check_sequences(
     rules: &Rules,
     source: &mut Conn,
     (target, profile): (&mut Conn, &Profile),
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     if profile.mariadb {
-        return items.pass(NAME);
+        return items.pass(ITEM);
     }
-    match left(rules, source, target).await {
-        Ok((sequences, tables)) if sequences.is_empty() && tables.is_empty() => items.pass(NAME),
+    match find_unsupported_sequences(rules, source, target).await {
+        Ok((sequences, tables)) if sequences.is_empty() && tables.is_empty() => items.pass(ITEM),
         Ok((sequences, tables)) => {
             let mut problems = Vec::new();
             if !sequences.is_empty() {
@@ -44,15 +44,15 @@ pub async fn check(
                      tables that use them on the target without these defaults; replicated rows already \
                      contain the values.",
             );
-            items.fail(NAME, &failure);
+            items.fail(ITEM, &failure);
         }
-        Err(failure) => items.fail(NAME, &failure),
+        Err(failure) => items.fail(ITEM, &failure),
     }
 }
 
 /// Returns the migrated sequences, and the migrated tables that use sequences and do not exist on the target
 /// yet. Both lists are empty unless only the source is MariaDB.
-async fn left(
+async fn find_unsupported_sequences(
     rules: &Rules,
     source: &mut Conn,
     target: &mut Conn,

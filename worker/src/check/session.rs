@@ -1,6 +1,6 @@
 //! Pre-check of the session variables on the target: those of the task file's `session`, and those that raft-dm pins.
 use dm_dial::Query as _;
-use dm_dial::Unpinned;
+use dm_dial::UnpinnedVariable;
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
@@ -8,7 +8,7 @@ use dm_proto::{
 use dm_schema::quote_string;
 use dm_target::session_statements;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     connection,
     context::{foreign_key_checks, target_address},
@@ -22,8 +22,12 @@ const EXPRESSION_VARIABLES: [&str; 3] = ["default_week_format", "div_precision_i
 
 /// Checks that the target accepts the session variables of the task. Uses a separate connection, so that the
 /// settings do not affect other checks.
-pub async fn check(subtask: &SubtaskConfig, source: Option<&SourceIdentity>, items: &mut Items) {
-    match set(subtask, source, items).await {
+pub async fn check_target_session(
+    subtask: &SubtaskConfig,
+    source: Option<&SourceIdentity>,
+    items: &mut CheckItems,
+) {
+    match try_session_settings(subtask, source, items).await {
         Ok(rejected) if rejected.is_empty() => items.pass(ITEM),
         Ok(rejected) => rejected.iter().for_each(|failure| items.fail(ITEM, failure)),
         Err(failure) => items.fail(ITEM, &failure),
@@ -32,10 +36,10 @@ pub async fn check(subtask: &SubtaskConfig, source: Option<&SourceIdentity>, ite
 
 /// Sets the task's session variables on a new connection, and returns a failure for each rejected statement.
 /// Also warns about global variables that can change results.
-async fn set(
+async fn try_session_settings(
     subtask: &SubtaskConfig,
     source: Option<&SourceIdentity>,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) -> Result<Vec<Failure>, Failure> {
     let failed = |error, action: &str| from_mysql(&error, Scope::Downstream, format!("cannot {action}"));
     // The deadline of the pre-check bounds these waits.
@@ -47,7 +51,7 @@ async fn set(
         let account =
             account.map_err(|e| failed(e, "read the name of the account on the target"))?.unwrap_or_default();
         for variable in &unpinned {
-            warn_of(variable, &String::from_utf8_lossy(&account), items);
+            warn_of_unpinned_variable(variable, &String::from_utf8_lossy(&account), items);
         }
     }
     let names = EXPRESSION_VARIABLES.map(quote_string).join(", ");
@@ -76,7 +80,7 @@ async fn set(
 }
 
 /// Warns if a variable that affects generated columns and defaults differs between the source and the target.
-fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut Items) {
+fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut CheckItems) {
     if on_source.is_empty() || on_source == on_target {
         return;
     }
@@ -94,8 +98,8 @@ fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &
 
 /// Warns about a variable that the target account may not set for its sessions. Such variables affect only
 /// DDL, so a task whose tables do not depend on them runs correctly.
-fn warn_of(unpinned: &Unpinned, account: &str, items: &mut Items) {
-    let Unpinned { variable, value, wanted, error } = unpinned;
+fn warn_of_unpinned_variable(unpinned: &UnpinnedVariable, account: &str, items: &mut CheckItems) {
+    let UnpinnedVariable { variable, value, wanted, error } = unpinned;
     let mut advice = format!("Run `SET GLOBAL {variable} = {wanted};` on the target");
     if error.message.contains("SESSION_VARIABLES_ADMIN") {
         let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));

@@ -8,19 +8,19 @@ use dm_proto::{
 use dm_schema::quote_string;
 use mysql_async::Conn;
 
-use super::{Items, dump_lock, items::SOURCE_CONNECTION};
+use super::{CheckItems, dump_lock, items::SOURCE_CONNECTION};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
-    source::{self, SourceIdentity, can_log_in},
+    source::{self, SourceIdentity, check_replication_login},
 };
 
 /// Checks the version, the binlog settings and the privileges of the source. Returns the connection and the
 /// source's identity for further checks, or `None` if they are unavailable.
-pub async fn check(
+pub async fn check_source(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) -> Option<(Conn, SourceIdentity)> {
     let mut conn = match source::connect(source).await {
         Ok(conn) => conn,
@@ -37,26 +37,32 @@ pub async fn check(
             return None;
         }
     };
-    version(&identity, items);
+    check_version_and_server_id(&identity, items);
     if subtask.is_none() {
         // The masters store the flavour with the source.
         let flavor = if identity.flavor == Flavor::MariaDb { "mariadb" } else { "mysql" };
-        items.tell("flavor", flavor.to_owned());
+        items.pass_with_message("flavor", flavor.to_owned());
     }
     let syncs = subtask.is_none_or(|s| !matches!(s.task_mode, TaskMode::Full | TaskMode::Load));
     if syncs {
-        binlog(&identity, subtask, items);
-        gtids(source, &identity, items);
+        check_binlog_settings(&identity, subtask, items);
+        check_gtid_mode(source, &identity, items);
     }
     // Without this check, a rejected login would only show after the load.
-    if syncs && let Err(failure) = can_log_in(source, &identity).await {
+    if syncs && let Err(failure) = check_replication_login(source, &identity).await {
         items.fail("replication_privilege", &failure);
     }
     match Grants::read(&mut conn).await {
         Ok(grants) => {
-            privileges(source, subtask, &grants, syncs, items);
+            check_source_privileges(source, subtask, &grants, syncs, items);
             if let Some(subtask) = subtask {
-                dump_lock::check(&identity, subtask, &grants, &account(&mut conn, source).await, items);
+                dump_lock::check_dump_lock(
+                    &identity,
+                    subtask,
+                    &grants,
+                    &current_account(&mut conn, source).await,
+                    items,
+                );
             }
         }
         Err(error) => {
@@ -70,7 +76,7 @@ pub async fn check(
 }
 
 /// Returns the connected account as `'user'@'host'`, or the configured user name if the query fails.
-async fn account(conn: &mut Conn, source: &SourceConfig) -> String {
+async fn current_account(conn: &mut Conn, source: &SourceConfig) -> String {
     let found: Result<Option<String>, _> = conn.query_first("SELECT CURRENT_USER()").await;
     match found.ok().flatten().as_deref().and_then(|account| account.rsplit_once('@')) {
         Some((user, host)) => format!("{}@{}", quote_string(user), quote_string(host)),
@@ -78,12 +84,12 @@ async fn account(conn: &mut Conn, source: &SourceConfig) -> String {
     }
 }
 
-fn failed(message: String, remedy: &str) -> Failure {
+fn source_check_failure(message: String, remedy: &str) -> Failure {
     Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy)
 }
 
 /// Warns about an untested source version, and reports a failure if `server_id` is 0.
-fn version(identity: &SourceIdentity, items: &mut Items) {
+fn check_version_and_server_id(identity: &SourceIdentity, items: &mut CheckItems) {
     let number: Vec<u32> =
         identity.version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect();
     let oldest: &[u32] = match identity.flavor {
@@ -99,16 +105,16 @@ fn version(identity: &SourceIdentity, items: &mut Items) {
     } else {
         items.pass("version");
     }
-    items.expect("server_id", identity.server_id != 0, || {
-        failed("server_id of the source is 0".to_owned(), "Set server_id to a unique number.")
+    items.require("server_id", identity.server_id != 0, || {
+        source_check_failure("server_id of the source is 0".to_owned(), "Set server_id to a unique number.")
     });
 }
 
 /// Checks that the source writes binlog files in row format, with a usable row image.
-fn binlog(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut Items) {
+fn check_binlog_settings(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     let on = identity.is_on("log_bin");
-    items.expect("binlog_enable", on, || {
-        failed(
+    items.require("binlog_enable", on, || {
+        source_check_failure(
             format!("log_bin is {}, and should be ON", identity.variable("log_bin")),
             "Enable binary logging (log-bin in the server's option file) and restart the source.",
         )
@@ -125,7 +131,7 @@ fn binlog(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mu
         );
         let remedy = "Remove binlog_storage_engine from the source's option file and restart the server, so that it \
          writes ordinary binlog files.";
-        items.fail("binlog_enable", &failed(message, remedy));
+        items.fail("binlog_enable", &source_check_failure(message, remedy));
         return;
     }
     let format = identity.variable("binlog_format");
@@ -138,14 +144,14 @@ fn binlog(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mu
         // check.
         items.warn("binlog_format", message, remedy);
     } else {
-        items.expect("binlog_format", in_rows, || failed(message, remedy));
+        items.require("binlog_format", in_rows, || source_check_failure(message, remedy));
     }
-    row_image(identity, subtask, items);
+    check_row_image(identity, subtask, items);
 }
 
 /// Checks `binlog_row_image`. Partial row images are a warning, or a failure if the task has routes: routes
 /// can merge tables, and then only the full row image identifies a row.
-fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut Items) {
+fn check_row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     const ITEM: &str = "binlog_row_image";
     const REMEDY: &str =
         "Run 'SET GLOBAL binlog_row_image=FULL;' on the source, and have all its clients reconnect.";
@@ -173,18 +179,21 @@ fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: 
     } else {
         let reason =
             if partial { ", because routed tables need full row images to identify rows" } else { "" };
-        items.fail(ITEM, &failed(format!("binlog_row_image is {image}, and should be FULL{reason}"), REMEDY));
+        items.fail(
+            ITEM,
+            &source_check_failure(format!("binlog_row_image is {image}, and should be FULL{reason}"), REMEDY),
+        );
     }
 }
 
 /// Checks that the source's GTID settings support `enable-gtid`, if that option is set.
-fn gtids(source: &SourceConfig, identity: &SourceIdentity, items: &mut Items) {
+fn check_gtid_mode(source: &SourceConfig, identity: &SourceIdentity, items: &mut CheckItems) {
     const ITEM: &str = "gtid_mode";
-    if !source.enable_gtid || identity.has_gtids() {
+    if !source.enable_gtid || identity.enforces_gtids() {
         return items.pass(ITEM);
     }
     if identity.flavor == Flavor::MariaDb {
-        return items.tell(
+        return items.pass_with_message(
             ITEM,
             "gtid_strict_mode is OFF on the source: the task stops if the source logs sequence numbers \
              out of order within a domain"
@@ -197,31 +206,38 @@ fn gtids(source: &SourceConfig, identity: &SourceIdentity, items: &mut Items) {
 }
 
 /// Checks that the source account has SELECT, and the replication privileges if the task `syncs`.
-fn privileges(
+fn check_source_privileges(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
     grants: &Grants,
     syncs: bool,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     let user = &source.from.user;
     let mut missing = Vec::new();
-    if syncs && !grants.global(&["REPLICATION SLAVE", "REPLICATION REPLICA"]) {
+    if syncs && !grants.has_global(&["REPLICATION SLAVE", "REPLICATION REPLICA"]) {
         missing.push("REPLICATION SLAVE");
     }
-    if syncs && !grants.global(&["REPLICATION CLIENT", "BINLOG MONITOR", "SUPER"]) {
+    if syncs && !grants.has_global(&["REPLICATION CLIENT", "BINLOG MONITOR", "SUPER"]) {
         missing.push("REPLICATION CLIENT");
     }
-    report(items, "replication_privilege", user, &missing, "*.*", grants.roles());
+    report_missing_privileges(items, "replication_privilege", user, &missing, "*.*", grants.has_roles());
     let loads = subtask.is_some_and(|s| s.task_mode != TaskMode::Incremental);
-    let missing: &[&str] = if grants.somewhere(&["SELECT"]) { &[] } else { &["SELECT"] };
+    let missing: &[&str] = if grants.has_anywhere(&["SELECT"]) { &[] } else { &["SELECT"] };
     let name = if loads { "dump_privilege" } else { "select_privilege" };
-    report(items, name, user, missing, "the migrated schemas", grants.roles());
+    report_missing_privileges(items, name, user, missing, "the migrated schemas", grants.has_roles());
 }
 
 /// Passes the item `name` if no privilege is missing. Otherwise fails the item, or only warns if the account
 /// has `roles` that may grant the privileges.
-fn report(items: &mut Items, name: &str, user: &str, missing: &[&str], object: &str, roles: bool) {
+fn report_missing_privileges(
+    items: &mut CheckItems,
+    name: &str,
+    user: &str,
+    missing: &[&str],
+    object: &str,
+    roles: bool,
+) {
     if missing.is_empty() {
         return items.pass(name);
     }
@@ -249,10 +265,11 @@ mod tests {
                 ("binlog_format", "ROW"),
                 ("binlog_row_image", "FULL"),
             ];
-            let identity =
-                SourceIdentity::of(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
-            let mut items = Items::default();
-            binlog(&identity, None, &mut items);
+            let identity = SourceIdentity::from_variables(
+                variables.map(|(name, value)| (name.to_owned(), value.to_owned())),
+            );
+            let mut items = CheckItems::default();
+            check_binlog_settings(&identity, None, &mut items);
             let items = items.into_list();
             assert_eq!(items.iter().map(|i| i.state.as_str()).collect::<Vec<_>>(), states, "{items:?}");
         }

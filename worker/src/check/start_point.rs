@@ -5,43 +5,43 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::Items;
+use super::CheckItems;
 use crate::{
     failure::Failure,
-    source::{SourceIdentity, has_binlog_from, in_range, takes_start_time},
+    source::{SourceIdentity, check_binlog_available, check_start_time_allowed, resolve_start_time},
 };
 
 const ITEM: &str = "meta_position";
 /// This item cannot be ignored, because every later start would fail on the same invalid start time.
-pub const START_TIME: &str = "start_time";
+pub const START_TIME_ITEM: &str = "start_time";
 
 /// Checks that the source still has its binlog from the task's start time or start position. The position is
 /// not checked if the task begins with a load or resumes from a checkpoint.
-pub async fn check(
+pub async fn check_start_position(
     request: &CheckRequest,
     source: &SourceConfig,
     subtask: &SubtaskConfig,
     resumes: bool,
     conn: &mut Conn,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     let is_incremental = subtask.task_mode == TaskMode::Incremental;
     let checked = match &subtask.start {
         _ if !request.start_time.is_empty() => match SourceIdentity::read(conn).await {
             Ok(identity) if !identity.is_on("log_bin") => return,
-            Ok(identity) => match takes_start_time(subtask.task_mode, &request.start_time) {
-                Ok(()) => in_range(source, &identity, &request.start_time).await.map(drop),
+            Ok(identity) => match check_start_time_allowed(subtask.task_mode, &request.start_time) {
+                Ok(()) => resolve_start_time(source, &identity, &request.start_time).await.map(drop),
                 rejected => rejected,
             },
             Err(failure) => Err(failure),
         },
-        Some(start) if is_incremental && !resumes && start.given(&subtask.source_id).is_err() => {
-            start.given(&subtask.source_id).map_err(Failure::from)
+        Some(start) if is_incremental && !resumes && start.ensure_specified(&subtask.source_id).is_err() => {
+            start.ensure_specified(&subtask.source_id).map_err(Failure::from)
         }
         Some(start) if is_incremental && !resumes => match SourceIdentity::read(conn).await {
             // A separate item reports a disabled binlog.
             Ok(identity) if !identity.is_on("log_bin") => return,
-            Ok(identity) => has_binlog_from(source, &identity, start).await,
+            Ok(identity) => check_binlog_available(source, &identity, start).await,
             Err(failure) => Err(failure),
         },
         None if is_incremental && !resumes => {
@@ -54,7 +54,7 @@ pub async fn check(
         }
         _ => return,
     };
-    let item = if request.start_time.is_empty() { ITEM } else { START_TIME };
+    let item = if request.start_time.is_empty() { ITEM } else { START_TIME_ITEM };
     match checked {
         Ok(()) => items.pass(item),
         Err(failure) => items.fail(item, &failure),
@@ -63,7 +63,7 @@ pub async fn check(
 
 /// Checks that the source still has its binlog from the configured start position of the relay log, if there
 /// is one.
-pub async fn of_relay_log(source: &SourceConfig, conn: &mut Conn, items: &mut Items) {
+pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, items: &mut CheckItems) {
     let relay = &source.relay;
     let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
     let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
@@ -73,7 +73,7 @@ pub async fn of_relay_log(source: &SourceConfig, conn: &mut Conn, items: &mut It
         return;
     }
     let checked = match SourceIdentity::read(conn).await {
-        Ok(identity) => has_binlog_from(source, &identity, &start).await,
+        Ok(identity) => check_binlog_available(source, &identity, &start).await,
         Err(failure) => Err(failure),
     };
     match checked {

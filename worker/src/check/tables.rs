@@ -7,22 +7,22 @@ use dm_schema::TableName;
 use dm_target::Profile;
 use mysql_async::Conn;
 
-use super::{Items, binlog_db, collations, columns, expressions, sequences, table_map};
+use super::{CheckItems, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
     catalog,
     failure::{Failure, from_mysql},
-    rules::{Online, Rules},
+    rules::{OnlineDdlRole, Rules},
 };
 
 /// Checks the migrated tables: their rules, storage engines on the target, sequences, collations and columns.
 /// Warns if the task selects no table.
-pub async fn check(
+pub async fn check_tables(
     subtask: &SubtaskConfig,
     profile: &Profile,
     resumes: bool,
     source: &mut Conn,
     target: &mut Conn,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     let rules = match Rules::new(subtask) {
         Ok(rules) => rules,
@@ -35,7 +35,7 @@ pub async fn check(
             return items.fail("table_schema", &failure);
         }
     };
-    table_map::check(subtask, &rules, &tables, items);
+    table_map::check_table_map(subtask, &rules, &tables, items);
     let pairs: Result<Vec<(TableName, TableName)>, Failure> = tables
         .iter()
         .filter_map(|name| rules.target_of(name).transpose().map(|to| to.map(|to| (name.clone(), to))))
@@ -53,8 +53,8 @@ pub async fn check(
     }
     if !matches!(subtask.task_mode, TaskMode::Full) {
         let schemas = pairs.iter().map(|(name, _)| name.schema.as_str()).collect();
-        binlog_db::check(source, schemas, items).await;
-        if let Err(failure) = super::profile::cascades(profile, &pairs, source).await {
+        binlog_db::check_binlog_filters(source, schemas, items).await;
+        if let Err(failure) = super::profile::check_cascade_support(profile, &pairs, source).await {
             items.fail("table_schema", &failure);
         }
     }
@@ -71,7 +71,7 @@ pub async fn check(
         .filter(|(name, _)| pairs.iter().any(|(_, to)| to == name))
         .map(|(name, engine)| format!("{} ({engine})", name.quoted()))
         .collect();
-    items.expect("target_table_engine", non_transactional.is_empty(), || {
+    items.require("target_table_engine", non_transactional.is_empty(), || {
         Failure::new(
             Code::CheckFailed,
             format!("tables of the target are not transactional: {}", non_transactional.join(", ")),
@@ -79,21 +79,24 @@ pub async fn check(
         .scope(Scope::Downstream)
         .workaround("Convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
-    sequences::check(&rules, source, (target, profile), items).await;
+    sequences::check_sequences(&rules, source, (target, profile), items).await;
     if !resumes {
         let source_tables: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
-        collations::check(&source_tables, source, profile, items).await;
-        super::profile::names(profile, &pairs, items);
+        collations::check_collations(&source_tables, source, profile, items).await;
+        super::profile::check_name_case(profile, &pairs, items);
     }
-    expressions::check(subtask, resumes, &rules, &pairs, source, items).await;
-    columns::check(subtask, resumes, &rules, &pairs, source, (target, profile), items).await;
+    expressions::check_expression_filters(subtask, resumes, &rules, &pairs, source, items).await;
+    columns::check_columns(subtask, resumes, &rules, &pairs, source, (target, profile), items).await;
 }
 
 /// Warns about tables that are skipped because they are named like the temporary tables of gh-ost or
 /// pt-online-schema-change. They may be ordinary tables.
-fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut Items) {
-    let names: Vec<String> =
-        tables.iter().filter(|name| rules.online(name) != Online::No).map(|name| name.to_string()).collect();
+fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut CheckItems) {
+    let names: Vec<String> = tables
+        .iter()
+        .filter(|name| rules.online_ddl_role(name) != OnlineDdlRole::Ordinary)
+        .map(|name| name.to_string())
+        .collect();
     if names.is_empty() {
         return items.pass("online_ddl");
     }

@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::{Items, items::TARGET_CONNECTION};
+use super::{CheckItems, items::TARGET_CONNECTION};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
@@ -15,7 +15,7 @@ use crate::{
 
 /// Checks the settings and the privileges on the target. Returns the connection for further checks, or `None`
 /// if the target is unreachable.
-pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
+pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Conn> {
     let mut conn = match target::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -24,7 +24,7 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
         }
     };
     items.pass(TARGET_CONNECTION);
-    if let Err(error) = server(&mut conn, subtask, items).await {
+    if let Err(error) = check_target_settings(&mut conn, subtask, items).await {
         items.fail(
             "target_server",
             &from_mysql(&error, Scope::Downstream, "cannot read the target's settings"),
@@ -34,20 +34,20 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
 }
 
 /// No write is possible without these privileges, because each write also updates the meta tables.
-const ALWAYS: [&str; 5] = ["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"];
+const REQUIRED_PRIVILEGES: [&str; 5] = ["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"];
 /// These privileges are needed only to replicate DDL.
-const FOR_DDL: [&str; 3] = ["ALTER", "DROP", "INDEX"];
+const DDL_PRIVILEGES: [&str; 3] = ["ALTER", "DROP", "INDEX"];
 /// MySQL and TiDB require this privilege on the parent table of a foreign key. MariaDB never checks it.
-const FOR_FOREIGN_KEYS: [&str; 1] = ["REFERENCES"];
+const FOREIGN_KEY_PRIVILEGES: [&str; 1] = ["REFERENCES"];
 
 /// Reports a failure if the target account cannot write rows, and a warning if it only lacks privileges for
 /// DDL.
-fn privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut Items) {
+fn check_target_privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut CheckItems) {
     let lacks = |names: &[&'static str]| {
-        names.iter().copied().filter(|p| !grants.somewhere(&[*p])).collect::<Vec<_>>()
+        names.iter().copied().filter(|p| !grants.has_anywhere(&[*p])).collect::<Vec<_>>()
     };
-    let (required, for_ddl) = (lacks(&ALWAYS), lacks(&FOR_DDL));
-    let for_foreign_keys = if is_mariadb { Vec::new() } else { lacks(&FOR_FOREIGN_KEYS) };
+    let (required, for_ddl) = (lacks(&REQUIRED_PRIVILEGES), lacks(&DDL_PRIVILEGES));
+    let for_foreign_keys = if is_mariadb { Vec::new() } else { lacks(&FOREIGN_KEY_PRIVILEGES) };
     let missing = [required.clone(), for_ddl, for_foreign_keys].concat().join(", ");
     if missing.is_empty() {
         items.pass("target_privilege");
@@ -56,7 +56,7 @@ fn privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut Items) 
     let message = format!("account {user} lacks {missing} on the target");
     let remedy = format!("Run 'GRANT {missing} ON *.* TO {user};' on the target.");
     // A role may grant privileges that are not visible here.
-    if required.is_empty() || grants.roles() {
+    if required.is_empty() || grants.has_roles() {
         items.warn("target_privilege", message, remedy);
     } else {
         let failure = Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy);
@@ -65,17 +65,17 @@ fn privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut Items) 
 }
 
 /// Checks InnoDB support, `binlog_format`, `read_only` and the account's privileges on the target.
-async fn server(
+async fn check_target_settings(
     conn: &mut Conn,
     subtask: &SubtaskConfig,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) -> Result<(), mysql_async::Error> {
     let failed = |message: String, remedy: &str| {
         Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy)
     };
     let innodb: Option<String> =
         conn.query_first("SELECT SUPPORT FROM information_schema.ENGINES WHERE ENGINE = 'InnoDB'").await?;
-    items.expect("target_engine", matches!(innodb.as_deref(), Some("YES" | "DEFAULT")), || {
+    items.require("target_engine", matches!(innodb.as_deref(), Some("YES" | "DEFAULT")), || {
         failed(
             "the InnoDB storage engine is not available on the target".to_owned(),
             "Enable InnoDB on the target.",
@@ -89,7 +89,7 @@ async fn server(
     };
     let logs_statements = value("log_bin").eq_ignore_ascii_case("ON")
         && value("binlog_format").eq_ignore_ascii_case("STATEMENT");
-    items.expect("target_binlog_format", !logs_statements, || {
+    items.require("target_binlog_format", !logs_statements, || {
         failed(
             "binlog_format of the target is STATEMENT, so its replicas could diverge from it".to_owned(),
             "Run 'SET GLOBAL binlog_format=ROW;' on the target.",
@@ -103,6 +103,6 @@ async fn server(
         );
     }
     let grants = Grants::read(conn).await?;
-    privileges(&grants, &subtask.target.user, value("version").contains("MariaDB"), items);
+    check_target_privileges(&grants, &subtask.target.user, value("version").contains("MariaDB"), items);
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::{failure::Failure, source::ServerLocation};
 
 /// A binlog range, from the start of the stream to `end`, whose changes may already be applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Window {
+pub struct SafeModeWindow {
     /// The end of the window. Its GTID set holds the transactions that may be applied.
     #[serde(flatten)]
     pub end: ServerLocation,
@@ -17,7 +17,7 @@ pub struct Window {
 
 /// Describes a load that used several snapshots. The stream starts at the first snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loaded {
+pub struct LoadOverlap {
     /// The binlog locations of the snapshots. Each snapshot includes all changes of the previous one.
     pub points: Vec<ServerLocation>,
     pub tables: Vec<LoadedTable>,
@@ -52,8 +52,8 @@ pub struct LoadedTable {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AppliedBefore {
-    Window(Window),
-    Loaded(Loaded),
+    Window(SafeModeWindow),
+    Loaded(LoadOverlap),
 }
 
 impl AppliedBefore {

@@ -12,7 +12,7 @@ use mysql_async::Row;
 
 use crate::{
     catalog::table_names_sql,
-    connection::{Ask as _, QueryTimeout, typed},
+    connection::{BatchQuery as _, QueryTimeout, convert_rows},
     context::SubtaskContext,
     failure::{Failure, from_mysql},
 };
@@ -28,7 +28,7 @@ pub struct DmCheckpoint {
     /// Whether DM stopped cleanly, so that no change after `global` is applied.
     pub exact: bool,
     /// Whether DM has updated the row since raft-dm last wrote it.
-    pub touched: bool,
+    pub updated_by_dm: bool,
 }
 
 /// The state of DM's tables in the meta schema.
@@ -40,24 +40,24 @@ pub struct DmTables {
 }
 
 /// A row of DM's `<task>_syncer_checkpoint` table.
-struct Stored {
+struct SyncerCheckpointRow {
     id: String,
-    of_table: bool,
+    is_table_row: bool,
     point: BinlogLocation,
     exit: BinlogLocation,
-    touched: bool,
+    updated_by_dm: bool,
 }
 
 impl DmTables {
     /// Reads DM's checkpoint of this source from the target. On the task's first start, DM records that yield
     /// no start position are an error. Later they are ignored.
     pub async fn read(context: &SubtaskContext, is_first_start: bool) -> Result<Self, Failure> {
-        READ_TIMEOUT.run(READ_ERROR, ask(context, is_first_start)).await
+        READ_TIMEOUT.run(READ_ERROR, query_dm_tables(context, is_first_start)).await
     }
 
     /// Returns the SQL that resets the update time of DM's checkpoint row, so that the next write by DM can
     /// be detected.
-    pub fn mark(&self, context: &SubtaskContext) -> Vec<String> {
+    pub fn mark_as_seen_sql(&self, context: &SubtaskContext) -> Vec<String> {
         if self.checkpoint.is_none() {
             return Vec::new();
         }
@@ -71,7 +71,7 @@ impl DmTables {
 }
 
 /// Runs the queries of [`DmTables::read`], without a timeout.
-async fn ask(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables, Failure> {
+async fn query_dm_tables(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables, Failure> {
     let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, READ_ERROR);
     let (task, schema) = (&context.task, &context.subtask.meta_schema);
     let name = |suffix: &str| format!("{task}_{suffix}");
@@ -84,23 +84,29 @@ async fn ask(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables,
             quoted("syncer_checkpoint")
         ),
     ];
-    let mut reading = context.reading.clone();
-    let mut found = reading.each(&queries).await.map_err(failed)?.into_iter().map(Option::unwrap_or_default);
-    let present: Vec<String> = typed(found.next().unwrap_or_default()).map_err(failed)?;
+    let mut reading = context.target_connection.clone();
+    let mut found =
+        reading.query_batch(&queries).await.map_err(failed)?.into_iter().map(Option::unwrap_or_default);
+    let present: Vec<String> = convert_rows(found.next().unwrap_or_default()).map_err(failed)?;
     let has = |suffix: &str| present.contains(&name(suffix));
-    let rows: Option<Vec<Stored>> = found.flatten().map(|row| stored(&row)).collect();
+    let rows: Option<Vec<SyncerCheckpointRow>> =
+        found.flatten().map(|row| parse_checkpoint_row(&row)).collect();
     let rows = rows.ok_or_else(|| {
-        unusable(format!("cannot parse a row of DM's checkpoint table {}", quoted("syncer_checkpoint")))
+        unusable_checkpoint_error(format!(
+            "cannot parse a row of DM's checkpoint table {}",
+            quoted("syncer_checkpoint")
+        ))
     })?;
-    let checkpoint = match of_source(&rows, &context.source_id) {
+    let checkpoint = match checkpoint_of_source(&rows, &context.source_id) {
         Ok(checkpoint) => checkpoint,
-        Err(reason) if is_first_start => return Err(unusable(reason)),
+        Err(reason) if is_first_start => return Err(unusable_checkpoint_error(reason)),
         Err(_) => None,
     };
     if is_first_start && checkpoint.is_none() {
-        let ours = |id: &str| id == context.source_id || context.others.iter().any(|o| o.source_id == id);
+        let ours =
+            |id: &str| id == context.source_id || context.other_subtasks.iter().any(|o| o.source_id == id);
         if let Some(row) = rows.iter().find(|r| !ours(&r.id)) {
-            return Err(unusable(format!(
+            return Err(unusable_checkpoint_error(format!(
                 "DM's checkpoint table {} belongs to source {}, but this source is called {}: the source \
                  ids must be the same",
                 quoted("syncer_checkpoint"),
@@ -115,8 +121,8 @@ async fn ask(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables,
                 quoted(suffix),
                 quote_string(&context.source_id)
             );
-            if !reading.rows::<u8>(sql).await.map_err(failed)?.is_empty() {
-                return Err(unusable(format!(
+            if !reading.query_rows::<u8>(sql).await.map_err(failed)?.is_empty() {
+                return Err(unusable_checkpoint_error(format!(
                     "{} has records of source {}: DM has started to load this source, but has not started \
                      to sync it",
                     quoted(suffix),
@@ -128,27 +134,27 @@ async fn ask(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables,
     Ok(DmTables { present: has("syncer_checkpoint"), checkpoint })
 }
 
-fn stored(row: &Row) -> Option<Stored> {
+fn parse_checkpoint_row(row: &Row) -> Option<SyncerCheckpointRow> {
     let text = |i: usize| row.get_opt::<Option<String>, _>(i)?.ok().map(Option::unwrap_or_default);
     let number = |i: usize| row.get_opt::<Option<u64>, _>(i)?.ok().map(Option::unwrap_or_default);
     let point = |i: usize| {
         let position = BinlogPosition { file: without_relay_suffix(&text(i)?), pos: number(i + 1)? };
         Some(BinlogLocation { position, gtids: text(i + 2)?.replace(['\n', ' '], "") })
     };
-    Some(Stored {
+    Some(SyncerCheckpointRow {
         id: text(0)?,
-        of_table: number(1)? != 0,
+        is_table_row: number(1)? != 0,
         point: point(2)?,
         exit: point(5)?,
-        touched: number(8)? != 0,
+        updated_by_dm: number(8)? != 0,
     })
 }
 
 /// Derives a source's checkpoint from DM's rows. Returns `None` if the source has no rows, and a message if
 /// they are unusable.
-fn of_source(rows: &[Stored], source: &str) -> Result<Option<DmCheckpoint>, String> {
+fn checkpoint_of_source(rows: &[SyncerCheckpointRow], source: &str) -> Result<Option<DmCheckpoint>, String> {
     let ours = || rows.iter().filter(|r| r.id == source);
-    let Some(global) = ours().find(|r| !r.of_table) else {
+    let Some(global) = ours().find(|r| !r.is_table_row) else {
         return match ours().next() {
             Some(_) => {
                 Err(format!("DM's checkpoint of source {source} has table positions but no global position"))
@@ -162,8 +168,8 @@ fn of_source(rows: &[Stored], source: &str) -> Result<Option<DmCheckpoint>, Stri
     }
     let after = |p: &BinlogPosition| *p > point.position;
     // The exit point equals the checkpoint if DM stopped between two transactions with everything applied.
-    let exact = global.exit == point && !ours().any(|r| r.of_table && after(&r.point.position));
-    Ok(Some(DmCheckpoint { global: point, exact, touched: global.touched }))
+    let exact = global.exit == point && !ours().any(|r| r.is_table_row && after(&r.point.position));
+    Ok(Some(DmCheckpoint { global: point, exact, updated_by_dm: global.updated_by_dm }))
 }
 
 /// Removes the number of the relay log directory that DM inserts into file names, as in
@@ -180,7 +186,7 @@ fn without_relay_suffix(file: &str) -> String {
 impl DmCheckpoint {
     /// Returns where to start the stream. As in DM, the source's `enable-gtid` (`by_gtid`) chooses between
     /// the GTID set and the file position, because without it the GTID set may be incomplete.
-    pub fn start(&self, by_gtid: bool) -> StartPosition {
+    pub fn start_position(&self, by_gtid: bool) -> StartPosition {
         let BinlogLocation { position, gtids } = &self.global;
         let gtid = Some(gtids.clone()).filter(|g| !g.is_empty() && (by_gtid || position.file.is_empty()));
         // A GTID set needs no file, and the file may belong to a previous server.
@@ -191,7 +197,7 @@ impl DmCheckpoint {
     /// Returns whether DM has run since raft-dm wrote the row: DM has updated the row, or has applied more
     /// than `executed`.
     pub fn is_ahead_of(&self, executed: &ExecutedSet) -> bool {
-        if self.touched {
+        if self.updated_by_dm {
             return true;
         }
         let gtids = &self.global.gtids;
@@ -211,7 +217,7 @@ impl DmCheckpoint {
     }
 }
 
-fn unusable(reason: String) -> Failure {
+fn unusable_checkpoint_error(reason: String) -> Failure {
     Failure::new(Code::DmCheckpointUnusable, reason)
 }
 
@@ -219,7 +225,7 @@ fn unusable(reason: String) -> Failure {
 mod tests {
     use super::*;
 
-    fn row(id: &str, of_table: bool, at: u64, exit: u64) -> Stored {
+    fn row(id: &str, is_table_row: bool, at: u64, exit: u64) -> SyncerCheckpointRow {
         let point = |pos: u64| BinlogLocation {
             position: BinlogPosition {
                 file: if pos > 0 { "b.000002".to_owned() } else { String::new() },
@@ -227,19 +233,25 @@ mod tests {
             },
             gtids: String::new(),
         };
-        Stored { id: id.to_owned(), of_table, point: point(at), exit: point(exit), touched: false }
+        SyncerCheckpointRow {
+            id: id.to_owned(),
+            is_table_row,
+            point: point(at),
+            exit: point(exit),
+            updated_by_dm: false,
+        }
     }
 
     #[test]
     fn only_a_clean_stop_is_exact() {
-        let exact = |rows: &[Stored]| of_source(rows, "s").unwrap().unwrap().exact;
+        let exact = |rows: &[SyncerCheckpointRow]| checkpoint_of_source(rows, "s").unwrap().unwrap().exact;
         assert!(exact(&[row("s", false, 9, 9), row("s", true, 5, 0), row("other", true, 99, 0)]));
         assert!(!exact(&[row("s", false, 9, 12)]));
         assert!(!exact(&[row("s", false, 9, 0)]), "DM was killed");
         assert!(!exact(&[row("s", false, 9, 9), row("s", true, 10, 0)]), "a table is ahead");
-        assert_eq!(of_source(&[row("other", false, 9, 9)], "s").unwrap(), None);
-        assert!(of_source(&[row("s", true, 9, 9)], "s").is_err());
-        assert!(of_source(&[row("s", false, 0, 0)], "s").is_err());
+        assert_eq!(checkpoint_of_source(&[row("other", false, 9, 9)], "s").unwrap(), None);
+        assert!(checkpoint_of_source(&[row("s", true, 9, 9)], "s").is_err());
+        assert!(checkpoint_of_source(&[row("s", false, 0, 0)], "s").is_err());
     }
 
     #[test]
@@ -258,11 +270,11 @@ mod tests {
                 gtids: gtids.to_owned(),
             },
             exact: true,
-            touched: false,
+            updated_by_dm: false,
         };
         let low = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000002", 100));
         assert!(at(101, "").is_ahead_of(&low) && !at(100, "").is_ahead_of(&low));
-        assert!(DmCheckpoint { touched: true, ..at(100, "") }.is_ahead_of(&low));
+        assert!(DmCheckpoint { updated_by_dm: true, ..at(100, "") }.is_ahead_of(&low));
         let above = ExecutedSet::parse("position=1;b.000002:100;b.000002:150,170").unwrap();
         assert!(!at(150, "").is_ahead_of(&above) && !at(170, "").is_ahead_of(&above));
         assert!(at(171, "").is_ahead_of(&above));

@@ -4,30 +4,30 @@ use std::{sync::Arc, time::Duration};
 use dm_proto::error::Code;
 use tracing::warn;
 
-use crate::{context::SubtaskContext, failure::Failure, rules::Rules, source::Definitions};
+use crate::{context::SubtaskContext, failure::Failure, rules::Rules, source::SourceCatalog};
 
 /// A longer list would bury the rest of the workaround.
-const NAMED: usize = 20;
+const MAX_LISTED_TABLES: usize = 20;
 /// Limits how long the failure is delayed, because the source itself may be what has failed.
-const LIST: Duration = Duration::from_secs(5);
+const LIST_TABLES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the instructions for reloading a task's tables.
-pub fn load_anew() -> &'static str {
+pub fn reload_instructions() -> &'static str {
     Code::LoadNotRestartable.entry().workaround
 }
 
 /// Returns the instructions for a source whose binlog history differs from the history that was replicated.
-pub fn follow_again() -> &'static str {
+pub fn diverged_source_instructions() -> &'static str {
     Code::SourceLacksTransactions.entry().workaround
 }
 
 /// Appends the names of the task's target tables to a workaround that advises a reload. Returns the failure
 /// unchanged if it has no such advice, or if the tables cannot be listed.
-pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure {
+pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext) -> Failure {
     if !failure.advises_reload {
         return failure;
     }
-    let names = match tokio::time::timeout(LIST, targets(context)).await {
+    let names = match tokio::time::timeout(LIST_TABLES_TIMEOUT, list_target_tables(context)).await {
         Ok(Ok(names)) if !names.is_empty() => names,
         Ok(Ok(_)) => return failure,
         Ok(Err(error)) => {
@@ -39,14 +39,15 @@ pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure 
             return failure;
         }
     };
-    failure
-        .edit_workaround(|advice| format!("{advice} The copied tables on the target are {}.", shown(&names)))
+    failure.edit_workaround(|advice| {
+        format!("{advice} The copied tables on the target are {}.", format_table_list(&names))
+    })
 }
 
 /// Returns the sorted, distinct target names of the source's migrated tables.
-async fn targets(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
+async fn list_target_tables(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
     let rules = Rules::new(&context.subtask)?;
-    let tables = Definitions::new(Arc::clone(&context.source)).tables().await?;
+    let tables = SourceCatalog::new(Arc::clone(&context.source)).list_tables().await?;
     let mut names = Vec::new();
     for table in tables {
         names.extend(rules.target_of(&table)?.map(|target| target.to_string()));
@@ -56,9 +57,9 @@ async fn targets(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
-fn shown(names: &[String]) -> String {
-    let first = names[..names.len().min(NAMED)].join(", ");
-    match names.len().saturating_sub(NAMED) {
+fn format_table_list(names: &[String]) -> String {
+    let first = names[..names.len().min(MAX_LISTED_TABLES)].join(", ");
+    match names.len().saturating_sub(MAX_LISTED_TABLES) {
         0 => first,
         more => format!("{first} and {more} more"),
     }
@@ -74,8 +75,8 @@ mod tests {
             assert!(Failure::new(code, "").advises_reload, "{code:?}");
         }
         let name = |i| format!("`a`.`t{i}`");
-        assert_eq!(shown(&[name(1), name(2)]), "`a`.`t1`, `a`.`t2`");
-        let many: Vec<String> = (0..NAMED + 3).map(name).collect();
-        assert!(shown(&many).ends_with("`a`.`t19` and 3 more"));
+        assert_eq!(format_table_list(&[name(1), name(2)]), "`a`.`t1`, `a`.`t2`");
+        let many: Vec<String> = (0..MAX_LISTED_TABLES + 3).map(name).collect();
+        assert!(format_table_list(&many).ends_with("`a`.`t19` and 3 more"));
     }
 }

@@ -6,10 +6,10 @@ use dm_target::{Attachment, ExecutedSet, StartPoint};
 use tracing::info;
 
 use crate::{
-    checkpoint::{StoredTables, followed::Followed, packed::pack},
+    checkpoint::{StoredTables, compression::compress_if_large, rule_history::StoredRules},
     context::SubtaskContext,
     failure::Failure,
-    source::SourceProof,
+    source::SourceFingerprint,
 };
 
 /// Returns the serialised fingerprint of a binlog file, to verify later that the source still has the same
@@ -17,11 +17,11 @@ use crate::{
 ///
 /// The result is empty if `file` is empty, or if a task without a sync stage cannot read the binlog: its
 /// account may lack the privilege.
-pub async fn proof_of(context: &SubtaskContext, file: &str) -> Result<String, Failure> {
+pub async fn read_fingerprint_text(context: &SubtaskContext, file: &str) -> Result<String, Failure> {
     if file.is_empty() {
         return Ok(String::new());
     }
-    match SourceProof::read(&context.source, &context.identity, file).await {
+    match SourceFingerprint::read(&context.source, &context.identity, file).await {
         Err(failure) if !context.subtask.task_mode.syncs() => {
             info!(%failure, "cannot read the binlog, which this task does not need");
             Ok(String::new())
@@ -34,14 +34,14 @@ pub async fn proof_of(context: &SubtaskContext, file: &str) -> Result<String, Fa
 /// output of `SHOW CREATE TABLE` at that location.
 ///
 /// The executed set uses the GTIDs of `at` in GTID mode, and its position otherwise.
-pub async fn start_point(
+pub async fn build_start_point(
     context: &SubtaskContext,
     attachment: &Attachment,
     at: &BinlogLocation,
     tables: impl IntoIterator<Item = (TableName, String)> + Send,
 ) -> Result<StartPoint, Failure> {
     // The file name may be empty if the user gave a GTID set.
-    let fingerprint = proof_of(context, &at.position.file).await?;
+    let fingerprint = read_fingerprint_text(context, &at.position.file).await?;
     let executed = if context.gtid_mode() {
         let set = GtidSet::parse(context.identity.flavor, &at.gtids).map_err(|e| {
             Failure::new(
@@ -57,15 +57,15 @@ pub async fn start_point(
     };
     let mut stored = StoredTables::default();
     for (name, create) in tables {
-        stored.add_created(&name, create);
+        stored.add_table(&name, create);
     }
     Ok(StartPoint {
         executed,
-        source_identity: context.identity.text(),
-        position_proof: fingerprint,
-        schemas: pack(stored.encode(), attachment.max_packet()),
+        source_identity: context.identity.unique_id(),
+        source_fingerprint: fingerprint,
+        schemas: compress_if_large(stored.encode(), attachment.max_packet()),
         windows: String::new(),
-        rules: Followed::by(&context.subtask).encode(),
-        beside: Vec::new(),
+        rules: StoredRules::from_config(&context.subtask).encode(),
+        extra_statements: Vec::new(),
     })
 }

@@ -6,7 +6,7 @@ use dm_proto::error::Code;
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
 use serde::{Deserialize, Serialize};
 
-use crate::{checkpoint::packed::unpack, failure::Failure};
+use crate::{checkpoint::compression::decompress_if_needed, failure::Failure};
 
 /// A DDL of the source in canonical form (read without ANSI_QUOTES and NO_BACKSLASH_ESCAPES).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +79,7 @@ impl StoredMerge {
 
 /// An online schema change in progress: what the tool has done to the shadow table so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredChange {
+pub struct StoredOnlineDdl {
     pub schema: String,
     /// The shadow table.
     pub table: String,
@@ -100,12 +100,12 @@ pub struct StoredStatement {
     pub session: Vec<String>,
 }
 
-impl StoredChange {
-    pub fn shadow(&self) -> TableName {
+impl StoredOnlineDdl {
+    pub fn shadow_table(&self) -> TableName {
         TableName::new(&self.schema, &self.table)
     }
 
-    pub fn real(&self) -> TableName {
+    pub fn real_table(&self) -> TableName {
         TableName::new(&self.schema, &self.real)
     }
 }
@@ -121,7 +121,7 @@ pub struct PendingDdl {
     pub gone: Vec<(String, String)>,
     /// All online schema changes in progress after the event, or `None` if they are unchanged.
     #[serde(default)]
-    pub online: Option<Vec<StoredChange>>,
+    pub online: Option<Vec<StoredOnlineDdl>>,
     /// With `pos`, the start of the transaction, for `binlog skip` and `binlog replace`.
     #[serde(default)]
     pub file: String,
@@ -146,7 +146,7 @@ pub struct StoredTables {
     pub tables: Vec<Arc<StoredTable>>,
     /// The online schema changes in progress.
     #[serde(default)]
-    pub online: Vec<StoredChange>,
+    pub online: Vec<StoredOnlineDdl>,
     #[serde(default)]
     pub pending: Option<PendingDdl>,
     /// The cluster whose masters assigned the sequence numbers in [`StoredMerge`].
@@ -167,7 +167,7 @@ impl StoredTables {
             Failure::new(Code::CheckpointBroken, "cannot read the table definitions in the checkpoint")
                 .cause(cause)
         };
-        let text = unpack(bytes).map_err(|e| broken(&e))?;
+        let text = decompress_if_needed(bytes).map_err(|e| broken(&e))?;
         serde_json::from_slice(&text).map_err(|e| broken(&e))
     }
 
@@ -179,7 +179,7 @@ impl StoredTables {
 
     /// Clears the shard sequence numbers if another cluster assigned them. Each cluster counts from the
     /// start, so an old number would look recent.
-    pub fn in_cluster(mut self, cluster: &str) -> Self {
+    pub fn for_cluster(mut self, cluster: &str) -> Self {
         if self.cluster != cluster {
             let numbered = |t: &Arc<StoredTable>| !(t.merge.left_when.is_empty() && t.merge.made.is_empty());
             for table in self.tables.iter_mut().filter(|t| numbered(t)) {
@@ -193,8 +193,8 @@ impl StoredTables {
     }
 
     /// Adds a table from its `SHOW CREATE TABLE` output at the start of the stream.
-    pub fn add_created(&mut self, name: &TableName, create: String) {
-        self.tables.push(Arc::new(StoredTable::of(name, create)));
+    pub fn add_table(&mut self, name: &TableName, create: String) {
+        self.tables.push(Arc::new(StoredTable::from_create(name, create)));
     }
 
     pub fn by_name(self) -> BTreeMap<TableName, Arc<StoredTable>> {
@@ -222,7 +222,7 @@ mod shared {
 impl StoredTable {
     /// Returns whether this definition was read from the source after the transaction that has `gtid` and
     /// ends at `end`.
-    pub fn has(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
+    pub fn includes_transaction(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
         let Some(gtid) = gtid else {
             let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
             return !known.file.is_empty() && known >= *end;
@@ -236,7 +236,7 @@ impl StoredTable {
     }
 
     /// Creates a definition from a CREATE TABLE statement, without a binlog location.
-    pub fn of(name: &TableName, create: String) -> Self {
+    pub fn from_create(name: &TableName, create: String) -> Self {
         Self { schema: name.schema.clone(), table: name.table.clone(), create, ..Self::default() }
     }
 
@@ -246,8 +246,8 @@ impl StoredTable {
 
     /// Records that column `from` is called `to` on the target. Does nothing if the table lacks `from` or
     /// already has `to`.
-    pub fn rename_at_target(&mut self, from: &str, to: &str) -> Result<(), Failure> {
-        let written = self.written()?;
+    pub fn rename_target_column(&mut self, from: &str, to: &str) -> Result<(), Failure> {
+        let written = self.model_with_target_names()?;
         if written.column(from).is_none() || written.column(to).is_some() {
             return Ok(());
         }
@@ -260,9 +260,13 @@ impl StoredTable {
     }
 
     /// Returns the table's model with the column names of the target, as used for writing rows.
-    pub fn written(&self) -> Result<TableModel, Failure> {
+    pub fn model_with_target_names(&self) -> Result<TableModel, Failure> {
         let model = self.model()?;
-        Ok(if self.merge.renamed.is_empty() { model } else { model.with_names(&self.merge.renamed) })
+        Ok(if self.merge.renamed.is_empty() {
+            model
+        } else {
+            model.with_renamed_columns(&self.merge.renamed)
+        })
     }
 
     /// Parses the CREATE TABLE statement, applies the later ALTERs, and returns the model under the table's
@@ -285,7 +289,7 @@ impl StoredTable {
             model.apply_alter(&change.sql, SqlMode::from_bits(change.mode)).map_err(|e| broken(&e))?;
         }
         if !self.altered.is_empty() {
-            model.inherit(&defaults);
+            model.inherit_defaults(&defaults);
         }
         Ok(model.renamed(name))
     }
@@ -299,7 +303,7 @@ mod tests {
     fn altered_table_round_trips() {
         let name = TableName::new("a", "t");
         let mut stored = StoredTables::default();
-        stored.add_created(&name, "CREATE TABLE `t` (`id` int NOT NULL, PRIMARY KEY (`id`))".to_owned());
+        stored.add_table(&name, "CREATE TABLE `t` (`id` int NOT NULL, PRIMARY KEY (`id`))".to_owned());
         Arc::make_mut(&mut stored.tables[0])
             .altered
             .push(StoredDdl { sql: "ALTER TABLE `a`.`t` ADD COLUMN `v` int".to_owned(), mode: 0 });
@@ -313,16 +317,17 @@ mod tests {
     /// A DROP COLUMN that follows the creation of a column must not appear to precede it.
     #[test]
     fn sequence_numbers_of_another_cluster_are_cleared() {
-        let mut table = StoredTable::of(&TableName::new("a", "t"), "CREATE TABLE `t` (`id` int)".to_owned());
+        let mut table =
+            StoredTable::from_create(&TableName::new("a", "t"), "CREATE TABLE `t` (`id` int)".to_owned());
         table.merge.left = vec!["b".to_owned()];
         table.merge.left_when = BTreeMap::from([("b".to_owned(), 700)]);
         table.merge.made = BTreeMap::from([("c".to_owned(), 900)]);
         let stored = StoredTables { tables: vec![Arc::new(table)], ..StoredTables::default() };
         let ours = StoredTables { cluster: "one".to_owned(), ..stored.clone() };
         let back = StoredTables::decode(&ours.encode()).unwrap();
-        assert_eq!(back.clone().in_cluster("one"), ours);
+        assert_eq!(back.clone().for_cluster("one"), ours);
         // Earlier releases did not store the cluster.
-        for other in [back.in_cluster("two"), stored.in_cluster("two")] {
+        for other in [back.for_cluster("two"), stored.for_cluster("two")] {
             let merge = &other.tables[0].merge;
             assert!(merge.left_when.is_empty() && merge.made.is_empty(), "{merge:?}");
             assert_eq!((merge.left.as_slice(), other.cluster.as_str()), (["b".to_owned()].as_slice(), "two"));

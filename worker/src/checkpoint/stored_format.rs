@@ -8,7 +8,7 @@ use mysql_async::Conn;
 use crate::{
     connection::none_if_missing,
     failure::{Failure, from_mysql},
-    target::errors::classify,
+    target::errors::classify_target_error,
 };
 
 /// Fails if a later release has written the meta rows of `source_id` in a format that this release cannot
@@ -27,5 +27,5 @@ pub async fn check_stored_format(
         .map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint from the target"))?
         .flatten();
     check_format(&done.unwrap_or_default())
-        .map_err(|error| classify(&error).cause(format!("source {source_id}: {error}")))
+        .map_err(|error| classify_target_error(&error).cause(format!("source {source_id}: {error}")))
 }

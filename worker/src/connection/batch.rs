@@ -5,27 +5,30 @@ use super::is_missing_object_code;
 
 /// The limit for one request. The server stops at a statement that names a missing table, and the remaining
 /// statements must then be sent again.
-const AT_ONCE: usize = 200;
+const MAX_STATEMENTS_PER_REQUEST: usize = 200;
 
 /// The rows of one statement, or `None` if the statement names a table or a database that does not exist.
-pub type Found = Option<Vec<Row>>;
+pub type StatementRows = Option<Vec<Row>>;
 
 /// A connection that runs batches of queries, and does not treat a missing table as an error.
-pub trait Ask: Send {
+pub trait BatchQuery: Send {
     /// Runs the statements in order, and returns one result for each statement.
-    fn each(&mut self, statements: &[String]) -> impl Future<Output = Result<Vec<Found>>> + Send;
+    fn query_batch(
+        &mut self,
+        statements: &[String],
+    ) -> impl Future<Output = Result<Vec<StatementRows>>> + Send;
 
     /// Runs one query and returns its rows. The result is empty if the table does not exist.
-    fn rows<T: FromRow>(&mut self, sql: String) -> impl Future<Output = Result<Vec<T>>> + Send {
-        async { typed(self.each(&[sql]).await?.pop().flatten().unwrap_or_default()) }
+    fn query_rows<T: FromRow>(&mut self, sql: String) -> impl Future<Output = Result<Vec<T>>> + Send {
+        async { convert_rows(self.query_batch(&[sql]).await?.pop().flatten().unwrap_or_default()) }
     }
 }
 
-impl Ask for Conn {
-    async fn each(&mut self, statements: &[String]) -> Result<Vec<Found>> {
+impl BatchQuery for Conn {
+    async fn query_batch(&mut self, statements: &[String]) -> Result<Vec<StatementRows>> {
         let mut results = Vec::with_capacity(statements.len());
-        while let Some(batch) = statements[results.len()..].chunks(AT_ONCE).next() {
-            for reply in dm_dial::until_refused(self, batch).await? {
+        while let Some(batch) = statements[results.len()..].chunks(MAX_STATEMENTS_PER_REQUEST).next() {
+            for reply in dm_dial::query_until_error(self, batch).await? {
                 results.push(match reply {
                     Err(error) if is_missing_object_code(error.code) => None,
                     reply => Some(reply?),
@@ -37,6 +40,6 @@ impl Ask for Conn {
 }
 
 /// Converts each row to `T`. Fails if a row has other columns or types than `T` expects.
-pub fn typed<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>> {
+pub fn convert_rows<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>> {
     rows.into_iter().map(|row| T::from_row_opt(row).map_err(|e| Error::Other(Box::new(e)))).collect()
 }

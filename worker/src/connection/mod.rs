@@ -12,8 +12,8 @@ use dm_proto::{
 use mysql_async::{Conn, OptsBuilder};
 
 pub use self::{
-    batch::{Ask, Found, typed},
-    shared::Reading,
+    batch::{BatchQuery, StatementRows, convert_rows},
+    shared::SharedConnection,
     timeout::QueryTimeout,
 };
 use crate::failure::Failure;
@@ -21,7 +21,7 @@ use crate::failure::Failure;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings that these connections need in addition to the variables that [`dm_dial::open`] pins.
-const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
+const SESSION_SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
 
 /// Opens a connection without a default database. The caller must apply a timeout.
 pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
@@ -48,7 +48,12 @@ pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Ses
         .prefer_socket(false)
         .tcp_keepalive(Some(Duration::from_secs(5)))
         .stmt_cache_size(0);
-    Box::pin(dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &[SETTINGS.to_owned()])).await
+    Box::pin(dm_dial::open(
+        opts,
+        server.tls.as_ref().map(DatabaseTls::client),
+        &[SESSION_SETTINGS.to_owned()],
+    ))
+    .await
 }
 
 /// MySQL's `ER_BAD_DB_ERROR`.
@@ -77,7 +82,7 @@ pub fn none_if_missing<T>(result: mysql_async::Result<T>) -> mysql_async::Result
 /// Returns a source configuration for a test server. Its account has only the documented privileges.
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-pub fn source_of(server: &dm_tests::Database) -> dm_proto::config::SourceConfig {
+pub fn test_source_config(server: &dm_tests::Database) -> dm_proto::config::SourceConfig {
     dm_proto::config::SourceConfig::parse(&format!(
         "source-id: s\nfrom: {{host: 127.0.0.1, port: {}, user: {}, password: '{}'}}\n",
         server.port(),

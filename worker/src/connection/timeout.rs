@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dm_proto::error::{Code, Scope};
 
-use crate::failure::{Failure, Next, from_mysql};
+use crate::failure::{Failure, RetryPolicy, from_mysql};
 
 /// How long to wait for the source or the target, and which error to report when that time has passed.
 ///
@@ -69,7 +69,7 @@ impl QueryTimeout {
         Failure::new(self.code, message)
             .scope(self.scope)
             .cause(format!("timed out after {:?}", self.duration))
-            .next(Next::Unreachable)
+            .retry_policy(RetryPolicy::Unreachable)
     }
 }
 
@@ -86,6 +86,6 @@ mod tests {
         assert_eq!(failure.error.scope, Scope::Downstream.as_str());
         assert_eq!(failure.error.message, "cannot list the tables");
         assert_eq!(failure.error.raw_cause, "timed out after 1ms");
-        assert_eq!(failure.next, Next::Unreachable);
+        assert_eq!(failure.retry_policy, RetryPolicy::Unreachable);
     }
 }

@@ -23,7 +23,7 @@ pub static OBEY_STALE_LEADERS: std::sync::atomic::AtomicBool = std::sync::atomic
 
 /// The reason why a master's message was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum AuthorityError {
     #[error(
         "this worker belongs to cluster {ours}, but the message came from cluster {theirs}; to move the \
          worker to another cluster, start it with an empty data-dir"
@@ -42,7 +42,7 @@ pub enum Refused {
 
 /// The stored form. Field names are part of the data-dir format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct AuthorityFile {
     cluster_id: String,
     term: u64,
     revision: u64,
@@ -51,7 +51,7 @@ struct Stored {
     former_clusters: Vec<String>,
 }
 
-impl Stored {
+impl AuthorityFile {
     /// Parses the file. The format is checked first, because a later format may have changed any other field.
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let damaged = |e: serde_json::Error| format!("is damaged: {e}");
@@ -70,26 +70,26 @@ impl Stored {
 #[derive(Debug)]
 pub struct AuthorityStore {
     path: PathBuf,
-    state: Mutex<Stored>,
+    state: Mutex<AuthorityFile>,
 }
 
 impl AuthorityStore {
     /// Reads the authority file in `data_dir`, and creates the directory if it is missing.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
-        make_private(data_dir)?;
+        ensure_private_directory(data_dir)?;
         let path = data_dir.join(FILE_NAME);
         let state = match fs::read(&path) {
-            Ok(bytes) => Stored::parse(&bytes).map_err(|reason| {
+            Ok(bytes) => AuthorityFile::parse(&bytes).map_err(|reason| {
                 io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
             })?,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Stored::default(),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => AuthorityFile::default(),
             Err(e) => return Err(e),
         };
         Ok(Self { path, state: Mutex::new(state) })
     }
 
     /// Returns the highest accepted authority, or `None` before the first one.
-    pub fn seen(&self) -> Option<Authority> {
+    pub fn highest(&self) -> Option<Authority> {
         let state = self.lock();
         (!state.cluster_id.is_empty()).then(|| Authority {
             cluster_id: state.cluster_id.clone(),
@@ -101,13 +101,15 @@ impl AuthorityStore {
 
     /// Accepts and durably stores an authority unless it is stale or from another cluster. A cluster that was
     /// recovered from the current one supersedes it, whatever its term.
-    pub fn admit(&self, authority: Option<&Authority>) -> Result<(), Refused> {
-        let Some(new) = authority.filter(|a| !a.cluster_id.is_empty()) else { return Err(Refused::Missing) };
+    pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
+        let Some(new) = authority.filter(|a| !a.cluster_id.is_empty()) else {
+            return Err(AuthorityError::Missing);
+        };
         let mut state = self.lock();
         let follows = state.cluster_id.is_empty() || new.former_clusters.contains(&state.cluster_id);
         let ours = state.cluster_id == new.cluster_id;
         if !ours && !follows {
-            return Err(Refused::ForeignCluster {
+            return Err(AuthorityError::ForeignCluster {
                 ours: state.cluster_id.clone(),
                 theirs: new.cluster_id.clone(),
             });
@@ -116,7 +118,7 @@ impl AuthorityStore {
         #[cfg(feature = "simulation")]
         let old = if OBEY_STALE_LEADERS.load(std::sync::atomic::Ordering::Relaxed) { (0, 0) } else { old };
         if ours && greatest < old {
-            return Err(Refused::Stale {
+            return Err(AuthorityError::Stale {
                 term: new.term,
                 revision: new.revision,
                 seen_term: state.term,
@@ -127,27 +129,27 @@ impl AuthorityStore {
             if !ours && !state.cluster_id.is_empty() {
                 info!(former = %state.cluster_id, cluster = %new.cluster_id, "switching to the recovered cluster");
             }
-            let next = Stored {
+            let next = AuthorityFile {
                 cluster_id: new.cluster_id.clone(),
                 term: new.term,
                 revision: new.revision,
                 former_clusters: new.former_clusters.clone(),
             };
             hold(Failpoint::BeforeAuthority);
-            store(&self.path, &next)?;
+            write_atomically(&self.path, &next)?;
             hold(Failpoint::AfterAuthority);
             *state = next;
         }
         Ok(())
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Stored> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, AuthorityFile> {
         self.state.lock()
     }
 }
 
 /// Creates the data directory with mode 0700, or tries to restrict an existing one to that mode.
-fn make_private(data_dir: &Path) -> io::Result<()> {
+fn ensure_private_directory(data_dir: &Path) -> io::Result<()> {
     const PRIVATE: u32 = 0o700;
     if !data_dir.is_dir() {
         if let Some(parent) = data_dir.parent() {
@@ -165,7 +167,7 @@ fn make_private(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Replaces the file atomically and durably, so that a crash leaves either the old or the new content.
-fn store(path: &Path, value: &Stored) -> io::Result<()> {
+fn write_atomically(path: &Path, value: &AuthorityFile) -> io::Result<()> {
     let temporary = path.with_extension("json.new");
     let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&temporary)?;
     file.write_all(&serde_json::to_vec(value).map_err(io::Error::other)?)?;
@@ -189,17 +191,20 @@ mod tests {
     fn stale_and_foreign_authorities_are_rejected_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let store = AuthorityStore::open(dir.path()).unwrap();
-        assert!(store.seen().is_none());
+        assert!(store.highest().is_none());
         store.admit(Some(&authority("c", 2, 10))).unwrap();
         store.admit(Some(&authority("c", 2, 10))).unwrap();
         store.admit(Some(&authority("c", 3, 4))).unwrap();
         let store = AuthorityStore::open(dir.path()).unwrap();
-        assert_eq!(store.seen(), Some(authority("c", 3, 4)));
-        assert!(matches!(store.admit(Some(&authority("c", 2, 99))), Err(Refused::Stale { .. })));
-        assert!(matches!(store.admit(Some(&authority("c", 3, 3))), Err(Refused::Stale { .. })));
-        assert!(matches!(store.admit(Some(&authority("d", 9, 9))), Err(Refused::ForeignCluster { .. })));
-        assert!(matches!(store.admit(None), Err(Refused::Missing)));
-        assert_eq!(store.seen(), Some(authority("c", 3, 4)));
+        assert_eq!(store.highest(), Some(authority("c", 3, 4)));
+        assert!(matches!(store.admit(Some(&authority("c", 2, 99))), Err(AuthorityError::Stale { .. })));
+        assert!(matches!(store.admit(Some(&authority("c", 3, 3))), Err(AuthorityError::Stale { .. })));
+        assert!(matches!(
+            store.admit(Some(&authority("d", 9, 9))),
+            Err(AuthorityError::ForeignCluster { .. })
+        ));
+        assert!(matches!(store.admit(None), Err(AuthorityError::Missing)));
+        assert_eq!(store.highest(), Some(authority("c", 3, 4)));
     }
 
     #[test]
@@ -210,12 +215,12 @@ mod tests {
         let recovered = Authority { former_clusters: vec!["lost".into()], ..authority("new", 1, 5) };
         store.admit(Some(&recovered)).unwrap();
         let store = AuthorityStore::open(dir.path()).unwrap();
-        assert_eq!(store.seen(), Some(recovered));
+        assert_eq!(store.highest(), Some(recovered));
         assert!(matches!(
             store.admit(Some(&authority("lost", 10, 901))),
-            Err(Refused::ForeignCluster { .. })
+            Err(AuthorityError::ForeignCluster { .. })
         ));
-        assert!(matches!(store.admit(Some(&authority("new", 1, 4))), Err(Refused::Stale { .. })));
+        assert!(matches!(store.admit(Some(&authority("new", 1, 4))), Err(AuthorityError::Stale { .. })));
     }
 
     #[test]

@@ -1,20 +1,20 @@
 //! The context of a unit: the process, its subtask and the hints from previous attempts.
 mod authority;
 mod backoff;
-mod checked_target;
-mod contact;
-mod lessons;
+mod leader_contact;
 mod process;
+mod profile_cache;
+mod retry_hints;
 mod subtask;
 mod target_spec;
 
 #[cfg(feature = "simulation")]
 pub use authority::OBEY_STALE_LEADERS;
-pub use authority::{AuthorityStore, Refused};
+pub use authority::{AuthorityError, AuthorityStore};
 pub use backoff::Backoff;
-pub use checked_target::CheckedTarget;
-pub use contact::Contact;
-pub use lessons::Lessons;
+pub use leader_contact::LeaderContact;
 pub use process::Process;
+pub use profile_cache::ProfileCache;
+pub use retry_hints::RetryHints;
 pub use subtask::SubtaskContext;
-pub use target_spec::{foreign_key_checks, lanes, target_address, target_spec};
+pub use target_spec::{foreign_key_checks, lane_count, target_address, target_spec};

@@ -9,20 +9,20 @@ use dm_proto::{
     config::WorkerConfig,
     worker::{Assignment, Authority, Disk},
 };
-use dm_relay::Space;
+use dm_relay::DiskSpace;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::{AuthorityStore, CheckedTarget, Contact, Refused};
-use crate::{metrics::Metrics, status::Statuses};
+use super::{AuthorityError, AuthorityStore, LeaderContact, ProfileCache};
+use crate::{metrics::Metrics, status::StatusRegistry};
 
 /// The reason why an assignment was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum NotTaken {
+pub enum AssignmentError {
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] AuthorityError),
     #[error(
         "the assignment is for incarnation {theirs} of worker {worker:?}, but this process is incarnation \
          {ours} of {name:?}"
@@ -38,9 +38,9 @@ pub struct Process {
     pub authority: AuthorityStore,
     /// The certificates and access rules.
     pub security: Security,
-    pub statuses: Statuses,
-    pub contact: Contact,
-    pub checked_target: CheckedTarget,
+    pub statuses: StatusRegistry,
+    pub contact: LeaderContact,
+    pub profile_cache: ProfileCache,
     pub metrics: Metrics,
     /// Cancelled when a graceful shutdown begins.
     pub shutdown: CancellationToken,
@@ -50,12 +50,12 @@ pub struct Process {
     pub sessions: watch::Sender<usize>,
     assignment: watch::Sender<Option<Arc<Assignment>>>,
     /// Makes admitting and applying an assignment atomic.
-    taking: Mutex<()>,
+    assignment_lock: Mutex<()>,
     /// Bytes on disk of transactions whose commit was not read yet.
     pub spool_bytes: Arc<AtomicU64>,
     pub started: Instant,
     /// The uptime in seconds at the last search for abandoned relay logs.
-    pub relays_tidied: AtomicU64,
+    pub last_relay_cleanup: AtomicU64,
 }
 
 impl Process {
@@ -70,18 +70,18 @@ impl Process {
             incarnation: rand::random::<u64>().max(1),
             authority,
             security,
-            statuses: Statuses::default(),
-            contact: Contact::default(),
-            checked_target: CheckedTarget::default(),
+            statuses: StatusRegistry::default(),
+            contact: LeaderContact::default(),
+            profile_cache: ProfileCache::default(),
             metrics,
             shutdown: CancellationToken::new(),
             closed: CancellationToken::new(),
             sessions: watch::Sender::new(0),
             assignment: watch::Sender::new(None),
-            taking: Mutex::new(()),
+            assignment_lock: Mutex::new(()),
             spool_bytes: Arc::default(),
             started: Instant::now(),
-            relays_tidied: AtomicU64::new(0),
+            last_relay_cleanup: AtomicU64::new(0),
         }
     }
 
@@ -91,11 +91,11 @@ impl Process {
 
     /// Returns the capacity and free space of the data or relay disk, whichever has less free. Ignores
     /// missing directories, and returns `None` in a simulation, which must be deterministic.
-    pub fn disk(&self) -> Option<Disk> {
+    pub fn disk_space(&self) -> Option<Disk> {
         let directories = [Some(&self.settings.data_dir), self.settings.relay_dir.as_ref()];
         let directories = directories.into_iter().flatten().filter(|_| !cfg!(feature = "simulation"));
         let space = directories
-            .filter_map(|directory| Space::of(directory).ok())
+            .filter_map(|directory| DiskSpace::for_path(directory).ok())
             .min_by_key(|space| space.available)?;
         Some(Disk { bytes: space.capacity, free_bytes: space.available })
     }
@@ -107,22 +107,26 @@ impl Process {
     /// Returns the id of this worker's cluster, which is empty before the first message, and the ids of the
     /// clusters that it was recovered from.
     pub fn clusters(&self) -> (String, Vec<String>) {
-        let seen = self.authority.seen().unwrap_or_default();
+        let seen = self.authority.highest().unwrap_or_default();
         (seen.cluster_id, seen.former_clusters)
     }
 
     /// Checks the authority of a leader's message and records the contact. The caller must end the session on
     /// an error.
-    pub fn admit(&self, authority: Option<&Authority>) -> Result<(), Refused> {
+    pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
         self.authority.admit(authority)?;
-        self.contact.heard();
+        self.contact.record_message();
         Ok(())
     }
 
     /// Admits and applies an assignment. Fails if it is stale or addressed to another worker or incarnation.
-    pub fn obey(&self, authority: Authority, assignment: Assignment) -> Result<(), NotTaken> {
+    pub fn apply_assignment(
+        &self,
+        authority: Authority,
+        assignment: Assignment,
+    ) -> Result<(), AssignmentError> {
         if assignment.incarnation != self.incarnation || assignment.worker != self.settings.name {
-            return Err(NotTaken::OtherProcess {
+            return Err(AssignmentError::OtherProcess {
                 worker: assignment.worker,
                 name: self.settings.name.clone(),
                 theirs: assignment.incarnation,
@@ -131,7 +135,7 @@ impl Process {
         }
         // Sessions of the previous and the current leader can be open concurrently. Without the lock, an
         // older assignment could be admitted first and applied last.
-        let _one = self.taking.lock();
+        let _one = self.assignment_lock.lock();
         self.admit(Some(&authority))?;
         self.contact.set_grace(assignment.master_loss_grace_ms);
         self.assignment.send_if_modified(|current| {
@@ -147,7 +151,7 @@ impl Process {
             }
             differs
         });
-        self.statuses.set_obeyed(authority);
+        self.statuses.set_applied_authority(authority);
         Ok(())
     }
 }
@@ -180,8 +184,8 @@ mod tests {
         };
         process.admit(Some(&at(5))).unwrap();
         process.admit(Some(&at(6))).unwrap();
-        process.obey(at(6), assignment(6)).unwrap();
-        assert!(matches!(process.obey(at(5), assignment(5)), Err(NotTaken::Refused(_))));
+        process.apply_assignment(at(6), assignment(6)).unwrap();
+        assert!(matches!(process.apply_assignment(at(5), assignment(5)), Err(AssignmentError::Refused(_))));
         let taken = process.assignments().borrow().clone().unwrap();
         assert_eq!(taken.master_loss_grace_ms, 6, "the later leader's assignment stays");
     }

@@ -6,8 +6,10 @@ use dm_target::Profile;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Lessons, Process};
-use crate::{connection::Reading, desired::Desired, source::SourceIdentity, status::SubtaskStatus};
+use super::{Process, RetryHints};
+use crate::{
+    connection::SharedConnection, desired::DesiredSubtask, source::SourceIdentity, status::SubtaskStatus,
+};
 
 /// The configuration and shared handles of one attempt. They are fixed while its units run.
 #[derive(Clone)]
@@ -27,13 +29,13 @@ pub struct SubtaskContext {
     /// The target's features, as detected at the start of the attempt.
     pub profile: Arc<Profile>,
     /// The shared connection for queries on the target.
-    pub reading: Reading,
+    pub target_connection: SharedConnection,
     /// The subtasks of the task's other sources, which may write to the same target tables.
-    pub others: Vec<SubtaskConfig>,
+    pub other_subtasks: Vec<SubtaskConfig>,
     pub status: Arc<SubtaskStatus>,
-    pub lessons: Arc<Lessons>,
+    pub retry_hints: Arc<RetryHints>,
     /// The leader's desired state as it changes while the attempt runs.
-    pub desired: watch::Receiver<Option<Desired>>,
+    pub desired: watch::Receiver<Option<DesiredSubtask>>,
     /// Cancelled when the unit has to drain, checkpoint and end.
     pub drain: CancellationToken,
 }
@@ -41,6 +43,6 @@ pub struct SubtaskContext {
 impl SubtaskContext {
     /// Returns whether transactions are identified by GTID, which is the default if the source has GTIDs.
     pub fn gtid_mode(&self) -> bool {
-        self.identity.names_by_gtid(&self.source)
+        self.identity.uses_gtids(&self.source)
     }
 }

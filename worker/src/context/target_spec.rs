@@ -1,7 +1,7 @@
 //! Builds the target protocol's configuration for a subtask.
 use dm_binlog::Flavor;
 use dm_proto::config::{DatabaseTls, SubtaskConfig};
-use dm_target::{Mode, TargetAddress, TargetSpec};
+use dm_target::{TargetAddress, TargetSpec, TxnIdMode};
 
 use super::SubtaskContext;
 
@@ -24,19 +24,19 @@ pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
 }
 
 /// Clamps the configured number of concurrent writer connections to the supported range.
-pub fn lanes(configured: u32) -> u32 {
+pub fn lane_count(configured: u32) -> u32 {
     configured.clamp(1, 64)
 }
 
 /// Returns the takeover parameters for the subtask's main stream.
 pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
     let mode = match (context.gtid_mode(), context.identity.flavor) {
-        (false, _) => Mode::Position,
-        (true, Flavor::MySql) => Mode::MySqlGtid,
-        (true, Flavor::MariaDb) => Mode::MariaDbGtid,
+        (false, _) => TxnIdMode::Position,
+        (true, Flavor::MySql) => TxnIdMode::MySqlGtid,
+        (true, Flavor::MariaDb) => TxnIdMode::MariaDbGtid,
     };
     let foreign_key_checks = foreign_key_checks(&context.subtask);
-    let lanes = lanes(context.subtask.syncer.worker_count);
+    let lanes = lane_count(context.subtask.syncer.worker_count);
     let mut spec = TargetSpec::new(
         target_address(&context.subtask),
         &context.subtask.meta_schema,
@@ -53,7 +53,7 @@ pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
     spec.split_ddl = dm_schema::split_alter;
     #[cfg(feature = "test-switches")]
     {
-        spec.broken = crate::test_switches::broken();
+        spec.broken = crate::test_switches::disabled_guarantees();
     }
     #[cfg(feature = "simulation")]
     dm_target::simulation::adjust(&mut spec);

@@ -12,33 +12,33 @@ use tokio::fs;
 
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
 };
 
 /// The name of the file that a dump writes last.
-pub const METADATA: &str = "metadata";
-const FORMAT: u64 = 1;
+pub const METADATA_FILE: &str = "metadata";
+const SUPPORTED_FORMAT: u64 = 1;
 /// The prefix of the `metadata` line that contains the format version.
-const LINE: &str = "raft-dm format:";
+const FORMAT_LINE_PREFIX: &str = "raft-dm format:";
 
 /// Fails if the directory contains a dump in a newer format. Such a dump is neither loaded nor replaced.
-pub async fn check_format(directory: &Path) -> Result<(), Failure> {
-    let path = directory.join(METADATA);
+pub async fn check_dump_format(directory: &Path) -> Result<(), Failure> {
+    let path = directory.join(METADATA_FILE);
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
         Err(e) => {
             let message = format!("cannot read dump file {}", path.display());
-            return Err(Failure::new(Code::DumpFailed, message).cause(e).next(Next::Person));
+            return Err(Failure::new(Code::DumpFailed, message).cause(e).retry_policy(RetryPolicy::Manual));
         }
     };
     let text = String::from_utf8_lossy(&bytes);
-    match text.lines().find_map(|line| line.strip_prefix(LINE)?.trim().parse::<u64>().ok()) {
-        Some(found) if found > FORMAT => {
+    match text.lines().find_map(|line| line.strip_prefix(FORMAT_LINE_PREFIX)?.trim().parse::<u64>().ok()) {
+        Some(found) if found > SUPPORTED_FORMAT => {
             let message =
                 format!("the dump in {} was written by a later version: run that one", directory.display());
             Err(Failure::new(Code::LaterFormat, message).cause(format!(
-                "the dump has format {found}, but this dm-worker supports formats up to {FORMAT}"
+                "the dump has format {found}, but this dm-worker supports formats up to {SUPPORTED_FORMAT}"
             )))
         }
         _ => Ok(()),
@@ -47,25 +47,25 @@ pub async fn check_format(directory: &Path) -> Result<(), Failure> {
 
 /// Returns the subtask's dump directory: the configured `dir`, or `<dir>.<source>` if the task has several
 /// sources, because one worker may serve all of them.
-pub fn folder_of(context: &SubtaskContext) -> PathBuf {
-    folder(context, "")
+pub fn dump_directory(context: &SubtaskContext) -> PathBuf {
+    directory_with_suffix(context, "")
 }
 
 /// Returns the dump directory that earlier releases used, whose name includes the task name.
-pub fn former_folder_of(context: &SubtaskContext) -> PathBuf {
-    folder(context, &format!(".{}", file_name(&context.task)))
+pub fn legacy_dump_directory(context: &SubtaskContext) -> PathBuf {
+    directory_with_suffix(context, &format!(".{}", escape_file_name(&context.task)))
 }
 
 /// Builds the path `<dir><suffix>`, followed by `.<source>` if the task has several sources.
-fn folder(context: &SubtaskContext, suffix: &str) -> PathBuf {
+fn directory_with_suffix(context: &SubtaskContext, suffix: &str) -> PathBuf {
     let path = format!("{}{suffix}", context.subtask.loader.dir.trim_end_matches('/'));
-    let source = file_name(&context.source_id);
-    PathBuf::from(if context.others.is_empty() { path } else { format!("{path}.{source}") })
+    let source = escape_file_name(&context.source_id);
+    PathBuf::from(if context.other_subtasks.is_empty() { path } else { format!("{path}.{source}") })
 }
 
 /// Escapes a database or table name for use in a file name. Dots and characters that are special to a file
 /// system become `%XX`.
-pub fn file_name(name: &str) -> String {
+pub fn escape_file_name(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for c in name.chars() {
         if c.is_control() || "%./\\:*?\"<>|".contains(c) {
@@ -78,7 +78,7 @@ pub fn file_name(name: &str) -> String {
 }
 
 /// Decodes the `%XX` escapes that dumpling and this program use in file names.
-pub fn decoded(name: &str) -> String {
+pub fn unescape_file_name(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     let mut rest = name;
     while let Some(at) = rest.find('%') {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn an_escaped_name_cannot_leave_the_directory() {
-        assert_eq!(file_name("../a.b%"), "%2E%2E%2Fa%2Eb%25");
-        assert_eq!(file_name("größe_1"), "größe_1");
+        assert_eq!(escape_file_name("../a.b%"), "%2E%2E%2Fa%2Eb%25");
+        assert_eq!(escape_file_name("größe_1"), "größe_1");
     }
 }

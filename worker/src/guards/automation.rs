@@ -9,22 +9,22 @@ use mysql_async::{Error, prelude::FromRow};
 use super::migrated::MigratedTables;
 use crate::{
     catalog,
-    connection::{Ask, Found, typed},
+    connection::{BatchQuery, StatementRows, convert_rows},
     failure::{Failure, from_mysql},
     rules::Rules,
 };
 
 /// This query needs no privilege, and takes the same time for any number of tables.
-const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
+const COUNTERS_SQL: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
      'Com_create_event', 'Com_alter_event', 'Com_alter_table')";
-const FOLDS_NAMES: &str = "SHOW VARIABLES WHERE Variable_name = 'lower_case_table_names'";
-const TRIGGERS: &str =
+const LOWER_CASE_NAMES_SQL: &str = "SHOW VARIABLES WHERE Variable_name = 'lower_case_table_names'";
+const TRIGGERS_SQL: &str =
     "SELECT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME FROM information_schema.TRIGGERS";
-const EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, EVENT_DEFINITION, LAST_EXECUTED IS NOT NULL \
+const EVENTS_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, EVENT_DEFINITION, LAST_EXECUTED IS NOT NULL \
      FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
 /// The server was started with the event scheduler disabled, so no event can run.
 const EVENTS_DISABLED: u16 = 1577;
-const ACTION: &str = "cannot list the triggers and events of the target";
+const READ_ERROR_MESSAGE: &str = "cannot list the triggers and events of the target";
 
 /// How many statements of each kind the target has executed. TiDB has no such counters and reports zeros.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,11 +37,13 @@ pub struct StatementCounts {
 
 impl StatementCounts {
     /// Reads the statement counters from the target's global status.
-    pub async fn read(target: &mut impl Ask) -> Result<Self, Failure> {
-        Ok(Self::of(&target.rows(COUNTERS.to_owned()).await.map_err(|e| failed(&e))?))
+    pub async fn read(target: &mut impl BatchQuery) -> Result<Self, Failure> {
+        Ok(Self::from_status_rows(
+            &target.query_rows(COUNTERS_SQL.to_owned()).await.map_err(|e| read_failure(&e))?,
+        ))
     }
 
-    fn of(rows: &[(String, u64)]) -> Self {
+    fn from_status_rows(rows: &[(String, u64)]) -> Self {
         let count = |name: &str| rows.iter().find(|(counter, _)| counter == name).map_or(0, |(_, n)| *n);
         Self {
             create_trigger: count("Com_create_trigger"),
@@ -59,7 +61,7 @@ struct Event {
 }
 
 /// Every trigger and enabled event that the target account can see.
-pub struct Automation {
+pub struct TriggersAndEvents {
     /// The statement counters, which are read before the objects.
     pub counts: StatementCounts,
     /// The task was first started by a release that did not have these checks.
@@ -79,24 +81,25 @@ pub struct Offenders {
     pub event_has_run: bool,
 }
 
-impl Automation {
+impl TriggersAndEvents {
     /// Lists the triggers and enabled events of the target in one round trip.
-    pub async fn read(target: &mut impl Ask, subtask: &SubtaskConfig) -> Result<Self, Failure> {
+    pub async fn read(target: &mut impl BatchQuery, subtask: &SubtaskConfig) -> Result<Self, Failure> {
         let lane_table = TableName::new(&subtask.meta_schema, format!("{}_lane", subtask.task));
         let comment = catalog::table_comment_sql(&lane_table);
-        let statements = [COUNTERS, &comment, FOLDS_NAMES, TRIGGERS, EVENTS].map(str::to_owned);
-        let results = match target.each(&statements).await {
+        let statements =
+            [COUNTERS_SQL, &comment, LOWER_CASE_NAMES_SQL, TRIGGERS_SQL, EVENTS_SQL].map(str::to_owned);
+        let results = match target.query_batch(&statements).await {
             Err(Error::Server(e)) if e.code == EVENTS_DISABLED => {
-                target.each(&statements[..statements.len() - 1]).await
+                target.query_batch(&statements[..statements.len() - 1]).await
             }
             results => results,
         };
-        let mut results = results.map_err(|e| failed(&e))?.into_iter();
-        let counts = StatementCounts::of(&rows(results.next())?);
-        let comments: Vec<String> = rows(results.next())?;
-        let folds_names: Vec<(String, String)> = rows(results.next())?;
-        let triggers: Vec<(String, String, String)> = rows(results.next())?;
-        let events: Vec<(String, String, Option<Vec<u8>>, bool)> = rows(results.next())?;
+        let mut results = results.map_err(|e| read_failure(&e))?.into_iter();
+        let counts = StatementCounts::from_status_rows(&rows_or_empty(results.next())?);
+        let comments: Vec<String> = rows_or_empty(results.next())?;
+        let folds_names: Vec<(String, String)> = rows_or_empty(results.next())?;
+        let triggers: Vec<(String, String, String)> = rows_or_empty(results.next())?;
+        let events: Vec<(String, String, Option<Vec<u8>>, bool)> = rows_or_empty(results.next())?;
         Ok(Self {
             counts,
             legacy_task: comments.iter().any(|comment| !comment.contains(GUARDED_TASK_COMMENT)),
@@ -122,7 +125,7 @@ impl Automation {
     }
 
     /// Returns the triggers and events that affect the target tables of `migrated`.
-    pub fn on_tables(&self, migrated: &MigratedTables) -> Offenders {
+    pub fn affecting_tables(&self, migrated: &MigratedTables) -> Offenders {
         let fold = |name: &TableName| match self.folds_names {
             true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
             false => name.clone(),
@@ -135,8 +138,8 @@ impl Automation {
 
     /// Returns the triggers and events that may affect any table to which `rules` route. A load from files
     /// needs this, because its tables need not exist on the source.
-    pub fn by_rules(&self, rules: &Rules) -> Offenders {
-        self.select(|name| rules.may_feed(name))
+    pub fn affecting_rules(&self, rules: &Rules) -> Offenders {
+        self.select(|name| rules.may_write_to(name))
     }
 
     /// Returns the triggers and events that affect an object for which `is_written` is true. The predicate
@@ -166,10 +169,10 @@ impl Automation {
 }
 
 /// Converts the rows of one statement in a batch. An absent result counts as empty.
-fn rows<T: FromRow>(result: Option<Found>) -> Result<Vec<T>, Failure> {
-    typed(result.flatten().unwrap_or_default()).map_err(|e| failed(&e))
+fn rows_or_empty<T: FromRow>(result: Option<StatementRows>) -> Result<Vec<T>, Failure> {
+    convert_rows(result.flatten().unwrap_or_default()).map_err(|e| read_failure(&e))
 }
 
-fn failed(error: &Error) -> Failure {
-    from_mysql(error, Scope::Downstream, ACTION)
+fn read_failure(error: &Error) -> Failure {
+    from_mysql(error, Scope::Downstream, READ_ERROR_MESSAGE)
 }

@@ -8,15 +8,17 @@ use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::Scope,
 };
-use dm_schema::{TableName, Verdict};
+use dm_schema::{FilterDecision, TableName};
 use mysql_async::Conn;
 
 use crate::{
     catalog::{
         self,
-        foreign_keys::{ForeignKeyRules, ReferentialAction, key_rules, listed_key_rules},
+        foreign_keys::{
+            ForeignKeyRules, ReferentialAction, list_foreign_key_rules, list_visible_foreign_key_rules,
+        },
     },
-    connection::Ask,
+    connection::BatchQuery,
     failure::{Failure, from_mysql},
     rules::Rules,
 };
@@ -40,8 +42,8 @@ impl ParentChange {
 
     /// Returns whether a binlog event filter skips this kind of change on `table`.
     fn is_filtered(self, rules: &Rules, table: &TableName) -> bool {
-        let [_, update, delete] = rules.rows_of(table);
-        matches!(if self == Self::Update { update } else { delete }, Verdict::Skip(_))
+        let [_, update, delete] = rules.dml_verdicts(table);
+        matches!(if self == Self::Update { update } else { delete }, FilterDecision::Skip(_))
     }
 }
 
@@ -58,7 +60,7 @@ impl LostCascade {
     /// Returns a lost ON UPDATE and a lost ON DELETE cascade for a foreign key whose parent table is
     /// excluded. Both are assumed because only the target still has the key, so its actions on the source are
     /// unknown.
-    pub fn of_excluded_parent(child: &TableName, parent: &TableName) -> [Self; 2] {
+    pub fn for_excluded_parent(child: &TableName, parent: &TableName) -> [Self; 2] {
         [ParentChange::Update, ParentChange::Delete].map(|change| Self {
             child: child.clone(),
             parent: parent.clone(),
@@ -74,7 +76,7 @@ impl LostCascade {
 }
 
 /// Describes each lost cascade for a message. The result is sorted and has no duplicates.
-pub fn describe(lost: &[LostCascade]) -> Vec<String> {
+pub fn describe_lost_cascades(lost: &[LostCascade]) -> Vec<String> {
     let mut descriptions: Vec<String> = lost.iter().map(LostCascade::describe).collect();
     descriptions.sort();
     descriptions.dedup();
@@ -82,8 +84,8 @@ pub fn describe(lost: &[LostCascade]) -> Vec<String> {
 }
 
 /// Returns the source's foreign keys that change child rows.
-pub async fn source_keys(source: &mut Conn) -> Result<Vec<ForeignKeyRules>, Failure> {
-    let keys = key_rules(source).await;
+pub async fn read_cascading_keys(source: &mut Conn) -> Result<Vec<ForeignKeyRules>, Failure> {
+    let keys = list_foreign_key_rules(source).await;
     let mut keys =
         keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
     keys.retain(ForeignKeyRules::cascades);
@@ -92,7 +94,7 @@ pub async fn source_keys(source: &mut Conn) -> Result<Vec<ForeignKeyRules>, Fail
 
 /// Returns the referential actions of `key` that change child rows, each with the parent change that starts
 /// it.
-fn actions(key: &ForeignKeyRules) -> impl Iterator<Item = (ParentChange, ReferentialAction)> {
+fn cascading_actions(key: &ForeignKeyRules) -> impl Iterator<Item = (ParentChange, ReferentialAction)> {
     [(ParentChange::Update, key.on_update), (ParentChange::Delete, key.on_delete)]
         .into_iter()
         .filter(|(_, action)| *action != ReferentialAction::Restrict)
@@ -104,7 +106,8 @@ fn wanted_actions<'a>(
     key: &'a ForeignKeyRules,
     rules: &'a Rules,
 ) -> impl Iterator<Item = (ParentChange, ReferentialAction)> + 'a {
-    actions(key).filter(|(change, _)| rules.migrates(&key.child) && !change.is_filtered(rules, &key.child))
+    cascading_actions(key)
+        .filter(|(change, _)| rules.migrates(&key.child) && !change.is_filtered(rules, &key.child))
 }
 
 /// Returns the cascades whose parent rows or parent changes the task's filters keep from the target.
@@ -134,9 +137,9 @@ fn filter_reason(
     rules: &Rules,
 ) -> Option<&'static str> {
     let ForeignKeyRules { child, parent, .. } = key;
-    let names: Vec<&str> = rules.expressions.about(parent).collect();
+    let names: Vec<&str> = rules.expressions.filter_names(parent).collect();
     let mut expressions = subtask.expressions.iter().filter(|filter| names.contains(&filter.name.as_str()));
-    let skips_inserts = |table| matches!(rules.rows_of(table)[0], Verdict::Skip(_));
+    let skips_inserts = |table| matches!(rules.dml_verdicts(table)[0], FilterDecision::Skip(_));
     let copies = subtask.task_mode == TaskMode::All;
     if !rules.migrates(parent) {
         Some(PARENT_EXCLUDED)
@@ -150,7 +153,7 @@ fn filter_reason(
             }
     }) {
         Some("an expression filter skips rows of the parent table")
-    } else if copies && (!rules.copies(parent) || rules.condition().is_some()) {
+    } else if copies && (!rules.selects_for_load(parent) || rules.where_condition().is_some()) {
         Some("the load does not copy all rows of the parent table")
     } else {
         None
@@ -167,14 +170,14 @@ pub struct TargetKeys {
 
 impl TargetKeys {
     /// Lists the tables and the foreign keys of the target.
-    pub async fn read(target: &mut impl Ask, lists_parent_schemas: bool) -> Result<Self, Failure> {
+    pub async fn read(target: &mut impl BatchQuery, lists_parent_schemas: bool) -> Result<Self, Failure> {
         let failed = |e| from_mysql(&e, Scope::Downstream, "cannot read the foreign keys of the target");
         let tables = catalog::list_all_tables(target).await.map_err(failed)?;
         let mut keys: HashMap<TableName, Vec<ForeignKeyRules>> = HashMap::new();
-        for key in listed_key_rules(target).await.map_err(failed)? {
-            keys.entry(lower(&key.child)).or_default().push(key);
+        for key in list_visible_foreign_key_rules(target).await.map_err(failed)? {
+            keys.entry(lower_case_name(&key.child)).or_default().push(key);
         }
-        let tables = tables.iter().map(lower).collect();
+        let tables = tables.iter().map(lower_case_name).collect();
         Ok(Self { tables, keys, lists_parent_schemas })
     }
 
@@ -185,7 +188,7 @@ impl TargetKeys {
 
     /// Returns the cascades between migrated tables that the target's tables lack. A child table that does not exist
     /// yet will be created with its keys.
-    pub fn missing(&self, source_keys: &[ForeignKeyRules], rules: &Rules) -> Vec<LostCascade> {
+    pub fn missing_cascades(&self, source_keys: &[ForeignKeyRules], rules: &Rules) -> Vec<LostCascade> {
         // Two tables may be joined by several keys, so the keys are counted.
         let mut needed: BTreeMap<_, usize> = BTreeMap::new();
         for key in source_keys {
@@ -195,15 +198,16 @@ impl TargetKeys {
         }
         let mut lost = Vec::new();
         for ((child, parent, change, action), count) in needed {
-            let on_target = |name| rules.target_of(name).ok().flatten().as_ref().map(lower);
+            let on_target = |name| rules.target_of(name).ok().flatten().as_ref().map(lower_case_name);
             let (Some(target_child), Some(target_parent)) = (on_target(child), on_target(parent)) else {
                 continue;
             };
             let present = self.keys.get(&target_child).into_iter().flatten().filter(|key| {
-                let listed = lower(&key.parent);
+                let listed = lower_case_name(&key.parent);
                 listed.table == target_parent.table
                     && (listed.schema == target_parent.schema || !self.lists_parent_schemas)
-                    && actions(key).any(|own| own == (change, action) || action == ReferentialAction::Unknown)
+                    && cascading_actions(key)
+                        .any(|own| own == (change, action) || action == ReferentialAction::Unknown)
             });
             if self.tables.contains(&target_child) && present.count() < count {
                 let reason = "the target has no foreign key with this action";
@@ -226,12 +230,12 @@ impl RiskyChanges {
         let mut open: Vec<_> =
             lost.iter().map(|one| (one.parent.clone(), one.change, one.describe())).collect();
         while let Some((table, change, description)) = open.pop() {
-            if risky.insert((lower(&table), change), description.clone()).is_some() {
+            if risky.insert((lower_case_name(&table), change), description.clone()).is_some() {
                 continue;
             }
             // The target performs cascades into a migrated table itself, and filters do not apply to them.
             for key in source_keys.iter().filter(|key| key.child == table && !rules.migrates(&table)) {
-                for (cause, action) in actions(key) {
+                for (cause, action) in cascading_actions(key) {
                     let deletes = cause == ParentChange::Delete && action != ReferentialAction::SetNull;
                     if deletes == (change == ParentChange::Delete) || action == ReferentialAction::Unknown {
                         open.push((key.parent.clone(), cause, description.clone()));
@@ -248,10 +252,10 @@ impl RiskyChanges {
 
     /// Describes the cascade that a change of a source table may lose.
     pub fn cascade_of(&self, table: &TableName, change: ParentChange) -> Option<&String> {
-        self.0.get(&(lower(table), change))
+        self.0.get(&(lower_case_name(table), change))
     }
 }
 
-fn lower(name: &TableName) -> TableName {
+fn lower_case_name(name: &TableName) -> TableName {
     TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
 }

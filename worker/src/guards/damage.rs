@@ -10,40 +10,40 @@ use crate::{
 };
 
 const FINDING: &str = "damaged_rows";
-const REPAIR: &str = "Rows on the target may already be wrong: compare the affected tables with the source, and repair \
+const REPAIR_ADVICE: &str = "Rows on the target may already be wrong: compare the affected tables with the source, and repair \
      or reload them. Then run `stop-task` and `start-task`.";
 
 /// The hazard's error, as the target stores it in JSON.
 #[derive(Serialize, Deserialize)]
-struct Record {
+struct DamageRecord {
     code: i32,
     message: String,
 }
 
 /// Records in the status and on the target that rows may be wrong. Returns `hazard` with advice to repair the
 /// rows.
-pub async fn record(context: &SubtaskContext, hazard: Failure) -> Failure {
-    let record = Record { code: hazard.error.code, message: hazard.error.message.clone() };
+pub async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure {
+    let record = DamageRecord { code: hazard.error.code, message: hazard.error.message.clone() };
     let json = serde_json::json!(record).to_string();
-    report(&context.status, record);
+    report_damage(&context.status, record);
     if let Err(error) = dm_target::record_damage(&target_spec(context), json.as_bytes()).await {
         warn!(%error, "cannot record on the target that rows may be wrong; the finding will be lost when this worker stops");
     }
-    let remedy = format!("{} {REPAIR}", hazard.error.workaround);
+    let remedy = format!("{} {REPAIR_ADVICE}", hazard.error.workaround);
     hazard.workaround(remedy)
 }
 
 /// Reports the damage record that a takeover has read from the target. An unreadable record also withholds
 /// `synced`.
-pub fn restore(status: &SubtaskStatus, json: &[u8]) {
-    let as_text = |_| Record { code: 0, message: String::from_utf8_lossy(json).into_owned() };
-    report(status, serde_json::from_slice(json).unwrap_or_else(as_text));
+pub fn restore_damage(status: &SubtaskStatus, json: &[u8]) {
+    let as_text = |_| DamageRecord { code: 0, message: String::from_utf8_lossy(json).into_owned() };
+    report_damage(status, serde_json::from_slice(json).unwrap_or_else(as_text));
 }
 
 /// Adds the finding that rows may be wrong, and keeps the subtask from reporting `synced`.
-fn report(status: &SubtaskStatus, Record { code, message }: Record) {
+fn report_damage(status: &SubtaskStatus, DamageRecord { code, message }: DamageRecord) {
     let finding = Failure::new(Code::from_number(code).unwrap_or(Code::TargetAutomation), message)
         .context("rows on the target may be wrong, so `synced` stays false");
-    status.set_findings(FINDING, &[finding.workaround(REPAIR)]);
+    status.set_findings(FINDING, &[finding.workaround(REPAIR_ADVICE)]);
     status.sync.withhold_synced();
 }

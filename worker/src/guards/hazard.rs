@@ -52,7 +52,7 @@ impl Hazard {
             ),
         };
         (!objects.is_empty()).then(|| {
-            Failure::new(code, format!("{problem}: {}", name_list(objects))).workaround(format!(
+            Failure::new(code, format!("{problem}: {}", format_name_list(objects))).workaround(format!(
                 "{remedy} If the migrated tables are not affected, add `{}` to `ignore-checking-items`.",
                 self.item()
             ))
@@ -66,7 +66,7 @@ pub fn is_ignored(subtask: &SubtaskConfig, item: &str) -> bool {
 }
 
 /// Joins names for a message, and counts those that do not fit.
-pub fn name_list(names: &[String]) -> String {
+pub fn format_name_list(names: &[String]) -> String {
     match names.split_at_checked(MAX_NAMES) {
         Some((shown, rest)) if !rest.is_empty() => format!("{} and {} more", shown.join(", "), rest.len()),
         _ => names.join(", "),

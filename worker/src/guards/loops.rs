@@ -18,7 +18,7 @@ use crate::{context::SubtaskContext, failure::Failure, rules::Rules};
 const HEADER: &[u8] = b"raft-dm origins\n";
 /// Markers are rows of `<task>_checkpoint`, in its column `table_schemas`.
 const TABLE_SUFFIX: &[u8] = b"_checkpoint";
-const COLUMN: usize = 6;
+const MARKER_COLUMN_INDEX: usize = 6;
 
 /// A hash of a server's identity and of a table's name on that server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct Origin(u64);
 impl Origin {
     /// Hashes a table's name together with its server. Other versions of raft-dm read these hashes from the
     /// binlog, so the computation must not change.
-    pub fn of(server: &ServerIdentity, table: &TableName) -> Self {
+    pub fn new(server: &ServerIdentity, table: &TableName) -> Self {
         let hash = |seed, name: &String| match server.folds_names {
             true => xxh3_64_with_seed(name.to_lowercase().as_bytes(), seed),
             false => xxh3_64_with_seed(name.as_bytes(), seed),
@@ -38,7 +38,7 @@ impl Origin {
 
 /// The contents of a marker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marker {
+pub struct OriginMarker {
     /// The tables from which the changes were read.
     pub origins: BTreeSet<Origin>,
     /// DDL commits by itself, so the transaction before it carries its marker and names its tables here.
@@ -46,7 +46,7 @@ pub struct Marker {
     pub ddl: Vec<(String, String)>,
 }
 
-impl Marker {
+impl OriginMarker {
     /// Returns the text for [`dm_target::Batch::origins`], which is empty if there are no origins.
     pub fn encode(&self) -> Vec<u8> {
         if self.origins.is_empty() {
@@ -58,13 +58,14 @@ impl Marker {
 
     /// Adds the markers that a row event writes. Any other row, such as one of a user's table with a similar name, is
     /// not a marker.
-    pub fn read(&mut self, event: &RowsEvent<'_>) {
+    pub fn add_from_event(&mut self, event: &RowsEvent<'_>) {
         if !event.table.table.ends_with(TABLE_SUFFIX) {
             return;
         }
         let mut rows = event.cursor(&[]);
         while let Ok(Some(row)) = rows.advance() {
-            if let Some(Some(Value::Bytes(text))) = row.after.as_ref().and_then(|after| after.get(COLUMN))
+            if let Some(Some(Value::Bytes(text))) =
+                row.after.as_ref().and_then(|after| after.get(MARKER_COLUMN_INDEX))
                 && let Some(marker) = Self::decode(text)
             {
                 self.origins.extend(marker.origins);
@@ -92,17 +93,22 @@ impl<'a> LoopGuard<'a> {
 
     /// Returns whether the load copies a table. Fails if the table's target is the table itself.
     pub fn copies(&self, rules: &Rules, source: &TableName) -> Result<bool, Failure> {
-        let Some(target) = rules.copied_as(source)? else { return Ok(false) };
-        self.check(source, &target, &Marker::default()).map(|_| true)
+        let Some(target) = rules.load_target_of(source)? else { return Ok(false) };
+        self.check(source, &target, &OriginMarker::default()).map(|_| true)
     }
 
     /// Returns the origin of the changes that are read from `source` and written to `target`. `marker` is the marker of
     /// their transaction. Fails if the changes would return to a table that they came from.
-    pub fn check(&self, source: &TableName, target: &TableName, marker: &Marker) -> Result<Origin, Failure> {
-        let read = Origin::of(&self.source, source);
-        let written = Origin::of(&self.context.profile.server, target);
+    pub fn check(
+        &self,
+        source: &TableName,
+        target: &TableName,
+        marker: &OriginMarker,
+    ) -> Result<Origin, Failure> {
+        let read = Origin::new(&self.source, source);
+        let written = Origin::new(&self.context.profile.server, target);
         if read == written {
-            return Err(maps_to_itself(source));
+            return Err(self_replication_failure(source));
         }
         // The second case is a loop that native replication closes: the source is a replica of the target.
         if !marker.origins.contains(&written) && !marker.origins.contains(&read) {
@@ -123,7 +129,7 @@ impl<'a> LoopGuard<'a> {
 }
 
 /// Returns the failure for a table whose target is the same table on the same server.
-pub fn maps_to_itself(table: &TableName) -> Failure {
+pub fn self_replication_failure(table: &TableName) -> Failure {
     let message = format!("the target is the source server, and the task would write {table} into itself");
     Failure::new(Code::ReplicationLoop, message).workaround(
         "Choose another target. To copy within one server, add a route to another database, and limit the task to \
@@ -139,16 +145,16 @@ mod tests {
     fn a_marker_has_a_stable_form() {
         let text = b"raft-dm origins\n{\"origins\":[7,9],\"ddl\":[[\"a\\nb\",\"t\"]],\"later\":1}\n12";
         let marker =
-            Marker { origins: [Origin(7), Origin(9)].into(), ddl: vec![("a\nb".into(), "t".into())] };
-        assert_eq!(Marker::decode(text).as_ref(), Some(&marker));
-        assert_eq!(Marker::decode(&marker.encode()), Some(marker));
-        assert_eq!(Marker::decode(b"{\"origins\":[7]}"), None);
+            OriginMarker { origins: [Origin(7), Origin(9)].into(), ddl: vec![("a\nb".into(), "t".into())] };
+        assert_eq!(OriginMarker::decode(text).as_ref(), Some(&marker));
+        assert_eq!(OriginMarker::decode(&marker.encode()), Some(marker));
+        assert_eq!(OriginMarker::decode(b"{\"origins\":[7]}"), None);
     }
 
     #[test]
     fn letter_case_matters_only_where_the_server_distinguishes_it() {
         let origin = |folds_names, table| {
-            Origin::of(&ServerIdentity { text: "a".into(), folds_names }, &TableName::new("shop", table))
+            Origin::new(&ServerIdentity { text: "a".into(), folds_names }, &TableName::new("shop", table))
         };
         assert_eq!(origin(true, "Orders"), origin(true, "orders"));
         assert_ne!(origin(false, "Orders"), origin(false, "orders"));

@@ -6,7 +6,7 @@ use dm_schema::TableName;
 
 use crate::{
     catalog,
-    connection::Ask,
+    connection::BatchQuery,
     failure::{Failure, from_mysql},
     rules::Rules,
 };
@@ -24,7 +24,7 @@ pub struct MigratedTables {
 
 impl MigratedTables {
     /// Lists the tables of the source that `rules` select, each with its name on the target.
-    pub async fn read(source: &mut impl Ask, rules: &Rules) -> Result<Self, Failure> {
+    pub async fn read(source: &mut impl BatchQuery, rules: &Rules) -> Result<Self, Failure> {
         let rows = catalog::list_user_tables(source).await;
         let rows = rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
         let mut tables = Vec::new();

@@ -1,18 +1,18 @@
 //! Conditions outside the binlog that leave wrong data on the target although every event is applied.
 //!
-//! The pre-check, `doctor` and the running task ([`Watch`]) share the code that detects these conditions.
+//! The pre-check, `doctor` and the running task ([`GuardWatch`]) share the code that detects these conditions.
 pub mod automation;
 pub mod cascades;
 pub mod damage;
-mod deadline;
 mod hazard;
 pub mod loops;
 mod migrated;
 pub mod replica;
+mod timeout;
 pub mod visibility;
 mod watch;
 
-pub use deadline::within;
-pub use hazard::{Hazard, is_ignored, name_list};
+pub use hazard::{Hazard, format_name_list, is_ignored};
 pub use migrated::{MigratedTables, SourceTable};
-pub use watch::Watch;
+pub use timeout::with_guard_timeout;
+pub use watch::GuardWatch;

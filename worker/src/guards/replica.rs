@@ -4,15 +4,15 @@ use dm_proto::error::Scope;
 use mysql_async::Row;
 
 use crate::{
-    connection::Ask,
+    connection::BatchQuery,
     failure::{Failure, from_mysql},
     source::SourceIdentity,
 };
 
-const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
+const VARIABLES_SQL: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
      ('log_slave_updates', 'log_replica_updates', 'gtid_slave_pos')";
 /// SHOW SLAVE STATUS needs SLAVE MONITOR on MariaDB, whereas these counters need no privilege.
-const MARIADB_STATUS: &str =
+const MARIADB_STATUS_SQL: &str =
     "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'wsrep_cluster_size')";
 
 /// Whether changes can reach the source's tables without reaching its binlog.
@@ -30,14 +30,16 @@ pub enum ReplicaState {
 
 impl ReplicaState {
     /// Queries whether the source applies replicated changes without logging them.
-    pub async fn read(source: &mut impl Ask, identity: &SourceIdentity) -> Result<Self, Failure> {
+    pub async fn read(source: &mut impl BatchQuery, identity: &SourceIdentity) -> Result<Self, Failure> {
         let failed = |e| from_mysql(&e, Scope::Upstream, "cannot read the replication status of the source");
-        let variables: Vec<(String, String)> = source.rows(VARIABLES.to_owned()).await.map_err(failed)?;
+        let variables: Vec<(String, String)> =
+            source.query_rows(VARIABLES_SQL.to_owned()).await.map_err(failed)?;
         if !variables.iter().any(|(name, value)| name.starts_with("log_") && value == "OFF") {
             return Ok(Self::LogsUpdates);
         }
         if identity.flavor == Flavor::MariaDb {
-            let status: Vec<(String, u64)> = source.rows(MARIADB_STATUS.to_owned()).await.map_err(failed)?;
+            let status: Vec<(String, u64)> =
+                source.query_rows(MARIADB_STATUS_SQL.to_owned()).await.map_err(failed)?;
             let exceeds = |counter: &str, limit| status.iter().any(|(name, n)| name == counter && *n > limit);
             return Ok(if exceeds("Slaves_running", 0) {
                 Self::Applying
@@ -54,7 +56,7 @@ impl ReplicaState {
             true => ("SHOW REPLICA STATUS", "Replica_SQL_Running"),
             false => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
         };
-        let channels: Vec<Row> = source.rows(sql.to_owned()).await.map_err(failed)?;
+        let channels: Vec<Row> = source.query_rows(sql.to_owned()).await.map_err(failed)?;
         let applies =
             |channel: &Row| matches!(channel.get_opt::<String, _>(column), Some(Ok(v)) if v == "Yes");
         Ok(match channels.as_slice() {

@@ -7,10 +7,10 @@ use dm_proto::{
 };
 use dm_schema::{TableName, quote_identifier};
 
-use super::{hazard::name_list, migrated::MigratedTables};
+use super::{hazard::format_name_list, migrated::MigratedTables};
 use crate::{
     catalog,
-    connection::Ask,
+    connection::BatchQuery,
     failure::{Failure, from_mysql, server_role},
     privileges::Grants,
     rules::Rules,
@@ -22,21 +22,21 @@ pub const ITEM: &str = "catalog_visibility";
 const ANY_NAME: &str = "\u{1}";
 
 /// Reads the privileges of the connected account. `scope` names the server in an error.
-pub async fn read_grants(conn: &mut impl Ask, scope: Scope) -> Result<Grants, Failure> {
+pub async fn read_grants(conn: &mut impl BatchQuery, scope: Scope) -> Result<Grants, Failure> {
     Grants::read(conn).await.map_err(|e| {
         from_mysql(&e, scope, format!("cannot read the grants of the account on the {}", server_role(scope)))
     })
 }
 
 /// Returns the databases of the source that the account can see.
-pub async fn read_schemas(source: &mut impl Ask) -> Result<Vec<String>, Failure> {
+pub async fn read_schemas(source: &mut impl BatchQuery) -> Result<Vec<String>, Failure> {
     let schemas = catalog::list_visible_databases(source).await;
     schemas.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's databases"))
 }
 
 /// Builds the finding that an account cannot see `what` in `objects`, with advice to grant `privileges`.
 /// Returns `None` if `objects` is empty.
-pub fn cannot_see(
+pub fn visibility_finding(
     grants: &Grants,
     scope: Scope,
     what: &str,
@@ -50,13 +50,14 @@ pub fn cannot_see(
     let names: Vec<String> = objects.iter().map(ToString::to_string).collect();
     let account = grants.account();
     let others = if objects.len() > 1 { ", and likewise for the other names" } else { "" };
-    let message = format!("account {account} cannot see {what} of {} on the {server}", name_list(&names));
+    let message =
+        format!("account {account} cannot see {what} of {} on the {server}", format_name_list(&names));
     let remedy = format!("Run \"GRANT {privileges} ON {first} TO {account};\" on the {server}{others}.");
     Some(Failure::new(Code::CatalogNotVisible, message).scope(scope).workaround(remedy))
 }
 
 /// Reports the migrated databases of the target in which triggers and events would go unnoticed.
-pub fn hidden_automation(grants: &Grants, migrated: &MigratedTables) -> Vec<Failure> {
+pub fn hidden_triggers_and_events(grants: &Grants, migrated: &MigratedTables) -> Vec<Failure> {
     let lacking = |sees: &dyn Fn(&TableName) -> bool| -> Vec<TableName> {
         migrated.target_schemas().into_iter().map(TableName::schema_only).filter(|name| !sees(name)).collect()
     };
@@ -65,7 +66,7 @@ pub fn hidden_automation(grants: &Grants, migrated: &MigratedTables) -> Vec<Fail
     [("the triggers", "TRIGGER", triggers), ("the events", "EVENT", events)]
         .iter()
         .filter_map(|(what, privilege, schemas)| {
-            cannot_see(grants, Scope::Downstream, what, privilege, schemas)
+            visibility_finding(grants, Scope::Downstream, what, privilege, schemas)
         })
         .collect()
 }
@@ -86,7 +87,7 @@ pub fn hidden_tables(
     let candidates: BTreeSet<&str> =
         schemas.iter().chain(invisible).map(String::as_str).chain(grants.revoked_schemas()).collect();
     let mut hidden = BTreeSet::new();
-    for schema in candidates.into_iter().filter(|schema| !grants.on_schema(schema, &["SELECT"])) {
+    for schema in candidates.into_iter().filter(|schema| !grants.has_on_schema(schema, &["SELECT"])) {
         // The task's own checkpoints may be on the same server.
         if schema == subtask.meta_schema {
             continue;
@@ -109,7 +110,7 @@ pub fn hidden_tables(
         }
     }
     let hidden: Vec<TableName> = hidden.into_iter().collect();
-    let failure = cannot_see(grants, Scope::Upstream, "all tables and columns", "SELECT", &hidden)?;
+    let failure = visibility_finding(grants, Scope::Upstream, "all tables and columns", "SELECT", &hidden)?;
     let remedy = format!(
         "{} The load would skip hidden tables. To migrate only some tables, list them in `do-tables`.",
         failure.error.workaround
@@ -132,7 +133,7 @@ pub fn hidden_databases(grants: &Grants, subtask: &SubtaskConfig) -> Option<Fail
             true => ANY_NAME.to_owned(),
             false => pattern.replace(['*', '?'], ANY_NAME),
         };
-        is_literal(pattern) || grants.on_schema(&sample, &["SELECT"])
+        is_literal(pattern) || grants.has_on_schema(&sample, &["SELECT"])
     };
     let pattern = patterns.into_iter().find(|pattern| !is_covered(pattern))?;
     let account = grants.account();

@@ -10,21 +10,21 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::{
-    automation::{Automation, Offenders, StatementCounts},
+    automation::{Offenders, StatementCounts, TriggersAndEvents},
     cascades::{self, TargetKeys},
     damage,
-    deadline::{within, within_limit},
     hazard::{Hazard, is_ignored},
     migrated::MigratedTables,
     replica::ReplicaState,
+    timeout::{with_guard_timeout, with_timeout},
     visibility,
 };
 use crate::{
-    connection::Reading,
+    connection::SharedConnection,
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     rules::Rules,
-    source::{self, binlog_end},
+    source::{self, read_binlog_status},
     status::DdlCounts,
 };
 
@@ -37,9 +37,10 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A survey waits for this multiple of its predecessor's duration, which bounds the load on the servers.
 const SURVEY_BACKOFF: u32 = 5;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-const CATCH_UP_STEP: Duration = Duration::from_millis(20);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const ACTION: &str = "cannot check the source and the target for triggers, events and foreign key cascades";
+const CHECK_ERROR_MESSAGE: &str =
+    "cannot check the source and the target for triggers, events and foreign key cascades";
 
 /// Names under which the watch reports findings, in addition to the items of the hazards.
 const SCAN_FAILED: &str = "target_scan";
@@ -49,13 +50,13 @@ const FILTERED_CASCADES: &str = "filtered_cascades";
 const UNSEEN_TRIGGER: &str = "unseen_trigger";
 
 /// The reason why a step of the watch failed.
-enum Interruption {
+enum GuardError {
     /// The task must stop.
     Hazard(Failure),
     Query(Failure),
 }
 
-impl From<Failure> for Interruption {
+impl From<Failure> for GuardError {
     fn from(failure: Failure) -> Self {
         Self::Query(failure)
     }
@@ -78,14 +79,14 @@ struct Survey {
 }
 
 /// The guards of one unit.
-pub struct Watch<'a> {
+pub struct GuardWatch<'a> {
     context: &'a SubtaskContext,
     rules: Rules,
     /// The unit applies the binlog.
     streams: bool,
-    target: Reading,
+    target: SharedConnection,
     /// Open only while the source could be a replica that does not log its updates.
-    replica_source: Option<Reading>,
+    replica_source: Option<SharedConnection>,
     counts: StatementCounts,
     rescan_until: Instant,
     scan: Option<Scan>,
@@ -97,7 +98,7 @@ pub struct Watch<'a> {
     started: bool,
 }
 
-impl<'a> Watch<'a> {
+impl<'a> GuardWatch<'a> {
     /// Creates the guards for one unit. `streams` is true if the unit applies the binlog.
     pub fn new(context: &'a SubtaskContext, streams: bool) -> Result<Self, Failure> {
         let watches_replica = streams && !is_ignored(&context.subtask, Hazard::UnloggedReplica.item());
@@ -105,8 +106,8 @@ impl<'a> Watch<'a> {
             context,
             rules: Rules::new(&context.subtask)?,
             streams,
-            target: context.reading.clone(),
-            replica_source: watches_replica.then(|| Reading::new(context.source.from.clone())),
+            target: context.target_connection.clone(),
+            replica_source: watches_replica.then(|| SharedConnection::new(context.source.from.clone())),
             counts: StatementCounts::default(),
             rescan_until: Instant::now(),
             scan: None,
@@ -123,9 +124,11 @@ impl<'a> Watch<'a> {
         let status = &self.context.status;
         status.sync.require_guard_checks(true);
         status.set_findings(UNSEEN_TRIGGER, &[]);
-        match within(Scope::Downstream, ACTION, self.scan_target()).await {
-            Err(Interruption::Query(failure)) if failure.next == Next::Unreachable => return Err(failure),
-            outcome => self.settle(SCAN_FAILED, outcome)?,
+        match with_guard_timeout(Scope::Downstream, CHECK_ERROR_MESSAGE, self.scan_target()).await {
+            Err(GuardError::Query(failure)) if failure.retry_policy == RetryPolicy::Unreachable => {
+                return Err(failure);
+            }
+            outcome => self.record_outcome(SCAN_FAILED, outcome)?,
         };
         self.started = true;
         Ok(())
@@ -159,10 +162,11 @@ impl<'a> Watch<'a> {
         let (status, began) = (&self.context.status, Instant::now());
         let (reached_end, idle_at_rows) = (status.sync.reached_end(), status.sync.rows_read_if_idle());
         let outcome = Box::pin(self.poll_target()).await;
-        let mut complete = self.settle(SCAN_FAILED, outcome)?;
+        let mut complete = self.record_outcome(SCAN_FAILED, outcome)?;
         if self.streams {
-            let outcome = within_limit(POLL_TIMEOUT, Scope::Upstream, ACTION, self.poll_replica()).await;
-            complete &= self.settle(REPLICA_FAILED, outcome)?;
+            let outcome =
+                with_timeout(POLL_TIMEOUT, Scope::Upstream, CHECK_ERROR_MESSAGE, self.poll_replica()).await;
+            complete &= self.record_outcome(REPLICA_FAILED, outcome)?;
             complete &= Box::pin(self.survey_if_due()).await?;
         }
         if complete && self.streams {
@@ -177,15 +181,15 @@ impl<'a> Watch<'a> {
     ///
     /// A query that the server keeps rejecting becomes a finding, because it must neither stop the task nor
     /// withhold `synced` forever.
-    fn settle(&self, step: &'static str, outcome: Result<(), Interruption>) -> Result<bool, Failure> {
+    fn record_outcome(&self, step: &'static str, outcome: Result<(), GuardError>) -> Result<bool, Failure> {
         let finding = match outcome {
             Ok(()) => None,
-            Err(Interruption::Hazard(hazard)) => return Err(hazard),
-            Err(Interruption::Query(failure)) if failure.next == Next::Unreachable => {
+            Err(GuardError::Hazard(hazard)) => return Err(hazard),
+            Err(GuardError::Query(failure)) if failure.retry_policy == RetryPolicy::Unreachable => {
                 debug!(error = %failure, "a guard cannot reach its server and will retry");
                 return Ok(false);
             }
-            Err(Interruption::Query(failure)) => Some(failure),
+            Err(GuardError::Query(failure)) => Some(failure),
         };
         self.context.status.set_findings(step, finding.as_slice());
         Ok(true)
@@ -193,22 +197,22 @@ impl<'a> Watch<'a> {
 
     /// Reads the target's statement counters, and lists its triggers and events again if the last list may be
     /// stale.
-    async fn poll_target(&mut self) -> Result<(), Interruption> {
+    async fn poll_target(&mut self) -> Result<(), GuardError> {
         let reading = StatementCounts::read(&mut self.target);
-        let counts = within_limit(POLL_TIMEOUT, Scope::Downstream, ACTION, reading).await?;
-        self.note_counts(counts);
+        let counts = with_timeout(POLL_TIMEOUT, Scope::Downstream, CHECK_ERROR_MESSAGE, reading).await?;
+        self.update_counts(counts);
         let ddl = self.context.status.guards.ddl_counts();
         let is_current =
             |scan: &Scan| scan.at.elapsed() < MAX_LIST_AGE && (scan.ddl == ddl || !scan.found_objects);
         if Instant::now() >= self.rescan_until && self.scan.as_ref().is_some_and(is_current) {
             return Ok(());
         }
-        within(Scope::Downstream, ACTION, self.scan_target()).await
+        with_guard_timeout(Scope::Downstream, CHECK_ERROR_MESSAGE, self.scan_target()).await
     }
 
     /// Stores the target's statement counters. Schedules a rescan if a trigger or an event was created, and
     /// reports a trigger that a scan may miss.
-    fn note_counts(&mut self, counts: StatementCounts) {
+    fn update_counts(&mut self, counts: StatementCounts) {
         let previous = std::mem::replace(&mut self.counts, counts);
         if self.scan.is_none() {
             return;
@@ -232,37 +236,38 @@ impl<'a> Watch<'a> {
     }
 
     /// Lists the target's triggers and events, and fails if any of them affects the task.
-    async fn scan_target(&mut self) -> Result<(), Interruption> {
+    async fn scan_target(&mut self) -> Result<(), GuardError> {
         let context = self.context;
         let ddl = context.status.guards.ddl_counts();
-        let automation = Automation::read(&mut self.target, &context.subtask).await?;
+        let automation = TriggersAndEvents::read(&mut self.target, &context.subtask).await?;
         context.status.guards.set_legacy(automation.legacy_task);
-        self.note_counts(automation.counts);
+        self.update_counts(automation.counts);
         let offenders = if automation.is_empty() {
             Offenders::default()
         } else if !self.streams && context.subtask.task_mode.reads_files() {
-            automation.by_rules(&self.rules)
+            automation.affecting_rules(&self.rules)
         } else {
-            let mut source = Reading::new(context.source.from.clone());
-            automation.on_tables(&MigratedTables::read(&mut source, &self.rules).await?)
+            let mut source = SharedConnection::new(context.source.from.clone());
+            automation.affecting_tables(&MigratedTables::read(&mut source, &self.rules).await?)
         };
         // Evaluate both hazards before failing, so that the findings of each are current when the task stops.
-        let triggers = self.judge(Hazard::Triggers, &offenders.triggers, self.wrote_rows()).await;
-        let events =
-            self.judge(Hazard::Events, &offenders.events, offenders.event_has_run && self.started).await;
+        let triggers = self.enforce_hazard(Hazard::Triggers, &offenders.triggers, self.wrote_rows()).await;
+        let events = self
+            .enforce_hazard(Hazard::Events, &offenders.events, offenders.event_has_run && self.started)
+            .await;
         triggers.and(events)?;
         self.scan = Some(Scan { at: Instant::now(), ddl, found_objects: !automation.is_empty() });
         Ok(())
     }
 
     /// Fails if the source is applying replicated changes without writing them to its binlog.
-    async fn poll_replica(&mut self) -> Result<(), Interruption> {
+    async fn poll_replica(&mut self) -> Result<(), GuardError> {
         let Some(source) = &mut self.replica_source else { return Ok(()) };
         let state = ReplicaState::read(source, &self.context.identity).await?;
         if state == ReplicaState::LogsUpdates {
             self.replica_source = None;
         }
-        self.judge(Hazard::UnloggedReplica, &state.offenders(), true).await
+        self.enforce_hazard(Hazard::UnloggedReplica, &state.offenders(), true).await
     }
 
     /// Compares the foreign keys and checks the privileges again if the last result is stale and the backoff
@@ -280,14 +285,14 @@ impl<'a> Watch<'a> {
             return Ok(was_current);
         }
         let began = Instant::now();
-        let outcome = within(Scope::Upstream, ACTION, self.run_survey()).await;
+        let outcome = with_guard_timeout(Scope::Upstream, CHECK_ERROR_MESSAGE, self.run_survey()).await;
         self.next_survey = Instant::now() + began.elapsed() * SURVEY_BACKOFF;
         let source_cascades = match outcome {
             Ok(None) => return Ok(false),
             Ok(Some(source_cascades)) => source_cascades,
             Err(_) => false,
         };
-        let done = self.settle(SURVEY_FAILED, outcome.map(drop))?;
+        let done = self.record_outcome(SURVEY_FAILED, outcome.map(drop))?;
         if done {
             self.survey = Some(Survey { at: Instant::now(), ddl, target_alters, source_cascades });
         }
@@ -299,7 +304,7 @@ impl<'a> Watch<'a> {
     ///
     /// Returns whether migrated tables have cascading keys, or `None` if the stream is too far behind for a
     /// comparison.
-    async fn run_survey(&mut self) -> Result<Option<bool>, Interruption> {
+    async fn run_survey(&mut self) -> Result<Option<bool>, GuardError> {
         let SubtaskContext { subtask, status, profile, identity, .. } = self.context;
         let mut source = source::connect(&self.context.source).await?;
         self.report_visibility(&mut source).await?;
@@ -307,10 +312,11 @@ impl<'a> Watch<'a> {
             return Ok(Some(false));
         }
         let ddl = status.guards.ddl_counts();
-        let mut keys = cascades::source_keys(&mut source).await?;
+        let mut keys = cascades::read_cascading_keys(&mut source).await?;
         keys.retain(|key| self.rules.migrates(&key.child));
         // The stream stops at the change that would lose one of these cascades, so nothing is wrong yet.
-        let filtered = cascades::describe(&cascades::lost_to_filters(&keys, subtask, &self.rules));
+        let filtered =
+            cascades::describe_lost_cascades(&cascades::lost_to_filters(&keys, subtask, &self.rules));
         status.set_findings(FILTERED_CASCADES, Hazard::Cascades.failure(&filtered).as_slice());
         let (rules, target) = (&self.rules, &self.target);
         let read_missing = || async {
@@ -320,25 +326,25 @@ impl<'a> Watch<'a> {
             if profile.lacks.contains(&Feature::ForeignKeys) {
                 listed.forget_keys();
             }
-            Ok::<_, Failure>(cascades::describe(&listed.missing(&keys, rules)))
+            Ok::<_, Failure>(cascades::describe_lost_cascades(&listed.missing_cascades(&keys, rules)))
         };
         let mut missing = if keys.is_empty() { Vec::new() } else { read_missing().await? };
         if !missing.is_empty() {
             // The statement that adds the key, or drops it again, may still be in the stream.
-            let end = binlog_end(&mut source).await?.unwrap_or_default().at.position;
+            let end = read_binlog_status(&mut source).await?.unwrap_or_default().location.position;
             let deadline = Instant::now() + CATCH_UP_TIMEOUT;
             while !status.sync.has_applied(&end) {
                 if Instant::now() >= deadline {
                     return Ok(None);
                 }
-                sleep(CATCH_UP_STEP).await;
+                sleep(CATCH_UP_POLL_INTERVAL).await;
             }
             missing = read_missing().await?;
             if !missing.is_empty() && status.guards.ddl_counts() != ddl {
                 return Ok(None);
             }
         }
-        self.judge(Hazard::Cascades, &missing, self.wrote_rows()).await?;
+        self.enforce_hazard(Hazard::Cascades, &missing, self.wrote_rows()).await?;
         Ok(Some(!keys.is_empty()))
     }
 
@@ -354,7 +360,7 @@ impl<'a> Watch<'a> {
         let target_grants = visibility::read_grants(&mut self.target, Scope::Downstream).await?;
         self.blind_to_triggers =
             migrated.tables.iter().any(|table| !target_grants.sees_triggers(&table.target));
-        let mut findings = visibility::hidden_automation(&target_grants, &migrated);
+        let mut findings = visibility::hidden_triggers_and_events(&target_grants, &migrated);
         findings.extend(visibility::hidden_tables(&source_grants, &schemas, subtask, &self.rules));
         self.context.status.set_findings(visibility::ITEM, &findings);
         Ok(())
@@ -368,12 +374,12 @@ impl<'a> Watch<'a> {
     /// Stops the task because of `objects`, unless the hazard is ignored. Objects that a task from a release
     /// without these checks already had are only a finding. With `may_have_harmed`, also records that rows
     /// may be wrong.
-    async fn judge(
+    async fn enforce_hazard(
         &self,
         hazard: Hazard,
         objects: &[String],
         may_have_harmed: bool,
-    ) -> Result<(), Interruption> {
+    ) -> Result<(), GuardError> {
         if is_ignored(&self.context.subtask, hazard.item()) {
             return Ok(());
         }
@@ -382,8 +388,8 @@ impl<'a> Watch<'a> {
         status.set_findings(hazard.item(), hazard.failure(&tolerated).as_slice());
         let Some(failure) = hazard.failure(&new) else { return Ok(()) };
         if !may_have_harmed {
-            return Err(Interruption::Hazard(failure));
+            return Err(GuardError::Hazard(failure));
         }
-        Err(Interruption::Hazard(Box::pin(damage::record(self.context, failure)).await))
+        Err(GuardError::Hazard(Box::pin(damage::record_damage(self.context, failure)).await))
     }
 }

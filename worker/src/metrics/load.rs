@@ -1,6 +1,6 @@
 //! Metrics of the full load.
 use dm_process::metrics::Metrics;
-use dm_proto::{status::percent, worker::LoadProgress};
+use dm_proto::{status::load_percent, worker::LoadProgress};
 use prometheus::{GaugeVec, Opts};
 
 pub(super) struct LoadMetrics {
@@ -78,12 +78,12 @@ impl LoadMetrics {
         self.rows_done.with_label_values(&labels).set(load.rows_done as f64);
         self.rows_total.with_label_values(&labels).set(load.rows_total as f64);
         self.bytes_done.with_label_values(&labels).set(load.bytes_done as f64);
-        self.chunks.with_label_values(&[task, source, "finished"]).set((percent(load) * 10.0).floor());
+        self.chunks.with_label_values(&[task, source, "finished"]).set((load_percent(load) * 10.0).floor());
         self.chunks.with_label_values(&[task, source, "estimated"]).set(1000.0);
         if !in_progress {
             return;
         }
-        self.progress.with_label_values(&labels).set(percent(load) / 100.0);
+        self.progress.with_label_values(&labels).set(load_percent(load) / 100.0);
         if load.rows_per_second > 0.0 {
             self.remaining.with_label_values(&labels).set(load.eta_seconds as f64);
         }

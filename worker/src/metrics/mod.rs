@@ -1,5 +1,5 @@
 //! Prometheus metrics. Those that DM's dashboards and alerts use have DM's names.
-mod catching_up;
+mod lag_trend;
 mod load;
 mod relay;
 mod reported;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dm_binlog::BinlogPosition;
 use dm_process::metrics::Metrics;
-use dm_relay::Space;
+use dm_relay::DiskSpace;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, exponential_buckets,
 };
@@ -110,7 +110,7 @@ impl RelayMetrics {
     }
 
     /// Returns the series of `source`, creating counters with value 0 before the first event.
-    pub fn of(&self, source: &str) -> Arc<SourceRelayMetrics> {
+    pub fn for_source(&self, source: &str) -> Arc<SourceRelayMetrics> {
         for resumable in ["true", "false"] {
             self.exits.with_label_values(&[resumable]);
         }
@@ -127,7 +127,7 @@ impl RelayMetrics {
         })
     }
 
-    pub fn space(&self, space: Space) {
+    pub fn set_disk_space(&self, space: DiskSpace) {
         let bytes = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         self.space.with_label_values(&["capacity"]).set(bytes(space.capacity));
         self.space.with_label_values(&["available"]).set(bytes(space.available));
@@ -138,7 +138,7 @@ impl RelayMetrics {
         self.space.reset();
     }
 
-    pub fn exited(&self, failure: &Failure) {
+    pub fn count_exit(&self, failure: &Failure) {
         let resumable = if failure.error.retryable() { "true" } else { "false" };
         self.exits.with_label_values(&[resumable]).inc();
     }
@@ -155,7 +155,7 @@ impl RelayMetrics {
 
 impl SourceRelayMetrics {
     /// Sets the binlog file and position gauges of the source and its relay log.
-    pub fn places(&self, source: &BinlogPosition, relay: &BinlogPosition) {
+    pub fn set_positions(&self, source: &BinlogPosition, relay: &BinlogPosition) {
         for (node, position) in NODES.into_iter().zip([source, relay]) {
             let labels = [node, self.source.as_str()];
             self.file.with_label_values(&labels).set(position.file_number().cast_signed());

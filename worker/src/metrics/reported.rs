@@ -8,10 +8,10 @@ use dm_proto::{
 };
 use prometheus::{GaugeVec, Opts};
 
-use super::{catching_up::CatchingUp, load::LoadMetrics};
+use super::{lag_trend::LagTrend, load::LoadMetrics};
 
 /// Lag trends by task and source.
-type Trends = HashMap<[String; 2], CatchingUp>;
+type Trends = HashMap<[String; 2], LagTrend>;
 
 pub(super) struct ReportedMetrics {
     worker: String,
@@ -78,13 +78,13 @@ impl ReportedMetrics {
             }
             // A subtask that has moved to another worker stays in the report for a while.
             for subtask in source.subtasks.iter().filter(|subtask| subtask.stage() != Stage::Stopped) {
-                self.subtask(id, subtask, &mut trends);
+                self.set_subtask(id, subtask, &mut trends);
             }
         }
     }
 
     /// Sets the gauges of one subtask, and carries its lag trend over from `trends`.
-    fn subtask(&mut self, source: &str, subtask: &SubtaskReport, trends: &mut Trends) {
+    fn set_subtask(&mut self, source: &str, subtask: &SubtaskReport, trends: &mut Trends) {
         let (task, worker, unit) = (subtask.task.as_str(), self.worker.as_str(), subtask.unit.as_str());
         if let Some(error) = subtask.errors.first() {
             self.task_error
@@ -103,8 +103,8 @@ impl ReportedMetrics {
         if let Some(sync) = &subtask.sync {
             let (lag, now, key) = (sync.seconds_behind, Instant::now(), [task, source].map(str::to_owned));
             self.lag.with_label_values(&[task, source, worker]).set(lag as f64);
-            let mut trend = trends.remove(&key).unwrap_or_else(|| CatchingUp::new(lag, now));
-            if let Some(seconds) = trend.remaining(lag, now) {
+            let mut trend = trends.remove(&key).unwrap_or_else(|| LagTrend::new(lag, now));
+            if let Some(seconds) = trend.seconds_to_catch_up(lag, now) {
                 self.remaining.with_label_values(&[task, source, worker]).set(seconds);
             }
             self.trends.insert(key, trend);

@@ -20,7 +20,7 @@ pub struct RowMetrics {
 #[derive(Default)]
 struct State {
     /// Each table's indices into `counts`, for inserts, updates and deletes.
-    places: HashMap<TableName, [Option<usize>; 3]>,
+    indices: HashMap<TableName, [Option<usize>; 3]>,
     counts: Vec<Count>,
     /// The indices of the counts with rows read since the mark.
     fresh: Vec<usize>,
@@ -49,20 +49,20 @@ impl RowMetrics {
     }
 
     /// Counts row changes that were read from the binlog and will be applied to `table`.
-    pub fn read(&self, table: &TableName, kind: RowsKind, rows: u64) {
+    pub fn count_read(&self, table: &TableName, kind: RowsKind, rows: u64) {
         let (slot, kind) = match kind {
             RowsKind::Write => (0, "insert"),
             RowsKind::Update => (1, "update"),
             RowsKind::Delete => (2, "delete"),
         };
         let state = &mut *self.lock();
-        let index = state.places.get(table).and_then(|indices| indices[slot]).unwrap_or_else(|| {
+        let index = state.indices.get(table).and_then(|indices| indices[slot]).unwrap_or_else(|| {
             let [task, source, worker] = self.labels.each_ref().map(String::as_str);
             let labels = [kind, task, "0", source, worker, &table.schema, &table.table];
             let [read, applied] = self.families.each_ref().map(|family| family.with_label_values(&labels));
             let index = state.counts.len();
             state.counts.push(Count { read, applied, fresh: 0 });
-            state.places.entry(table.clone()).or_default()[slot] = Some(index);
+            state.indices.entry(table.clone()).or_default()[slot] = Some(index);
             index
         });
         let count = &mut state.counts[index];
@@ -74,7 +74,7 @@ impl RowMetrics {
     }
 
     /// Counts the rows that the low watermark `low` covers as applied.
-    pub fn applied(&self, low: &ExecutedSet) {
+    pub fn count_applied(&self, low: &ExecutedSet) {
         let state = &mut *self.lock();
         state.pass_mark(low);
         if state.mark.is_none() && !state.fresh.is_empty() {

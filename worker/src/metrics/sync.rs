@@ -56,8 +56,8 @@ pub struct SubtaskSyncMetrics {
 
 impl SubtaskSyncMetrics {
     /// Sets the gauges of the source's binlog position and the applied position.
-    pub fn show(&self, sync: &SyncStats) {
-        let (source, applied) = sync.places();
+    pub fn set_positions(&self, sync: &SyncStats) {
+        let (source, applied) = sync.positions();
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         self.source_file.set(source.file_number().cast_signed());
         self.source_pos.set(number(source.pos));
@@ -179,7 +179,7 @@ impl SyncMetrics {
     }
 
     /// Returns the series of one subtask, creating them if necessary.
-    pub fn of(&self, task: &str, source: &str) -> SubtaskSyncMetrics {
+    pub fn for_subtask(&self, task: &str, source: &str) -> SubtaskSyncMetrics {
         let worker = self.worker.as_str();
         SubtaskSyncMetrics {
             lag: self.lag.with_label_values(&[task, source, worker]),

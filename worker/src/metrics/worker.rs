@@ -14,12 +14,12 @@ use crate::failure::Failure;
 
 /// All metrics of one worker process.
 pub struct Metrics {
-    shown: dm_process::metrics::Metrics,
+    registry: dm_process::metrics::Metrics,
     worker: String,
     task_state: IntGaugeVec,
     exits: [(UnitKind, IntCounterVec); 3],
     /// Requests that the target's fence rejected.
-    refused_packets: IntCounterVec,
+    fence_rejections: IntCounterVec,
     operate_error: IntCounterVec,
     goroutines: GaugeVec,
     security: Security,
@@ -34,7 +34,7 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn new(worker: &str, security: Security) -> prometheus::Result<Self> {
-        let mut registry = dm_process::metrics::Metrics::of_process()?;
+        let mut registry = dm_process::metrics::Metrics::with_process_metrics()?;
         let exit = |name: &str, what: &str| {
             let help = format!(
                 "Errors that stopped {what}; `resumable_err` is true if the task retries automatically"
@@ -60,7 +60,7 @@ impl Metrics {
                 (UnitKind::Load, registry.add(exit("dm_loader_exit_with_error_count", "the full load")?)?),
                 (UnitKind::Dump, registry.add(exit("dm_dumpling_exit_with_error_count", "the dump")?)?),
             ],
-            refused_packets: registry.add(IntCounterVec::new(
+            fence_rejections: registry.add(IntCounterVec::new(
                 Opts::new(
                     "dm_target_refused_packets_total",
                     "Writes that the target rejected because another worker took over the source",
@@ -96,15 +96,15 @@ impl Metrics {
             reported: Mutex::new(ReportedMetrics::new(worker, &mut registry)?),
             worker: worker.to_owned(),
             security,
-            shown: registry,
+            registry,
         };
         metrics.operate_error.with_label_values(&[worker, "SourceBound"]);
         Ok(metrics)
     }
 
     /// Returns the description of each metric.
-    pub fn described(&self) -> &[Description] {
-        self.shown.described()
+    pub fn descriptions(&self) -> &[Description] {
+        self.registry.descriptions()
     }
 
     /// Updates the gauges from the current `report` and returns all metrics in Prometheus's text format.
@@ -115,21 +115,21 @@ impl Metrics {
             self.relay.forget_space();
         }
         for (source, subtask) in report.sources.iter().flat_map(|s| s.subtasks.iter().map(move |t| (s, t))) {
-            self.task_state(&subtask.task, &source.source_id, subtask.stage());
+            self.set_task_state(&subtask.task, &source.source_id, subtask.stage());
         }
         let tasks = tokio::runtime::Handle::try_current().map_or(0, |h| h.metrics().num_alive_tasks());
         self.goroutines
             .with_label_values::<&str>(&[])
             .set(f64::from(u32::try_from(tasks).unwrap_or(u32::MAX)));
-        if let Some(health) = self.security.health() {
+        if let Some(health) = self.security.certificate_status() {
             self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
             self.certificate_stale.set(health.stale.into());
         }
-        self.shown.text()
+        self.registry.encode_text()
     }
 
     /// Sets a subtask's `dm_worker_task_state`, or removes it if the subtask is stopped or finished.
-    pub fn task_state(&self, task: &str, source: &str, stage: Stage) {
+    pub fn set_task_state(&self, task: &str, source: &str, stage: Stage) {
         // DM has no numbers for transitional stages, so they count as running.
         let number = match stage {
             Stage::Pausing | Stage::Resuming | Stage::Stopping => Stage::Running as i64,
@@ -148,18 +148,18 @@ impl Metrics {
                 counter.with_label_values(&[task, source, resumable]);
             }
         }
-        self.refused_packets.with_label_values(&labels);
+        self.fence_rejections.with_label_values(&labels);
     }
 
-    pub fn exited_with_error(&self, task: &str, source: &str, unit: Option<UnitKind>, failure: &Failure) {
+    pub fn count_unit_error(&self, task: &str, source: &str, unit: Option<UnitKind>, failure: &Failure) {
         let resumable = if failure.error.retryable() { "true" } else { "false" };
         if let Some((_, counter)) = self.exits.iter().find(|(kind, _)| Some(*kind) == unit) {
             counter.with_label_values(&[task, source, resumable]).inc();
         }
     }
 
-    pub fn packet_refused(&self, task: &str, source: &str) {
-        self.refused_packets.with_label_values(&[task, source, &self.worker]).inc();
+    pub fn count_fence_rejection(&self, task: &str, source: &str) {
+        self.fence_rejections.with_label_values(&[task, source, &self.worker]).inc();
     }
 
     /// Removes the gauges of a subtask that has left this worker, because they would be stale.

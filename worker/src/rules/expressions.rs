@@ -10,21 +10,21 @@ use crate::failure::Failure;
 
 /// The row image that an expression is evaluated on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Image {
+pub enum RowImageKind {
     Insert,
     UpdateOld,
     UpdateNew,
     Delete,
 }
 
-impl Image {
+impl RowImageKind {
     /// Returns the key of the task file that holds the expression for this row image.
-    fn key(self) -> &'static str {
+    fn config_key(self) -> &'static str {
         match self {
-            Image::Insert => "insert-value-expr",
-            Image::UpdateOld => "update-old-value-expr",
-            Image::UpdateNew => "update-new-value-expr",
-            Image::Delete => "delete-value-expr",
+            RowImageKind::Insert => "insert-value-expr",
+            RowImageKind::UpdateOld => "update-old-value-expr",
+            RowImageKind::UpdateNew => "update-new-value-expr",
+            RowImageKind::Delete => "delete-value-expr",
         }
     }
 }
@@ -32,14 +32,14 @@ impl Image {
 /// The expression filters of a subtask. They are parsed up front, so that a task never starts with a filter
 /// that it cannot evaluate.
 pub struct ExpressionRules {
-    rules: Vec<Rule>,
+    rules: Vec<ExpressionRule>,
     case_sensitive: bool,
 }
 
-struct Rule {
+struct ExpressionRule {
     name: String,
     table: TableName,
-    parts: Vec<(Image, String, Expression)>,
+    parts: Vec<(RowImageKind, String, Expression)>,
 }
 
 /// An expression filter that is bound to the columns of one table. It skips a row change if all its
@@ -47,33 +47,33 @@ struct Rule {
 #[derive(Debug)]
 pub struct BoundRule {
     pub name: String,
-    pub parts: Vec<(Image, BoundExpression)>,
+    pub parts: Vec<(RowImageKind, BoundExpression)>,
 }
 
 impl ExpressionRules {
     pub fn new(filters: &[ExpressionFilterConfig], case_sensitive: bool) -> Result<Self, Failure> {
-        let rules = filters.iter().map(Rule::new).collect::<Result<_, _>>()?;
+        let rules = filters.iter().map(ExpressionRule::new).collect::<Result<_, _>>()?;
         Ok(Self { rules, case_sensitive })
     }
 
     /// Returns the names of the expression filters that apply to a source table.
-    pub fn about(&self, source: &TableName) -> impl Iterator<Item = &str> {
-        self.of(source).map(|rule| rule.name.as_str())
+    pub fn filter_names(&self, source: &TableName) -> impl Iterator<Item = &str> {
+        self.rules_for_table(source).map(|rule| rule.name.as_str())
     }
 
     /// Returns SQL conditions that limit the load to the rows whose INSERT no expression filter would skip.
     ///
     /// `NOW()` is evaluated in `zone`, or in the source's global time zone if `zone` is `None`.
-    pub fn copied(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
+    pub fn load_conditions(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
         // Bind first, so that the load rejects the same expressions as the sync unit.
         let bound = self.bind(model)?;
         let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
         let mut conditions = Vec::new();
-        for (rule, bound) in self.of(&model.name).zip(bound.iter()) {
+        for (rule, bound) in self.rules_for_table(&model.name).zip(bound.iter()) {
             for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
-                if *image == Image::Insert {
+                if *image == RowImageKind::Insert {
                     // The newline terminates a trailing comment in the expression.
-                    let text = in_zone(text, expression, &zone);
+                    let text = localise_time_functions(text, expression, &zone);
                     conditions.push(format!("(({text}\n) IS NOT TRUE)"));
                 }
             }
@@ -81,7 +81,7 @@ impl ExpressionRules {
         Ok(conditions)
     }
 
-    fn of(&self, source: &TableName) -> impl Iterator<Item = &Rule> {
+    fn rules_for_table(&self, source: &TableName) -> impl Iterator<Item = &ExpressionRule> {
         let same =
             |a: &str, b: &str| a == b || (!self.case_sensitive && a.to_lowercase() == b.to_lowercase());
         self.rules
@@ -91,22 +91,23 @@ impl ExpressionRules {
 
     /// Binds the filters of a table to its columns. Fails if an expression does not fit the definition.
     pub fn bind(&self, model: &TableModel) -> Result<Arc<[BoundRule]>, Failure> {
-        self.of(&model.name).map(|rule| rule.bind(model)).collect()
+        self.rules_for_table(&model.name).map(|rule| rule.bind(model)).collect()
     }
 }
 
-impl Rule {
+impl ExpressionRule {
     fn new(filter: &ExpressionFilterConfig) -> Result<Self, Failure> {
         let given = [
-            (Image::Insert, &filter.insert),
-            (Image::UpdateOld, &filter.update_old),
-            (Image::UpdateNew, &filter.update_new),
-            (Image::Delete, &filter.delete),
+            (RowImageKind::Insert, &filter.insert),
+            (RowImageKind::UpdateOld, &filter.update_old),
+            (RowImageKind::UpdateNew, &filter.update_new),
+            (RowImageKind::Delete, &filter.delete),
         ];
         let mut parts = Vec::new();
         for (image, text) in given {
             let Some(text) = text else { continue };
-            let parsed = Expression::parse(text).map_err(|e| unusable(&filter.name, image, text, &e))?;
+            let parsed = Expression::parse(text)
+                .map_err(|e| invalid_expression_error(&filter.name, image, text, &e))?;
             parts.push((image, text.clone(), parsed));
         }
         Ok(Self { name: filter.name.clone(), table: TableName::new(&filter.schema, &filter.table), parts })
@@ -115,14 +116,14 @@ impl Rule {
     fn bind(&self, model: &TableModel) -> Result<BoundRule, Failure> {
         let parts = self.parts.iter().map(|(image, text, parsed)| {
             let bound = parsed.bind(model);
-            bound.map(|b| (*image, b)).map_err(|e| unusable(&self.name, *image, text, &e))
+            bound.map(|b| (*image, b)).map_err(|e| invalid_expression_error(&self.name, *image, text, &e))
         });
         Ok(BoundRule { name: self.name.clone(), parts: parts.collect::<Result<_, _>>()? })
     }
 }
 
 /// Rewrites the current-time functions in an expression so that a UTC session evaluates them in `zone`.
-fn in_zone(text: &str, expression: &BoundExpression, zone: &str) -> String {
+fn localise_time_functions(text: &str, expression: &BoundExpression, zone: &str) -> String {
     let mut out = text.to_owned();
     let mut ranges = expression.local_times().to_vec();
     ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
@@ -137,8 +138,8 @@ fn in_zone(text: &str, expression: &BoundExpression, zone: &str) -> String {
     out
 }
 
-fn unusable(name: &str, image: Image, text: &str, error: &ExpressionError) -> Failure {
-    let key = image.key();
+fn invalid_expression_error(name: &str, image: RowImageKind, text: &str, error: &ExpressionError) -> Failure {
+    let key = image.config_key();
     Failure::new(
         Code::ExpressionFilterGrammar,
         format!("expression-filter `{name}`: cannot evaluate {key} `{text}`: {error}"),

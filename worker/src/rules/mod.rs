@@ -8,9 +8,10 @@ use dm_proto::{
 };
 use dm_schema::{
     BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule, EventTypes,
-    ExtractRule, Extracted, FilterAction, FilterError, NamePart, OnlineNames, OnlineRole, RouteRule, Router,
-    TableModel, TableName, TablePattern, Verdict, databases,
+    ExtractRule, ExtractedColumn, FilterAction, FilterDecision, FilterError, NamePart, OnlineNames,
+    OnlineRole, RouteRule, Router, TableModel, TableName, TablePattern,
     ddl::{DdlKind, DdlStatement, quote_names},
+    target_databases,
 };
 
 use self::expressions::ExpressionRules;
@@ -37,7 +38,7 @@ pub struct Rules {
     online: OnlineNames,
     selection: CopySelection,
     /// The task's previous rules, if the load copies only the tables that the current rules add.
-    copied_before: Option<Box<Self>>,
+    previous_rules: Option<Box<Self>>,
     /// The SQL condition that loaded rows must satisfy.
     condition: Option<String>,
     /// The task's `timezone` setting.
@@ -51,9 +52,9 @@ pub struct Rules {
 
 /// The role of a table in an online schema change (gh-ost, pt-online-schema-change) of a migrated table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Online {
+pub enum OnlineDdlRole {
     /// The table is not part of an online schema change.
-    No,
+    Ordinary,
     /// The table will replace the given table.
     Shadow(TableName),
     /// The table is the tool's changelog, or the old table after the swap.
@@ -80,7 +81,7 @@ impl Rules {
                 table_pattern: r.table_pattern.clone().unwrap_or_default(),
                 target_schema: r.target_schema.clone(),
                 target_table: r.target_table.clone().unwrap_or_default(),
-                extract: r.extract.iter().map(extract).collect(),
+                extract: r.extract.iter().map(to_extract_rule).collect(),
             })
             .collect();
         let online = subtask
@@ -88,21 +89,21 @@ impl Rules {
             .as_ref()
             .map_or((&[][..], &[][..]), |o| (o.shadow.as_slice(), o.trash.as_slice()));
         Ok(Self {
-            events: events(&subtask.filters, subtask.case_sensitive)?,
+            events: compile_event_filters(&subtask.filters, subtask.case_sensitive)?,
             expressions: ExpressionRules::new(&subtask.expressions, subtask.case_sensitive)?,
-            selection: selection(&subtask.mydumper.tables, subtask.case_sensitive)?,
+            selection: compile_load_selection(&subtask.mydumper.tables, subtask.case_sensitive)?,
             condition: subtask.mydumper.condition.clone(),
             time_zone: subtask.timezone.clone(),
             source_id: subtask.source_id.clone(),
             meta_schema: subtask.meta_schema.clone(),
             task: subtask.task.clone(),
-            ..Self::of_tables(&rules, &routes, online, subtask.case_sensitive)?
+            ..Self::from_table_rules(&rules, &routes, online, subtask.case_sensitive)?
         })
     }
 
     /// Compiles rules that only select and route tables, without any filters. `online` holds the name
     /// patterns of shadow tables and of trash tables.
-    pub fn of_tables(
+    pub fn from_table_rules(
         list: &BlockAllowRules,
         routes: &[RouteRule],
         online: (&[String], &[String]),
@@ -113,11 +114,11 @@ impl Rules {
         Ok(Self {
             allow: BlockAllowList::new(list, case_sensitive).map_err(invalid)?,
             router: Router::new(routes, case_sensitive).map_err(invalid)?,
-            events: events(&[], case_sensitive)?,
+            events: compile_event_filters(&[], case_sensitive)?,
             expressions: ExpressionRules::new(&[], case_sensitive)?,
             online: OnlineNames::new(shadow, trash).map_err(invalid)?,
             selection: CopySelection::default(),
-            copied_before: None,
+            previous_rules: None,
             condition: None,
             time_zone: None,
             source_id: String::new(),
@@ -127,8 +128,8 @@ impl Rules {
     }
 
     /// Restricts the load to the tables that these rules migrate and `previous` did not.
-    pub fn copying_beyond(self, previous: Self) -> Self {
-        Self { copied_before: Some(Box::new(previous)), ..self }
+    pub fn loading_only_added_tables(self, previous: Self) -> Self {
+        Self { previous_rules: Some(Box::new(previous)), ..self }
     }
 
     /// Returns whether changes of a source table or database are replicated.
@@ -138,15 +139,15 @@ impl Rules {
     }
 
     /// Returns the source and target name of each of `tables` that this load or an earlier load copies.
-    pub fn feeders<'n>(
+    pub fn routed_tables<'n>(
         &self,
         tables: impl Iterator<Item = &'n TableName>,
     ) -> Result<Vec<(TableName, TableName)>, Failure> {
         let mut routed = Vec::new();
         for table in tables {
-            let target = match self.copied_before {
+            let target = match self.previous_rules {
                 Some(_) => self.target_of(table)?,
-                None => self.copied_as(table)?,
+                None => self.load_target_of(table)?,
             };
             routed.extend(target.map(|target| (table.clone(), target)));
         }
@@ -154,19 +155,21 @@ impl Rules {
     }
 
     /// Returns `false` if this load copies only added tables and `source` is not one of them.
-    fn is_to_copy(&self, source: &TableName) -> bool {
-        self.copied_before.as_ref().is_none_or(|previous| self.migrates(source) && !previous.migrates(source))
+    fn needs_load(&self, source: &TableName) -> bool {
+        self.previous_rules
+            .as_ref()
+            .is_none_or(|previous| self.migrates(source) && !previous.migrates(source))
     }
 
     /// Returns whether the rules allow any source table to be written to `target`. An empty table name stands
     /// for a database.
-    pub fn may_feed(&self, target: &TableName) -> bool {
+    pub fn may_write_to(&self, target: &TableName) -> bool {
         let by_its_name = match target.is_schema() {
-            true => self.databases(target).is_ok_and(|found| found.contains(target)),
+            true => self.target_databases(target).is_ok_and(|found| found.contains(target)),
             false => {
                 let is =
                     |to: Result<Option<TableName>, Failure>| to.is_ok_and(|t| t.as_ref() == Some(target));
-                is(self.target_of(target)) || is(self.copied_as(target))
+                is(self.target_of(target)) || is(self.load_target_of(target))
             }
         };
         by_its_name || self.routes_to(target)
@@ -174,19 +177,19 @@ impl Rules {
 
     /// Returns whether a route rule has `target` as its destination.
     pub fn routes_to(&self, target: &TableName) -> bool {
-        self.router.leads_to(target)
+        self.router.may_route_to(target)
     }
 
     /// Infers a table's role in an online schema change from its name. The table is ordinary if the table
     /// that it would belong to is not migrated.
-    pub fn online(&self, source: &TableName) -> Online {
+    pub fn online_ddl_role(&self, source: &TableName) -> OnlineDdlRole {
         let migrated = |real: &str| self.allow.allows_table(&source.schema, real);
         match self.online.role(&source.table) {
             OnlineRole::Shadow(real) if migrated(real) => {
-                Online::Shadow(TableName::new(&source.schema, real))
+                OnlineDdlRole::Shadow(TableName::new(&source.schema, real))
             }
-            OnlineRole::Trash(real) if migrated(real) => Online::Trash,
-            _ => Online::No,
+            OnlineRole::Trash(real) if migrated(real) => OnlineDdlRole::Trash,
+            _ => OnlineDdlRole::Ordinary,
         }
     }
 
@@ -194,9 +197,11 @@ impl Rules {
     /// online schema change. For a database, returns the first of [`Rules::target_databases`].
     pub fn target_of(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
         if source.is_schema() {
-            return Ok(self.databases(source)?.into_iter().next());
+            return Ok(self.target_databases(source)?.into_iter().next());
         }
-        if !self.allow.allows_table(&source.schema, &source.table) || self.online(source) != Online::No {
+        if !self.allow.allows_table(&source.schema, &source.table)
+            || self.online_ddl_role(source) != OnlineDdlRole::Ordinary
+        {
             return Ok(None);
         }
         self.route(source)
@@ -204,8 +209,8 @@ impl Rules {
 
     /// Returns the target table that a source table is loaded into, or `None` if the load skips it. The
     /// changes of a skipped table may still be replicated.
-    pub fn copied_as(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
-        if !self.copies(source) || self.online(source) != Online::No {
+    pub fn load_target_of(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
+        if !self.selects_for_load(source) || self.online_ddl_role(source) != OnlineDdlRole::Ordinary {
             return Ok(None);
         }
         self.route(source)
@@ -214,58 +219,58 @@ impl Rules {
     /// Routes a table, unless it would replace one of this task's meta tables. The source has tables of these names if it
     /// is also the target, or the target of another task with the same name.
     fn route(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
-        let target = self.router.route_name(source).map_err(|e| ambiguous(source, &e))?;
+        let target = self.router.route_name(source).map_err(|e| ambiguous_route_error(source, &e))?;
         let suffix = target.table.strip_prefix(&self.task).filter(|_| target.schema == self.meta_schema);
         Ok((!suffix.is_some_and(|suffix| META_TABLE_SUFFIXES.contains(&suffix))).then_some(target))
     }
 
     /// Returns whether the load selects a table, even if its name looks like that of an online schema change.
-    pub fn copies(&self, source: &TableName) -> bool {
-        self.selection.takes(&self.allow, &source.schema, &source.table) && self.is_to_copy(source)
+    pub fn selects_for_load(&self, source: &TableName) -> bool {
+        self.selection.includes(&self.allow, &source.schema, &source.table) && self.needs_load(source)
     }
 
     /// Returns the SQL conditions that a table's rows must satisfy to be loaded: the expression filters and
     /// `where`.
-    pub fn copied_rows(&self, model: &TableModel) -> Result<Vec<String>, Failure> {
-        let mut conditions = self.expressions.copied(model, self.time_zone.as_deref())?;
-        conditions.extend(self.condition());
+    pub fn load_conditions(&self, model: &TableModel) -> Result<Vec<String>, Failure> {
+        let mut conditions = self.expressions.load_conditions(model, self.time_zone.as_deref())?;
+        conditions.extend(self.where_condition());
         Ok(conditions)
     }
 
     /// Returns the `where` setting of the task's mydumper block in parentheses. A newline terminates any
     /// trailing comment.
-    pub fn condition(&self) -> Option<String> {
+    pub fn where_condition(&self) -> Option<String> {
         self.condition.as_ref().map(|sql| format!("({sql}\n)"))
     }
 
     /// Returns the target databases that receive the tables of a source database, except for the meta schema.
     /// A statement on the source database applies to all of them.
-    pub fn databases(&self, source: &TableName) -> Result<Vec<TableName>, Failure> {
-        let found =
-            databases(&self.allow, &self.router, &source.schema).map_err(|e| ambiguous(source, &e))?;
+    pub fn target_databases(&self, source: &TableName) -> Result<Vec<TableName>, Failure> {
+        let found = target_databases(&self.allow, &self.router, &source.schema)
+            .map_err(|e| ambiguous_route_error(source, &e))?;
         let others = found.into_iter().filter(|name| !name.eq_ignore_ascii_case(&self.meta_schema));
         Ok(others.map(TableName::schema_only).collect())
     }
 
     /// Returns the databases that the load creates on the target for a source database, even if it has no
     /// tables.
-    pub fn databases_to_make(&self, schema: &str) -> Result<Vec<String>, Failure> {
+    pub fn databases_to_create(&self, schema: &str) -> Result<Vec<String>, Failure> {
         let source = TableName::schema_only(schema);
         let statement = format!("CREATE DATABASE {source}");
         let skips = self.events.decide_schema(schema, DdlKind::CreateDatabase, &[&statement]);
-        if skips != Verdict::Keep || !self.is_to_copy(&source) {
+        if skips != FilterDecision::Keep || !self.needs_load(&source) {
             return Ok(Vec::new());
         }
-        Ok(self.databases(&source)?.into_iter().map(|target| target.schema).collect())
+        Ok(self.target_databases(&source)?.into_iter().map(|target| target.schema).collect())
     }
 
     /// Returns a DDL statement with its tables renamed by the routes. All identifiers are quoted, because the
     /// target may have other reserved words. Tables that are not migrated (the parent of a foreign key, the
     /// table after LIKE) keep their names.
-    pub fn rewritten(&self, part: &DdlStatement) -> Result<String, Failure> {
+    pub fn rewrite_for_target(&self, part: &DdlStatement) -> Result<String, Failure> {
         let mut failure = None;
         let target = |name: &TableName| match self.target_of(name)? {
-            None => self.copied_as(name),
+            None => self.load_target_of(name),
             target => Ok(target),
         };
         let sql = part.rewrite(|name| match target(name) {
@@ -281,18 +286,18 @@ impl Rules {
 
     /// Returns the columns that the `extract-*` rules of a table's route fill on the target, with their
     /// values.
-    pub fn extracted(&self, source: &TableName) -> Result<Vec<Extracted>, Failure> {
-        self.router.extracted(source, &self.source_id).map_err(|e| ambiguous(source, &e))
+    pub fn extracted_columns(&self, source: &TableName) -> Result<Vec<ExtractedColumn>, Failure> {
+        self.router.extracted_columns(source, &self.source_id).map_err(|e| ambiguous_route_error(source, &e))
     }
 }
 
-fn ambiguous(source: &TableName, error: &FilterError) -> Failure {
+fn ambiguous_route_error(source: &TableName, error: &FilterError) -> Failure {
     Failure::from(Error::new(Code::RouteAmbiguous, format!("cannot route {source}: {error}")))
         .workaround("Make the task's routes unambiguous, then start the task again.")
 }
 
 /// Compiles the table selection of the mydumper block's `extra-args`.
-fn selection(tables: &CopiedTables, case_sensitive: bool) -> Result<CopySelection, Failure> {
+fn compile_load_selection(tables: &CopiedTables, case_sensitive: bool) -> Result<CopySelection, Failure> {
     let pattern = |r: &CopyRule| {
         let (schema, table) = (r.tables.schema.clone(), r.tables.table.clone());
         (r.copies, TablePattern { schema, table })
@@ -303,7 +308,7 @@ fn selection(tables: &CopiedTables, case_sensitive: bool) -> Result<CopySelectio
     })
 }
 
-fn extract(config: &dm_proto::config::ExtractConfig) -> ExtractRule {
+fn to_extract_rule(config: &dm_proto::config::ExtractConfig) -> ExtractRule {
     ExtractRule {
         from: match config.from {
             ExtractFrom::Table => NamePart::Table,
@@ -316,7 +321,7 @@ fn extract(config: &dm_proto::config::ExtractConfig) -> ExtractRule {
 }
 
 /// Compiles the binlog event filters. Fails on an unknown event name or an invalid pattern.
-pub fn events(filters: &[FilterConfig], case_sensitive: bool) -> Result<EventFilter, Failure> {
+pub fn compile_event_filters(filters: &[FilterConfig], case_sensitive: bool) -> Result<EventFilter, Failure> {
     let invalid =
         |name: &str, reason: String| Failure::new(Code::FilterInvalid, format!("filter `{name}`: {reason}"));
     let mut rules = Vec::new();
@@ -349,7 +354,7 @@ pub fn events(filters: &[FilterConfig], case_sensitive: bool) -> Result<EventFil
 
 impl Rules {
     /// Returns the verdicts of the event filters on INSERT, UPDATE and DELETE for a table, in that order.
-    pub fn rows_of(&self, source: &TableName) -> [Verdict<'_>; 3] {
+    pub fn dml_verdicts(&self, source: &TableName) -> [FilterDecision<'_>; 3] {
         ["insert", "update", "delete"].map(|event| {
             let event = EventTypes::dml(event);
             self.events.decide(&source.schema, &source.table, Some(&event), &[])
@@ -359,8 +364,8 @@ impl Rules {
     /// Returns whether no event filter, expression filter or `where` condition excludes any row change of a
     /// table.
     pub fn keeps_all_rows(&self, source: &TableName) -> bool {
-        self.rows_of(source).iter().all(|verdict| *verdict == Verdict::Keep)
-            && self.expressions.about(source).next().is_none()
+        self.dml_verdicts(source).iter().all(|verdict| *verdict == FilterDecision::Keep)
+            && self.expressions.filter_names(source).next().is_none()
             && self.condition.is_none()
     }
 }

@@ -3,13 +3,13 @@ use std::sync::Arc;
 
 use dm_binlog::{RowsEvent, RowsKind};
 use dm_proto::error::Code;
-use dm_schema::{RowChange, TableModel, TableName, Verdict};
+use dm_schema::{FilterDecision, RowChange, TableModel, TableName};
 
 use crate::{
     failure::Failure,
     rules::{
         Rules,
-        expressions::{BoundRule, Image},
+        expressions::{BoundRule, RowImageKind},
     },
 };
 
@@ -17,17 +17,17 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct RowFilter {
     /// The actions for INSERT, UPDATE and DELETE, in that order.
-    kinds: [Kind; 3],
+    actions: [EventAction; 3],
     expressions: Arc<[BoundRule]>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-enum Kind {
+enum EventAction {
     #[default]
     Keep,
     Skip,
     /// The named filter stops the task.
-    Refuse(String),
+    Reject(String),
 }
 
 impl RowFilter {
@@ -35,12 +35,14 @@ impl RowFilter {
         if rules.events.is_empty() {
             return Self::default();
         }
-        let kinds = rules.rows_of(source).map(|verdict| match verdict {
-            Verdict::Keep => Kind::Keep,
-            Verdict::Skip(_) => Kind::Skip,
-            Verdict::Refuse(name) | Verdict::Unknown(name) => Kind::Refuse(name.to_owned()),
+        let actions = rules.dml_verdicts(source).map(|verdict| match verdict {
+            FilterDecision::Keep => EventAction::Keep,
+            FilterDecision::Skip(_) => EventAction::Skip,
+            FilterDecision::Reject(name) | FilterDecision::Unknown(name) => {
+                EventAction::Reject(name.to_owned())
+            }
         });
-        Self { kinds, ..Self::default() }
+        Self { actions, ..Self::default() }
     }
 
     /// Adds the table's expression filters. Fails if an expression uses a column that `model` lacks.
@@ -50,8 +52,8 @@ impl RowFilter {
     }
 
     /// Returns whether an expression filter calls `NOW()` or a similar function.
-    pub fn asks_time(&self) -> bool {
-        self.expressions.iter().flat_map(|rule| &rule.parts).any(|(_, expression)| expression.asks_time())
+    pub fn uses_current_time(&self) -> bool {
+        self.expressions.iter().flat_map(|rule| &rule.parts).any(|(_, expression)| expression.uses_now())
     }
 
     /// Sets the value of `NOW()` for the following row changes: a Unix time and the local offset from UTC, in
@@ -64,20 +66,20 @@ impl RowFilter {
 
     /// Returns whether the event filters skip every INSERT, UPDATE and DELETE of the table.
     pub fn skips_all(&self) -> bool {
-        self.kinds.iter().all(|k| *k == Kind::Skip)
+        self.actions.iter().all(|k| *k == EventAction::Skip)
     }
 
     /// Returns whether an event filter skips the row event. Fails if the filter's action is `Error`.
-    pub fn skips(&self, rows: &RowsEvent<'_>, source: &TableName) -> Result<bool, Failure> {
+    pub fn skips_event(&self, rows: &RowsEvent<'_>, source: &TableName) -> Result<bool, Failure> {
         let kind = match rows.kind {
-            RowsKind::Write => &self.kinds[0],
-            RowsKind::Update => &self.kinds[1],
-            RowsKind::Delete => &self.kinds[2],
+            RowsKind::Write => &self.actions[0],
+            RowsKind::Update => &self.actions[1],
+            RowsKind::Delete => &self.actions[2],
         };
         match kind {
-            Kind::Keep => Ok(false),
-            Kind::Skip => Ok(true),
-            Kind::Refuse(name) => Err(Failure::new(
+            EventAction::Keep => Ok(false),
+            EventAction::Skip => Ok(true),
+            EventAction::Reject(name) => Err(Failure::new(
                 Code::FilterStops,
                 format!("filter `{name}`: its action for {:?} events of {source} is Error", rows.kind),
             )),
@@ -91,10 +93,10 @@ impl RowFilter {
             let (mut applies, mut skips) = (false, true);
             for (image, expression) in &rule.parts {
                 let row = match (image, change) {
-                    (Image::Insert, RowChange::Insert { after }) => after,
-                    (Image::UpdateOld, RowChange::Update { before, .. }) => before,
-                    (Image::UpdateNew, RowChange::Update { after, .. }) => after,
-                    (Image::Delete, RowChange::Delete { before }) => before,
+                    (RowImageKind::Insert, RowChange::Insert { after }) => after,
+                    (RowImageKind::UpdateOld, RowChange::Update { before, .. }) => before,
+                    (RowImageKind::UpdateNew, RowChange::Update { after, .. }) => after,
+                    (RowImageKind::Delete, RowChange::Delete { before }) => before,
                     _ => continue,
                 };
                 applies = true;

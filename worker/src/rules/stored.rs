@@ -41,7 +41,7 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
 }
 
 /// Returns [`rules_text`] extended by the `where` condition and the table selection of a partial load.
-pub fn copy_rules_text(subtask: &SubtaskConfig) -> String {
+pub fn load_rules_text(subtask: &SubtaskConfig) -> String {
     let (text, read) = (rules_text(subtask), &subtask.mydumper);
     if read.condition.is_none() && read.tables == CopiedTables::default() {
         return text;
@@ -53,14 +53,14 @@ pub fn copy_rules_text(subtask: &SubtaskConfig) -> String {
 }
 
 type Names = Vec<String>;
-type Tables = Vec<(String, String)>;
+type TablePatterns = Vec<(String, String)>;
 
 /// A serialised route. The last element holds the extracted columns, which do not affect routing.
 type Route = (String, Option<String>, String, Option<String>, Value);
 
 /// Rebuilds the rules that select and route tables from the output of [`rules_text`]. Filters are not
 /// restored.
-pub fn rules_of(text: &str) -> Result<Rules, Failure> {
+pub fn parse_rules_text(text: &str) -> Result<Rules, Failure> {
     let broken = |e: serde_json::Error| {
         Failure::new(Code::CheckpointBroken, "cannot parse the table rules that are stored in the checkpoint")
             .cause(e)
@@ -72,10 +72,10 @@ pub fn rules_of(text: &str) -> Result<Rules, Failure> {
     }
     let case_sensitive: bool = read(part(0)).map_err(broken)?;
     let (do_dbs, ignore_dbs): (Names, Names) = read(part(1)).map_err(broken)?;
-    let (do_tables, ignore_tables): (Tables, Tables) = read(part(2)).map_err(broken)?;
+    let (do_tables, ignore_tables): (TablePatterns, TablePatterns) = read(part(2)).map_err(broken)?;
     let routes: Vec<Route> = read(part(3)).map_err(broken)?;
     let online: Option<(Names, Names)> = read(part(4)).map_err(broken)?;
-    let patterns = |tables: Tables| {
+    let patterns = |tables: TablePatterns| {
         tables.into_iter().map(|(schema, table)| dm_schema::TablePattern { schema, table }).collect()
     };
     let list = BlockAllowRules {
@@ -92,7 +92,7 @@ pub fn rules_of(text: &str) -> Result<Rules, Failure> {
         extract: Vec::new(),
     });
     let online = online.unwrap_or_default();
-    Rules::of_tables(&list, &routes.collect::<Vec<_>>(), (&online.0, &online.1), case_sensitive)
+    Rules::from_table_rules(&list, &routes.collect::<Vec<_>>(), (&online.0, &online.1), case_sensitive)
 }
 
 #[cfg(test)]
@@ -113,13 +113,13 @@ mod tests {
         let task = TaskConfig::parse(file).unwrap();
         let golden = r#"[false,[["d"],[]],[[],[["d","i"]]],[["d",null,"e",null,[]]],null]"#;
         assert_eq!(rules_text(&task.subtasks[0]), golden);
-        let rules = rules_of(golden).unwrap();
+        let rules = parse_rules_text(golden).unwrap();
         let to = |schema, table| rules.target_of(&TableName::new(schema, table)).unwrap();
         assert_eq!(to("D", "x"), Some(TableName::new("e", "x")));
         assert_eq!((to("d", "i"), to("f", "x")), (None, None));
         let online = TaskConfig::parse(&file.replace("online-ddl: false\n", "online-ddl: true\n")).unwrap();
-        let rules = rules_of(&rules_text(&online.subtasks[0])).unwrap();
+        let rules = parse_rules_text(&rules_text(&online.subtasks[0])).unwrap();
         assert_eq!(rules.target_of(&TableName::new("d", "_x_gho")).unwrap(), None);
-        assert!(rules_of("{}").is_err());
+        assert!(parse_rules_text("{}").is_err());
     }
 }

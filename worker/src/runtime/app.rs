@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use dm_net::{Listener, Peer, Security};
-use dm_process::{Port, Protection, announce_data};
+use dm_process::{Port, Protection, log_data_dir};
 use dm_proto::config::WorkerConfig;
 
 use super::registration::stay_registered;
@@ -19,15 +19,16 @@ use crate::{
 };
 
 /// How long a graceful shutdown waits for the subtasks to drain.
-const STOP_DEADLINE: Duration = Duration::from_secs(15);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The hard limit for a graceful shutdown, even if a step hangs. It exceeds the sum of the steps' timeouts.
-pub const LAST_RESORT: Duration = Duration::from_secs(20);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the final report may take to reach the leader.
-const LEAVE_DEADLINE: Duration = Duration::from_secs(1);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens the data directory and the port, and runs the worker until `stop` is cancelled.
 pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
-    let security = Security::of_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
+    let security =
+        Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
     let authority = AuthorityStore::open(&settings.data_dir)
         .with_context(|| format!("cannot open data-dir {}", settings.data_dir.display()))?;
     // An empty host means all interfaces.
@@ -41,7 +42,7 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         .and_then(|mut found| found.next())
         .with_context(|| format!("cannot resolve worker-addr {listen:?}"))?;
     let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
-    announce_data(&settings.data_dir);
+    log_data_dir(&settings.data_dir);
     let port = Port {
         key: "worker-addr",
         serves: "masters and HTTP",
@@ -87,7 +88,7 @@ where
     // other workers.
     let result = tokio::select! {
         () = stop.cancelled() => Ok(()),
-        never = process.security.follow() => match never {},
+        never = process.security.watch_certificates() => match never {},
         // Registration ends only if the masters reject this worker.
         rejected = &mut registering => rejected.map_err(Into::into).and_then(|rejected| rejected.map_err(Into::into)),
         ended = &mut manager => return Err(anyhow!("internal error: the source manager exited unexpectedly: {ended:?}")),
@@ -97,13 +98,13 @@ where
     info!("stopping");
     process.shutdown.cancel();
     registering.abort();
-    if timeout(STOP_DEADLINE, manager).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, manager).await.is_err() {
         warn!("timed out waiting for the subtasks to stop");
     }
     process.statuses.set_leaving();
-    server::said_goodbye(&process, LEAVE_DEADLINE).await;
+    server::wait_for_sessions_to_close(&process, FINAL_REPORT_TIMEOUT).await;
     process.closed.cancel();
-    if let Ok(Err(error)) = timeout(LEAVE_DEADLINE, serving).await {
+    if let Ok(Err(error)) = timeout(FINAL_REPORT_TIMEOUT, serving).await {
         warn!(%error, "the server failed during shutdown");
     }
     info!("dm-worker has stopped");

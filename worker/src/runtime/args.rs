@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf};
 use anyhow::Context;
 use clap::{CommandFactory, Parser};
 use dm_process::Manual;
-use dm_proto::config::{WorkerConfig, WorkerFile, two_dashes};
+use dm_proto::config::{WorkerConfig, WorkerFile, normalize_long_flags};
 
 /// Copies tables from sources to targets and replicates their binlogs
 #[derive(Debug, Parser, Default)]
@@ -40,10 +40,10 @@ pub struct Args {
 
 impl Args {
     /// Parses the command line, accepting long flags with one dash as DM does. Exits the process on an error.
-    pub fn of(words: impl IntoIterator<Item = OsString>) -> Self {
+    pub fn from_command_line(words: impl IntoIterator<Item = OsString>) -> Self {
         let command = Self::command();
         let is_long_flag = |flag: &str| command.get_arguments().any(|a| a.get_long() == Some(flag));
-        Self::parse_from(two_dashes(words, is_long_flag))
+        Self::parse_from(normalize_long_flags(words, is_long_flag))
     }
 
     /// Reads the configuration file, applies the flags and validates the result.
@@ -69,12 +69,12 @@ mod tests {
     fn accepts_the_flags_of_a_dm_start_script() {
         let words = "dm-worker -name=w1 --worker-addr :8262 -advertise-addr=10.0.0.2:8262 -join 10.0.0.1:8261 -L info \
                      -keepalive-ttl=60 --relay-keepalive-ttl 1800 -redact-info-log";
-        let settings = Args::of(words.split_whitespace().map(Into::into)).settings().unwrap();
+        let settings = Args::from_command_line(words.split_whitespace().map(Into::into)).settings().unwrap();
         assert_eq!(
             (settings.name.as_str(), settings.join.as_slice()),
             ("w1", &["10.0.0.1:8261".to_owned()][..])
         );
-        assert_eq!(settings.without_effect, ["keepalive-ttl", "relay-keepalive-ttl"]);
+        assert_eq!(settings.ignored_keys, ["keepalive-ttl", "relay-keepalive-ttl"]);
     }
 
     #[test]

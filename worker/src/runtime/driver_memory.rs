@@ -3,9 +3,9 @@ use std::{env, io, os::unix::process::CommandExt, process::Command};
 
 /// The driver pools 128 packet buffers, each of which keeps up to 4 MiB. This environment variable, read
 /// once, is the only way to lower that size.
-const CAPACITY: &str = "MYSQL_ASYNC_BUFFER_SIZE_CAP";
+const BUFFER_CAP_VARIABLE: &str = "MYSQL_ASYNC_BUFFER_SIZE_CAP";
 /// Enough for ordinary rows and responses. A larger packet costs an allocation.
-const BYTES: &str = "65536";
+const BUFFER_CAP_BYTES: &str = "65536";
 
 /// Re-executes the program with the driver's buffer limit in its environment, unless the limit is already
 /// set. A running process cannot change its environment safely. The process id and the arguments stay the
@@ -13,8 +13,8 @@ const BYTES: &str = "65536";
 ///
 /// # Errors
 /// Fails if the program cannot be executed. The driver then uses its default limit.
-pub fn bound_driver_memory() -> io::Result<()> {
-    if env::var_os(CAPACITY).is_some() {
+pub fn limit_driver_memory() -> io::Result<()> {
+    if env::var_os(BUFFER_CAP_VARIABLE).is_some() {
         return Ok(());
     }
     let mut arguments = env::args_os();
@@ -22,5 +22,5 @@ pub fn bound_driver_memory() -> io::Result<()> {
     if let Some(name) = arguments.next() {
         command.arg0(name);
     }
-    Err(command.args(arguments).env(CAPACITY, BYTES).exec())
+    Err(command.args(arguments).env(BUFFER_CAP_VARIABLE, BUFFER_CAP_BYTES).exec())
 }

@@ -4,6 +4,6 @@ mod args;
 mod driver_memory;
 mod registration;
 
-pub use app::{LAST_RESORT, run, run_on};
+pub use app::{SHUTDOWN_TIMEOUT, run, run_on};
 pub use args::Args;
-pub use driver_memory::bound_driver_memory;
+pub use driver_memory::limit_driver_memory;

@@ -12,8 +12,8 @@ use tracing::{info, warn};
 
 use crate::context::Process;
 
-const ATTEMPT_DEADLINE: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(300);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// A master has permanently rejected this worker.
 #[derive(Debug, thiserror::Error)]
@@ -22,23 +22,23 @@ const PAUSE: Duration = Duration::from_millis(300);
      registration of worker {name:?}: {answer}, Workaround: Check that no other worker uses this worker's \
      name or advertise-addr."
 )]
-pub struct Rejected {
+pub struct RegistrationRejected {
     name: String,
     answer: String,
 }
 
 /// The worker registers again after this long without a message from a leader. It may have been removed
 /// (`offline-member`) during a partition, and no leader would connect to it. Registration is idempotent.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Registers the worker, and again whenever the leader is silent. Returns at shutdown, or with an error if
 /// the worker is rejected.
-pub async fn stay_registered(process: &Arc<Process>) -> Result<(), Rejected> {
+pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
     loop {
         register(process).await?;
         tokio::select! {
-            () = process.contact.silent_for(AGAIN_AFTER) => {
-                warn!(silence_s = AGAIN_AFTER.as_secs(), "no message from a leader; registering again");
+            () = process.contact.wait_for_silence(LEADER_SILENCE_TIMEOUT) => {
+                warn!(silence_s = LEADER_SILENCE_TIMEOUT.as_secs(), "no message from a leader; registering again");
             }
             () = process.shutdown.cancelled() => return Ok(()),
         }
@@ -46,12 +46,12 @@ pub async fn stay_registered(process: &Arc<Process>) -> Result<(), Rejected> {
 }
 
 /// Tries all `join` addresses in turn until one master accepts; returns early when the process stops.
-async fn register(process: &Arc<Process>) -> Result<(), Rejected> {
+async fn register(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
     let mut failures: u32 = 0;
     loop {
         for address in &process.settings.join {
             let attempt = tokio::select! {
-                attempt = tokio::time::timeout(ATTEMPT_DEADLINE, register_at(process, address)) => attempt,
+                attempt = tokio::time::timeout(REGISTER_TIMEOUT, register_at(process, address)) => attempt,
                 () = process.shutdown.cancelled() => return Ok(()),
             };
             match attempt {
@@ -59,60 +59,71 @@ async fn register(process: &Arc<Process>) -> Result<(), Rejected> {
                     info!(master = %address, name = %process.settings.name, "registered");
                     return Ok(());
                 }
-                Ok(Err(Attempt::Rejected(response))) => {
-                    return Err(Rejected { name: process.settings.name.clone(), answer: response });
+                Ok(Err(RegisterError::Rejected(response))) => {
+                    return Err(RegistrationRejected {
+                        name: process.settings.name.clone(),
+                        answer: response,
+                    });
                 }
-                Ok(Err(Attempt::Failed(reason))) => log_failure(failures, address, &reason),
+                Ok(Err(RegisterError::Failed(reason))) => log_failure(failures, address, &reason),
                 Err(_) => log_failure(failures, address, "the request timed out"),
             }
         }
         failures += 1;
         tokio::select! {
-            () = tokio::time::sleep(PAUSE) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
             () = process.shutdown.cancelled() => return Ok(()),
         }
     }
 }
 
-enum Attempt {
+enum RegisterError {
     Failed(String),
     Rejected(String),
 }
 
 /// Sends one registration request to the master at `address`.
-async fn register_at(process: &Process, address: &str) -> Result<(), Attempt> {
-    let failed = |e: &dyn std::fmt::Display| Attempt::Failed(e.to_string());
+async fn register_at(process: &Process, address: &str) -> Result<(), RegisterError> {
+    let failed = |e: &dyn std::fmt::Display| RegisterError::Failed(e.to_string());
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|e| failed(&e))?
-        .connect_timeout(ATTEMPT_DEADLINE);
-    let channel = process.security.connect(endpoint).await.map_err(|e| Attempt::Failed(dm_net::chain(&e)))?;
+        .connect_timeout(REGISTER_TIMEOUT);
+    let channel = process
+        .security
+        .connect(endpoint)
+        .await
+        .map_err(|e| RegisterError::Failed(dm_net::format_error_chain(&e)))?;
     let mut request = Request::new(RegisterWorkerRequest {
         name: process.settings.name.clone(),
         address: process.settings.advertise_addr.clone(),
     });
     let incarnation = process.incarnation.to_string().parse().map_err(|e| failed(&e))?;
     request.metadata_mut().insert(INCARNATION, incarnation);
-    if let Some(seen) = process.authority.seen() {
+    if let Some(seen) = process.authority.highest() {
         request.metadata_mut().insert(CLUSTER, seen.cluster_id.parse().map_err(|e| failed(&e))?);
     }
     match MasterClient::new(channel).register_worker(request).await {
         Ok(response) if response.get_ref().result => Ok(()),
         Ok(response) => {
             let text = response.into_inner().msg;
-            if is_passing(&text) { Err(Attempt::Failed(text)) } else { Err(Attempt::Rejected(text)) }
+            if is_transient_rejection(&text) {
+                Err(RegisterError::Failed(text))
+            } else {
+                Err(RegisterError::Rejected(text))
+            }
         }
         Err(status) => match status.code() {
             tonic::Code::AlreadyExists | tonic::Code::InvalidArgument | tonic::Code::PermissionDenied => {
-                Err(Attempt::Rejected(status.message().to_owned()))
+                Err(RegisterError::Rejected(status.message().to_owned()))
             }
-            _ => Err(Attempt::Failed(status.to_string())),
+            _ => Err(RegisterError::Failed(status.to_string())),
         },
     }
 }
 
 /// Returns whether a retry or another master may accept the worker: there is no leader, the leader does not
 /// know yet whether the previous process of this name has exited, or the master belongs to another cluster.
-fn is_passing(response: &str) -> bool {
+fn is_transient_rejection(response: &str) -> bool {
     let transient = [Code::NotLeader, Code::WorkerNameInDoubt, Code::WorkerOfOtherCluster];
     transient.into_iter().any(|code| has_code(response, code))
 }
@@ -131,10 +142,10 @@ mod tests {
 
     #[test]
     fn only_a_permanent_rejection_stops_the_worker() {
-        assert!(is_passing(&Code::WorkerNameInDoubt.error("x").to_string()));
-        assert!(is_passing(&Code::NotLeader.error("x").to_string()));
-        assert!(is_passing(&Code::WorkerOfOtherCluster.error("x").to_string()));
-        assert!(!is_passing(&Code::WorkerNameTaken.error("x").to_string()));
-        assert!(!is_passing(&Code::WorkerNameTaken.error("worker leaderboard").to_string()));
+        assert!(is_transient_rejection(&Code::WorkerNameInDoubt.error("x").to_string()));
+        assert!(is_transient_rejection(&Code::NotLeader.error("x").to_string()));
+        assert!(is_transient_rejection(&Code::WorkerOfOtherCluster.error("x").to_string()));
+        assert!(!is_transient_rejection(&Code::WorkerNameTaken.error("x").to_string()));
+        assert!(!is_transient_rejection(&Code::WorkerNameTaken.error("worker leaderboard").to_string()));
     }
 }

@@ -7,14 +7,14 @@ use mysql_async::{Conn, Row, Value};
 use super::{
     SCAN_TIMEOUT,
     key_range::{KeyBound, KeyRange, SplitKey},
-    row_reader::unhindered,
+    row_reader::select_modifiers,
 };
 use crate::failure::Failure;
 
 /// The approximate size of a chunk, based on the server's estimate of the row length.
 pub const CHUNK_BYTES: u64 = 8 << 20;
-const MIN_ROWS: u64 = 1_000;
-const MAX_ROWS: u64 = 50_000;
+const MIN_CHUNK_ROWS: u64 = 1_000;
+const MAX_CHUNK_ROWS: u64 = 50_000;
 
 /// The key ranges of one table. All ranges are computed before the first is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,31 +26,31 @@ pub struct ChunkPlan {
 
 impl ChunkPlan {
     /// Splits a table into chunks of about [`CHUNK_BYTES`]. A table without a usable key is a single chunk.
-    pub async fn make(
+    pub async fn split_by_size(
         conn: &mut Conn,
         flavor: Flavor,
         quoted_table: &str,
         model: &TableModel,
         row_bytes: u64,
     ) -> Result<Self, Failure> {
-        Self::cut(conn, flavor, quoted_table, model, Self::rows(row_bytes)).await
+        Self::split_by_rows(conn, flavor, quoted_table, model, Self::rows_per_chunk(row_bytes)).await
     }
 
     /// Returns the number of rows in a chunk, given the average row length.
-    pub fn rows(row_bytes: u64) -> u64 {
-        (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_ROWS, MAX_ROWS)
+    pub fn rows_per_chunk(row_bytes: u64) -> u64 {
+        (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_CHUNK_ROWS, MAX_CHUNK_ROWS)
     }
 
     /// Splits a table into chunks of about `rows` rows. Walks the key in the snapshot, so that the ranges
     /// follow the real distribution of its values.
-    async fn cut(
+    async fn split_by_rows(
         conn: &mut Conn,
         flavor: Flavor,
         quoted_table: &str,
         model: &TableModel,
         rows: u64,
     ) -> Result<Self, Failure> {
-        let Some(key) = SplitKey::of(model) else { return Ok(Self { conditions: vec![String::new()] }) };
+        let Some(key) = SplitKey::choose(model) else { return Ok(Self { conditions: vec![String::new()] }) };
         let mut conditions = Vec::new();
         let mut remaining = KeyRange::full(key);
         while let Some(bound) = find_split_point(conn, flavor, quoted_table, &remaining, rows).await? {
@@ -71,22 +71,22 @@ async fn find_split_point(
     range: &KeyRange,
     rows: u64,
 ) -> Result<Option<KeyBound>, Failure> {
-    let columns = range.key().list();
+    let columns = range.key().column_list();
     let sql = format!(
         "SELECT {}{columns} FROM {quoted_table}{} ORDER BY {columns} LIMIT 1 OFFSET {rows}",
-        unhindered(flavor),
+        select_modifiers(flavor),
         range.where_clause_without_nulls()
     );
     let message = format!("cannot split source table {quoted_table} into chunks");
     let row: Option<Row> = SCAN_TIMEOUT.query(&message, conn.query_first(sql)).await?;
     let Some(row) = row else { return Ok(None) };
-    let values: Vec<&[u8]> = (0..row.len()).map_while(|i| bytes(&row, i)).collect();
+    let values: Vec<&[u8]> = (0..row.len()).map_while(|i| column_bytes(&row, i)).collect();
     let incomplete = || Failure::internal(format!("{message}: a value of the key ({columns}) is incomplete"));
     range.key().bound(&values).ok_or_else(incomplete).map(Some)
 }
 
 /// Returns the bytes of a column value, or `None` for NULL.
-fn bytes(row: &Row, index: usize) -> Option<&[u8]> {
+fn column_bytes(row: &Row, index: usize) -> Option<&[u8]> {
     match row.as_ref(index) {
         Some(Value::Bytes(bytes)) => Some(bytes),
         _ => None,

@@ -2,16 +2,16 @@
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, quote_identifier};
-use dm_target::without_counter;
+use dm_target::strip_auto_increment;
 use mysql_async::Conn;
 
 use super::{QUERY_TIMEOUT, SCAN_TIMEOUT, snapshot::table_fingerprints::TableFingerprints};
 use crate::{
     catalog::{self, TableSize},
     connection::{is_missing_object, is_missing_object_code},
-    failure::{Failure, Next, from_mysql},
+    failure::{Failure, RetryPolicy, from_mysql},
     source::{ExactDefinition, exact_definition},
-    translation::unfit,
+    translation::unsupported_table_reason,
 };
 
 /// MySQL's `ER_TABLE_DEF_CHANGED`: the table is newer than the snapshot.
@@ -45,16 +45,17 @@ impl TableDefinition {
         source: &TableName,
     ) -> Result<Self, Failure> {
         // For a new table, reading one row reveals whether the snapshot contains the table.
-        lock_definition(conn, source, u8::from(!fingerprints.knows(source))).await?;
+        lock_definition(conn, source, u8::from(!fingerprints.contains(source))).await?;
         let printed = show_create(conn, "TABLE", &source.quoted()).await?;
-        fingerprints.has(source, &printed)?;
+        fingerprints.verify_unchanged(source, &printed)?;
         let message =
             format!("cannot read the ENUM and SET members and defaults of table {source} from the source");
-        let reading =
-            async { exact_definition(conn, source, &printed).await.map_err(|e| failed(&e, &message)) };
+        let reading = async {
+            exact_definition(conn, source, &printed).await.map_err(|e| definition_query_error(&e, &message))
+        };
         let ExactDefinition { create, unreadable } = SCAN_TIMEOUT.run(&message, reading).await?;
         let model = parse_definition(&create, source)?;
-        if let Some(reason) = unfit(&model) {
+        if let Some(reason) = unsupported_table_reason(&model) {
             return Err(Failure::new(Code::LoadFailed, format!("cannot copy table {source}: {reason}"))
                 .scope(Scope::Upstream)
                 .workaround("Exclude the table with block-allow-list, or change it on the source."));
@@ -67,7 +68,9 @@ impl TableDefinition {
     pub async fn lock_and_verify(&self, conn: &mut Conn, source: &TableName) -> Result<(), Failure> {
         lock_definition(conn, source, 0).await?;
         let current = show_create(conn, "TABLE", &source.quoted()).await?;
-        if without_counter(&current) == without_counter(self.printed.as_ref().unwrap_or(&self.create)) {
+        if strip_auto_increment(&current)
+            == strip_auto_increment(self.printed.as_ref().unwrap_or(&self.create))
+        {
             return Ok(());
         }
         Err(Failure::new(
@@ -75,7 +78,7 @@ impl TableDefinition {
             format!("source table {source} was altered while it was being copied"),
         )
         .scope(Scope::Upstream)
-        .next(Next::Retry))
+        .retry_policy(RetryPolicy::Retry))
     }
 
     /// Fails if a table that is created from [`Self::create`] might have other members or defaults than the source's.
@@ -179,7 +182,7 @@ pub async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u8) -> R
             {
                 Err(table_changed_error(source))
             }
-            Err(e) => Err(failed(&e, &message)),
+            Err(e) => Err(definition_query_error(&e, &message)),
         }
     };
     QUERY_TIMEOUT.run(&message, opening).await
@@ -205,8 +208,9 @@ pub fn parse_definition(create: &str, source: &TableName) -> Result<TableModel, 
 pub async fn show_create(conn: &mut Conn, kind: &str, quoted_name: &str) -> Result<String, Failure> {
     let message =
         format!("cannot read the definition of {} {quoted_name} from the source", kind.to_lowercase());
-    let reading =
-        async { catalog::show_create(conn, kind, quoted_name).await.map_err(|e| failed(&e, &message)) };
+    let reading = async {
+        catalog::show_create(conn, kind, quoted_name).await.map_err(|e| definition_query_error(&e, &message))
+    };
     let create = QUERY_TIMEOUT.run(&message, reading).await?;
     create.ok_or_else(|| {
         Failure::new(Code::LoadFailed, message)
@@ -217,14 +221,14 @@ pub async fn show_create(conn: &mut Conn, kind: &str, quoted_name: &str) -> Resu
 
 /// Converts the error of a query about a definition into a failure. A missing object was dropped after it was
 /// listed, so the failure is retryable: the next attempt lists the tables again.
-fn failed(error: &mysql_async::Error, message: &str) -> Failure {
+fn definition_query_error(error: &mysql_async::Error, message: &str) -> Failure {
     let failure = from_mysql(error, Scope::Upstream, message);
-    if is_missing_object(error) { failure.next(Next::Retry) } else { failure }
+    if is_missing_object(error) { failure.retry_policy(RetryPolicy::Retry) } else { failure }
 }
 
 /// Returns the retryable failure for a table that DDL has changed. The next attempt opens a new snapshot.
 pub fn table_changed_error(name: &TableName) -> Failure {
     let message =
         format!("source table {name} was created, altered or dropped after the snapshot was opened");
-    Failure::new(Code::LoadFailed, message).scope(Scope::Upstream).next(Next::Retry)
+    Failure::new(Code::LoadFailed, message).scope(Scope::Upstream).retry_policy(RetryPolicy::Retry)
 }

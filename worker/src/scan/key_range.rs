@@ -54,17 +54,17 @@ impl KeyRange {
 
     /// Returns whether rows with a NULL key belong to the range.
     fn contains_null(&self) -> bool {
-        self.key.nulls && self.lower.is_none()
+        self.key.nullable && self.lower.is_none()
     }
 
     /// Returns the SQL condition `key > lower`, if the range has a lower bound.
     fn lower_condition(&self) -> Option<String> {
-        self.lower.as_ref().map(|bound| self.key.compare(bound, ">", ">"))
+        self.lower.as_ref().map(|bound| self.key.comparison_sql(bound, ">", ">"))
     }
 
     /// Returns the SQL condition `key <= upper`, if the range has an upper bound.
     fn upper_condition(&self) -> Option<String> {
-        self.upper.as_ref().map(|bound| self.key.compare(bound, "<", "<="))
+        self.upper.as_ref().map(|bound| self.key.comparison_sql(bound, "<", "<="))
     }
 }
 
@@ -79,7 +79,7 @@ fn join_conditions(lower: Option<String>, upper: Option<String>) -> String {
 
 /// The kind of SQL literal that represents a column's values in a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Literal {
+enum LiteralKind {
     Number,
     /// Dates and times.
     Quoted,
@@ -91,7 +91,7 @@ enum Literal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct KeyColumn {
     quoted: String,
-    literal: Literal,
+    literal: LiteralKind,
 }
 
 /// The leading columns of a unique key whose order a condition can express exactly.
@@ -99,15 +99,15 @@ struct KeyColumn {
 pub struct SplitKey {
     columns: Vec<KeyColumn>,
     /// Whether the key is a single nullable column.
-    nulls: bool,
+    nullable: bool,
 }
 
 impl SplitKey {
     /// Chooses the key by which to split a table: the primary key, or else a unique key, preferably one that
     /// is NOT NULL. Returns `None` if no key is usable.
-    pub fn of(model: &TableModel) -> Option<Self> {
+    pub fn choose(model: &TableModel) -> Option<Self> {
         let keys: Vec<Self> = model.unique_keys().filter_map(|key| Self::from_key(model, key)).collect();
-        keys.iter().find(|k| !k.nulls).or(keys.first()).cloned()
+        keys.iter().find(|k| !k.nullable).or(keys.first()).cloned()
     }
 
     /// Takes the leading columns of `key` that a condition can compare exactly. Returns `None` if there are
@@ -118,26 +118,26 @@ impl SplitKey {
             // A prefix index does not order the full values.
             let column = part.column.as_deref().filter(|_| part.prefix.is_none());
             let Some(column) = column.and_then(|name| model.column(name)) else { break };
-            let Some(literal) = literal(column) else { break };
+            let Some(literal) = literal_kind(column) else { break };
             if column.nullable && !columns.is_empty() {
                 break;
             }
             columns.push(KeyColumn { quoted: quote_identifier(&column.name), literal });
             if column.nullable {
-                return Some(Self { columns, nulls: true });
+                return Some(Self { columns, nullable: true });
             }
         }
-        (!columns.is_empty()).then_some(Self { columns, nulls: false })
+        (!columns.is_empty()).then_some(Self { columns, nullable: false })
     }
 
     /// Returns the quoted column names, separated by commas, for a select list or `ORDER BY`.
-    pub fn list(&self) -> String {
+    pub fn column_list(&self) -> String {
         self.columns.iter().map(|c| c.quoted.as_str()).collect::<Vec<_>>().join(",")
     }
 
     /// Converts key values from the text protocol into a bound. Returns `None` unless there is one value per column.
     pub fn bound(&self, values: &[&[u8]]) -> Option<KeyBound> {
-        let literals = self.columns.iter().zip(values).map(|(column, value)| column.write(value));
+        let literals = self.columns.iter().zip(values).map(|(column, value)| column.format_literal(value));
         (values.len() == self.columns.len()).then(|| KeyBound(literals.collect()))
     }
 
@@ -146,7 +146,7 @@ impl SplitKey {
     ///
     /// The columns are compared one by one, because servers do not use the index for a comparison of row
     /// constructors.
-    fn compare(&self, bound: &KeyBound, operator: &str, last_operator: &str) -> String {
+    fn comparison_sql(&self, bound: &KeyBound, operator: &str, last_operator: &str) -> String {
         let mut pairs = self.columns.iter().zip(&bound.0).rev();
         let Some((column, value)) = pairs.next() else { return String::new() };
         let mut text = format!("{} {last_operator} {value}", column.quoted);
@@ -160,29 +160,29 @@ impl SplitKey {
 
 impl KeyColumn {
     /// Formats a value from the text protocol as an SQL literal for this column.
-    fn write(&self, value: &[u8]) -> String {
+    fn format_literal(&self, value: &[u8]) -> String {
         let hex = || value.iter().map(|b| format!("{b:02x}")).collect::<String>();
         match &self.literal {
-            Literal::Number => String::from_utf8_lossy(value).into_owned(),
-            Literal::Quoted => format!("'{}'", String::from_utf8_lossy(value)),
-            Literal::Bytes => format!("X'{}'", hex()),
-            Literal::Text(charset) => format!("_{charset} X'{}'", hex()),
+            LiteralKind::Number => String::from_utf8_lossy(value).into_owned(),
+            LiteralKind::Quoted => format!("'{}'", String::from_utf8_lossy(value)),
+            LiteralKind::Bytes => format!("X'{}'", hex()),
+            LiteralKind::Text(charset) => format!("_{charset} X'{}'", hex()),
         }
     }
 }
 
 /// Returns the kind of literal for a column. Returns `None` if the text of a value is inexact, or if the
 /// values sort differently from their literals.
-fn literal(column: &Column) -> Option<Literal> {
+fn literal_kind(column: &Column) -> Option<LiteralKind> {
     use TypeKind::*;
     let kind = column.ty.kind;
     match kind {
-        Decimal | Year => Some(Literal::Number),
-        _ if kind.is_integer() => Some(Literal::Number),
-        Date | Time | DateTime | Timestamp => Some(Literal::Quoted),
-        _ if kind.is_binary() => Some(Literal::Bytes),
-        Uuid | Inet4 | Inet6 => Some(Literal::Text("utf8mb4".to_owned())),
-        _ if kind.is_text() => column.charset.clone().map(Literal::Text),
+        Decimal | Year => Some(LiteralKind::Number),
+        _ if kind.is_integer() => Some(LiteralKind::Number),
+        Date | Time | DateTime | Timestamp => Some(LiteralKind::Quoted),
+        _ if kind.is_binary() => Some(LiteralKind::Bytes),
+        Uuid | Inet4 | Inet6 => Some(LiteralKind::Text("utf8mb4".to_owned())),
+        _ if kind.is_text() => column.charset.clone().map(LiteralKind::Text),
         _ => None,
     }
 }

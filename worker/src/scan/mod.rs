@@ -23,11 +23,11 @@ pub use self::{
         DatabaseList, TableDefinition, list_tables, lock_definition, parse_definition, show_create,
         table_changed_error,
     },
-    progress::{Progress, within_limit},
+    progress::{Progress, apply_rate_limit},
     row_reader::{RowQuery, RowReader, text_values},
     snapshot::{
         Snapshot, end_of_binlog,
-        read_lock::{ReadLock, lock_of_all, without_transactions},
+        read_lock::{ReadLock, list_nontransactional_tables, read_lock_for_dump},
         table_fingerprints::TableFingerprints,
         unlocked::GRANT_LOCK_WORKAROUND,
     },

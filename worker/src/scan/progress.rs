@@ -5,31 +5,31 @@ use dm_proto::worker::{LoadLimit, LoadProgress, TableProgress};
 use parking_lot::Mutex;
 
 #[derive(Debug, Default, Clone)]
-struct Table {
+struct TableCounters {
     schema: String,
     table: String,
-    estimate: u64,
+    estimated_rows: u64,
     /// The rows that earlier attempts have written.
-    before: u64,
+    previous_rows: u64,
     read_rows: u64,
     read_bytes: u64,
-    read_whole: bool,
+    fully_read: bool,
     /// Whether the table's deferred indexes are still missing.
-    lacks_keys: bool,
+    indexes_pending: bool,
     /// When reading started or, if that is later, when the table's rows became the next to be committed.
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     /// The duration of the copy, as of the first report in which the table was finished.
-    took: Option<Duration>,
+    duration: Option<Duration>,
 }
 
 #[derive(Default)]
-struct Inner {
+struct ProgressState {
     snapshot: String,
     /// When the source may purge the binlog that replication will need.
-    expires: Option<Instant>,
-    tables: Vec<Table>,
+    binlog_expiry: Option<Instant>,
+    tables: Vec<TableCounters>,
     /// The names of the tables whose indexes are being built.
-    keys_of: Option<String>,
+    indexing_tables: Option<String>,
 }
 
 /// The progress counters, which the readers update.
@@ -38,7 +38,7 @@ struct Inner {
 /// at most the data in flight, so the figures are exact once all writes have finished.
 #[derive(Default)]
 pub struct Progress {
-    inner: Mutex<Inner>,
+    inner: Mutex<ProgressState>,
 }
 
 impl Progress {
@@ -52,40 +52,40 @@ impl Progress {
     }
 
     /// Sets the time at which the source's retention period for the needed binlog ends.
-    pub fn set_expiry(&self, expires: Option<Instant>) {
-        self.inner.lock().expires = expires;
+    pub fn set_binlog_expiry(&self, expires: Option<Instant>) {
+        self.inner.lock().binlog_expiry = expires;
     }
 
     /// Adds a table with its estimated row count, and returns the index by which the other methods identify
     /// it.
-    pub fn add_table(&self, schema: &str, table: &str, estimate: u64) -> usize {
+    pub fn add_table(&self, schema: &str, table: &str, estimated_rows: u64) -> usize {
         let mut inner = self.inner.lock();
-        inner.tables.push(Table {
+        inner.tables.push(TableCounters {
             schema: schema.to_owned(),
             table: table.to_owned(),
-            estimate,
-            ..Table::default()
+            estimated_rows,
+            ..TableCounters::default()
         });
         inner.tables.len() - 1
     }
 
     /// Starts a table's timer. The time spent on the snapshot and the definitions does not count towards any
     /// rate.
-    pub fn begin(&self, index: usize) {
+    pub fn start_table(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
-            table.began = Some(Instant::now());
+            table.started_at = Some(Instant::now());
         }
     }
 
     /// Counts rows of a table that an earlier attempt has written.
-    pub fn add_before(&self, index: usize, rows: u64) {
+    pub fn add_previous_rows(&self, index: usize, rows: u64) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
-            table.before += rows;
+            table.previous_rows += rows;
         }
     }
 
     /// Counts rows of a table that were read and queued for writing.
-    pub fn add_read(&self, index: usize, rows: u64, bytes: u64) {
+    pub fn add_read_rows(&self, index: usize, rows: u64, bytes: u64) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
             table.read_rows += rows;
             table.read_bytes += bytes;
@@ -93,56 +93,60 @@ impl Progress {
     }
 
     /// Records that a table's last row was read, so that the real row count replaces the estimate.
-    pub fn read_whole(&self, index: usize) {
+    pub fn mark_fully_read(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
-            table.read_whole = true;
+            table.fully_read = true;
         }
     }
 
     /// Records that a table has deferred indexes. The table is not finished until they are built.
-    pub fn lacks_keys(&self, index: usize) {
+    pub fn mark_indexes_pending(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
-            table.lacks_keys = true;
+            table.indexes_pending = true;
         }
     }
 
     /// Records that a table's deferred indexes have been built.
-    pub fn has_keys(&self, index: usize) {
+    pub fn mark_indexes_built(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
-            table.lacks_keys = false;
+            table.indexes_pending = false;
         }
     }
 
     /// Sets or clears the names of the target tables whose indexes are being built.
-    pub fn set_keys_of(&self, table: Option<String>) {
-        self.inner.lock().keys_of = table;
+    pub fn set_indexing_tables(&self, table: Option<String>) {
+        self.inner.lock().indexing_tables = table;
     }
 
-    pub fn makes_keys(&self) -> bool {
-        self.inner.lock().keys_of.is_some()
+    pub fn is_building_indexes(&self) -> bool {
+        self.inner.lock().indexing_tables.is_some()
     }
 
     /// Builds the progress report, given the total number of rows that this attempt has committed.
     pub fn report(&self, committed: u64) -> LoadProgress {
         let mut inner = self.inner.lock();
-        let retention = inner.expires.map(|at| kept_for(at.saturating_duration_since(Instant::now())));
-        let indexing =
-            inner.keys_of.as_ref().map(|table| format!("; building the secondary indexes of {table}"));
+        let retention = inner
+            .binlog_expiry
+            .map(|at| format_binlog_retention(at.saturating_duration_since(Instant::now())));
+        let indexing = inner
+            .indexing_tables
+            .as_ref()
+            .map(|table| format!("; building the secondary indexes of {table}"));
         let snapshot =
             inner.snapshot.clone() + &retention.unwrap_or_default() + &indexing.unwrap_or_default();
         let mut report = LoadProgress { snapshot, ..LoadProgress::default() };
-        let began = inner.tables.iter().find_map(|t| t.began);
+        let began = inner.tables.iter().find_map(|t| t.started_at);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();
         let (mut unattributed, mut all_new) = (committed, 0);
         let mut earlier_unfinished = false;
         for table in &mut inner.tables {
             // Do not count the time during which the table's rows wait behind those of earlier tables.
-            if earlier_unfinished && unattributed == 0 && table.began.is_some() {
-                table.began = Some(Instant::now());
+            if earlier_unfinished && unattributed == 0 && table.started_at.is_some() {
+                table.started_at = Some(Instant::now());
             }
             let table_report = table.report(unattributed);
             earlier_unfinished |= !table_report.finished;
-            let new = table_report.rows_done - table.before;
+            let new = table_report.rows_done - table.previous_rows;
             unattributed -= new;
             all_new += new;
             report.rows_total += table_report.rows_total;
@@ -150,12 +154,12 @@ impl Progress {
             report.bytes_done += table_report.bytes_done;
             report.tables.push(table_report);
         }
-        estimate(&mut report, rate(all_new, elapsed));
+        set_remaining_times(&mut report, rate(all_new, elapsed));
         report
     }
 }
 
-impl Table {
+impl TableCounters {
     /// Builds the table's report. `committed` is the number of committed rows that belong to this table or to
     /// later tables.
     fn report(&mut self, committed: u64) -> TableProgress {
@@ -164,16 +168,16 @@ impl Table {
             0 => 0,
             rows => (u128::from(self.read_bytes) * u128::from(done) / u128::from(rows)) as u64,
         };
-        let read = self.before + self.read_rows;
-        let total = if self.read_whole { read } else { self.estimate.max(read) };
-        let finished = self.read_whole && done == self.read_rows && !self.lacks_keys;
-        let elapsed = self.began.map(|at| at.elapsed()).unwrap_or_default();
-        let time = if finished { *self.took.get_or_insert(elapsed) } else { elapsed };
+        let read = self.previous_rows + self.read_rows;
+        let total = if self.fully_read { read } else { self.estimated_rows.max(read) };
+        let finished = self.fully_read && done == self.read_rows && !self.indexes_pending;
+        let elapsed = self.started_at.map(|at| at.elapsed()).unwrap_or_default();
+        let time = if finished { *self.duration.get_or_insert(elapsed) } else { elapsed };
         TableProgress {
             schema: self.schema.clone(),
             table: self.table.clone(),
             rows_total: total,
-            rows_done: self.before + done,
+            rows_done: self.previous_rows + done,
             bytes_done: bytes,
             finished,
             rows_per_second: rate(done, time),
@@ -184,18 +188,18 @@ impl Table {
 
 /// Caps the report's rate at `limit` and recomputes the remaining time, including the throttle's current
 /// `pause`.
-pub fn within_limit(mut report: LoadProgress, limit: &LoadLimit, pause: Duration) -> LoadProgress {
+pub fn apply_rate_limit(mut report: LoadProgress, limit: &LoadLimit, pause: Duration) -> LoadProgress {
     let by_bytes = limit.bytes_per_second as f64 * report.rows_done as f64 / report.bytes_done.max(1) as f64;
     let limits = [limit.rows_per_second as f64, by_bytes].into_iter().filter(|limit| *limit > 0.0);
     let rate = limits.fold(report.rows_per_second, f64::min);
-    estimate(&mut report, rate);
+    set_remaining_times(&mut report, rate);
     let left = report.tables.iter_mut().map(|table| &mut table.eta_seconds).chain([&mut report.eta_seconds]);
     left.filter(|left| **left > 0).for_each(|left| *left = left.saturating_add(pause.as_secs()));
     report
 }
 
 /// Sets the report's rate and remaining times. Each table is assumed to wait for the tables before it.
-fn estimate(report: &mut LoadProgress, rate: f64) {
+fn set_remaining_times(report: &mut LoadProgress, rate: f64) {
     report.rows_per_second = rate;
     if rate <= 0.0 {
         return;
@@ -211,7 +215,7 @@ fn estimate(report: &mut LoadProgress, rate: f64) {
 }
 
 /// Formats how long the source would keep the binlog if the load did not hold it.
-fn kept_for(remaining: Duration) -> String {
+fn format_binlog_retention(remaining: Duration) -> String {
     let hours = remaining.as_secs() / 3600;
     match (hours / 24, hours % 24) {
         (0, 0) => format!("; the binlog at this position expires in {} min", remaining.as_secs() / 60),
@@ -233,7 +237,7 @@ mod tests {
     fn a_low_estimate_is_raised_to_the_rows_read() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 10);
-        progress.add_read(t, 25, 100);
+        progress.add_read_rows(t, 25, 100);
         let report = progress.report(25);
         assert_eq!((report.rows_done, report.rows_total, report.eta_seconds), (25, 25, 0));
         progress.add_table("d", "u", 75);
@@ -244,10 +248,10 @@ mod tests {
     fn the_remaining_time_includes_the_throttle_pause() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 60_000);
-        progress.add_read(t, 50_000, 100);
+        progress.add_read_rows(t, 50_000, 100);
         let report = LoadProgress { rows_per_second: 1e6, ..progress.report(50_000) };
         let limit = LoadLimit { rows_per_second: 200, bytes_per_second: 0 };
-        let report = within_limit(report, &limit, Duration::from_secs(250));
+        let report = apply_rate_limit(report, &limit, Duration::from_secs(250));
         assert_eq!((report.eta_seconds, report.tables[0].eta_seconds), (300, 300));
     }
 
@@ -255,14 +259,14 @@ mod tests {
     fn rows_of_earlier_attempts_count_as_done_but_not_in_the_rate() {
         let progress = Progress::new();
         let tables = [progress.add_table("d", "a", 70), progress.add_table("d", "b", 100)];
-        progress.add_before(tables[0], 70);
-        progress.read_whole(tables[0]);
-        progress.add_before(tables[1], 40);
-        progress.begin(tables[1]);
+        progress.add_previous_rows(tables[0], 70);
+        progress.mark_fully_read(tables[0]);
+        progress.add_previous_rows(tables[1], 40);
+        progress.start_table(tables[1]);
         let report = progress.report(0);
         assert_eq!((report.rows_done, report.rows_total, report.rows_per_second), (110, 170, 0.0));
         assert!(report.tables[0].finished && !report.tables[1].finished);
-        progress.add_read(tables[1], 50, 100);
+        progress.add_read_rows(tables[1], 50, 100);
         assert_eq!(progress.report(20).tables[1].rows_done, 60);
     }
 
@@ -272,7 +276,7 @@ mod tests {
         progress.set_snapshot("here".to_owned());
         assert_eq!(progress.report(0).snapshot, "here");
         for (seconds, shown) in [(2_600_000, "30 d 2 h"), (7300, "2 h"), (59, "0 min")] {
-            progress.set_expiry(Instant::now().checked_add(Duration::from_secs(seconds)));
+            progress.set_binlog_expiry(Instant::now().checked_add(Duration::from_secs(seconds)));
             let text = progress.report(0).snapshot;
             assert_eq!(text, format!("here; the binlog at this position expires in {shown}"));
         }
@@ -282,8 +286,8 @@ mod tests {
     fn only_committed_rows_count_and_the_real_total_replaces_the_estimate() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 1000);
-        progress.add_read(t, 20, 100);
-        progress.read_whole(t);
+        progress.add_read_rows(t, 20, 100);
+        progress.mark_fully_read(t);
         let report = progress.report(10);
         assert_eq!((report.rows_done, report.rows_total, report.bytes_done), (10, 20, 50));
         assert!(!report.tables[0].finished);
@@ -294,16 +298,16 @@ mod tests {
     fn a_table_is_finished_only_after_its_indexes_are_built() {
         let progress = Progress::new();
         let t = progress.add_table("d", "t", 20);
-        progress.lacks_keys(t);
-        progress.add_read(t, 20, 100);
-        progress.read_whole(t);
-        progress.set_keys_of(Some("`d`.`t`".to_owned()));
+        progress.mark_indexes_pending(t);
+        progress.add_read_rows(t, 20, 100);
+        progress.mark_fully_read(t);
+        progress.set_indexing_tables(Some("`d`.`t`".to_owned()));
         let report = progress.report(20);
         assert!(
             !report.tables[0].finished
                 && report.snapshot.ends_with("building the secondary indexes of `d`.`t`")
         );
-        progress.has_keys(t);
+        progress.mark_indexes_built(t);
         assert!(progress.report(20).tables[0].finished);
     }
 
@@ -313,16 +317,16 @@ mod tests {
         let tables = [progress.add_table("d", "a", 50), progress.add_table("d", "b", 1000)];
         let idle = progress.report(0);
         assert_eq!((idle.rows_per_second, idle.eta_seconds, idle.tables[1].eta_seconds), (0.0, 0, 0));
-        progress.begin(tables[0]);
-        progress.add_read(tables[0], 100, 100);
+        progress.start_table(tables[0]);
+        progress.add_read_rows(tables[0], 100, 100);
         let running = progress.report(10);
         assert!(running.tables[0].rows_per_second > 0.0 && running.tables[0].eta_seconds > 0);
         assert_eq!(running.tables[1].rows_per_second, 0.0);
         assert!(running.tables[1].eta_seconds >= running.tables[0].eta_seconds);
         assert_eq!(running.tables[1].eta_seconds, running.eta_seconds);
-        progress.read_whole(tables[0]);
+        progress.mark_fully_read(tables[0]);
         let kept = progress.report(100).tables[0].rows_per_second;
-        progress.begin(tables[1]);
+        progress.start_table(tables[1]);
         let later = progress.report(100);
         assert_eq!((later.tables[0].rows_per_second, later.tables[0].eta_seconds), (kept, 0));
         assert!(later.tables[1].eta_seconds > 0);

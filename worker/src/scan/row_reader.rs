@@ -40,7 +40,7 @@ impl RowQuery<'_> {
             (_, "") => " WHERE ",
             _ => " AND ",
         };
-        let (modifiers, table) = (unhindered(self.flavor), self.table.quoted());
+        let (modifiers, table) = (select_modifiers(self.flavor), self.table.quoted());
         format!("SELECT {modifiers}{} FROM {table}{}{conjunction}{filters}", self.select_list, self.range)
     }
 
@@ -87,7 +87,7 @@ impl<'a> RowReader<'a> {
 ///
 /// The hint keeps MySQL's `max_execution_time` from aborting the scan. `HIGH_PRIORITY` lets the scan overtake
 /// pending writes to a non-transactional table, which may be waiting for this worker's own lock.
-pub fn unhindered(flavor: Flavor) -> &'static str {
+pub fn select_modifiers(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => "/*+ MAX_EXECUTION_TIME(0) */ HIGH_PRIORITY ",
         Flavor::MariaDb => "HIGH_PRIORITY ",

@@ -19,21 +19,21 @@ use tracing::{info, warn};
 use super::QUERY_TIMEOUT;
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
+    failure::{Failure, RetryPolicy, from_mysql},
     source, target,
 };
 
 /// How often a waiting reader checks whether the rate limit has changed.
-const LOOK: Duration = Duration::from_millis(200);
+const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the source and the target are probed.
-const ASK: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for the InnoDB purge before a new snapshot. Another client's transaction may block the
 /// purge.
-const PURGE: Duration = Duration::from_secs(600);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The rows and bytes that were sent ahead of the rate limit.
 struct Debt {
-    at: Instant,
+    updated_at: Instant,
     rows: f64,
     bytes: f64,
 }
@@ -41,9 +41,9 @@ struct Debt {
 impl Debt {
     /// Reduces the debt by what `limit` has allowed since the last call, and returns how long to wait before
     /// sending more.
-    fn wait(&mut self, now: Instant, limit: &LoadLimit) -> Duration {
-        let elapsed = now.saturating_duration_since(self.at).as_secs_f64();
-        self.at = now;
+    fn required_delay(&mut self, now: Instant, limit: &LoadLimit) -> Duration {
+        let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
+        self.updated_at = now;
         let remaining = |debt: f64, per_second: u64| match per_second {
             0 => (0.0, 0.0),
             per_second => {
@@ -60,7 +60,7 @@ impl Debt {
 
 /// Returns the rate limit that the operator last set at run time, or else the limit in the task
 /// configuration.
-fn limit(context: &SubtaskContext) -> LoadLimit {
+fn current_limit(context: &SubtaskContext) -> LoadLimit {
     let requested = context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
     requested.unwrap_or(LoadLimit {
         rows_per_second: context.subtask.loader.max_rows_per_second,
@@ -71,91 +71,101 @@ fn limit(context: &SubtaskContext) -> LoadLimit {
 /// The throttle that all readers of a subtask share.
 pub struct Throttle<'a> {
     context: &'a SubtaskContext,
-    owed: Mutex<Debt>,
+    debt: Mutex<Debt>,
     /// Whether the target's latency is above `max-target-latency`.
-    held: watch::Sender<bool>,
+    target_slow: watch::Sender<bool>,
     /// The rows that earlier attempts have copied, and that are not copied again.
-    kept: AtomicU64,
+    previous_rows: AtomicU64,
     /// Whether the rows come from a snapshot of the source rather than from files.
-    snapshot: bool,
+    uses_snapshot: bool,
 }
 
 impl<'a> Throttle<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
-        let debt = Mutex::new(Debt { at: Instant::now(), rows: 0.0, bytes: 0.0 });
-        let snapshot = !context.subtask.task_mode.reads_files();
-        Self { context, owed: debt, held: watch::Sender::new(false), kept: AtomicU64::new(0), snapshot }
+        let debt = Mutex::new(Debt { updated_at: Instant::now(), rows: 0.0, bytes: 0.0 });
+        let uses_snapshot = !context.subtask.task_mode.reads_files();
+        Self {
+            context,
+            debt,
+            target_slow: watch::Sender::new(false),
+            previous_rows: AtomicU64::new(0),
+            uses_snapshot,
+        }
     }
 
     /// Returns the current rate limit, and how long readers must wait under it.
-    pub fn state(&self) -> (LoadLimit, Duration) {
-        let limit = limit(self.context);
-        (limit, self.owed.lock().wait(Instant::now(), &limit))
+    pub fn limit_and_delay(&self) -> (LoadLimit, Duration) {
+        let limit = current_limit(self.context);
+        (limit, self.debt.lock().required_delay(Instant::now(), &limit))
     }
 
     /// Waits until the target's latency and the rate limit allow another batch, then counts the batch against
     /// the limit.
-    pub async fn pass(&self, rows: u64, bytes: u64) {
+    pub async fn acquire(&self, rows: u64, bytes: u64) {
         // The wait cannot fail, because `self` owns the sender.
-        drop(self.held.subscribe().wait_for(|held| !held).await);
+        drop(self.target_slow.subscribe().wait_for(|held| !held).await);
         loop {
-            let (_, wait) = self.state();
+            let (_, wait) = self.limit_and_delay();
             if wait.is_zero() {
                 break;
             }
-            tokio::time::sleep(wait.min(LOOK)).await;
+            tokio::time::sleep(wait.min(LIMIT_CHECK_INTERVAL)).await;
         }
-        let mut debt = self.owed.lock();
+        let mut debt = self.debt.lock();
         debt.rows += rows as f64;
         debt.bytes += bytes as f64;
     }
 
     /// Records how many rows earlier attempts have copied, so that [`Self::monitor`] can detect retries
     /// without progress.
-    pub fn begins_with(&self, rows: u64) {
-        self.kept.store(rows, Ordering::Release);
+    pub fn set_previous_rows(&self, rows: u64) {
+        self.previous_rows.store(rows, Ordering::Release);
     }
 
     /// Probes both servers, and blocks the readers while the target responds slowly.
     ///
     /// Returns a failure if the source's history list exceeds its limit, because only closing the snapshot
     /// lets the source purge it. Never returns if the task sets neither limit.
-    pub async fn watch(&self) -> Failure {
+    pub async fn monitor(&self) -> Failure {
         let settings = &self.context.subtask.loader;
         if settings.max_target_latency.is_none() && settings.max_history_length == 0 {
             return std::future::pending().await;
         }
         loop {
-            tokio::time::sleep(ASK).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
             if let Some(maximum) = settings.max_target_latency {
-                let slow = match self.answers_within(maximum).await {
+                let slow = match self.target_responds_within(maximum).await {
                     Ok(responsive) => !responsive,
                     Err(failure) => return failure,
                 };
-                if self.held.send_replace(slow) != slow {
+                if self.target_slow.send_replace(slow) != slow {
                     warn!(slow, bound = ?maximum, "the target's latency crossed `max-target-latency`; the load waits while the latency \
                      is higher");
                 }
             }
-            match self.history().await {
+            match self.history_list_length().await {
                 Ok(length) if settings.max_history_length > 0 && length > settings.max_history_length => {
                     let message = format!(
                         "the source's InnoDB history list has {length} entries, more than \
                          `max-history-length`, so the load closes its snapshot to resume from a new one"
                     );
                     let failure = Failure::new(Code::LoadFailed, message).scope(Scope::Upstream);
-                    if !self.context.lessons.gives_up_snapshot(self.kept.load(Ordering::Acquire)) {
-                        return failure.next(Next::Retry);
+                    if !self
+                        .context
+                        .retry_hints
+                        .record_abandoned_snapshot(self.previous_rows.load(Ordering::Acquire))
+                    {
+                        return failure.retry_policy(RetryPolicy::Retry);
                     }
                     // The previous attempt made no progress, so another retry would make none either.
-                    return failure.next(Next::Person).workaround(
+                    return failure.retry_policy(RetryPolicy::Manual).workaround(
                         "A table or chunk takes longer to read than the limit allows, so raise \
                          `max-history-length`. Then run `resume-task`.",
                     );
                 }
                 Ok(_) => {}
                 // The readers' own connections decide whether the source is still reachable.
-                Err(failure) if failure.next == Next::Unreachable => {
+                Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
                     warn!(%failure, "cannot read the InnoDB history list length from the source");
                 }
                 Err(failure) => return failure,
@@ -165,9 +175,9 @@ impl<'a> Throttle<'a> {
 
     /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would
     /// experience it. Fails on connection errors that waiting cannot fix.
-    async fn answers_within(&self, maximum: Duration) -> Result<bool, Failure> {
+    async fn target_responds_within(&self, maximum: Duration) -> Result<bool, Failure> {
         let mut conn = match target::connect(&self.context.subtask).await {
-            Err(failure) if failure.next == Next::Unreachable => return Ok(false),
+            Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Ok(false),
             conn => conn?,
         };
         let response = tokio::time::timeout(maximum, conn.query_drop("SELECT 1")).await;
@@ -177,27 +187,27 @@ impl<'a> Throttle<'a> {
 
     /// Waits until the source's history list is at most half of `max-history-length`, or until
     /// [`PURGE_TIMEOUT`] has passed.
-    pub async fn purged(&self) -> Result<(), Failure> {
+    pub async fn wait_for_purge(&self) -> Result<(), Failure> {
         let maximum = self.context.subtask.loader.max_history_length;
         if maximum == 0 {
             return Ok(());
         }
         let started_at = Instant::now();
-        while started_at.elapsed() < PURGE {
-            let length = self.history().await?;
+        while started_at.elapsed() < PURGE_TIMEOUT {
+            let length = self.history_list_length().await?;
             if length <= maximum / 2 {
                 return Ok(());
             }
             info!(length, "waiting for the source to purge its InnoDB history list");
-            tokio::time::sleep(ASK).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Returns the length of the source's InnoDB history list, which holds old row versions for open
     /// snapshots. Returns 0 if no limit applies.
-    async fn history(&self) -> Result<u64, Failure> {
-        if self.context.subtask.loader.max_history_length == 0 || !self.snapshot {
+    async fn history_list_length(&self) -> Result<u64, Failure> {
+        if self.context.subtask.loader.max_history_length == 0 || !self.uses_snapshot {
             return Ok(0);
         }
         let message = "cannot read the InnoDB history list length from the source";
@@ -227,12 +237,12 @@ mod tests {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let limit = |rows_per_second, bytes_per_second| LoadLimit { rows_per_second, bytes_per_second };
-        let mut debt = Debt { at: start, rows: 1000.0, bytes: 6000.0 };
-        assert_eq!(debt.wait(after(0), &limit(100, 0)), Duration::from_secs(10));
+        let mut debt = Debt { updated_at: start, rows: 1000.0, bytes: 6000.0 };
+        assert_eq!(debt.required_delay(after(0), &limit(100, 0)), Duration::from_secs(10));
         // No debt remains for the bytes, which had no limit.
-        assert_eq!(debt.wait(after(4), &limit(100, 1000)), Duration::from_secs(6));
+        assert_eq!(debt.required_delay(after(4), &limit(100, 1000)), Duration::from_secs(6));
         // A new limit applies immediately.
-        assert_eq!(debt.wait(after(4), &limit(600, 0)), Duration::from_secs(1));
-        assert_eq!(debt.wait(after(5), &limit(600, 0)), Duration::ZERO);
+        assert_eq!(debt.required_delay(after(4), &limit(600, 0)), Duration::from_secs(1));
+        assert_eq!(debt.required_delay(after(5), &limit(600, 0)), Duration::ZERO);
     }
 }

@@ -33,7 +33,7 @@ async fn metrics(State(process): State<Arc<Process>>) -> Response {
 /// because it holds secrets.
 async fn status(State(process): State<Arc<Process>>) -> Json<serde_json::Value> {
     let report = process.statuses.report();
-    let authority = process.authority.seen();
+    let authority = process.authority.highest();
     let sources: Vec<_> = report
         .sources
         .iter()

@@ -28,7 +28,7 @@ where
         advertised: process.settings.advertise_addr.clone(),
         allowed_origins: process.settings.allowed_origins.clone(),
     });
-    let authentication = Authentication { security: process.security.clone(), names, needs: required_role };
+    let authentication = Authentication { security: process.security.clone(), names, required_role };
     let app = Routes::new(service).add_service(worker_api).into_axum_router().merge(http::router(process));
     let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
     dm_net::serve(listener, app, closed).await;
@@ -41,7 +41,7 @@ fn required_role(path: &str) -> Role {
 }
 
 /// Waits up to `time_limit` for all sessions to send their final report and close.
-pub async fn said_goodbye(process: &Process, time_limit: Duration) {
+pub async fn wait_for_sessions_to_close(process: &Process, time_limit: Duration) {
     let mut sessions = process.sessions.subscribe();
     // After a timeout, the leader sees a closed stream and a refused connection instead.
     let _ = tokio::time::timeout(time_limit, sessions.wait_for(|open| *open == 0)).await;

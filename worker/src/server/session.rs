@@ -6,23 +6,25 @@ use dm_proto::worker::{
     ExamineResponse, Hello, Pong, PurgeRelayAnswer, PurgeRelayOrder, Question, TablesRequest, TablesResponse,
     Up, down, up, worker_session_server::WorkerSession,
 };
-use dm_proto::{KeptConfigs, error::Code};
+use dm_proto::{SessionConfigCache, error::Code};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
-use crate::{check, context::Process, failure::Failure, status::DefinitionCall, unit::relay::purge_by_hand};
+use crate::{
+    check, context::Process, failure::Failure, status::DefinitionCall, unit::relay::purge_on_request,
+};
 
 /// The longest time between reports.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The report interval during a full load, whose progress operators watch.
-const REPORT_LOAD_EVERY: Duration = Duration::from_millis(250);
+const LOAD_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// Changes within this time are combined into one report.
-const REPORT_GAP: Duration = Duration::from_millis(20);
+const REPORT_DEBOUNCE: Duration = Duration::from_millis(20);
 /// The number of messages that can wait for a slow leader. A full queue ends the session, and the leader
 /// reconnects.
-const QUEUE: usize = 64;
+const OUTBOX_CAPACITY: usize = 64;
 
 pub struct SessionService {
     process: Arc<Process>,
@@ -34,13 +36,13 @@ impl SessionService {
     }
 }
 
-type Out = mpsc::Sender<Result<Up, Status>>;
+type Outbox = mpsc::Sender<Result<Up, Status>>;
 
 /// The leader's requests for binlog end positions in this session, by source.
-type Questions = BTreeMap<String, SourceQuestions>;
+type EndRequests = BTreeMap<String, SourceEndRequests>;
 
 #[derive(Default)]
-struct SourceQuestions {
+struct SourceEndRequests {
     /// Maps the number of each pending poll, at most the running one and the next, to the leader's latest
     /// request id.
     open: BTreeMap<u64, u64>,
@@ -57,11 +59,11 @@ impl WorkerSession for SessionService {
         request: Request<Streaming<Down>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let peer = request.remote_addr();
-        let (out, stream) = mpsc::channel(QUEUE);
+        let (out, stream) = mpsc::channel(OUTBOX_CAPACITY);
         let process = Arc::clone(&self.process);
         tokio::spawn(async move {
             process.sessions.send_modify(|n| *n += 1);
-            let ended = run(&process, request.into_inner(), &out).await;
+            let ended = run_session(&process, request.into_inner(), &out).await;
             process.sessions.send_modify(|n| *n -= 1);
             match ended {
                 Ok(()) => info!(?peer, "session ended"),
@@ -76,15 +78,15 @@ impl WorkerSession for SessionService {
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
-        Ok(Response::new(check::run(request.get_ref(), &self.process.checked_target).await))
+        Ok(Response::new(check::run_pre_check(request.get_ref(), &self.process.profile_cache).await))
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
-        Ok(Response::new(check::doctor::run(&self.process, request.get_ref()).await))
+        Ok(Response::new(check::doctor::run_doctor(&self.process, request.get_ref()).await))
     }
 
     async fn tables(&self, request: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {
-        Ok(Response::new(check::listing::run(request.get_ref()).await))
+        Ok(Response::new(check::listing::list_source_tables(request.get_ref()).await))
     }
 
     async fn purge_relay(
@@ -95,7 +97,7 @@ impl WorkerSession for SessionService {
         self.process
             .admit(order.authority.as_ref())
             .map_err(|e| Status::failed_precondition(e.to_string()))?;
-        Ok(Response::new(match purge_by_hand(&self.process, &order).await {
+        Ok(Response::new(match purge_on_request(&self.process, &order).await {
             Ok(purged) => PurgeRelayAnswer { files: purged.files as u64, bytes: purged.bytes, error: None },
             Err(failure) => {
                 PurgeRelayAnswer { error: Some((&failure.error).into()), ..PurgeRelayAnswer::default() }
@@ -112,7 +114,7 @@ impl WorkerSession for SessionService {
         self.process.admit(authority).map_err(|e| Status::failed_precondition(e.to_string()))?;
         let actor = self.process.statuses.definition_calls(&request.source_id, &request.task);
         let answered = match actor {
-            Some(actor) => DefinitionCall::make(&actor, request).await,
+            Some(actor) => DefinitionCall::send(&actor, request).await,
             None => Err(Failure::new(
                 Code::SubtaskNotFound,
                 format!(
@@ -130,13 +132,13 @@ impl WorkerSession for SessionService {
 
 /// Handles the leader's messages and sends reports until the leader disconnects, the process exits or a
 /// message is rejected.
-async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<(), Status> {
+async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox) -> Result<(), Status> {
     let mut changed = process.statuses.subscribe();
-    let mut ticks = tokio::time::interval(REPORT_EVERY);
+    let mut ticks = tokio::time::interval(REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut load_ticks = tokio::time::interval(REPORT_LOAD_EVERY);
+    let mut load_ticks = tokio::time::interval(LOAD_REPORT_INTERVAL);
     load_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (worker, seen) = (process.settings.name.clone(), process.authority.seen());
+    let (worker, seen) = (process.settings.name.clone(), process.authority.highest());
     let uptime_ms = u64::try_from(process.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
     let hello = Hello {
         worker,
@@ -149,13 +151,13 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
     send(process, out, up::Body::Hello(hello))?;
     // A leader gets no report before one of its messages is admitted.
     let mut admitted = false;
-    let mut kept = KeptConfigs::default();
-    let mut requests = Questions::new();
+    let mut kept = SessionConfigCache::default();
+    let mut requests = EndRequests::new();
     loop {
         tokio::select! {
             message = down.message() => {
                 let Some(message) = message? else { return Ok(()) };
-                obey(process, message, &mut kept, &mut requests, out)?;
+                handle_message(process, message, &mut kept, &mut requests, out)?;
                 if !admitted {
                     admitted = true;
                     changed.mark_changed();
@@ -165,14 +167,14 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
                 send_report(process, &mut requests, out)?;
             }
             // The condition is evaluated again after every change.
-            _ = load_ticks.tick(), if admitted && process.statuses.loads() => {
+            _ = load_ticks.tick(), if admitted && process.statuses.is_loading() => {
                 send_report(process, &mut requests, out)?;
             }
             seen = changed.changed(), if admitted => {
                 if seen.is_err() {
                     return Ok(());
                 }
-                tokio::time::sleep(REPORT_GAP).await;
+                tokio::time::sleep(REPORT_DEBOUNCE).await;
                 changed.mark_unchanged();
                 if send_report(process, &mut requests, out)? {
                     // That was the final report. Closing the stream tells the leader that the worker has
@@ -189,12 +191,12 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
 ///
 /// An assignment is admitted only if it names this process. A leader may connect to the address of a removed
 /// worker, and a new worker at that address must not join the leader's cluster.
-fn obey(
+fn handle_message(
     process: &Process,
     message: Down,
-    kept: &mut KeptConfigs,
-    requests: &mut Questions,
-    out: &Out,
+    kept: &mut SessionConfigCache,
+    requests: &mut EndRequests,
+    out: &Outbox,
 ) -> Result<(), Status> {
     let rejected = |e: &dyn std::fmt::Display| Status::failed_precondition(e.to_string());
     let admit = || process.admit(message.authority.as_ref()).map_err(|e| rejected(&e));
@@ -204,14 +206,16 @@ fn obey(
             send(process, out, up::Body::Pong(Pong { id: ping.id }))
         }
         Some(down::Body::Assignment(mut assignment)) => {
-            kept.complete(&mut assignment).map_err(|e| rejected(&e))?;
-            process.obey(message.authority.unwrap_or_default(), assignment).map_err(|e| rejected(&e))
+            kept.fill_omitted(&mut assignment).map_err(|e| rejected(&e))?;
+            process
+                .apply_assignment(message.authority.unwrap_or_default(), assignment)
+                .map_err(|e| rejected(&e))
         }
         Some(down::Body::Question(Question { id, sources })) => {
             admit()?;
             for source in sources {
-                if let Some(end) = process.statuses.questions(&source) {
-                    requests.entry(source).or_default().open.insert(end.ask(), id);
+                if let Some(end) = process.statuses.binlog_end_requests(&source) {
+                    requests.entry(source).or_default().open.insert(end.request_poll(), id);
                 }
             }
             Ok(())
@@ -222,13 +226,13 @@ fn obey(
 }
 
 /// Sends the current report. Returns true if it announced that the process is exiting.
-fn send_report(process: &Process, requests: &mut Questions, out: &Out) -> Result<bool, Status> {
+fn send_report(process: &Process, requests: &mut EndRequests, out: &Outbox) -> Result<bool, Status> {
     // Collect the completed requests first, so that the subtasks' statuses are at least as recent as the
     // polls.
     requests.retain(|source, source_requests| {
-        let end = process.statuses.questions(source);
+        let end = process.statuses.binlog_end_requests(source);
         source_requests.open.retain(|number, id| {
-            let answered = end.as_ref().is_some_and(|end| end.has_answered(*number));
+            let answered = end.as_ref().is_some_and(|end| end.is_completed(*number));
             if answered {
                 source_requests.answered = source_requests.answered.max(*id);
             }
@@ -242,14 +246,14 @@ fn send_report(process: &Process, requests: &mut Questions, out: &Out) -> Result
             end.question = source_requests.answered;
         }
     }
-    report.disk = process.disk();
+    report.disk = process.disk_space();
     let leaving = report.leaving;
     send(process, out, up::Body::Report(report))?;
     Ok(leaving)
 }
 
 /// Queues a message for the leader. Fails if the queue is full or the session is closed.
-fn send(process: &Process, out: &Out, body: up::Body) -> Result<(), Status> {
+fn send(process: &Process, out: &Outbox, body: up::Body) -> Result<(), Status> {
     out.try_send(Ok(Up { incarnation: process.incarnation, body: Some(body) })).map_err(|e| match e {
         mpsc::error::TrySendError::Full(_) => {
             Status::resource_exhausted("the worker's send queue is full because the leader is not reading")

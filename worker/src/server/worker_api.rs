@@ -6,14 +6,14 @@ use dm_proto::{
         GetWorkerCfgRequest, GetWorkerCfgResponse, QueryStatusRequest, QueryStatusResponse, SourceStatus,
         worker_server::Worker,
     },
-    status::reported,
+    status::subtask_status,
 };
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::context::Process;
 
 /// How long a status query waits for the sources' binlog positions.
-const BINLOG_END: Duration = Duration::from_millis(250);
+const BINLOG_END_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A read-only service. Commands go to the masters.
 pub struct WorkerService {
@@ -22,25 +22,25 @@ pub struct WorkerService {
 
 impl WorkerService {
     /// Requests a poll of each source's binlog position, and returns the sources that responded in time.
-    async fn ask_binlog_ends(&self) -> BTreeSet<String> {
+    async fn refresh_binlog_ends(&self) -> BTreeSet<String> {
         let statuses = &self.process.statuses;
         let mut changed = statuses.subscribe();
         let requests = statuses.sources().into_iter().filter_map(|id| {
-            let end = statuses.questions(&id)?;
-            Some((id, end.ask(), end))
+            let end = statuses.binlog_end_requests(&id)?;
+            Some((id, end.request_poll(), end))
         });
         let requests: Vec<_> = requests.collect();
         let completed = async {
-            while requests.iter().any(|(_, request, end)| !end.has_answered(*request)) {
+            while requests.iter().any(|(_, request, end)| !end.is_completed(*request)) {
                 if changed.changed().await.is_err() {
                     break;
                 }
             }
         };
-        let _ = tokio::time::timeout(BINLOG_END, completed).await;
+        let _ = tokio::time::timeout(BINLOG_END_TIMEOUT, completed).await;
         let refreshed = requests
             .into_iter()
-            .filter(|(_, request, end)| end.has_answered(*request) && end.report().error.is_empty());
+            .filter(|(_, request, end)| end.is_completed(*request) && end.report().error.is_empty());
         refreshed.map(|(id, ..)| id).collect()
     }
 }
@@ -53,7 +53,7 @@ impl Worker for WorkerService {
         request: Request<QueryStatusRequest>,
     ) -> Result<Response<QueryStatusResponse>, Status> {
         let name = request.into_inner().name;
-        let current = self.ask_binlog_ends().await;
+        let current = self.refresh_binlog_ends().await;
         let report = self.process.statuses.report();
         let ids: Vec<&str> = report.sources.iter().map(|s| s.source_id.as_str()).collect();
         let source = SourceStatus {
@@ -64,7 +64,7 @@ impl Worker for WorkerService {
         let subtasks = report.sources.iter().flat_map(|s| s.subtasks.iter().map(|t| (&s.source_id, t)));
         let wanted = subtasks.filter(|(_, s)| name.is_empty() || s.task == name);
         let status: Vec<_> =
-            wanted.map(|(source, s)| reported(source, s, current.contains(source))).collect();
+            wanted.map(|(source, s)| subtask_status(source, s, current.contains(source))).collect();
         let msg = if status.is_empty() { "no sub task started" } else { "" };
         Ok(Response::new(QueryStatusResponse {
             result: true,

@@ -8,20 +8,20 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_replication::{
-    BinlogClient, Connection, Password, ReplicationConfig, ReplicationError, ReplicationErrorKind, StartAt,
-    Verdict,
+    BinlogClient, Connection, Password, RecoveryAction, ReplicationConfig, ReplicationError,
+    ReplicationErrorKind, StartAt,
 };
 
 use super::SourceIdentity;
-use crate::failure::{Failure, Next};
+use crate::failure::{Failure, RetryPolicy};
 
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that is silent for this many heartbeat intervals is considered half-open.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The start of the range for our replica server ids. Real servers rarely have such high ids.
 const FIRST_SERVER_ID: u32 = 1_000_000_000;
-const SERVER_IDS: u32 = 3_000_000_000;
+const SERVER_ID_COUNT: u32 = 3_000_000_000;
 
 /// Opens a stream of the source's binlog.
 pub async fn connect_binlog(
@@ -39,29 +39,33 @@ pub async fn open_binlog(
     identity: &SourceIdentity,
     start: StartAt,
 ) -> Result<BinlogClient, ReplicationError> {
-    BinlogClient::connect(&config(source, identity, start)).await
+    BinlogClient::connect(&replication_config(source, identity, start)).await
 }
 
 /// Keeps the source from purging `file` and all later binlog files while the returned client exists. The
 /// client opens a stream at the start of the file and never reads from it.
-pub async fn hold_binlog(
+pub async fn pin_binlog_file(
     source: &SourceConfig,
     identity: &SourceIdentity,
     file: &str,
 ) -> Result<BinlogClient, Failure> {
-    let config = config(source, identity, StartAt::file(file));
-    BinlogClient::park(&config).await.map_err(|e| binlog_failure(&e))
+    let config = replication_config(source, identity, StartAt::beginning_of_file(file));
+    BinlogClient::connect_to_retain_binlog(&config).await.map_err(|e| binlog_failure(&e))
 }
 
 /// Checks that the replication client can log in to the source. A working SQL connection does not show this,
 /// because the SQL driver has its own authentication code.
-pub async fn can_log_in(source: &SourceConfig, identity: &SourceIdentity) -> Result<(), Failure> {
+pub async fn check_replication_login(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+) -> Result<(), Failure> {
     let login_failure = |error| {
         let mut failure = binlog_failure(&error);
         failure.error.message = "cannot log in to the source as a replication client".to_owned();
         failure
     };
-    let opened = Connection::open(&config(source, identity, StartAt::file(""))).await;
+    let opened =
+        Connection::open(&replication_config(source, identity, StartAt::beginning_of_file(""))).await;
     opened.map_err(login_failure)?.close().await;
     Ok(())
 }
@@ -71,7 +75,7 @@ pub async fn next_event(client: &mut BinlogClient) -> Result<Bytes, Failure> {
     client.next().await.map_err(|e| binlog_failure(&e))
 }
 
-fn config(source: &SourceConfig, identity: &SourceIdentity, start: StartAt) -> ReplicationConfig {
+fn replication_config(source: &SourceConfig, identity: &SourceIdentity, start: StartAt) -> ReplicationConfig {
     let from = &source.from;
     ReplicationConfig {
         host: from.host.clone(),
@@ -79,9 +83,9 @@ fn config(source: &SourceConfig, identity: &SourceIdentity, start: StartAt) -> R
         user: from.user.clone(),
         password: Password::new(from.password.expose()),
         tls: from.tls.as_ref().map(DatabaseTls::client).cloned(),
-        server_id: server_id(identity.server_id),
+        server_id: random_server_id(identity.server_id),
         flavor: identity.flavor,
-        heartbeat: HEARTBEAT,
+        heartbeat: HEARTBEAT_INTERVAL,
         read_timeout: READ_TIMEOUT,
         connect_timeout: CONNECT_TIMEOUT,
         start,
@@ -93,13 +97,13 @@ fn config(source: &SourceConfig, identity: &SourceIdentity, start: StartAt) -> R
 /// If an id were reused, the source would first close the previous connection, and MariaDB blocks the new
 /// connection until then. That takes `net_write_timeout` (one minute) if the previous worker is frozen with a
 /// full socket. The previous connection may safely stay open, because the fence rejects that worker's writes.
-fn server_id(source_server_id: u32) -> u32 {
-    let id = FIRST_SERVER_ID + rand::random_range(0..SERVER_IDS);
+fn random_server_id(source_server_id: u32) -> u32 {
+    let id = FIRST_SERVER_ID + rand::random_range(0..SERVER_ID_COUNT);
     if id == source_server_id { id + 1 } else { id }
 }
 
 /// Returns the failure for a binlog event that cannot be decoded. Such an event must never be skipped.
-pub fn damaged(position: impl Display, error: DecodeError) -> Failure {
+pub fn corrupt_event_failure(position: impl Display, error: DecodeError) -> Failure {
     Failure::new(Code::BinlogCorrupt, format!("cannot decode a binlog event ({position})")).cause(error)
 }
 
@@ -109,22 +113,22 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
     // position-based task continue until none are left.
     let anonymous = error.code == Some(1236) && error.message.contains("anonymous transaction");
     let (code, next) = match error.kind {
-        ReplicationErrorKind::DuplicateServerId => (Code::BinlogRead, Next::Kicked),
-        _ if error.verdict() == Verdict::Retry => (Code::BinlogRead, Next::Unreachable),
+        ReplicationErrorKind::DuplicateServerId => (Code::BinlogRead, RetryPolicy::Displaced),
+        _ if error.recovery_action() == RecoveryAction::Retry => (Code::BinlogRead, RetryPolicy::Unreachable),
         ReplicationErrorKind::Diverged | ReplicationErrorKind::Purged => {
-            (Code::SourceLacksTransactions, Next::Person)
+            (Code::SourceLacksTransactions, RetryPolicy::Manual)
         }
         // The server cannot read its binlog file. If the binlog was reset during the stream, the retry
         // detects that.
         ReplicationErrorKind::Server if error.code == Some(1236) && !anonymous => {
-            (Code::BinlogRead, Next::Retry)
+            (Code::BinlogRead, RetryPolicy::Retry)
         }
-        _ => (Code::BinlogRead, Next::Person),
+        _ => (Code::BinlogRead, RetryPolicy::Manual),
     };
     let failure = Failure::new(code, "cannot get binlog events from the source")
         .scope(Scope::Upstream)
         .cause(error)
-        .next(next);
+        .retry_policy(next);
     if anonymous {
         failure.workaround(
             "Set gtid_mode=ON_PERMISSIVE on the source and run `resume-task`. Keep that mode until the \

@@ -9,7 +9,7 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::{SourceIdentity, binlog_end, connect};
+use super::{SourceIdentity, connect, read_binlog_status};
 use crate::failure::{Failure, from_mysql};
 
 /// The end of a source's binlog at one moment.
@@ -25,12 +25,12 @@ pub struct SourceEnd {
 
 /// Reads the end of a source's binlog repeatedly. The connection stays open, so that a poll costs no
 /// handshake.
-pub struct EndReader {
+pub struct BinlogEndReader {
     source: Arc<SourceConfig>,
     conn: Option<(Conn, SourceIdentity)>,
 }
 
-impl EndReader {
+impl BinlogEndReader {
     pub fn new(source: Arc<SourceConfig>) -> Self {
         Self { source, conn: None }
     }
@@ -39,7 +39,7 @@ impl EndReader {
     /// closes the connection.
     pub async fn read(&mut self) -> Result<SourceEnd, Failure> {
         if let Some((mut conn, identity)) = self.conn.take()
-            && let Ok(end) = end_of(&mut conn, &identity).await
+            && let Ok(end) = read_source_end(&mut conn, &identity).await
         {
             self.conn = Some((conn, identity));
             return Ok(end);
@@ -48,15 +48,15 @@ impl EndReader {
         // different server.
         let mut conn = connect(&self.source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
-        let end = end_of(&mut conn, &identity).await?;
+        let end = read_source_end(&mut conn, &identity).await?;
         self.conn = Some((conn, identity));
         Ok(end)
     }
 }
 
 /// Queries the current binlog position and the executed GTID set.
-async fn end_of(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd, Failure> {
-    let end = binlog_end(conn).await?;
+async fn read_source_end(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd, Failure> {
+    let end = read_binlog_status(conn).await?;
     let end = end.ok_or_else(|| {
         Failure::new(
             Code::MasterStatusEmpty,
@@ -64,7 +64,7 @@ async fn end_of(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd,
         )
     })?;
     let gtids = match identity.flavor {
-        Flavor::MySql => end.at.gtids,
+        Flavor::MySql => end.location.gtids,
         Flavor::MariaDb => {
             let gtids: Option<String> =
                 conn.query_first("SELECT @@GLOBAL.gtid_binlog_pos").await.map_err(|e| {
@@ -80,5 +80,10 @@ async fn end_of(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd,
         )
         .cause(e)
     })?;
-    Ok(SourceEnd { server: identity.text(), position: end.at.position, gtids, read_at: Instant::now() })
+    Ok(SourceEnd {
+        server: identity.unique_id(),
+        position: end.location.position,
+        gtids,
+        read_at: Instant::now(),
+    })
 }

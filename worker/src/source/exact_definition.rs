@@ -28,7 +28,7 @@ pub struct ExactDefinition {
 }
 
 /// A string literal of a definition that may not be the true value.
-struct Suspect {
+struct SuspectLiteral {
     span: Range<usize>,
     printed: String,
     /// The member's number from 1, or `None` for the default.
@@ -40,8 +40,8 @@ struct Suspect {
 pub async fn exact_definition(conn: &mut Conn, table: &TableName, printed: &str) -> Result<ExactDefinition> {
     let mut exact = ExactDefinition { create: printed.to_owned(), unreadable: Vec::new() };
     // Replace from the end, so that the positions of the other literals stay valid.
-    for (column, suspects) in suspects(table, printed).into_iter().rev() {
-        match true_literals(conn, table, &column, &suspects).await? {
+    for (column, suspects) in find_suspect_literals(table, printed).into_iter().rev() {
+        match read_exact_literals(conn, table, &column, &suspects).await? {
             Some(literals) => {
                 for (suspect, literal) in suspects.into_iter().zip(literals).rev() {
                     exact.create.replace_range(suspect.span, &literal);
@@ -55,7 +55,7 @@ pub async fn exact_definition(conn: &mut Conn, table: &TableName, printed: &str)
 
 /// Finds the literals that the server may have printed inexactly, grouped by column. The result is empty if
 /// the definition does not parse; the caller parses it too and reports the error.
-fn suspects(table: &TableName, create: &str) -> Vec<(Column, Vec<Suspect>)> {
+fn find_suspect_literals(table: &TableName, create: &str) -> Vec<(Column, Vec<SuspectLiteral>)> {
     if !create.contains('?') && !create.contains("` float") {
         return Vec::new();
     }
@@ -76,7 +76,7 @@ fn suspects(table: &TableName, create: &str) -> Vec<(Column, Vec<Suspect>)> {
                 || column.charset.as_deref().is_some_and(|charset| LOSSY_CHARSETS.contains(&charset))
         })
         .map(|(column, item)| {
-            let found = suspects_of(&column, item);
+            let found = column_suspect_literals(&column, item);
             (column, found)
         })
         .filter(|(_, found)| !found.is_empty())
@@ -90,7 +90,7 @@ fn is_float(column: &Column) -> bool {
 }
 
 /// Finds the members and the default that may be inexact in `item`, the tokens of one column definition.
-fn suspects_of(column: &Column, item: &[Token<'_>]) -> Vec<Suspect> {
+fn column_suspect_literals(column: &Column, item: &[Token<'_>]) -> Vec<SuspectLiteral> {
     // The item begins with the name, the type and a parenthesis. Commas separate the members.
     let members = item.iter().skip(3).step_by(2).take(column.ty.labels.len()).zip((1..).map(Some));
     // The defaults of TEXT columns are expressions, which servers print exactly.
@@ -106,31 +106,35 @@ fn suspects_of(column: &Column, item: &[Token<'_>]) -> Vec<Suspect> {
         let number = (is_float(column) && token.kind == TokenKind::Number).then_some(token.text.into());
         let printed = token.string_value().or(number)?.into_owned();
         let is_suspect = if is_float(column) { printed != "0" } else { printed.contains('?') };
-        is_suspect.then_some(Suspect { span: token.start..token.end, printed, member })
+        is_suspect.then_some(SuspectLiteral { span: token.start..token.end, printed, member })
     };
     members.chain(default).filter_map(suspect).collect()
 }
 
 /// Queries the exact value of each suspect literal, and returns the values as SQL literals. Returns `None` if
 /// any value cannot be read.
-async fn true_literals(
+async fn read_exact_literals(
     conn: &mut Conn,
     table: &TableName,
     column: &Column,
-    suspects: &[Suspect],
+    suspects: &[SuspectLiteral],
 ) -> Result<Option<Vec<String>>> {
     let reader = ColumnReader::new(table, column);
     if is_float(column) {
-        let value =
-            reader.default(conn).await?.and_then(|text| String::from_utf8(text).ok()?.parse::<f64>().ok());
+        let value = reader
+            .read_default(conn)
+            .await?
+            .and_then(|text| String::from_utf8(text).ok()?.parse::<f64>().ok());
         return Ok(Some(suspects.iter().filter_map(|suspect| suspect.float_literal(value?)).collect()));
     }
     let numbers: Vec<u32> = suspects.iter().filter_map(|suspect| suspect.member).collect();
     let mut members = BTreeMap::new();
     if !numbers.is_empty() {
         members = reader.members_by_number(conn, &numbers).await?;
-        let is_known = |suspect: &Suspect| {
-            suspect.member.is_none_or(|n| members.get(&n).is_some_and(|value| suspect.may_be(value)))
+        let is_known = |suspect: &SuspectLiteral| {
+            suspect
+                .member
+                .is_none_or(|n| members.get(&n).is_some_and(|value| suspect.is_consistent_with(value)))
         };
         if !suspects.iter().all(is_known) {
             members = reader.members_in_rows(conn).await?;
@@ -140,9 +144,9 @@ async fn true_literals(
     for suspect in suspects {
         let value = match suspect.member {
             Some(number) => members.remove(&number),
-            None => reader.default(conn).await?,
+            None => reader.read_default(conn).await?,
         };
-        let Some(value) = value.filter(|value| suspect.may_be(value)) else { return Ok(None) };
+        let Some(value) = value.filter(|value| suspect.is_consistent_with(value)) else { return Ok(None) };
         literals.push(match std::str::from_utf8(&value) {
             Ok(text) => quote_string(text),
             Err(_) => {
@@ -153,7 +157,7 @@ async fn true_literals(
     Ok(Some(literals))
 }
 
-impl Suspect {
+impl SuspectLiteral {
     /// Returns the literal of a FLOAT default, or `None` if the printed one is exact.
     fn float_literal(&self, value: f64) -> Option<String> {
         let printed = f64::from(self.printed.parse::<f32>().ok()?);
@@ -165,7 +169,7 @@ impl Suspect {
     /// Returns whether `value` agrees with the printed literal in all ASCII characters other than `?`. This
     /// guards against a server version on which a query of [`ColumnReader`] returns something else, such as
     /// the member's number.
-    fn may_be(&self, value: &[u8]) -> bool {
+    fn is_consistent_with(&self, value: &[u8]) -> bool {
         let is_kept = |byte: &&u8| byte.is_ascii() && **byte != b'?';
         !value.is_empty() && value.iter().filter(is_kept).eq(self.printed.as_bytes().iter().filter(is_kept))
     }
@@ -239,7 +243,7 @@ impl ColumnReader {
     ///
     /// `DEFAULT()` needs a row. The outer join provides one for an empty table, and LIMIT forces its
     /// materialisation.
-    async fn default(&self, conn: &mut Conn) -> Result<Option<Vec<u8>>> {
+    async fn read_default(&self, conn: &mut Conn) -> Result<Option<Vec<u8>>> {
         let Self { table, column, value, .. } = self;
         let sql = format!(
             "SELECT {} FROM (SELECT t.{column} v FROM (SELECT 1) one_row LEFT JOIN {table} t ON FALSE LIMIT 1) sample",

@@ -9,7 +9,7 @@ use dm_replication::StartAt;
 
 use super::{
     SourceIdentity,
-    binlog::{connect_binlog, damaged, next_event},
+    binlog::{connect_binlog, corrupt_event_failure, next_event},
     connect,
 };
 use crate::failure::{Failure, from_mysql};
@@ -40,24 +40,24 @@ pub async fn gtids_at(
                 Failure::new(Code::PositionBeyondEnd, message)
             })
         }
-        Flavor::MySql => scan(source, identity, position).await,
+        Flavor::MySql => scan_gtids_up_to(source, identity, position).await,
     }
 }
 
 /// Computes the GTID set before `position` on MySQL, from the file's Previous_gtids event and the GTID events
 /// that follow.
-async fn scan(
+async fn scan_gtids_up_to(
     source: &SourceConfig,
     identity: &SourceIdentity,
     position: &BinlogPosition,
 ) -> Result<String, Failure> {
-    let mut client = connect_binlog(source, identity, StartAt::file(&position.file)).await?;
+    let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(&position.file)).await?;
     let mut decoder = Decoder::new(Flavor::MySql);
     let mut set = GtidSet::new(Flavor::MySql);
     let mut at = BinlogPosition::new(&position.file, 4);
     while at < *position {
         let bytes = next_event(&mut client).await?;
-        let (header, event) = decoder.decode(&bytes).map_err(|e| damaged(at.text(), e))?;
+        let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
         match &event {
             Event::PreviousGtids(before) => set.union(&GtidSet::MySql(before.clone())),
             Event::Gtid(gtid) => {

@@ -9,7 +9,7 @@ use mysql_async::Conn;
 
 use crate::failure::{Failure, from_mysql};
 
-const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', \
+const VARIABLES_SQL: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', \
      'server_uid', 'gtid_mode', 'gtid_strict_mode', 'gtid_executed', 'gtid_binlog_pos', 'gtid_domain_id', 'log_bin', \
      'binlog_format', 'binlog_storage_engine', 'binlog_row_image', 'binlog_row_value_options', 'explicit_defaults_for_timestamp', \
      'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode', 'hostname', 'port', 'default_week_format', \
@@ -28,14 +28,14 @@ impl SourceIdentity {
     /// Queries the global variables of the connected server.
     pub async fn read(conn: &mut Conn) -> Result<Self, Failure> {
         let rows: Vec<(String, String)> = conn
-            .query(VARIABLES)
+            .query(VARIABLES_SQL)
             .await
             .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the global variables of the source"))?;
-        Ok(Self::of(rows))
+        Ok(Self::from_variables(rows))
     }
 
     /// Builds the identity from pairs of variable name and value.
-    pub fn of(variables: impl IntoIterator<Item = (String, String)>) -> Self {
+    pub fn from_variables(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let variables: BTreeMap<String, String> =
             variables.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
         let version = variables.get("version").cloned().unwrap_or_default();
@@ -55,7 +55,7 @@ impl SourceIdentity {
     }
 
     /// Returns a string that identifies the server uniquely and does not change during its lifetime.
-    pub fn text(&self) -> String {
+    pub fn unique_id(&self) -> String {
         match self.flavor {
             Flavor::MySql => format!("mysql:{}", self.variable("server_uuid")),
             // Older releases have no `server_uid`, which leaves only `server_id`.
@@ -65,12 +65,12 @@ impl SourceIdentity {
 
     /// Returns the identity by which a task recognises this server as its target.
     pub fn server(&self) -> ServerIdentity {
-        ServerIdentity::of(|name| self.variable(name))
+        ServerIdentity::from_variables(|name| self.variable(name))
     }
 
     /// Returns whether the server guarantees that every transaction has a GTID, and that sequence numbers
     /// increase within a domain.
-    pub fn has_gtids(&self) -> bool {
+    pub fn enforces_gtids(&self) -> bool {
         match self.flavor {
             Flavor::MySql => self.variable("gtid_mode").eq_ignore_ascii_case("ON"),
             Flavor::MariaDb => self.is_on("gtid_strict_mode"),
@@ -79,27 +79,29 @@ impl SourceIdentity {
 
     /// Returns whether transactions of this source are identified by GTID. On MariaDB, `enable-gtid` in the
     /// source configuration is sufficient, although the server may then log sequence numbers out of order.
-    pub fn names_by_gtid(&self, source: &SourceConfig) -> bool {
-        self.has_gtids() || (self.flavor == Flavor::MariaDb && source.enable_gtid)
+    pub fn uses_gtids(&self, source: &SourceConfig) -> bool {
+        self.enforces_gtids() || (self.flavor == Flavor::MariaDb && source.enable_gtid)
     }
 
     /// Returns whether the binlog contains the row changes of referential actions such as ON DELETE CASCADE.
     /// On MariaDB and before MySQL 9.6, the storage engine performs them without logging.
     pub fn logs_cascades(&self) -> bool {
-        self.flavor == Flavor::MySql && self.is_since([9, 6]) && !self.is_on("innodb_native_foreign_keys")
+        self.flavor == Flavor::MySql
+            && self.version_at_least([9, 6])
+            && !self.is_on("innodb_native_foreign_keys")
     }
 
     /// Returns whether `REFERENCES` in a column definition creates a foreign key.
-    pub fn obeys_references(&self) -> bool {
-        self.is_since(match self.flavor {
+    pub fn supports_inline_references(&self) -> bool {
+        self.version_at_least(match self.flavor {
             Flavor::MySql => [9, 0],
             Flavor::MariaDb => [10, 5],
         })
     }
 
     /// Returns whether the binlog event of a DDL statement shows whether the statement changed anything.
-    pub fn logs_effects(&self) -> bool {
-        self.is_since(match self.flavor {
+    pub fn logs_ddl_effects(&self) -> bool {
+        self.version_at_least(match self.flavor {
             Flavor::MySql => [8, 0],
             Flavor::MariaDb => [10, 6],
         })
@@ -109,18 +111,18 @@ impl SourceIdentity {
     /// in the statement's binlog event, if there is one.
     pub fn explicit_timestamps(&self, logged: Option<bool>) -> bool {
         // Since 10.10, MariaDB logs the value for every session that has it enabled.
-        let absent_means_off = self.flavor == Flavor::MariaDb && self.is_since([10, 10]);
+        let absent_means_off = self.flavor == Flavor::MariaDb && self.version_at_least([10, 10]);
         logged.unwrap_or_else(|| !absent_means_off && self.is_on("explicit_defaults_for_timestamp"))
     }
 
     /// Returns whether the character set name `utf8` means `utf8mb4` by default, or `None` if the meaning is
     /// not configurable on this server.
     pub fn utf8_is_utf8mb4(&self) -> Option<bool> {
-        let is_configurable = self.flavor == Flavor::MariaDb && self.is_since([10, 6]);
+        let is_configurable = self.flavor == Flavor::MariaDb && self.version_at_least([10, 6]);
         is_configurable.then(|| !self.variable("old_mode").contains("UTF8_IS_UTF8MB3"))
     }
 
-    fn is_since(&self, version: [u32; 2]) -> bool {
+    fn version_at_least(&self, version: [u32; 2]) -> bool {
         let number: Vec<u32> = self.version.split(['.', '-']).map_while(|p| p.parse().ok()).take(2).collect();
         number.as_slice() >= version.as_slice()
     }
@@ -137,7 +139,7 @@ impl SourceIdentity {
 
     /// Returns whether the server stores database and table names in lower case, however statements spell
     /// them.
-    pub fn keeps_lower_case(&self) -> bool {
+    pub fn stores_lower_case_names(&self) -> bool {
         self.variable("lower_case_table_names") == "1"
     }
 }

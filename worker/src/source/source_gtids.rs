@@ -16,7 +16,7 @@ use crate::{
 };
 
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10));
-const DOING: &str = "cannot read the GTID state of the source";
+const READ_ERROR_MESSAGE: &str = "cannot read the GTID state of the source";
 
 /// GTIDs of the source at one moment.
 #[derive(Debug)]
@@ -39,11 +39,11 @@ pub enum SourceGtids {
 impl SourceGtids {
     /// Reads the GTID state of the source on a new connection, with a timeout.
     pub async fn read(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
-        QUERY_TIMEOUT.run(DOING, Self::ask(source, identity)).await
+        QUERY_TIMEOUT.run(READ_ERROR_MESSAGE, Self::query_variables(source, identity)).await
     }
 
     /// Connects to the source and parses its GTID variables. The caller must apply a timeout.
-    async fn ask(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
+    async fn query_variables(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
         let sql = match identity.flavor {
             Flavor::MySql => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged, ''",
             Flavor::MariaDb => {
@@ -52,7 +52,7 @@ impl SourceGtids {
         };
         let mut conn = connect(source).await?;
         let row: Option<(String, String, String)> =
-            conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, DOING))?;
+            conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, READ_ERROR_MESSAGE))?;
         // Nothing was written, so an error while disconnecting does not matter.
         let _ = conn.disconnect().await;
         let (first, second, third) = row.ok_or_else(|| {
@@ -81,7 +81,7 @@ impl SourceGtids {
 
     /// Returns the GTIDs that the task has applied but the source does not have, in the server's text form.
     /// The result is empty if there are none.
-    pub fn missing(&self, applied: &ExecutedSet) -> String {
+    pub fn missing_gtids(&self, applied: &ExecutedSet) -> String {
         match (self, applied) {
             (Self::MySql { executed, .. }, ExecutedSet::MySql(applied)) => {
                 let mut missing = applied.clone();
@@ -89,7 +89,7 @@ impl SourceGtids {
                 missing.to_string()
             }
             (Self::MariaDb { .. }, ExecutedSet::MariaDb(applied)) => {
-                let lacks = |gtid: &Gtid| !self.has(gtid);
+                let lacks = |gtid: &Gtid| !self.contains(gtid);
                 let missing: Vec<String> =
                     applied.last().filter(lacks).map(|gtid| gtid.to_string()).collect();
                 missing.join(",")
@@ -99,7 +99,7 @@ impl SourceGtids {
     }
 
     /// Returns whether the source has executed the transaction `gtid`.
-    pub fn has(&self, gtid: &Gtid) -> bool {
+    pub fn contains(&self, gtid: &Gtid) -> bool {
         match (self, gtid) {
             (Self::MySql { executed, .. }, gtid) => executed.contains(gtid),
             (Self::MariaDb { state, replicated, .. }, Gtid::MariaDb { domain, server, seq }) => {
@@ -114,7 +114,7 @@ impl SourceGtids {
 
     /// Returns the SQL statement that marks the `missing` GTIDs as executed on the source, or `None` if no
     /// statement can do exactly that.
-    pub fn accepts(&self, missing: &str) -> Option<String> {
+    pub fn mark_executed_sql(&self, missing: &str) -> Option<String> {
         match self {
             Self::MySql { .. } => Some(format!("SET GLOBAL gtid_purged = '+{missing}';")),
             Self::MariaDb { end, replicated, .. } => {
@@ -123,7 +123,7 @@ impl SourceGtids {
                 // transactions.
                 let known = |gtid: &Gtid| {
                     matches!(gtid, Gtid::MariaDb { domain, .. }
-                        if end.last_of(*domain).or(replicated.last_of(*domain)).is_some())
+                        if end.last_in_domain(*domain).or(replicated.last_in_domain(*domain)).is_some())
                 };
                 if all.iter().any(|gtid| known(&gtid)) {
                     return None;
@@ -136,12 +136,12 @@ impl SourceGtids {
 
     /// Returns whether `gtid` is in MySQL's `gtid_purged`: its binlog file was purged, or it came with the
     /// backup from which the server was restored.
-    pub fn purged(&self, gtid: &Gtid) -> bool {
+    pub fn is_purged(&self, gtid: &Gtid) -> bool {
         matches!(self, Self::MySql { purged, .. } if purged.contains(gtid))
     }
 
     /// Returns whether a MySQL source has purged transactions that are not in `applied`.
-    pub fn has_purged_beyond(&self, applied: &ExecutedSet) -> bool {
+    pub fn has_purged_unapplied(&self, applied: &ExecutedSet) -> bool {
         match (self, applied) {
             (Self::MySql { purged, .. }, ExecutedSet::MySql(applied)) => {
                 let mut beyond = purged.clone();
@@ -154,7 +154,7 @@ impl SourceGtids {
 
     /// Returns the source's GTID set without `gtid`. A stream that starts from this set contains that
     /// transaction and at most newer ones. On MariaDB, `before` is the previous GTID in the same domain.
-    pub fn all_but(&self, gtid: &Gtid, before: Option<&Gtid>) -> GtidSet {
+    pub fn set_without(&self, gtid: &Gtid, before: Option<&Gtid>) -> GtidSet {
         match self {
             Self::MySql { executed, .. } => {
                 let mut only = GtidSet::new(Flavor::MySql);
@@ -165,7 +165,7 @@ impl SourceGtids {
             }
             Self::MariaDb { end, .. } => {
                 let mut set = GtidSet::new(Flavor::MariaDb);
-                for last in end.iter().filter(|last| domain_of(last) != domain_of(gtid)) {
+                for last in end.iter().filter(|last| gtid_domain(last) != gtid_domain(gtid)) {
                     set.add(&last);
                 }
                 if let Some(before) = before {
@@ -178,7 +178,7 @@ impl SourceGtids {
 }
 
 /// Returns the replication domain of a MariaDB GTID, or `None` for a MySQL GTID.
-pub fn domain_of(gtid: &Gtid) -> Option<u32> {
+pub fn gtid_domain(gtid: &Gtid) -> Option<u32> {
     match gtid {
         Gtid::MariaDb { domain, .. } => Some(*domain),
         Gtid::MySql { .. } => None,
@@ -198,7 +198,8 @@ mod tests {
             state: ["0-3-50", "0-1-60", "1-2-9"].map(gtid).to_vec(),
             replicated: parse("2-5-30"),
         };
-        let missing = |text: &str| source.missing(&ExecutedSet::from_gtid_set(GtidSet::MariaDb(parse(text))));
+        let missing =
+            |text: &str| source.missing_gtids(&ExecutedSet::from_gtid_set(GtidSet::MariaDb(parse(text))));
         assert_eq!(missing("0-1-60,1-2-9,2-5-30"), "");
         assert_eq!(missing("0-3-50,1-2-3"), "");
         assert_eq!(
@@ -209,8 +210,8 @@ mod tests {
         assert_eq!(missing("0-1-5,1-2-10,7-1-1"), "1-2-10,7-1-1");
         let mut applied = ExecutedSet::from_gtid_set(GtidSet::MariaDb(parse("0-1-60")));
         applied.insert(&dm_target::TxnId::Gtid(gtid("0-1-62"))).unwrap();
-        assert_eq!(source.missing(&applied), "0-1-62", "applied after a gap");
-        assert_eq!(source.all_but(&gtid("0-1-60"), Some(&gtid("0-3-59"))).to_string(), "0-3-59,1-2-9");
-        assert_eq!(source.all_but(&gtid("1-2-1"), None).to_string(), "0-1-60");
+        assert_eq!(source.missing_gtids(&applied), "0-1-62", "applied after a gap");
+        assert_eq!(source.set_without(&gtid("0-1-60"), Some(&gtid("0-3-59"))).to_string(), "0-3-59,1-2-9");
+        assert_eq!(source.set_without(&gtid("1-2-1"), None).to_string(), "0-1-60");
     }
 }

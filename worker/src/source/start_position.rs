@@ -8,7 +8,7 @@ use dm_replication::StartAt;
 
 use super::{
     SourceIdentity,
-    binlog::{connect_binlog, damaged, next_event},
+    binlog::{connect_binlog, corrupt_event_failure, next_event},
 };
 use crate::failure::Failure;
 
@@ -23,7 +23,7 @@ pub fn effective_start(
 ) -> Result<StartPosition, Failure> {
     match start {
         StartPosition { gtid: Some(_), file, .. }
-            if identity.names_by_gtid(source) && (source.enable_gtid || file.is_none()) =>
+            if identity.uses_gtids(source) && (source.enable_gtid || file.is_none()) =>
         {
             Ok(StartPosition { file: None, pos: 4, gtid: start.gtid.clone() })
         }
@@ -43,7 +43,7 @@ pub fn effective_start(
 }
 
 /// Checks that the source can still stream its binlog from `start`.
-pub async fn has_binlog_from(
+pub async fn check_binlog_available(
     source: &SourceConfig,
     identity: &SourceIdentity,
     start: &StartPosition,
@@ -63,7 +63,8 @@ pub async fn has_binlog_from(
     let mut decoder = Decoder::new(identity.flavor);
     loop {
         let bytes = next_event(&mut client).await?;
-        let (_, event) = decoder.decode(&bytes).map_err(|e| damaged("at the start position", e))?;
+        let (_, event) =
+            decoder.decode(&bytes).map_err(|e| corrupt_event_failure("at the start position", e))?;
         // The server sends these events before it has checked the position. The ignorable event belongs to an
         // encrypted binlog.
         if !matches!(event, Event::Rotate(_) | Event::Format(_) | Event::Unknown { ignorable: true, .. }) {

@@ -14,7 +14,7 @@ use tracing::info;
 
 use super::{
     SourceIdentity,
-    binlog::{connect_binlog, damaged, next_event},
+    binlog::{connect_binlog, corrupt_event_failure, next_event},
     connect,
 };
 use crate::{
@@ -33,7 +33,7 @@ struct StartTime {
 }
 
 /// Fails if a start time is given for a task that is not incremental.
-pub fn takes_start_time(mode: TaskMode, start_time: &str) -> Result<(), Failure> {
+pub fn check_start_time_allowed(mode: TaskMode, start_time: &str) -> Result<(), Failure> {
     if start_time.is_empty() || mode == TaskMode::Incremental {
         return Ok(());
     }
@@ -43,26 +43,26 @@ pub fn takes_start_time(mode: TaskMode, start_time: &str) -> Result<(), Failure>
 }
 
 /// Returns the binlog position of the first transaction at or after the time in `text`.
-pub async fn find_start_time(
+pub async fn position_at_start_time(
     source: &SourceConfig,
     identity: &SourceIdentity,
     text: &str,
 ) -> Result<BinlogPosition, Failure> {
-    let (moment, files) = in_range(source, identity, text).await?;
+    let (moment, files) = resolve_start_time(source, identity, text).await?;
     // Search for the last file that was created before the start time. `files[..low]` are older than that
     // time, which is known for the first file, and `files[high..]` are not.
     let (mut low, mut high) = (1, files.len());
     while low < high {
         let middle = low + (high - low) / 2;
         match files.get(middle) {
-            Some(file) if created(source, identity, file).await? < moment => low = middle + 1,
+            Some(file) if binlog_file_create_time(source, identity, file).await? < moment => low = middle + 1,
             _ => high = middle,
         }
     }
     let file = files.get(low - 1).ok_or_else(|| {
         Failure::internal("the search for the start time ended outside the list of binlog files")
     })?;
-    let position = scan(source, identity, file, moment).await?;
+    let position = scan_to_time(source, identity, file, moment).await?;
     info!(start_time = text, place = %position.text(), "found the binlog position for the start time");
     Ok(position)
 }
@@ -71,13 +71,14 @@ pub async fn find_start_time(
 ///
 /// Fails if the time is in the future or precedes the oldest file. Starting at that file would silently skip
 /// the purged transactions.
-pub async fn in_range(
+pub async fn resolve_start_time(
     source: &SourceConfig,
     identity: &SourceIdentity,
     text: &str,
 ) -> Result<(u64, Vec<String>), Failure> {
-    let StartTime { moment, now, files } =
-        QUERY_TIMEOUT.run("cannot look up the start time on the source", ask(source, text)).await?;
+    let StartTime { moment, now, files } = QUERY_TIMEOUT
+        .run("cannot look up the start time on the source", query_start_time(source, text))
+        .await?;
     if moment > now {
         return Err(Failure::new(Code::StartTimeTooLate, format!("`--start-time {text}` is in the future")));
     }
@@ -87,11 +88,11 @@ pub async fn in_range(
             "cannot look up the start time: the source has no binlog files",
         ));
     };
-    let begins = created(source, identity, first).await?;
+    let begins = binlog_file_create_time(source, identity, first).await?;
     if begins < moment {
         return Ok((moment, files));
     }
-    let oldest = shown(begins + 1);
+    let oldest = format_start_time(begins + 1);
     let message = format!(
         "`--start-time {text}` is earlier than the oldest binlog file of the source, {first}, which \
          begins at {oldest}"
@@ -103,17 +104,17 @@ pub async fn in_range(
 }
 
 /// Formats a Unix time in a form that `--start-time` accepts.
-fn shown(seconds: u64) -> String {
+fn format_start_time(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
     time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Secs, true)
 }
 
 /// Converts `text` to a Unix time on the source, and reads the source's clock and its list of binlog files.
-async fn ask(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
+async fn query_start_time(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
     let invalid = || {
         Failure::new(Code::StartTimeInvalid, format!("`--start-time {text}` is not a valid date and time"))
     };
-    let (local, offset) = split(text).ok_or_else(invalid)?;
+    let (local, offset) = parse_start_time(text).ok_or_else(invalid)?;
     let mut conn = connect(source).await?;
     let failed = |e: mysql_async::Error| {
         from_mysql(&e, Scope::Upstream, "cannot look up the start time on the source")
@@ -137,13 +138,17 @@ async fn ask(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
 }
 
 /// Returns the Unix time at which the source created a binlog file.
-pub async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<u64, Failure> {
+pub async fn binlog_file_create_time(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    file: &str,
+) -> Result<u64, Failure> {
     let reading = async {
-        let mut client = connect_binlog(source, identity, StartAt::file(file)).await?;
+        let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(file)).await?;
         let mut decoder = Decoder::new(identity.flavor);
         loop {
             let bytes = next_event(&mut client).await?;
-            let (header, event) = decoder.decode(&bytes).map_err(|e| damaged(file, e))?;
+            let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(file, e))?;
             if matches!(event, Event::Format(_)) {
                 client.close().await;
                 return Ok::<_, Failure>(u64::from(header.timestamp));
@@ -157,18 +162,18 @@ pub async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &st
 
 /// Scans the binlog from the start of `file`, and returns the position of the first transaction at or after
 /// the Unix time `moment`. Returns the end of the binlog if there is no such transaction yet.
-async fn scan(
+async fn scan_to_time(
     source: &SourceConfig,
     identity: &SourceIdentity,
     file: &str,
     moment: u64,
 ) -> Result<BinlogPosition, Failure> {
-    let mut client = connect_binlog(source, identity, StartAt::file(file)).await?;
+    let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(file)).await?;
     let mut decoder = Decoder::new(identity.flavor);
     let mut at = BinlogPosition { file: file.to_owned(), pos: 4 };
     loop {
         let bytes = next_event(&mut client).await?;
-        let (header, event) = decoder.decode(&bytes).map_err(|e| damaged(at.text(), e))?;
+        let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
         match &event {
             Event::Gtid(_) | Event::AnonymousGtid(_) | Event::MariaGtid(_)
                 if u64::from(header.timestamp) >= moment =>
@@ -194,7 +199,7 @@ async fn scan(
 
 /// Splits a time into its local part, `YYYY-MM-DD hh:mm:ss`, and its optional UTC offset in seconds. Accepts
 /// `T` as the separator, and the offsets `Z`, `+hh:mm` and `+hhmm`. Returns `None` for any other form.
-fn split(text: &str) -> Option<(String, Option<i64>)> {
+fn parse_start_time(text: &str) -> Option<(String, Option<i64>)> {
     let text = text.trim();
     let (local, zone) = (text.get(..19)?, text.get(19..)?);
     let form = "dddd-dd-dd?dd:dd:dd";
@@ -229,12 +234,12 @@ fn split(text: &str) -> Option<(String, Option<i64>)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{shown, split};
+    use super::{format_start_time, parse_start_time};
 
     #[test]
     fn a_formatted_start_time_parses() {
-        assert_eq!(shown(1_764_089_100), "2025-11-25T16:45:00Z");
-        assert!(split(&shown(1_764_089_100)).is_some());
+        assert_eq!(format_start_time(1_764_089_100), "2025-11-25T16:45:00Z");
+        assert!(parse_start_time(&format_start_time(1_764_089_100)).is_some());
     }
 
     #[test]
@@ -247,7 +252,7 @@ mod tests {
             ("2026-11-25 16:45:00+01:30", Some(5400)),
             ("2026-11-25T16:45:00-0100", Some(-3600)),
         ] {
-            assert_eq!(split(text), Some((at.to_owned(), offset)), "{text}");
+            assert_eq!(parse_start_time(text), Some((at.to_owned(), offset)), "{text}");
         }
         for bad in [
             "",
@@ -257,7 +262,7 @@ mod tests {
             "2026-11-25 16:45:00+1",
             "2026-11-25 16:45:00 CET",
         ] {
-            assert_eq!(split(bad), None, "{bad}");
+            assert_eq!(parse_start_time(bad), None, "{bad}");
         }
     }
 }

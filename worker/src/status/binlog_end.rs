@@ -8,9 +8,9 @@ use tokio::sync::watch;
 #[derive(Default)]
 struct State {
     /// The number of the latest request whose poll has started.
-    begun: u64,
+    started: u64,
     /// The number of the latest completed request.
-    answered: u64,
+    completed: u64,
     took: Duration,
     read_at: Option<Instant>,
     error: String,
@@ -18,36 +18,36 @@ struct State {
 
 /// Coalesces the requests of sessions and status queries for a source's single poller.
 #[derive(Default)]
-pub struct BinlogEndQuestions {
-    asked: watch::Sender<u64>,
+pub struct BinlogEndRequests {
+    requested: watch::Sender<u64>,
     state: Mutex<State>,
 }
 
-impl BinlogEndQuestions {
+impl BinlogEndRequests {
     /// Requests a poll and returns the request's number. Requests whose poll has not started share one
     /// number.
-    pub fn ask(&self) -> u64 {
+    pub fn request_poll(&self) -> u64 {
         let state = self.lock();
-        if *self.asked.borrow() == state.begun {
-            self.asked.send_modify(|n| *n += 1);
+        if *self.requested.borrow() == state.started {
+            self.requested.send_modify(|n| *n += 1);
         }
-        *self.asked.borrow()
+        *self.requested.borrow()
     }
 
     /// Returns a receiver that wakes the poller for each new request.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
-        self.asked.subscribe()
+        self.requested.subscribe()
     }
 
     /// Marks the start of a poll, and returns the number of the latest request that it serves.
-    pub fn begin(&self) -> u64 {
+    pub fn start_poll(&self) -> u64 {
         let mut state = self.lock();
-        state.begun = *self.asked.borrow();
-        state.begun
+        state.started = *self.requested.borrow();
+        state.started
     }
 
     /// Stores the time and duration of a successful poll, or its error.
-    pub fn set_answer(&self, result: Result<Instant, String>, took: Duration) {
+    pub fn set_result(&self, result: Result<Instant, String>, took: Duration) {
         let mut state = self.lock();
         match result {
             Ok(read_at) => {
@@ -59,13 +59,13 @@ impl BinlogEndQuestions {
     }
 
     /// Marks all requests up to `request` as completed.
-    pub fn end(&self, request: u64) {
-        self.lock().answered = request;
+    pub fn complete(&self, request: u64) {
+        self.lock().completed = request;
     }
 
     /// Returns whether a poll that started after `request` has completed.
-    pub fn has_answered(&self, request: u64) -> bool {
-        self.lock().answered >= request
+    pub fn is_completed(&self, request: u64) -> bool {
+        self.lock().completed >= request
     }
 
     /// Returns the duration, age and error of the last poll for a report.
@@ -95,13 +95,13 @@ mod tests {
 
     #[test]
     fn requests_are_coalesced_but_never_served_by_an_earlier_poll() {
-        let requests = BinlogEndQuestions::default();
-        let first = requests.ask();
-        assert_eq!(requests.ask(), first);
-        assert_eq!(requests.begin(), first);
-        let second = requests.ask();
-        assert!(second > first && requests.ask() == second);
-        requests.end(first);
-        assert!(requests.has_answered(first) && !requests.has_answered(second));
+        let requests = BinlogEndRequests::default();
+        let first = requests.request_poll();
+        assert_eq!(requests.request_poll(), first);
+        assert_eq!(requests.start_poll(), first);
+        let second = requests.request_poll();
+        assert!(second > first && requests.request_poll() == second);
+        requests.complete(first);
+        assert!(requests.is_completed(first) && !requests.is_completed(second));
     }
 }

@@ -11,24 +11,24 @@ use tracing::info;
 use crate::failure::Failure;
 
 /// Shorter than the leader's timeout for the call.
-const DEADLINE: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request with its reply channel. Only the subtask's actor may handle it, because that requires a
 /// takeover.
 pub struct DefinitionCall {
     pub request: DefinitionRequest,
-    answer: oneshot::Sender<Result<String, Failure>>,
+    reply: oneshot::Sender<Result<String, Failure>>,
 }
 
 impl DefinitionCall {
     /// Sends `request` to the subtask's actor and waits for the result.
-    pub async fn make(actor: &mpsc::Sender<Self>, request: DefinitionRequest) -> Result<String, Failure> {
+    pub async fn send(actor: &mpsc::Sender<Self>, request: DefinitionRequest) -> Result<String, Failure> {
         let (reply, receiver) = oneshot::channel();
         let busy = |what: &str| Failure::new(Code::WorkerStage, what.to_owned());
         actor
-            .try_send(Self { request, answer: reply })
+            .try_send(Self { request, reply })
             .map_err(|_| busy("cannot access the table definition: the subtask is stopping or has too many pending requests"))?;
-        match tokio::time::timeout(DEADLINE, receiver).await {
+        match tokio::time::timeout(CALL_TIMEOUT, receiver).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(_)) => Err(busy("cannot access the table definition: the subtask has stopped")),
             Err(_) => Err(busy("cannot access the table definition: timed out waiting for the subtask")),
@@ -36,7 +36,7 @@ impl DefinitionCall {
     }
 
     /// Replies with an error that asks the operator to pause the task.
-    pub fn refuse_running(self) {
+    pub fn reject_not_paused(self) {
         let task = &self.request.task;
         let failure = Failure::new(
             Code::WorkerStage,
@@ -44,14 +44,14 @@ impl DefinitionCall {
         )
         .workaround(format!("Run `dmctl pause-task {}` first.", shell_word(task)));
         // The caller may have timed out.
-        let _ = self.answer.send(Err(failure));
+        let _ = self.reply.send(Err(failure));
     }
 
     /// Runs `work` with a timeout and sends its result to the caller.
-    pub async fn answer(self, work: impl Future<Output = Result<String, Failure>>) {
+    pub async fn respond_with(self, work: impl Future<Output = Result<String, Failure>>) {
         let request = self.request;
         info!(op = ?request.op(), schema = %request.schema, table = %request.table, "handling a table definition request");
-        let done = match tokio::time::timeout(DEADLINE, work).await {
+        let done = match tokio::time::timeout(CALL_TIMEOUT, work).await {
             Ok(done) => done,
             Err(_) => Err(Failure::new(
                 Code::WorkerStage,
@@ -59,6 +59,6 @@ impl DefinitionCall {
             )),
         };
         // The caller may have timed out.
-        let _ = self.answer.send(done);
+        let _ = self.reply.send(done);
     }
 }

@@ -10,12 +10,12 @@ mod relay;
 mod subtask;
 mod sync;
 
-pub use binlog_end::BinlogEndQuestions;
+pub use binlog_end::BinlogEndRequests;
 pub use change_signal::ChangeSignal;
 pub use definition_call::DefinitionCall;
 pub use guards::{DdlCounts, GuardState};
 pub use needed_binlog::NeededBinlog;
-pub use registry::Statuses;
+pub use registry::StatusRegistry;
 pub use relay::RelayStatus;
 pub use subtask::SubtaskStatus;
 pub use sync::SyncStats;

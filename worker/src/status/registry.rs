@@ -10,15 +10,15 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 
-use super::{BinlogEndQuestions, ChangeSignal, DefinitionCall, RelayStatus, SubtaskStatus};
+use super::{BinlogEndRequests, ChangeSignal, DefinitionCall, RelayStatus, SubtaskStatus};
 
 /// How long an unbound source stays in the reports, so that the leader sees that it was released.
-const KEEP_RELEASED: Duration = Duration::from_secs(30);
+const RELEASED_SOURCE_RETENTION: Duration = Duration::from_secs(30);
 
 /// The size limit for validation row errors in one report.
-const ROW_ERROR_BYTES: usize = 256 << 10;
+const MAX_ROW_ERROR_BYTES: usize = 256 << 10;
 /// The size limit for validated tables in one report.
-const TABLE_BYTES: usize = 512 << 10;
+const MAX_TABLE_BYTES: usize = 512 << 10;
 
 struct SubtaskEntry {
     status: Arc<SubtaskStatus>,
@@ -31,7 +31,7 @@ struct SourceEntry {
     epoch: u64,
     subtasks: BTreeMap<String, SubtaskEntry>,
     relay: Option<Arc<RelayStatus>>,
-    questions: Option<Arc<BinlogEndQuestions>>,
+    binlog_end_requests: Option<Arc<BinlogEndRequests>>,
     released_at: Option<Instant>,
 }
 
@@ -44,12 +44,12 @@ struct Inner {
 
 /// The statuses of this process. Every change wakes the sessions.
 #[derive(Default)]
-pub struct Statuses {
+pub struct StatusRegistry {
     inner: Mutex<Inner>,
     changes: ChangeSignal,
 }
 
-impl Statuses {
+impl StatusRegistry {
     /// Returns a receiver that wakes on every change.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
@@ -66,13 +66,13 @@ impl Statuses {
     }
 
     /// Records the authority of the last applied assignment.
-    pub fn set_obeyed(&self, authority: Authority) {
-        self.change(|inner| inner.obeyed = Some(authority));
+    pub fn set_applied_authority(&self, authority: Authority) {
+        self.update_and_notify(|inner| inner.obeyed = Some(authority));
     }
 
     /// Makes reports announce that the process is exiting.
     pub fn set_leaving(&self) {
-        self.change(|inner| inner.leaving = true);
+        self.update_and_notify(|inner| inner.leaving = true);
     }
 
     /// Records that the source is bound to this worker in `epoch`.
@@ -97,26 +97,26 @@ impl Statuses {
         calls: mpsc::Sender<DefinitionCall>,
     ) {
         let (task, entry) = (status.task().to_owned(), SubtaskEntry { status, calls });
-        self.change(|inner| {
+        self.update_and_notify(|inner| {
             inner.sources.entry(source_id.to_owned()).or_default().subtasks.insert(task, entry);
         });
     }
 
     pub fn add_relay(&self, source_id: &str, status: Arc<RelayStatus>) {
-        self.change(|inner| {
+        self.update_and_notify(|inner| {
             inner.sources.entry(source_id.to_owned()).or_default().relay = Some(status);
         });
     }
 
-    pub fn add_questions(&self, source_id: &str, requests: Arc<BinlogEndQuestions>) {
-        self.change(|inner| {
-            inner.sources.entry(source_id.to_owned()).or_default().questions = Some(requests);
+    pub fn add_binlog_end_requests(&self, source_id: &str, requests: Arc<BinlogEndRequests>) {
+        self.update_and_notify(|inner| {
+            inner.sources.entry(source_id.to_owned()).or_default().binlog_end_requests = Some(requests);
         });
     }
 
     /// Returns the handle for requesting polls of a bound source's binlog position.
-    pub fn questions(&self, source_id: &str) -> Option<Arc<BinlogEndQuestions>> {
-        self.lock().sources.get(source_id)?.questions.clone()
+    pub fn binlog_end_requests(&self, source_id: &str) -> Option<Arc<BinlogEndRequests>> {
+        self.lock().sources.get(source_id)?.binlog_end_requests.clone()
     }
 
     /// Returns the relay log status of a bound source.
@@ -142,7 +142,7 @@ impl Statuses {
     }
 
     pub fn remove_subtask(&self, source_id: &str, task: &str) {
-        self.change(|inner| {
+        self.update_and_notify(|inner| {
             if let Some(entry) = inner.sources.get_mut(source_id) {
                 entry.subtasks.remove(task);
             }
@@ -151,14 +151,14 @@ impl Statuses {
 
     /// Removes the statuses of the source's previous binding.
     pub fn forget_source(&self, source_id: &str) {
-        self.change(|inner| {
+        self.update_and_notify(|inner| {
             inner.sources.remove(source_id);
         });
     }
 
     /// Records that the source is unbound and all its actors have exited.
     pub fn release_source(&self, source_id: &str) {
-        self.change(|inner| {
+        self.update_and_notify(|inner| {
             if let Some(entry) = inner.sources.get_mut(source_id) {
                 entry.released_at = Some(Instant::now());
             }
@@ -166,15 +166,15 @@ impl Statuses {
     }
 
     /// Returns whether any subtask is running a load or a dump.
-    pub fn loads(&self) -> bool {
+    pub fn is_loading(&self) -> bool {
         let inner = self.lock();
-        inner.sources.values().flat_map(|e| e.subtasks.values()).any(|s| s.status.loads())
+        inner.sources.values().flat_map(|e| e.subtasks.values()).any(|s| s.status.is_loading())
     }
 
     /// Builds the complete report for the leader, and drops sources that were released long enough ago.
     pub fn report(&self) -> Report {
         let mut inner = self.lock();
-        inner.sources.retain(|_, e| e.released_at.is_none_or(|at| at.elapsed() < KEEP_RELEASED));
+        inner.sources.retain(|_, e| e.released_at.is_none_or(|at| at.elapsed() < RELEASED_SOURCE_RETENTION));
         let mut report = Report {
             obeyed: inner.obeyed.clone(),
             leaving: inner.leaving,
@@ -192,15 +192,15 @@ impl Statuses {
                         .or_else(|| entry.relay.as_ref()?.source_unreachable()),
                     subtasks: entry.subtasks.values().map(|s| s.status.report()).collect(),
                     relay: entry.relay.as_ref().and_then(|relay| relay.report()),
-                    end: entry.questions.as_ref().map(|requests| requests.report()),
+                    end: entry.binlog_end_requests.as_ref().map(|requests| requests.report()),
                 })
                 .collect(),
         };
-        shorten(&mut report);
+        truncate_validation_details(&mut report);
         report
     }
 
-    fn change(&self, update: impl FnOnce(&mut Inner)) {
+    fn update_and_notify(&self, update: impl FnOnce(&mut Inner)) {
         update(&mut self.lock());
         self.notify();
     }
@@ -211,24 +211,24 @@ impl Statuses {
 }
 
 /// Truncates the validation's table and row lists, so that they cannot make the report too large to deliver.
-fn shorten(report: &mut Report) {
-    let (mut tables, mut rows) = (TABLE_BYTES, ROW_ERROR_BYTES);
+fn truncate_validation_details(report: &mut Report) {
+    let (mut tables, mut rows) = (MAX_TABLE_BYTES, MAX_ROW_ERROR_BYTES);
     let subtasks = report.sources.iter_mut().flat_map(|s| &mut s.subtasks);
     for validation in subtasks.filter_map(|s| s.validation.as_mut()) {
         // Tables with a message are sorted first, so they are kept.
         let size = |table: &ValidatedTable| 4 + table.encoded_len();
-        let kept = fitting(validation.tables.iter().map(size), &mut tables);
+        let kept = count_fitting(validation.tables.iter().map(size), &mut tables);
         validation.tables.truncate(kept);
         // Keep the newest row errors.
         let size = |e: &RowError| 64 + e.source_data.len() + e.target_data.len() + 2 * e.source.len();
-        let kept = fitting(validation.rows.iter().rev().map(size), &mut rows);
+        let kept = count_fitting(validation.rows.iter().rev().map(size), &mut rows);
         validation.rows.drain(..validation.rows.len() - kept);
     }
 }
 
 /// Returns how many leading `sizes` fit into `budget`, and deducts them. A size that does not fit exhausts
 /// the budget.
-fn fitting(sizes: impl Iterator<Item = usize>, budget: &mut usize) -> usize {
+fn count_fitting(sizes: impl Iterator<Item = usize>, budget: &mut usize) -> usize {
     sizes
         .take_while(|size| {
             let rest = budget.checked_sub(*size);

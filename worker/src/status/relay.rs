@@ -6,7 +6,7 @@ use std::sync::{
 
 use dm_binlog::BinlogPosition;
 use dm_proto::worker::{ProcessError, RelayReport, Stage};
-use dm_relay::{Flow, RelayLog};
+use dm_relay::{RelayAvailability, RelayLog};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::ChangeSignal;
@@ -62,11 +62,14 @@ impl RelayStatus {
     /// has.
     pub fn source_unreachable(&self) -> Option<ProcessError> {
         let state = self.lock();
-        let unreachable = state.log.as_ref().is_some_and(|log| log.head().flow == Flow::Away);
+        let unreachable = state
+            .log
+            .as_ref()
+            .is_some_and(|log| log.head().availability == RelayAvailability::SourceUnreachable);
         state.errors.first().filter(|_| unreachable).cloned()
     }
 
-    pub fn heartbeat(&self) {
+    pub fn count_heartbeat(&self) {
         self.heartbeats.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -98,7 +101,7 @@ impl RelayStatus {
         if matches!(state.stage, Stage::Invalid | Stage::Stopped) {
             return None;
         }
-        let folder = state.log.as_ref().map(|log| log.head().history).unwrap_or_default();
+        let folder = state.log.as_ref().map(|log| log.head().subdir).unwrap_or_default();
         Some(RelayReport {
             stage: state.stage.into(),
             errors: state.errors.clone(),

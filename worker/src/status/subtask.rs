@@ -12,8 +12,8 @@ use tracing::warn;
 
 use super::{ChangeSignal, GuardState, NeededBinlog, SyncStats};
 use crate::{
-    desired::Desired,
-    failure::{Failure, Next},
+    desired::DesiredSubtask,
+    failure::{Failure, RetryPolicy},
 };
 
 #[derive(Default)]
@@ -93,19 +93,19 @@ impl SubtaskStatus {
 
     /// Returns whether the subtask is active and not loading, so that its needed binlog is or will soon be
     /// known.
-    pub fn begins(&self) -> bool {
+    pub fn is_starting_or_syncing(&self) -> bool {
         let s = self.lock();
         matches!(s.stage, Stage::New | Stage::Resuming | Stage::Running)
             && !s.unit.is_some_and(UnitKind::copies_tables)
     }
 
     pub fn set_stage(&self, stage: Stage) {
-        self.change(|s| s.stage = stage);
+        self.update_and_notify(|s| s.stage = stage);
     }
 
     /// Sets the reported unit. It is `None` before the first attempt.
     pub fn set_unit(&self, unit: Option<UnitKind>) {
-        self.change(|s| s.unit = unit);
+        self.update_and_notify(|s| s.unit = unit);
     }
 
     pub fn unit(&self) -> Option<UnitKind> {
@@ -113,14 +113,14 @@ impl SubtaskStatus {
     }
 
     /// Returns whether the subtask is running a load or a dump.
-    pub fn loads(&self) -> bool {
+    pub fn is_loading(&self) -> bool {
         let s = self.lock();
         s.unit.is_some_and(UnitKind::copies_tables) && s.stage == Stage::Running
     }
 
     /// Records the desired state that later reports acknowledge.
-    pub fn set_desired(&self, desired: &Desired) {
-        self.change(|s| {
+    pub fn set_desired(&self, desired: &DesiredSubtask) {
+        self.update_and_notify(|s| {
             if s.resume_serial != desired.resume_serial {
                 // The stop position belongs to the previous attempt, and would be mistaken for the current
                 // one's.
@@ -137,14 +137,15 @@ impl SubtaskStatus {
 
     /// Sets or clears the reported error, along with its stop position and the flags derived from it.
     pub fn set_failure(&self, failure: Option<&Failure>) {
-        self.change(|s| {
-            s.stopped_at = failure.and_then(|f| f.at.clone());
-            s.errors = failure.iter().map(|f| self.shown(&f.error)).collect();
-            s.waits_for_server = failure.is_some_and(|f| f.next == Next::Unreachable);
-            s.source_unreachable =
-                failure.is_some_and(|f| f.next == Next::Unreachable && f.error.scope() == Scope::Upstream);
-            s.epoch_found = match failure.map(|f| f.next) {
-                Some(Next::Fenced(epoch)) => epoch,
+        self.update_and_notify(|s| {
+            s.stopped_at = failure.and_then(|f| f.stop_point.clone());
+            s.errors = failure.iter().map(|f| self.to_process_error(&f.error)).collect();
+            s.waits_for_server = failure.is_some_and(|f| f.retry_policy == RetryPolicy::Unreachable);
+            s.source_unreachable = failure.is_some_and(|f| {
+                f.retry_policy == RetryPolicy::Unreachable && f.error.scope() == Scope::Upstream
+            });
+            s.epoch_found = match failure.map(|f| f.retry_policy) {
+                Some(RetryPolicy::Fenced(epoch)) => epoch,
                 _ => 0,
             };
         });
@@ -152,7 +153,8 @@ impl SubtaskStatus {
 
     /// Replaces the findings of one check. They outlive the attempt, and an empty list removes them.
     pub fn set_findings(&self, check: &'static str, findings: &[Failure]) {
-        let shown: Vec<ProcessError> = findings.iter().map(|finding| self.shown(&finding.error)).collect();
+        let shown: Vec<ProcessError> =
+            findings.iter().map(|finding| self.to_process_error(&finding.error)).collect();
         let previous = self.lock().findings.insert(check, shown.clone()).unwrap_or_default();
         if previous != shown {
             for finding in shown.iter().filter(|finding| !previous.contains(finding)) {
@@ -167,13 +169,13 @@ impl SubtaskStatus {
     }
 
     /// Converts an error for a report, and inserts the task's name into the commands of its workaround.
-    fn shown(&self, error: &Error) -> ProcessError {
+    fn to_process_error(&self, error: &Error) -> ProcessError {
         ProcessError { workaround: with_task(&error.workaround, &self.task), ..error.into() }
     }
 
     /// Marks the subtask as released in `stage`, with no retry pending. Its errors stay visible.
     pub fn set_idle(&self, stage: Stage) {
-        self.change(|s| {
+        self.update_and_notify(|s| {
             s.stage = stage;
             (s.source_unreachable, s.waits_for_server) = (false, false);
             s.meta_wanted = MetaStage::MetaNone;
@@ -189,7 +191,7 @@ impl SubtaskStatus {
 
     /// Reports that the event of binlog operator `id` is applied, so that the leader can delete the operator.
     pub fn operator_done(&self, id: u64) {
-        self.change(|s| {
+        self.update_and_notify(|s| {
             s.operators_done.insert(id);
         });
     }
@@ -200,7 +202,7 @@ impl SubtaskStatus {
 
     /// Asks the leader to commit a meta stage. `MetaNone` withdraws the request.
     pub fn set_meta_wanted(&self, wanted: MetaStage) {
-        self.change(|s| s.meta_wanted = wanted);
+        self.update_and_notify(|s| s.meta_wanted = wanted);
     }
 
     /// Records the other cluster that owns the target's meta rows. It is reported with the request for the
@@ -215,7 +217,7 @@ impl SubtaskStatus {
 
     /// Records whether the subtask has stopped writing, with no commit still in flight.
     pub fn set_released(&self, released: bool) {
-        self.change(|s| s.released = released);
+        self.update_and_notify(|s| s.released = released);
     }
 
     /// Replaces the progress of the load.
@@ -227,7 +229,7 @@ impl SubtaskStatus {
     /// Replaces the report of the merged tables and the DDL statement that the subtask has reached.
     pub fn set_shards(&self, shards: ShardReport) {
         if self.lock().shards.as_ref() != Some(&shards) {
-            self.change(|s| s.shards = Some(shards));
+            self.update_and_notify(|s| s.shards = Some(shards));
         }
     }
 
@@ -238,8 +240,8 @@ impl SubtaskStatus {
 
     /// Marks the subtask's shard DDL as waiting because of `reason`, so that other shards can go first until
     /// the operator intervenes.
-    pub fn give_back_turn(&self, reason: &str) {
-        self.change(|s| {
+    pub fn yield_shard_ddl_turn(&self, reason: &str) {
+        self.update_and_notify(|s| {
             let ddl = s.shards.as_mut().and_then(|shards| shards.ddl.as_mut());
             if let Some(ddl) = ddl.filter(|ddl| !ddl.waits) {
                 (ddl.waits, ddl.reason) = (true, reason.to_owned());
@@ -251,12 +253,12 @@ impl SubtaskStatus {
     /// disabled.
     pub fn set_validation(&self, report: Option<ValidationReport>) {
         if self.lock().validation != report {
-            self.change(|s| s.validation = report);
+            self.update_and_notify(|s| s.validation = report);
         }
     }
 
     /// Replaces the validation report without waking the sessions.
-    pub fn show_validation(&self, report: &ValidationReport) {
+    pub fn update_validation_counters(&self, report: &ValidationReport) {
         self.lock().validation = Some(report.clone());
     }
 
@@ -267,7 +269,9 @@ impl SubtaskStatus {
 
     /// Reports an error after which the validation retries.
     pub fn validation_failed(&self, failure: &Failure) {
-        self.change(|s| s.validation.get_or_insert_default().error = Some((&failure.error).into()));
+        self.update_and_notify(|s| {
+            s.validation.get_or_insert_default().error = Some((&failure.error).into())
+        });
     }
 
     pub fn report(&self) -> SubtaskReport {
@@ -302,7 +306,7 @@ impl SubtaskStatus {
         }
     }
 
-    fn change(&self, update: impl FnOnce(&mut State)) {
+    fn update_and_notify(&self, update: impl FnOnce(&mut State)) {
         update(&mut self.lock());
         self.changes.notify();
     }
@@ -324,7 +328,7 @@ mod tests {
         let desired = |ids: &[u64]| {
             let operators = ids.iter().map(|&id| ErrorOperator { id, ..ErrorOperator::default() });
             let subtask = Subtask { operators: operators.collect(), ..Subtask::default() };
-            Desired::of(&BoundSource::default(), &subtask)
+            DesiredSubtask::from_assignment(&BoundSource::default(), &subtask)
         };
         // The unit may learn of an operator before the status does.
         status.operator_done(7);

@@ -17,11 +17,11 @@ use super::rate::Rate;
 use crate::source::SourceEnd;
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
-const MAX_MARKS: usize = 4096;
+const MAX_IN_FLIGHT_ENTRIES: usize = 4096;
 
 /// A submitted batch or concurrent DDL that is not acknowledged yet.
 #[derive(Debug)]
-struct Mark {
+struct InFlight {
     /// Any of its transactions, since they commit together.
     txn: TxnId,
     /// Source time of its oldest transaction.
@@ -46,7 +46,7 @@ struct State {
     /// The target may have wrong rows, so the task is never `synced`.
     synced_withheld: bool,
     /// The last time that the subtask was known to be caught up.
-    level_at: Option<Instant>,
+    caught_up_at: Option<Instant>,
     events: u64,
     rows: u64,
     /// The rows in the batch that is being built.
@@ -58,11 +58,11 @@ struct State {
     transactions: u64,
     received_timestamp: u32,
     /// Entries are in source order but complete in any order: DDL can take hours while other tables continue.
-    marks: VecDeque<Mark>,
+    in_flight: VecDeque<InFlight>,
     /// The source timestamp of the oldest transaction in the batch that is being built.
-    batch: Option<u32>,
+    batch_timestamp: Option<u32>,
     /// The source timestamp of the transaction that is being processed.
-    open: Option<u32>,
+    current_timestamp: Option<u32>,
     /// The reader has no buffered events.
     drained: bool,
     /// Whether `applied` was set in this attempt. An older value may belong to another server.
@@ -109,10 +109,10 @@ impl SyncStats {
         let mut s = self.lock();
         s.server = server;
         s.low = None;
-        s.marks.clear();
-        (s.batch, s.batch_rows) = (None, 0);
+        s.in_flight.clear();
+        (s.batch_timestamp, s.batch_rows) = (None, 0);
         s.transactions = 0;
-        s.open = None;
+        s.current_timestamp = None;
         s.drained = false;
         (s.applied_is_current, s.source_is_current) = (false, false);
         s.blocking_ddl.clear();
@@ -121,7 +121,7 @@ impl SyncStats {
     }
 
     /// Records a received binlog event and the position after it.
-    pub fn event(&self, timestamp: u32, position: &BinlogPosition) {
+    pub fn record_event(&self, timestamp: u32, position: &BinlogPosition) {
         let mut s = self.lock();
         s.source_is_current = true;
         s.events += 1;
@@ -134,44 +134,44 @@ impl SyncStats {
     }
 
     /// Records that a completely read transaction with this source `timestamp` is being processed.
-    pub fn opened(&self, timestamp: u32) {
-        self.lock().open = Some(timestamp);
+    pub fn begin_transaction(&self, timestamp: u32) {
+        self.lock().current_timestamp = Some(timestamp);
     }
 
     /// Records that the current transaction and its `rows` were added to the batch that is being built.
-    pub fn added(&self, rows: u64) {
+    pub fn add_to_batch(&self, rows: u64) {
         let mut s = self.lock();
         s.rows += rows;
         s.batch_rows += rows;
-        let open = s.open.take();
-        s.batch = s.batch.or(open);
+        let open = s.current_timestamp.take();
+        s.batch_timestamp = s.batch_timestamp.or(open);
     }
 
     /// Records that the batch that contains `txn` was submitted to the target.
-    pub fn submitted(&self, txn: &TxnId) {
+    pub fn record_batch_submitted(&self, txn: &TxnId) {
         let mut s = self.lock();
-        let (batch, rows) = (s.batch.take(), std::mem::take(&mut s.batch_rows));
-        s.mark(txn, batch, rows);
+        let (batch, rows) = (s.batch_timestamp.take(), std::mem::take(&mut s.batch_rows));
+        s.push_in_flight(txn, batch, rows);
     }
 
     /// Records that the current transaction, `txn`, has started as a concurrent DDL.
-    pub fn begun(&self, txn: &TxnId) {
+    pub fn record_concurrent_ddl(&self, txn: &TxnId) {
         let mut s = self.lock();
-        let open = s.open.take();
-        s.mark(txn, open, 0);
+        let open = s.current_timestamp.take();
+        s.push_in_flight(txn, open, 0);
     }
 
     /// Ends the processing of the current transaction. It still counts as lag while its batch or DDL is
     /// pending.
-    pub fn closed(&self) {
-        self.lock().open = None;
+    pub fn end_transaction(&self) {
+        self.lock().current_timestamp = None;
     }
 
     /// Removes the in-flight entries that `executed` contains, and stores the attachment's counters.
-    pub fn acknowledged(&self, executed: &ExecutedSet, transactions: u64, rows_missed: u64) {
+    pub fn record_acknowledged(&self, executed: &ExecutedSet, transactions: u64, rows_missed: u64) {
         let mut s = self.lock();
         let mut rows = 0;
-        s.marks.retain(|mark| {
+        s.in_flight.retain(|mark| {
             let applied = executed.contains(&mark.txn);
             rows += if applied { mark.rows } else { 0 };
             !applied
@@ -182,7 +182,7 @@ impl SyncStats {
     }
 
     /// Records that everything up to `position` is applied. An empty position is ignored.
-    pub fn applied(&self, position: BinlogPosition) {
+    pub fn set_applied_position(&self, position: BinlogPosition) {
         if !position.file.is_empty() {
             let mut s = self.lock();
             (s.applied, s.applied_is_current) = (position, true);
@@ -190,7 +190,7 @@ impl SyncStats {
     }
 
     /// Counts rows that event filters or expression filters skipped.
-    pub fn filtered(&self, rows: u64) {
+    pub fn count_filtered(&self, rows: u64) {
         self.lock().rows_filtered += rows;
     }
 
@@ -208,8 +208,8 @@ impl SyncStats {
     pub fn set_drained(&self, drained: bool) {
         let mut s = self.lock();
         s.drained = drained;
-        if s.idle() {
-            s.level_at = Some(Instant::now());
+        if s.is_idle() {
+            s.caught_up_at = Some(Instant::now());
         }
     }
 
@@ -218,7 +218,7 @@ impl SyncStats {
         let mut s = self.lock();
         s.end = Some(end);
         if s.has_reached_end() {
-            s.level_at = Some(Instant::now());
+            s.caught_up_at = Some(Instant::now());
         }
     }
 
@@ -264,7 +264,8 @@ impl SyncStats {
     /// Returns the number of row changes read, or `None` while some are not applied.
     pub fn rows_read_if_idle(&self) -> Option<u64> {
         let s = self.lock();
-        (s.marks.is_empty() && s.batch.is_none() && s.open.is_none()).then_some(s.rows)
+        (s.in_flight.is_empty() && s.batch_timestamp.is_none() && s.current_timestamp.is_none())
+            .then_some(s.rows)
     }
 
     pub fn set_blocking_ddl(&self, sql: &str) {
@@ -279,7 +280,7 @@ impl SyncStats {
     /// Returns the age in seconds of the oldest unapplied transaction, or 0 if there is none. For
     /// transactions that have not been read yet, the result is an upper bound.
     pub fn lag_seconds(&self) -> u64 {
-        self.lock().behind()
+        self.lock().seconds_behind()
     }
 
     /// Returns whether everything up to `position` in the source's binlog is applied. While the unit is idle,
@@ -289,7 +290,7 @@ impl SyncStats {
     }
 
     /// Returns the source's latest known position and the applied position.
-    pub fn places(&self) -> (BinlogPosition, BinlogPosition) {
+    pub fn positions(&self) -> (BinlogPosition, BinlogPosition) {
         let s = self.lock();
         (s.source_end().clone(), s.applied.clone())
     }
@@ -301,10 +302,10 @@ impl SyncStats {
         let recent_tps = s.transaction_rate.per_second(now, transactions);
         let recent_rps = s.row_rate.per_second(now, rows);
         let reached_end = s.has_reached_end();
-        let synced = s.idle() && (s.end.is_none() || reached_end);
+        let synced = s.is_idle() && (s.end.is_none() || reached_end);
         let trusted = !s.synced_withheld && s.is_end_guarded();
         let uptime = s.started.map_or(1, |at| at.elapsed().as_secs().max(1));
-        let applied_gtids = s.low.as_ref().map(gtids).unwrap_or_default();
+        let applied_gtids = s.low.as_ref().map(format_gtids).unwrap_or_default();
         let source = s.source_end();
         SyncProgress {
             source_binlog: source.text(),
@@ -330,11 +331,11 @@ impl SyncStats {
             recent_rps: Some(recent_rps),
             synced: synced && trusted,
             reached_end: reached_end && trusted,
-            seconds_behind: s.behind(),
+            seconds_behind: s.seconds_behind(),
             receive_lag_seconds: if synced || s.received_timestamp == 0 {
                 0
             } else {
-                age(s.received_timestamp)
+                seconds_since(s.received_timestamp)
             },
             rows_missed: s.rows_missed,
             rows_filtered: s.rows_filtered,
@@ -354,12 +355,12 @@ impl SyncStats {
 impl State {
     /// Adds an in-flight entry, or merges it into the last one at the limit. Does nothing without a
     /// `timestamp`.
-    fn mark(&mut self, txn: &TxnId, timestamp: Option<u32>, rows: u64) {
+    fn push_in_flight(&mut self, txn: &TxnId, timestamp: Option<u32>, rows: u64) {
         let Some(timestamp) = timestamp else { return };
         let txn = txn.clone();
-        if self.marks.len() < MAX_MARKS {
-            self.marks.push_back(Mark { txn, timestamp, rows });
-        } else if let Some(last) = self.marks.back_mut() {
+        if self.in_flight.len() < MAX_IN_FLIGHT_ENTRIES {
+            self.in_flight.push_back(InFlight { txn, timestamp, rows });
+        } else if let Some(last) = self.in_flight.back_mut() {
             // Keep the older timestamp, because it determines the lag.
             last.txn = txn;
             last.rows += rows;
@@ -367,14 +368,19 @@ impl State {
     }
 
     /// Returns the age in seconds of the oldest transaction that is read but not applied.
-    fn lag(&self) -> u64 {
-        self.marks.front().map(|m| m.timestamp).or(self.batch).or(self.open).map_or(0, age)
+    fn apply_lag(&self) -> u64 {
+        self.in_flight
+            .front()
+            .map(|m| m.timestamp)
+            .or(self.batch_timestamp)
+            .or(self.current_timestamp)
+            .map_or(0, seconds_since)
     }
 
     /// Returns the apply lag or, if only unread transactions remain, the time since the subtask was last
     /// caught up.
-    fn behind(&self) -> u64 {
-        match (self.lag(), self.level_at) {
+    fn seconds_behind(&self) -> u64 {
+        match (self.apply_lag(), self.caught_up_at) {
             (0, Some(caught_up)) if self.end.is_some() && !self.has_reached_end() => {
                 caught_up.elapsed().as_secs()
             }
@@ -383,13 +389,16 @@ impl State {
     }
 
     /// Returns whether every received event is applied.
-    fn idle(&self) -> bool {
-        self.drained && self.marks.is_empty() && self.batch.is_none() && self.open.is_none()
+    fn is_idle(&self) -> bool {
+        self.drained
+            && self.in_flight.is_empty()
+            && self.batch_timestamp.is_none()
+            && self.current_timestamp.is_none()
     }
 
     fn has_applied(&self, position: &BinlogPosition) -> bool {
         (self.applied_is_current && self.applied >= *position)
-            || (self.source_is_current && self.idle() && self.source >= *position)
+            || (self.source_is_current && self.is_idle() && self.source >= *position)
     }
 
     fn has_reached_end(&self) -> bool {
@@ -426,7 +435,7 @@ impl State {
 }
 
 /// Formats the applied GTIDs as the server does. The result is empty in position mode.
-fn gtids(low: &ExecutedSet) -> String {
+fn format_gtids(low: &ExecutedSet) -> String {
     match low {
         ExecutedSet::MySql(set) => set.to_string(),
         // Exclude the transactions after a hole.
@@ -436,7 +445,7 @@ fn gtids(low: &ExecutedSet) -> String {
 }
 
 /// Returns the seconds since a Unix `timestamp` from the source's clock.
-fn age(timestamp: u32) -> u64 {
+fn seconds_since(timestamp: u32) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
     now.saturating_sub(u64::from(timestamp))
 }

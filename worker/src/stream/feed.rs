@@ -13,52 +13,52 @@ use tracing::{info, warn};
 
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     source::{next_event, open_binlog},
     status::RelayStatus,
 };
 
 /// How often a feed that reads from the source checks whether the relay log has caught up.
-const LOOK: Duration = Duration::from_secs(1);
+const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-enum From {
+enum FeedInput {
     Source(BinlogClient),
-    Relay(Box<dm_relay::Reader>),
+    Relay(Box<dm_relay::RelayReader>),
 }
 
 /// A stream of binlog events that can switch from the source to the relay log between any two events.
-pub struct Feed {
-    from: From,
-    change: Option<Change>,
+pub struct BinlogFeed {
+    input: FeedInput,
+    relay_switch: Option<RelaySwitch>,
 }
 
 /// The state that is needed to switch to the relay log.
-struct Change {
+struct RelaySwitch {
     relay: Arc<RelayStatus>,
     /// The identity of the source server.
     server: String,
     file: String,
     /// The end offset and the bytes of the last event that was read from a binlog file.
     last: Option<(u64, Bytes)>,
-    looked: Instant,
+    polled_at: Instant,
 }
 
-impl Feed {
+impl BinlogFeed {
     /// Creates a feed that reads from an open source connection and never switches to the relay log.
-    pub fn of(client: BinlogClient) -> Self {
-        Self { from: From::Source(client), change: None }
+    pub fn from_client(client: BinlogClient) -> Self {
+        Self { input: FeedInput::Source(client), relay_switch: None }
     }
 
     /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there
     /// on. Otherwise connects to the source without waiting for the relay log.
     pub async fn open(context: &SubtaskContext, at: StartAt) -> Result<Self, ReplicationError> {
         let relay = context.process.statuses.relay(&context.source_id);
-        let server = context.identity.text();
+        let server = context.identity.unique_id();
         if let Some(log) = relay.as_ref().and_then(|relay| relay.log()) {
-            match log.read(&server, &at).await {
+            match log.open_reader(&server, &at).await {
                 Ok(Some(reader)) => {
                     info!(?at, "reading the binlog from the relay log");
-                    return Ok(Self { from: From::Relay(Box::new(reader)), change: None });
+                    return Ok(Self { input: FeedInput::Relay(Box::new(reader)), relay_switch: None });
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -67,33 +67,33 @@ impl Feed {
             }
         }
         let client = open_binlog(&context.source, &context.identity, at).await?;
-        let change = relay.map(|relay| Change {
+        let relay_switch = relay.map(|relay| RelaySwitch {
             relay,
             server,
             file: String::new(),
             last: None,
-            looked: Instant::now(),
+            polled_at: Instant::now(),
         });
-        Ok(Self { from: From::Source(client), change })
+        Ok(Self { input: FeedInput::Source(client), relay_switch })
     }
 
     /// Waits for the next event. This is not cancellation safe: do not call it again after a cancelled call.
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
-        if let Some(change) = &mut self.change
-            && change.looked.elapsed() >= LOOK
-            && let Some(reader) = change.look().await
+        if let Some(change) = &mut self.relay_switch
+            && change.polled_at.elapsed() >= RELAY_POLL_INTERVAL
+            && let Some(reader) = change.try_open_relay().await
         {
             info!(file = %change.file, "switching from the source to the relay log");
-            self.change = None;
-            let previous = std::mem::replace(&mut self.from, From::Relay(Box::new(reader)));
+            self.relay_switch = None;
+            let previous = std::mem::replace(&mut self.input, FeedInput::Relay(Box::new(reader)));
             previous.close().await;
         }
-        match &mut self.from {
-            From::Relay(reader) => reader.next().await.map_err(relay_failure),
-            From::Source(client) => {
+        match &mut self.input {
+            FeedInput::Relay(reader) => reader.next().await.map_err(relay_failure),
+            FeedInput::Source(client) => {
                 let event = next_event(client).await?;
-                if let Some(change) = &mut self.change {
-                    change.follow(&event);
+                if let Some(change) = &mut self.relay_switch {
+                    change.record_event(&event);
                 }
                 Ok(event)
             }
@@ -102,16 +102,16 @@ impl Feed {
 
     /// Returns whether events currently come from the relay log.
     pub fn is_relayed(&self) -> bool {
-        matches!(self.from, From::Relay(_))
+        matches!(self.input, FeedInput::Relay(_))
     }
 
     /// Closes the connection to the source, if there is one.
     pub async fn close(self) {
-        self.from.close().await;
+        self.input.close().await;
     }
 }
 
-impl From {
+impl FeedInput {
     async fn close(self) {
         if let Self::Source(client) = self {
             client.close().await;
@@ -119,9 +119,9 @@ impl From {
     }
 }
 
-impl Change {
+impl RelaySwitch {
     /// Records `event` as the switch point if it has a position in a binlog file.
-    fn follow(&mut self, event: &Bytes) {
+    fn record_event(&mut self, event: &Bytes) {
         let Ok(header) = EventHeader::parse(event) else { return };
         let kind = header.type_code;
         if matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
@@ -146,11 +146,14 @@ impl Change {
 
     /// Opens the relay log directly after the last recorded event. Returns `None` if it does not have that
     /// event.
-    async fn look(&mut self) -> Option<dm_relay::Reader> {
+    async fn try_open_relay(&mut self) -> Option<dm_relay::RelayReader> {
         let (end, event) = self.last.clone()?;
-        self.looked = Instant::now();
-        let found =
-            self.relay.log()?.take_over(&self.server, &BinlogPosition::new(&self.file, end), event).await;
+        self.polled_at = Instant::now();
+        let found = self
+            .relay
+            .log()?
+            .open_reader_after(&self.server, &BinlogPosition::new(&self.file, end), event)
+            .await;
         found.unwrap_or_else(|error| {
             warn!(%error, "cannot read the relay log");
             None
@@ -164,7 +167,7 @@ fn relay_failure(error: RelayError) -> Failure {
     Failure::new(Code::RelayWrite, "cannot read the relay log")
         .scope(Scope::Internal)
         .cause(error)
-        .next(Next::Unreachable)
+        .retry_policy(RetryPolicy::Unreachable)
 }
 
 #[cfg(test)]
@@ -173,19 +176,19 @@ mod tests {
 
     #[test]
     fn no_switch_inside_a_transaction_without_positions() {
-        let mut change = Change {
+        let mut change = RelaySwitch {
             relay: Arc::new(RelayStatus::new(Default::default())),
             server: String::new(),
             file: String::new(),
             last: None,
-            looked: Instant::now(),
+            polled_at: Instant::now(),
         };
         let mut end_after = |type_code, log_pos: u32, flags: u16| {
             let mut event = vec![0; 19];
             event[4] = type_code;
             event[13..17].copy_from_slice(&log_pos.to_le_bytes());
             event[17..].copy_from_slice(&flags.to_le_bytes());
-            change.follow(&event.into());
+            change.record_event(&event.into());
             change.last.as_ref().map(|(end, _)| *end)
         };
         assert_eq!(end_after(type_code::MARIA_GTID, 400, 0), Some(400));

@@ -6,16 +6,16 @@ use dm_binlog::{BinlogPosition, EventHeader, type_code};
 use dm_replication::StartAt;
 use tracing::{info, warn};
 
-use super::{Feed, Reader};
+use super::{BinlogFeed, BinlogReader};
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     source::binlog_failure,
 };
 
-const PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// A new stream starts with fewer header events (ROTATE, FORMAT_DESCRIPTION and the like) than this.
-const PREAMBLE: usize = 8;
+const MAX_PREAMBLE_EVENTS: usize = 8;
 
 /// The start offset and the bytes of the last event, if its header has a position.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub struct LastEvent(Option<(u64, Bytes)>);
 
 impl LastEvent {
     /// Records an event. The caller must pass every event that it reads.
-    pub fn follow(&mut self, event: &Bytes) {
+    pub fn record_event(&mut self, event: &Bytes) {
         let header = EventHeader::parse(event).ok();
         if header.is_some_and(|h| matches!(h.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2)) {
             return;
@@ -38,17 +38,19 @@ impl LastEvent {
     ///
     /// Returns `None` unless `file` still has the same bytes at the same position, which shows that it is the
     /// same binlog.
-    pub async fn continue_behind(&self, context: &SubtaskContext, file: &str) -> Option<Reader> {
+    pub async fn resume_stream(&self, context: &SubtaskContext, file: &str) -> Option<BinlogReader> {
         let (begin, event) = self.0.as_ref()?;
         let at = BinlogPosition::new(file, *begin);
         loop {
-            match behind(context, &at, event).await {
+            match open_after_event(context, &at, event).await {
                 Ok(Some(feed)) => {
                     info!(position = %at.text(), "resumed the binlog stream");
-                    return Some(Reader::start(feed));
+                    return Some(BinlogReader::start(feed));
                 }
                 Ok(None) => return None,
-                Err(failure) if failure.next == Next::Unreachable => tokio::time::sleep(PAUSE).await,
+                Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
+                    tokio::time::sleep(RECONNECT_DELAY).await
+                }
                 Err(failure) => {
                     warn!(%failure, "cannot resume the binlog stream where it was interrupted");
                     return None;
@@ -59,14 +61,14 @@ impl LastEvent {
 }
 
 /// Opens a feed at `at` and reads past `event`. Returns `None` if the event is not there.
-async fn behind(
+async fn open_after_event(
     context: &SubtaskContext,
     at: &BinlogPosition,
     event: &Bytes,
-) -> Result<Option<Feed>, Failure> {
-    let opened = Feed::open(context, StartAt::Position(at.clone())).await;
+) -> Result<Option<BinlogFeed>, Failure> {
+    let opened = BinlogFeed::open(context, StartAt::Position(at.clone())).await;
     let mut feed = opened.map_err(|error| binlog_failure(&error))?;
-    for _ in 0..PREAMBLE {
+    for _ in 0..MAX_PREAMBLE_EVENTS {
         if feed.next().await? == *event {
             return Ok(Some(feed));
         }

@@ -3,6 +3,6 @@ mod feed;
 mod last_event;
 mod reader;
 
-pub use feed::Feed;
+pub use feed::BinlogFeed;
 pub use last_event::LastEvent;
-pub use reader::Reader;
+pub use reader::BinlogReader;

@@ -12,32 +12,32 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::feed::Feed;
+use super::feed::BinlogFeed;
 use crate::failure::Failure;
 
-const QUEUE_BYTES: usize = 8 << 20;
-const QUEUE_EVENTS: usize = 16 << 10;
+const MAX_QUEUED_BYTES: usize = 8 << 20;
+const MAX_QUEUED_EVENTS: usize = 16 << 10;
 
 /// An event with its share of the byte budget, which is released when the event is dequeued.
-type Item = (Result<Bytes, Failure>, Option<OwnedSemaphorePermit>);
+type QueuedEvent = (Result<Bytes, Failure>, Option<OwnedSemaphorePermit>);
 
 /// A background task that reads binlog events, and the queue that it fills.
-pub struct Reader {
-    queue: mpsc::Receiver<Item>,
+pub struct BinlogReader {
+    queue: mpsc::Receiver<QueuedEvent>,
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
     relayed: Arc<AtomicBool>,
     /// Whether the first event came from the relay log.
-    pub began_relayed: bool,
+    pub started_from_relay: bool,
 }
 
-impl Reader {
+impl BinlogReader {
     /// Spawns the task that reads ahead from `feed`.
-    pub fn start(mut feed: Feed) -> Self {
-        let (sender, queue) = mpsc::channel(QUEUE_EVENTS);
-        let budget = Arc::new(Semaphore::new(QUEUE_BYTES));
+    pub fn start(mut feed: BinlogFeed) -> Self {
+        let (sender, queue) = mpsc::channel(MAX_QUEUED_EVENTS);
+        let budget = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
         let stop = CancellationToken::new();
-        let began_relayed = feed.is_relayed();
+        let started_from_relay = feed.is_relayed();
         let relayed = Arc::new(AtomicBool::new(false));
         let task = tokio::spawn({
             let (stop, relayed) = (stop.clone(), Arc::clone(&relayed));
@@ -47,7 +47,7 @@ impl Reader {
                         let event = feed.next().await;
                         relayed.store(feed.is_relayed(), Ordering::Relaxed);
                         let failed = event.is_err();
-                        let weight = event.as_ref().map_or(1, |b| b.len().clamp(1, QUEUE_BYTES));
+                        let weight = event.as_ref().map_or(1, |b| b.len().clamp(1, MAX_QUEUED_BYTES));
                         let weight = u32::try_from(weight).unwrap_or(u32::MAX);
                         let permit = Arc::clone(&budget).acquire_many_owned(weight).await.ok();
                         if sender.send((event, permit)).await.is_err() || failed {
@@ -63,7 +63,7 @@ impl Reader {
             }
             .in_current_span()
         });
-        Self { queue, stop, task: Some(task), relayed, began_relayed }
+        Self { queue, stop, task: Some(task), relayed, started_from_relay }
     }
 
     /// Returns whether events come from the relay log, which monitors the source by itself.
@@ -95,7 +95,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for BinlogReader {
     /// Stops the task, and thereby closes the connection, if the unit is dropped while it runs.
     fn drop(&mut self) {
         self.stop.cancel();

@@ -14,14 +14,14 @@ use tracing::{Instrument, info, warn};
 
 use super::{
     attempt::Attempt,
-    failures::Until,
+    failures::RetryCondition,
     purpose::Purpose,
-    state::{Plan, State},
-    take_overs::TakeOvers,
+    state::{AttemptPlan, State},
+    takeovers::TakeoverHistory,
 };
 use crate::{
-    context::{Lessons, Process},
-    desired::Desired,
+    context::{Process, RetryHints},
+    desired::DesiredSubtask,
     failure::Failure,
     status::{DefinitionCall, SubtaskStatus},
     unit::UnitEnd,
@@ -29,14 +29,14 @@ use crate::{
 
 /// How long an attempt may drain and write its checkpoint before it is aborted. Aborting loses nothing,
 /// because the target records what was applied.
-const STOP_DEADLINE: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Ended = Result<UnitEnd, Failure>;
+type AttemptResult = Result<UnitEnd, Failure>;
 
-struct Running {
-    plan: Plan,
+struct RunningAttempt {
+    plan: AttemptPlan,
     drain: CancellationToken,
-    handle: JoinHandle<Ended>,
+    handle: JoinHandle<AttemptResult>,
     started: Instant,
 }
 
@@ -45,12 +45,12 @@ pub struct SubtaskActor {
     process: Arc<Process>,
     source_id: String,
     task: String,
-    desired: watch::Receiver<Option<Desired>>,
+    desired: watch::Receiver<Option<DesiredSubtask>>,
     calls: mpsc::Receiver<DefinitionCall>,
     status: Arc<SubtaskStatus>,
-    state: State<Running>,
-    take_overs: Arc<TakeOvers>,
-    lessons: Arc<Lessons>,
+    state: State<RunningAttempt>,
+    takeovers: Arc<TakeoverHistory>,
+    retry_hints: Arc<RetryHints>,
 }
 
 impl SubtaskActor {
@@ -58,7 +58,7 @@ impl SubtaskActor {
         process: Arc<Process>,
         source_id: &str,
         task: &str,
-        desired: watch::Receiver<Option<Desired>>,
+        desired: watch::Receiver<Option<DesiredSubtask>>,
         calls: mpsc::Receiver<DefinitionCall>,
         status: Arc<SubtaskStatus>,
     ) -> Self {
@@ -70,8 +70,8 @@ impl SubtaskActor {
             calls,
             status,
             state: State::New,
-            take_overs: Arc::default(),
-            lessons: Arc::default(),
+            takeovers: Arc::default(),
+            retry_hints: Arc::default(),
         }
     }
 
@@ -82,17 +82,17 @@ impl SubtaskActor {
             let desired = self.desired.borrow_and_update().clone();
             let stopping = self.process.stopping();
             if let State::Attempting(running) = &self.state {
-                let serves = |d: &Desired| running.plan.serves(d, self.purpose(d));
+                let serves = |d: &DesiredSubtask| running.plan.is_valid_for(d, self.purpose(d));
                 if stopping || !desired.as_ref().is_some_and(serves) {
-                    self.stop(desired.as_ref()).await;
+                    self.stop_attempt(desired.as_ref()).await;
                 }
             }
             let Some(desired) = desired.filter(|_| !stopping) else { break };
             let purpose = self.purpose(&desired);
             match purpose {
-                Some(purpose) => self.attempt(&desired, purpose),
+                Some(purpose) => self.start_attempt_if_due(&desired, purpose),
                 None if desired.stage == Stage::Stopped => {}
-                None => self.rest(Stage::Paused),
+                None => self.become_idle(Stage::Paused),
             }
             // Acknowledge the command after the stage has changed. A report with the new resume serial and the previous
             // stage and error would make `resume-task` fail although the task resumes.
@@ -100,28 +100,28 @@ impl SubtaskActor {
             if purpose.is_none() && desired.stage == Stage::Stopped {
                 break;
             }
-            self.process.metrics.task_state(&self.task, &self.source_id, self.status.stage());
-            self.wait().await;
+            self.process.metrics.set_task_state(&self.task, &self.source_id, self.status.stage());
+            self.wait_for_event().await;
         }
         // A task that was stopped leaves no error behind.
         self.status.set_failure(None);
-        self.rest(Stage::Stopped);
+        self.become_idle(Stage::Stopped);
         self.process.metrics.forget_subtask(&self.task, &self.source_id);
     }
 
     /// Returns the kind of attempt that `desired` requires, if any.
-    fn purpose(&self, desired: &Desired) -> Option<Purpose> {
-        Purpose::of(desired, self.take_overs.epoch(), self.take_overs.unsettled().is_some())
+    fn purpose(&self, desired: &DesiredSubtask) -> Option<Purpose> {
+        Purpose::required_for(desired, self.takeovers.epoch(), self.takeovers.unsettled().is_some())
     }
 
     /// Enters `stage` with no attempt running or pending. The last error stays visible.
-    fn rest(&mut self, stage: Stage) {
-        self.state.rest();
+    fn become_idle(&mut self, stage: Stage) {
+        self.state.pause();
         self.status.set_idle(stage);
     }
 
     /// Starts an attempt unless one is running, a retry is not due yet, or the work is finished.
-    fn attempt(&mut self, desired: &Desired, purpose: Purpose) {
+    fn start_attempt_if_due(&mut self, desired: &DesiredSubtask, purpose: Purpose) {
         let Some(plan) = self.state.plan(desired, purpose, tokio::time::Instant::now()) else {
             if let State::Finished { paused, .. } = &mut self.state
                 && std::mem::take(paused)
@@ -138,15 +138,15 @@ impl SubtaskActor {
         self.status.set_stage(plan.stage);
         info!(epoch = desired.epoch, ?purpose, "subtask starts");
         let drain = CancellationToken::new();
-        let attempt = self.prepare(desired, drain.clone());
+        let attempt = self.new_attempt(desired, drain.clone());
         let handle = match purpose {
             Purpose::Units => tokio::spawn(attempt.run().in_current_span()),
             Purpose::Fence => tokio::spawn(attempt.fence().in_current_span()),
         };
-        self.state = State::Attempting(Running { plan, drain, handle, started: Instant::now() });
+        self.state = State::Attempting(RunningAttempt { plan, drain, handle, started: Instant::now() });
     }
 
-    fn prepare(&self, desired: &Desired, drain: CancellationToken) -> Attempt {
+    fn new_attempt(&self, desired: &DesiredSubtask, drain: CancellationToken) -> Attempt {
         Attempt {
             process: Arc::clone(&self.process),
             source_id: self.source_id.clone(),
@@ -154,14 +154,14 @@ impl SubtaskActor {
             desired: desired.clone(),
             changes: self.desired.clone(),
             status: Arc::clone(&self.status),
-            take_overs: Arc::clone(&self.take_overs),
-            lessons: Arc::clone(&self.lessons),
+            takeovers: Arc::clone(&self.takeovers),
+            retry_hints: Arc::clone(&self.retry_hints),
             drain,
         }
     }
 
     /// Makes the running attempt drain, write its checkpoint and close. Aborts it after a timeout.
-    async fn stop(&mut self, desired: Option<&Desired>) {
+    async fn stop_attempt(&mut self, desired: Option<&DesiredSubtask>) {
         let State::Attempting(mut running) = std::mem::replace(&mut self.state, State::New) else { return };
         self.status.set_stage(match desired.map(|d| d.stage) {
             Some(Stage::Running) => Stage::Resuming,
@@ -169,7 +169,7 @@ impl SubtaskActor {
             _ => Stage::Stopping,
         });
         running.drain.cancel();
-        match tokio::time::timeout(STOP_DEADLINE, &mut running.handle).await {
+        match tokio::time::timeout(DRAIN_TIMEOUT, &mut running.handle).await {
             Ok(Ok(Ok(_))) => {
                 self.status.set_failure(None);
                 info!(epoch = running.plan.desired.epoch, "subtask drained and released");
@@ -177,7 +177,7 @@ impl SubtaskActor {
             Ok(Ok(Err(failure))) => {
                 warn!(error = %failure, "subtask ended with an error while stopping");
                 if desired.is_some_and(|d| d.stage != Stage::Stopped) {
-                    self.show(&failure);
+                    self.report_failure(&failure);
                 }
             }
             Ok(Err(panic)) => warn!(error = %panic, "subtask panicked while stopping"),
@@ -192,16 +192,16 @@ impl SubtaskActor {
 
     /// Waits for and handles the next event: a new desired state, the end of the attempt or of its retry
     /// delay, a table definition request, or shutdown.
-    async fn wait(&mut self) {
+    async fn wait_for_event(&mut self) {
         let shutdown = self.process.shutdown.clone();
         if let State::Attempting(running) = &mut self.state {
             tokio::select! {
                 _ = self.desired.changed() => {}
                 () = shutdown.cancelled() => {}
-                Some(call) = self.calls.recv() => call.refuse_running(),
+                Some(call) = self.calls.recv() => call.reject_not_paused(),
                 ended = &mut running.handle => {
                     let ended = ended.unwrap_or_else(|e| Err(Failure::new(Code::Internal, format!("internal error: the subtask ended unexpectedly: {e}"))));
-                    self.ended(ended);
+                    self.on_attempt_ended(ended);
                 }
             }
             return;
@@ -209,9 +209,9 @@ impl SubtaskActor {
         let retry_due = async {
             match &self.state {
                 State::Waiting(waiting) => match waiting.until {
-                    Until::Time(at) => tokio::time::sleep_until(at).await,
-                    Until::Confirmation => self.process.contact.confirmed().await,
-                    Until::Person(_) | Until::Epoch(_) => std::future::pending().await,
+                    RetryCondition::Time(at) => tokio::time::sleep_until(at).await,
+                    RetryCondition::Confirmation => self.process.contact.wait_for_confirmation().await,
+                    RetryCondition::Resume(_) | RetryCondition::Epoch(_) => std::future::pending().await,
                 },
                 _ => std::future::pending().await,
             }
@@ -222,33 +222,33 @@ impl SubtaskActor {
             Some(call) = self.calls.recv() => Some(call),
             () = retry_due => {
                 if let State::Waiting(waiting) = &mut self.state {
-                    waiting.until = Until::Time(tokio::time::Instant::now());
+                    waiting.until = RetryCondition::Time(tokio::time::Instant::now());
                 }
                 None
             }
         };
         if let Some(call) = call {
-            self.answer(call).await;
+            self.handle_definition_call(call).await;
         }
     }
 
     /// Shows or changes a table definition. Rejects the request unless the subtask is paused, when nothing
     /// else writes its checkpoint.
-    async fn answer(&self, call: DefinitionCall) {
+    async fn handle_definition_call(&self, call: DefinitionCall) {
         let desired = self.desired.borrow().clone();
         let Some(desired) = desired.filter(|_| self.status.stage() == Stage::Paused) else {
-            return call.refuse_running();
+            return call.reject_not_paused();
         };
-        let attempt = self.prepare(&desired, CancellationToken::new());
+        let attempt = self.new_attempt(&desired, CancellationToken::new());
         let request = call.request.clone();
         // This future is large and rarely needed. Unboxed, it would enlarge every wait.
-        call.answer(Box::pin(attempt.definition(request))).await;
+        call.respond_with(Box::pin(attempt.handle_definition_request(request))).await;
     }
 
     /// Updates the state and the status from the result of the attempt that has ended.
-    fn ended(&mut self, ended: Ended) {
+    fn on_attempt_ended(&mut self, ended: AttemptResult) {
         let State::Attempting(running) = std::mem::replace(&mut self.state, State::New) else { return };
-        let Running { plan, started, .. } = running;
+        let RunningAttempt { plan, started, .. } = running;
         let epoch = plan.desired.epoch;
         match ended {
             Ok(_) if plan.purpose == Purpose::Fence => {
@@ -265,39 +265,43 @@ impl SubtaskActor {
                 self.state = State::Finished { desired: Box::new(plan.desired), paused: false };
             }
             Ok(UnitEnd::Drained) => {}
-            Err(failure) => self.failed(plan, &failure, started.elapsed()),
+            Err(failure) => self.on_attempt_failed(plan, &failure, started.elapsed()),
         }
-        self.status.set_released(self.take_overs.unsettled().is_none());
+        self.status.set_released(self.takeovers.unsettled().is_none());
     }
 
     /// Reports a failed attempt and schedules its retry, or gives up if the task is being stopped.
-    fn failed(&mut self, plan: Plan, failure: &Failure, ran_for: Duration) {
+    fn on_attempt_failed(&mut self, plan: AttemptPlan, failure: &Failure, ran_for: Duration) {
         warn!(epoch = plan.desired.epoch, error = %failure, "subtask failed");
-        self.process.metrics.exited_with_error(&self.task, &self.source_id, self.status.unit(), failure);
+        self.process.metrics.count_unit_error(&self.task, &self.source_id, self.status.unit(), failure);
         let is_stopping = self.desired.borrow().as_ref().is_some_and(|d| d.stage == Stage::Stopped);
-        match plan.failed(failure, ran_for, is_stopping, tokio::time::Instant::now()) {
+        match plan.after_failure(failure, ran_for, is_stopping, tokio::time::Instant::now()) {
             Some(waiting) => {
                 // Report the original retry policy. Even if this worker waits for the operator, another one
                 // may reach the source.
-                let reported = if waiting.resumes() { failure.clone().waits() } else { failure.clone() };
-                self.show(&reported);
+                let reported = if waiting.resumes_automatically() {
+                    failure.clone().with_auto_retry_note()
+                } else {
+                    failure.clone()
+                };
+                self.report_failure(&reported);
                 self.status.set_stage(waiting.stage);
                 self.state = State::Waiting(waiting);
             }
             None => {
-                self.show(failure);
+                self.report_failure(failure);
                 self.status.set_stage(Stage::Stopping);
-                self.take_overs.settle();
+                self.takeovers.settle();
             }
         }
     }
 
     /// Publishes `failure` in the status, and records if another cluster has taken over the target.
-    fn show(&self, failure: &Failure) {
+    fn report_failure(&self, failure: &Failure) {
         self.status.set_failure(Some(failure));
-        if let Some(cluster) = &failure.owner {
+        if let Some(cluster) = &failure.owner_cluster {
             let serial = self.desired.borrow().as_ref().map_or(0, |d| d.resume_serial);
-            self.take_overs.lose_to(cluster, serial);
+            self.takeovers.record_lost_to(cluster, serial);
         }
     }
 }

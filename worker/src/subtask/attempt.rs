@@ -8,27 +8,27 @@ use dm_proto::{
     worker::{DefinitionRequest, MetaStage, Stage},
 };
 use dm_target::{
-    Attachment, DdlTracking, LOAD_STREAM, Profile, Resume, TargetError, TargetSpec, create_meta,
+    Attachment, DdlTracking, LOAD_STREAM, Profile, ResumeState, TargetError, TargetSpec, create_meta,
     foreign_owner, probe, probe_rows, remove_meta,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::take_overs::TakeOvers;
+use super::takeovers::TakeoverHistory;
 use crate::{
-    checkpoint::{DmTables, reload_advice::with_tables},
-    connection::Reading,
-    context::{Lessons, Process, SubtaskContext, lanes, target_address, target_spec},
-    desired::Desired,
-    failure::{Failure, Next},
-    guards::{Watch, damage},
-    source::{self, SourceIdentity, takes_start_time},
+    checkpoint::{DmTables, reload_advice::append_tables_to_reload},
+    connection::SharedConnection,
+    context::{Process, RetryHints, SubtaskContext, lane_count, target_address, target_spec},
+    desired::DesiredSubtask,
+    failure::{Failure, RetryPolicy},
+    guards::{GuardWatch, damage},
+    source::{self, SourceIdentity, check_start_time_allowed},
     status::{NeededBinlog, SubtaskStatus},
     target::errors::target_failure,
     unit::{
         Unit, UnitEnd,
-        added::to_load,
+        added::check_added_tables,
         dump::dump,
         load::LoadUnit,
         sync::{SyncUnit, edit_definition},
@@ -43,12 +43,12 @@ pub struct Attempt {
     pub process: Arc<Process>,
     pub source_id: String,
     pub task: String,
-    pub desired: Desired,
+    pub desired: DesiredSubtask,
     /// The desired state as it changes while the attempt runs.
-    pub changes: watch::Receiver<Option<Desired>>,
+    pub changes: watch::Receiver<Option<DesiredSubtask>>,
     pub status: Arc<SubtaskStatus>,
-    pub take_overs: Arc<TakeOvers>,
-    pub lessons: Arc<Lessons>,
+    pub takeovers: Arc<TakeoverHistory>,
+    pub retry_hints: Arc<RetryHints>,
     pub drain: CancellationToken,
 }
 
@@ -71,13 +71,13 @@ impl SelectedUnit {
 impl Attempt {
     /// Runs the units until the work is finished, drained or failed.
     pub async fn run(self) -> Result<UnitEnd, Failure> {
-        let Some(mut context) = self.until_drained(self.prepare()).await? else {
+        let Some(mut context) = self.until_drained(self.build_context()).await? else {
             return Ok(UnitEnd::Drained);
         };
         if context.subtask.task_mode == TaskMode::Dump {
             return self.dump(&context).await;
         }
-        let Some(chosen) = self.until_drained(Box::pin(self.choose(&mut context))).await? else {
+        let Some(chosen) = self.until_drained(Box::pin(self.select_unit(&mut context))).await? else {
             return Ok(UnitEnd::Drained);
         };
         // A finished load-only task is not repeated by later attempts.
@@ -87,7 +87,8 @@ impl Attempt {
         if !was_load || end == UnitEnd::Drained || !context.subtask.task_mode.syncs() {
             return Ok(end);
         }
-        let Some((attachment, resume)) = self.until_drained(self.main_stream(&context)).await? else {
+        let Some((attachment, resume)) = self.until_drained(self.take_over_main_stream(&context)).await?
+        else {
             return Ok(UnitEnd::Drained);
         };
         self.run_unit(&context, SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume).await
@@ -118,7 +119,7 @@ impl Attempt {
             return Ok(UnitEnd::Drained);
         };
         // This attachment has sent nothing that could arrive late.
-        self.take_overs.settle();
+        self.takeovers.settle();
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections after a takeover");
         }
@@ -128,10 +129,10 @@ impl Attempt {
     /// Takes over the target for fencing. Reuses the parameters of an unsettled takeover in this epoch, so
     /// that the source need not be reachable.
     async fn take_over_again(&self) -> Result<Attachment, Failure> {
-        let known = self.take_overs.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
+        let known = self.takeovers.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
         let taken = match known {
             Some(spec) => self.take_over(spec).await,
-            None => self.main_stream(&self.prepare().await?).await,
+            None => self.take_over_main_stream(&self.build_context().await?).await,
         };
         Ok(taken?.0)
     }
@@ -149,14 +150,14 @@ impl Attempt {
     }
 
     /// Builds the context from the configuration, the source's identity and the target's profile.
-    async fn prepare(&self) -> Result<SubtaskContext, Failure> {
+    async fn build_context(&self) -> Result<SubtaskContext, Failure> {
         self.status.set_unit(Some(UnitKind::Check));
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
-        let subtask = Arc::new(subtask_of(&task, &self.source_id)?.with_source(&source));
-        takes_start_time(subtask.task_mode, &self.desired.start_time)?;
-        let identity = self.identity(&source).await?;
-        let profile = self.profile(&subtask).await?;
+        let subtask = Arc::new(subtask_config(&task, &self.source_id)?.with_source(&source));
+        check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
+        let identity = self.read_source_identity(&source).await?;
+        let profile = self.target_profile(&subtask).await?;
         let (cluster_id, former_clusters) = self.process.clusters();
         Ok(SubtaskContext {
             process: Arc::clone(&self.process),
@@ -166,13 +167,13 @@ impl Attempt {
             source_id: self.source_id.clone(),
             task: self.task.clone(),
             source,
-            reading: Reading::new(subtask.target.clone()),
+            target_connection: SharedConnection::new(subtask.target.clone()),
             subtask,
             identity,
             profile,
-            others: task.subtasks.iter().filter(|s| s.source_id != self.source_id).cloned().collect(),
+            other_subtasks: task.subtasks.iter().filter(|s| s.source_id != self.source_id).cloned().collect(),
             status: Arc::clone(&self.status),
-            lessons: Arc::clone(&self.lessons),
+            retry_hints: Arc::clone(&self.retry_hints),
             desired: self.changes.clone(),
             // A child token, so that a guard can drain the unit.
             drain: self.drain.child_token(),
@@ -180,12 +181,12 @@ impl Attempt {
     }
 
     /// Probes the target's features. A first start reuses the result of its pre-check.
-    async fn profile(&self, subtask: &SubtaskConfig) -> Result<Arc<Profile>, Failure> {
+    async fn target_profile(&self, subtask: &SubtaskConfig) -> Result<Arc<Profile>, Failure> {
         if subtask.task_mode == TaskMode::Dump {
             // The target of a dump-only task may not exist.
             return Ok(Arc::default());
         }
-        let checked = self.process.checked_target.take(subtask);
+        let checked = self.process.profile_cache.take(subtask);
         let found = match checked.filter(|_| self.desired.meta == MetaStage::MetaNone) {
             Some(profile) => Ok(profile),
             None => probe(&target_address(subtask), &subtask.meta_schema, &self.task).await,
@@ -195,9 +196,9 @@ impl Attempt {
         Ok(Arc::new(profile))
     }
 
-    async fn identity(&self, source: &SourceConfig) -> Result<SourceIdentity, Failure> {
+    async fn read_source_identity(&self, source: &SourceConfig) -> Result<SourceIdentity, Failure> {
         #[cfg(feature = "simulation")]
-        if let Some(simulated) = crate::simulation::upstream() {
+        if let Some(simulated) = crate::simulation::simulated_source() {
             return Ok((simulated.identity)(&self.source_id));
         }
         let mut conn = source::connect(source).await?;
@@ -212,7 +213,7 @@ impl Attempt {
     ///
     /// Nothing is written before the leader commits stage CREATING. After stage CREATED, a missing row means
     /// data loss rather than a first start.
-    async fn meta(&self, context: &SubtaskContext) -> Result<bool, Failure> {
+    async fn ensure_meta_tables(&self, context: &SubtaskContext) -> Result<bool, Failure> {
         if self.desired.meta == MetaStage::MetaNone {
             // Starting a task adopts the rows that a lost cluster left. The leader commits that cluster's id,
             // so only its rows are adopted, and only once.
@@ -228,7 +229,7 @@ impl Attempt {
         spec.may_create = true;
         spec.adopt = self.desired.adopt_meta;
         let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
-        spec.adopt_from = self.may_take_from().or(adopts);
+        spec.adopt_from = self.reclaimable_cluster().or(adopts);
         let has_started = create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
         // The previous run's rows must be removed before stage CREATED. A start time overrides them too.
         let removes = self.desired.remove_meta || !self.desired.start_time.is_empty();
@@ -241,7 +242,7 @@ impl Attempt {
     }
 
     /// Returns the target's profile, completed with the probes that need the meta tables.
-    async fn whole_profile(&self, context: &SubtaskContext) -> Result<Arc<Profile>, Failure> {
+    async fn complete_profile(&self, context: &SubtaskContext) -> Result<Arc<Profile>, Failure> {
         let mut profile = Arc::clone(&context.profile);
         if profile.load_data.is_none() {
             let (address, schema) = (target_address(&context.subtask), &context.subtask.meta_schema);
@@ -269,53 +270,54 @@ impl Attempt {
 
     /// Creates the meta tables if necessary, takes over the target and selects the next unit from the stored
     /// progress. Returns `None` if the task is finished.
-    async fn choose(
+    async fn select_unit(
         &self,
         context: &mut SubtaskContext,
-    ) -> Result<Option<(SelectedUnit, Attachment, Resume)>, Failure> {
+    ) -> Result<Option<(SelectedUnit, Attachment, ResumeState)>, Failure> {
         let may_load = context.subtask.task_mode != TaskMode::Incremental;
         let connect_early = async {
             if may_load {
-                context.reading.prepare().await;
+                context.target_connection.preconnect().await;
             }
             pending().await
         };
         let is_first = tokio::select! {
             biased;
-            is_first = Box::pin(self.meta(context)) => is_first? && may_load,
+            is_first = Box::pin(self.ensure_meta_tables(context)) => is_first? && may_load,
             never = Box::pin(connect_early) => never,
         };
         if context.profile.ddl == DdlTracking::Jobs {
             // The takeover needs this server's row size limit.
-            context.profile = self.whole_profile(context).await?;
+            context.profile = self.complete_profile(context).await?;
         }
         let first_load = async {
             if !is_first || DmTables::read(context, true).await?.checkpoint.is_some() {
                 return Ok(None);
             }
             // On a first start, the main stream has no progress to read.
-            self.load_stream(context).await.map(Some)
+            self.take_over_load_stream(context).await.map(Some)
         };
-        let (profile, first_load) = tokio::join!(Box::pin(self.whole_profile(context)), Box::pin(first_load));
+        let (profile, first_load) =
+            tokio::join!(Box::pin(self.complete_profile(context)), Box::pin(first_load));
         context.profile = profile?;
         let context = &*context;
         if let Some((attachment, resume)) = first_load? {
             if resume.checkpoint.is_some() {
-                return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").next(Next::Retry));
+                return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").retry_policy(RetryPolicy::Retry));
             }
             return Ok(Some((SelectedUnit::load(LoadUnit { added: None }), attachment, resume)));
         }
-        let (attachment, resume) = self.main_stream(context).await?;
+        let (attachment, resume) = self.take_over_main_stream(context).await?;
         if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
             self.status.set_unit(Some(UnitKind::Load));
             let copied = match context.subtask.task_mode {
-                TaskMode::Full => to_load(context, &resume).await.map(drop),
+                TaskMode::Full => check_added_tables(context, &resume).await.map(drop),
                 _ => Ok(()),
             };
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return copied.map(|()| None);
         }
-        let added = Box::pin(to_load(context, &resume)).await?;
+        let added = Box::pin(check_added_tables(context, &resume)).await?;
         let follows = resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental;
         if follows && added.is_none() {
             return Ok(Some((SelectedUnit::sync(sync_unit()), attachment, resume)));
@@ -333,21 +335,27 @@ impl Attempt {
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections before the load");
         }
-        let (attachment, resume) = self.load_stream(context).await?;
+        let (attachment, resume) = self.take_over_load_stream(context).await?;
         Ok(Some((SelectedUnit::load(LoadUnit { added }), attachment, resume)))
     }
 
-    async fn load_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {
+    async fn take_over_load_stream(
+        &self,
+        context: &SubtaskContext,
+    ) -> Result<(Attachment, ResumeState), Failure> {
         let mut spec = target_spec(context);
         spec.stream = LOAD_STREAM;
-        spec.lanes = lanes(context.subtask.loader.pool_size);
+        spec.lanes = lane_count(context.subtask.loader.pool_size);
         // Tables are loaded in any order, and the snapshot is already consistent.
         spec.foreign_key_checks = false;
         self.take_over(spec).await
     }
 
     /// Takes over the main stream and publishes the part of the binlog that it still needs.
-    async fn main_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {
+    async fn take_over_main_stream(
+        &self,
+        context: &SubtaskContext,
+    ) -> Result<(Attachment, ResumeState), Failure> {
         let taken = self.take_over(target_spec(context)).await?;
         if let Some(checkpoint) = &taken.1.checkpoint {
             self.status
@@ -357,31 +365,31 @@ impl Attempt {
     }
 
     /// Takes over the target, records the takeover and reports any stored damage record.
-    async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, Resume), Failure> {
+    async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, ResumeState), Failure> {
         // The permission applies once, so it is not part of the `spec` that is kept for later takeovers.
         let mut allowed = spec.clone();
-        allowed.former_clusters.extend(self.may_take_from());
+        allowed.former_clusters.extend(self.reclaimable_cluster());
         let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
-        self.take_overs.add(spec, &taken.0);
+        self.takeovers.add(spec, &taken.0);
         if let Some(record) = &taken.1.damage {
-            damage::restore(&self.status, record);
+            damage::restore_damage(&self.status, record);
         }
         Ok(taken)
     }
 
     /// Returns the other cluster that took over the target, if the operator has resumed the task since.
-    fn may_take_from(&self) -> Option<String> {
+    fn reclaimable_cluster(&self) -> Option<String> {
         let serial = self.changes.borrow().as_ref().map_or(self.desired.resume_serial, |d| d.resume_serial);
-        self.take_overs.may_take_from(serial)
+        self.takeovers.reclaimable_cluster(serial)
     }
 
     /// Shows or changes a stored table definition. No unit may be running.
-    pub async fn definition(self, request: DefinitionRequest) -> Result<String, Failure> {
+    pub async fn handle_definition_request(self, request: DefinitionRequest) -> Result<String, Failure> {
         let unit = self.status.unit();
-        let context = self.prepare().await;
+        let context = self.build_context().await;
         self.status.set_unit(unit);
         let context = context?;
-        let (attachment, resume) = self.main_stream(&context).await?;
+        let (attachment, resume) = self.take_over_main_stream(&context).await?;
         let edited = edit_definition(&context, &attachment, &resume, &request).await;
         let closed = attachment.close().await.map_err(|e| self.target_error(&e));
         let text = edited?;
@@ -394,7 +402,7 @@ impl Attempt {
         context: &SubtaskContext,
         SelectedUnit { kind, unit }: SelectedUnit,
         attachment: Attachment,
-        resume: Resume,
+        resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
         info!(
             epoch = self.desired.epoch, unit = unit.name(),
@@ -415,11 +423,11 @@ impl Attempt {
         self.status.set_stage(Stage::Running);
         let running = unit.run(context, attachment, resume);
         let end = match watch {
-            Some(watch) => Box::pin(watched(context, watch, running)).await,
+            Some(watch) => Box::pin(run_with_guards(context, watch, running)).await,
             None => running.await,
         };
         match end {
-            Err(failure) => Err(with_tables(failure, context).await),
+            Err(failure) => Err(append_tables_to_reload(failure, context).await),
             end => end,
         }
     }
@@ -430,20 +438,20 @@ impl Attempt {
 }
 
 /// Starts the guards' watch. Returns `None` in a simulation, whose servers have no catalog.
-async fn start_watch(context: &SubtaskContext, streams: bool) -> Result<Option<Watch<'_>>, Failure> {
+async fn start_watch(context: &SubtaskContext, streams: bool) -> Result<Option<GuardWatch<'_>>, Failure> {
     #[cfg(feature = "simulation")]
-    if crate::simulation::upstream().is_some() {
+    if crate::simulation::simulated_source().is_some() {
         return Ok(None);
     }
-    let mut watch = Watch::new(context, streams)?;
+    let mut watch = GuardWatch::new(context, streams)?;
     watch.start().await?;
     Ok(Some(watch))
 }
 
 /// Runs a unit until it ends or a guard finds a hazard.
-async fn watched(
+async fn run_with_guards(
     context: &SubtaskContext,
-    mut watch: Watch<'_>,
+    mut watch: GuardWatch<'_>,
     mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,
 ) -> Result<UnitEnd, Failure> {
     let end = tokio::select! {
@@ -467,14 +475,14 @@ async fn watched(
 
 fn sync_unit() -> Box<dyn Unit> {
     #[cfg(feature = "simulation")]
-    if let Some(simulated) = crate::simulation::upstream() {
+    if let Some(simulated) = crate::simulation::simulated_source() {
         return (simulated.unit)();
     }
     Box::new(SyncUnit)
 }
 
 /// Returns the task's configuration for one source, with all rules resolved.
-fn subtask_of(task: &TaskConfig, source_id: &str) -> Result<SubtaskConfig, Error> {
+fn subtask_config(task: &TaskConfig, source_id: &str) -> Result<SubtaskConfig, Error> {
     task.subtask(source_id).ok_or_else(|| {
         Code::SubtaskNotFound.error(format!("source {source_id} is not in the task's `mysql-instances`"))
     })

@@ -4,6 +4,6 @@ mod attempt;
 mod failures;
 mod purpose;
 mod state;
-mod take_overs;
+mod takeovers;
 
 pub use actor::SubtaskActor;

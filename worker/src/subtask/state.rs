@@ -5,10 +5,10 @@ use dm_proto::worker::Stage;
 use tokio::time::Instant;
 
 use super::{
-    failures::{Failures, Until},
+    failures::{FailureHistory, RetryCondition},
     purpose::Purpose,
 };
-use crate::{desired::Desired, failure::Failure};
+use crate::{desired::DesiredSubtask, failure::Failure};
 
 /// The state of a subtask on this worker. `A` is the handle of a running attempt.
 #[derive(Debug, PartialEq)]
@@ -22,18 +22,18 @@ pub enum State<A> {
     Waiting(Waiting),
     /// The units have completed the work for `desired`. `paused` is set if the task was paused afterwards.
     Finished {
-        desired: Box<Desired>,
+        desired: Box<DesiredSubtask>,
         paused: bool,
     },
 }
 
 /// The parameters of an attempt.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Plan {
+pub struct AttemptPlan {
     pub purpose: Purpose,
-    pub desired: Desired,
+    pub desired: DesiredSubtask,
     /// The failures of the preceding attempts.
-    pub failures: Failures,
+    pub failures: FailureHistory,
     /// The stage to report until the attempt sets another one.
     pub stage: Stage,
 }
@@ -41,8 +41,8 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Waiting {
     purpose: Purpose,
-    failures: Failures,
-    pub until: Until,
+    failures: FailureHistory,
+    pub until: RetryCondition,
     /// The stage to report while waiting.
     pub stage: Stage,
 }
@@ -50,33 +50,33 @@ pub struct Waiting {
 impl<A> State<A> {
     /// Plans the next attempt. Returns `None` if one is running, the retry condition is not met, or the work
     /// is finished.
-    pub fn plan(&self, desired: &Desired, purpose: Purpose, now: Instant) -> Option<Plan> {
+    pub fn plan(&self, desired: &DesiredSubtask, purpose: Purpose, now: Instant) -> Option<AttemptPlan> {
         let is_stopping = desired.stage == Stage::Stopped;
         let failures = match self {
-            Self::New | Self::Paused => Failures::default(),
+            Self::New | Self::Paused => FailureHistory::default(),
             Self::Attempting(_) => return None,
             Self::Finished { desired: previous, .. } => {
-                if purpose == Purpose::Units && previous.same_run(desired) {
+                if purpose == Purpose::Units && previous.allows_same_attempt(desired) {
                     return None;
                 }
-                Failures::default()
+                FailureHistory::default()
             }
-            Self::Waiting(waiting) if waiting.purpose != purpose => Failures::default(),
+            Self::Waiting(waiting) if waiting.purpose != purpose => FailureHistory::default(),
             // An operator who stops the task will not fix the failed takeover, so do not wait.
-            Self::Waiting(Waiting { until: Until::Person(_) | Until::Epoch(_), .. }) if is_stopping => {
-                Failures::default()
-            }
-            Self::Waiting(waiting) if !waiting.until.is_over(desired, now) => return None,
-            Self::Waiting(Waiting { until: Until::Person(_), .. }) => Failures::default(),
+            Self::Waiting(Waiting {
+                until: RetryCondition::Resume(_) | RetryCondition::Epoch(_), ..
+            }) if is_stopping => FailureHistory::default(),
+            Self::Waiting(waiting) if !waiting.until.is_met(desired, now) => return None,
+            Self::Waiting(Waiting { until: RetryCondition::Resume(_), .. }) => FailureHistory::default(),
             Self::Waiting(waiting) => waiting.failures.clone(),
         };
-        let stage = self.stage_of_next(purpose, is_stopping, &failures);
-        Some(Plan { purpose, desired: desired.clone(), failures, stage })
+        let stage = self.initial_stage(purpose, is_stopping, &failures);
+        Some(AttemptPlan { purpose, desired: desired.clone(), failures, stage })
     }
 
     /// Returns the stage to report when the next attempt starts. `Running` is reported only once a unit runs,
     /// but is kept, with its error, across retries.
-    fn stage_of_next(&self, purpose: Purpose, is_stopping: bool, failures: &Failures) -> Stage {
+    fn initial_stage(&self, purpose: Purpose, is_stopping: bool, failures: &FailureHistory) -> Stage {
         let current = match self {
             Self::Paused | Self::Finished { paused: true, .. } => Stage::Paused,
             Self::Waiting(waiting) => waiting.stage,
@@ -94,7 +94,7 @@ impl<A> State<A> {
     }
 
     /// Enters the paused state, but remembers if the subtask has finished.
-    pub fn rest(&mut self) {
+    pub fn pause(&mut self) {
         match self {
             Self::Finished { paused, .. } => *paused = true,
             state => *state = Self::Paused,
@@ -102,25 +102,28 @@ impl<A> State<A> {
     }
 }
 
-impl Plan {
+impl AttemptPlan {
     /// Returns whether the attempt can continue unchanged under a new desired state and purpose.
-    pub fn serves(&self, desired: &Desired, purpose: Option<Purpose>) -> bool {
-        purpose == Some(self.purpose) && desired.same_run(&self.desired)
+    pub fn is_valid_for(&self, desired: &DesiredSubtask, purpose: Option<Purpose>) -> bool {
+        purpose == Some(self.purpose) && desired.allows_same_attempt(&self.desired)
     }
 
     /// Returns the waiting state after this attempt has failed. Returns `None` to give up, if the task is
     /// being stopped and its target cannot be taken over.
-    pub fn failed(
+    pub fn after_failure(
         mut self,
         failure: &Failure,
         ran_for: Duration,
         is_stopping: bool,
         now: Instant,
     ) -> Option<Waiting> {
-        let next = self.purpose.after(failure.next, is_stopping, &self.desired);
-        let (until, stage) = self.failures.add(&failure.clone().next(next), ran_for, &self.desired, now);
+        let next = self.purpose.adjust_retry_policy(failure.retry_policy, is_stopping, &self.desired);
+        let (until, stage) =
+            self.failures.add(&failure.clone().retry_policy(next), ran_for, &self.desired, now);
         let stage = match self.purpose {
-            Purpose::Fence if is_stopping && (stage == Stage::Paused || matches!(until, Until::Epoch(_))) => {
+            Purpose::Fence
+                if is_stopping && (stage == Stage::Paused || matches!(until, RetryCondition::Epoch(_))) =>
+            {
                 return None;
             }
             Purpose::Fence if is_stopping => Stage::Stopping,
@@ -134,8 +137,8 @@ impl Plan {
 
 impl Waiting {
     /// Returns whether the subtask is reported as paused but retries automatically.
-    pub fn resumes(&self) -> bool {
-        self.stage == Stage::Paused && matches!(self.until, Until::Time(_))
+    pub fn resumes_automatically(&self) -> bool {
+        self.stage == Stage::Paused && matches!(self.until, RetryCondition::Time(_))
     }
 }
 
@@ -144,18 +147,18 @@ mod tests {
     use dm_proto::error::Code;
 
     use super::*;
-    use crate::failure::Next;
+    use crate::failure::RetryPolicy;
 
-    fn desired(stage: Stage, epoch: u64, resume_serial: u64) -> Desired {
-        Desired { stage, epoch, resume_serial, ..Desired::default() }
+    fn desired(stage: Stage, epoch: u64, resume_serial: u64) -> DesiredSubtask {
+        DesiredSubtask { stage, epoch, resume_serial, ..DesiredSubtask::default() }
     }
 
     /// Returns the state after an attempt in epoch 1 has failed with the retry policy `next`.
-    fn waiting(purpose: Purpose, next: Next, now: Instant) -> State<()> {
+    fn waiting(purpose: Purpose, next: RetryPolicy, now: Instant) -> State<()> {
         let desired = desired(Stage::Running, 1, 0);
-        let plan = Plan { purpose, desired, failures: Failures::default(), stage: Stage::New };
-        let failure = Failure::new(Code::BinlogRead, "broken").next(next);
-        State::Waiting(plan.failed(&failure, Duration::ZERO, false, now).unwrap())
+        let plan = AttemptPlan { purpose, desired, failures: FailureHistory::default(), stage: Stage::New };
+        let failure = Failure::new(Code::BinlogRead, "broken").retry_policy(next);
+        State::Waiting(plan.after_failure(&failure, Duration::ZERO, false, now).unwrap())
     }
 
     #[test]
@@ -175,26 +178,31 @@ mod tests {
             (finished(false), (running, 2, 0), Units, Some(Stage::New)),
             (finished(true), (running, 2, 0), Units, Some(Stage::Resuming)),
             // A failure that needs the operator waits for a resume, a new binding or a stop.
-            (waiting(Units, Next::Person, now), (running, 1, 0), Units, None),
-            (waiting(Units, Next::Person, now), (running, 1, 1), Units, Some(Stage::Resuming)),
-            (waiting(Units, Next::Person, now), (running, 2, 0), Units, Some(Stage::Resuming)),
-            (waiting(Fence, Next::Person, now), (paused, 1, 0), Fence, None),
-            (waiting(Fence, Next::Person, now), (stopped, 1, 0), Fence, Some(Stage::Stopping)),
+            (waiting(Units, RetryPolicy::Manual, now), (running, 1, 0), Units, None),
+            (waiting(Units, RetryPolicy::Manual, now), (running, 1, 1), Units, Some(Stage::Resuming)),
+            (waiting(Units, RetryPolicy::Manual, now), (running, 2, 0), Units, Some(Stage::Resuming)),
+            (waiting(Fence, RetryPolicy::Manual, now), (paused, 1, 0), Fence, None),
+            (waiting(Fence, RetryPolicy::Manual, now), (stopped, 1, 0), Fence, Some(Stage::Stopping)),
             // The target has another owner.
-            (waiting(Units, Next::Fenced(7), now), (running, 7, 1), Units, None),
-            (waiting(Units, Next::Fenced(7), now), (running, 8, 0), Units, Some(Stage::New)),
+            (waiting(Units, RetryPolicy::Fenced(7), now), (running, 7, 1), Units, None),
+            (waiting(Units, RetryPolicy::Fenced(7), now), (running, 8, 0), Units, Some(Stage::New)),
             // The purpose has changed.
-            (waiting(Units, Next::Fenced(7), now), (paused, 1, 0), Fence, Some(Stage::Pausing)),
+            (waiting(Units, RetryPolicy::Fenced(7), now), (paused, 1, 0), Fence, Some(Stage::Pausing)),
             // A backoff ends without intervention.
-            (waiting(Units, Next::Unreachable, later), (running, 1, 0), Units, None),
+            (waiting(Units, RetryPolicy::Unreachable, later), (running, 1, 0), Units, None),
             (
-                waiting(Units, Next::Unreachable, now - Duration::from_secs(1)),
+                waiting(Units, RetryPolicy::Unreachable, now - Duration::from_secs(1)),
                 (running, 1, 0),
                 Units,
                 Some(Stage::Running),
             ),
             // Only the leader's confirmation ends this wait.
-            (waiting(Units, Next::Kicked, now - Duration::from_secs(9)), (running, 1, 0), Units, None),
+            (
+                waiting(Units, RetryPolicy::Displaced, now - Duration::from_secs(9)),
+                (running, 1, 0),
+                Units,
+                None,
+            ),
         ];
         for (state, (stage, epoch, serial), purpose, expected) in table {
             let plan = state.plan(&desired(stage, epoch, serial), purpose, now);
@@ -204,19 +212,19 @@ mod tests {
 
     #[test]
     fn a_stopped_task_does_not_wait_for_a_target_that_cannot_be_taken_over() {
-        let plan = Plan {
+        let plan = AttemptPlan {
             purpose: Purpose::Fence,
             desired: desired(Stage::Stopped, 1, 0),
-            failures: Failures::default(),
+            failures: FailureHistory::default(),
             stage: Stage::Stopping,
         };
         let failed = |next| {
-            let failure = Failure::new(Code::DatabaseOpen, "refused").next(next);
-            plan.clone().failed(&failure, Duration::ZERO, true, Instant::now())
+            let failure = Failure::new(Code::DatabaseOpen, "refused").retry_policy(next);
+            plan.clone().after_failure(&failure, Duration::ZERO, true, Instant::now())
         };
-        assert_eq!(failed(Next::Fenced(3)), None);
+        assert_eq!(failed(RetryPolicy::Fenced(3)), None);
         assert_eq!(
-            failed(Next::Person).map(|w| w.stage),
+            failed(RetryPolicy::Manual).map(|w| w.stage),
             Some(Stage::Stopping),
             "the takeover is retried a few times"
         );
@@ -225,10 +233,10 @@ mod tests {
     #[test]
     fn a_finished_subtask_stays_finished_through_a_pause() {
         let mut state: State<()> = State::Finished { desired: Box::default(), paused: false };
-        state.rest();
+        state.pause();
         assert_eq!(state, State::Finished { desired: Box::default(), paused: true });
         let mut state: State<()> = State::New;
-        state.rest();
+        state.pause();
         assert_eq!(state, State::Paused);
     }
 }

@@ -7,7 +7,7 @@ use dm_schema::{MisfitKind, TableModel, TableName, WriteError, is_transactional}
 use crate::failure::Failure;
 
 /// Converts a row writer's error into a failure with a matching code and workaround.
-pub fn unwritable(source: &TableName, target: &TableName, error: WriteError) -> Failure {
+pub fn unwritable_table_error(source: &TableName, target: &TableName, error: WriteError) -> Failure {
     let message = format!("cannot write rows of {source} to {target} on the target");
     let failure = match &error {
         WriteError::DoesNotFit(misfit) if misfit.remedy.is_some() => {
@@ -30,7 +30,7 @@ pub fn unwritable(source: &TableName, target: &TableName, error: WriteError) -> 
 
 /// Fails for a system-versioned table. Its row events include the history, in columns that its definition
 /// hides.
-pub fn without_history(source: &TableModel) -> Result<(), Failure> {
+pub fn reject_system_versioned(source: &TableModel) -> Result<(), Failure> {
     if !source.system_versioned {
         return Ok(());
     }
@@ -41,8 +41,8 @@ pub fn without_history(source: &TableModel) -> Result<(), Failure> {
 
 /// Fails if the source table is system-versioned, or if the target table is non-transactional, which rules
 /// out applying rows exactly once.
-pub fn usable(source: &TableModel, target: &TableModel) -> Result<(), Failure> {
-    without_history(source)?;
+pub fn check_replicable(source: &TableModel, target: &TableModel) -> Result<(), Failure> {
+    reject_system_versioned(source)?;
     match &target.engine {
         Some(engine) if !is_transactional(engine) => Err(Failure::new(
             Code::EventUnsupported,
@@ -64,7 +64,7 @@ pub fn usable(source: &TableModel, target: &TableModel) -> Result<(), Failure> {
 /// Returns [`unwritable_table_error`], with extra advice for a character set mismatch if `map` has no
 /// character sets. The tracked definition may then be wrong, and altering the target to match it would
 /// corrupt the text.
-pub fn unwritable_now(
+pub fn unwritable_event_error(
     task: &str,
     source_id: &str,
     name: &TableName,
@@ -72,8 +72,8 @@ pub fn unwritable_now(
     error: WriteError,
     map: &TableMap,
 ) -> Failure {
-    let advice = (!logs_charsets(map)).then(|| other_charset(task, source_id, name));
-    unwritable_value(name, target, error, advice.as_deref())
+    let advice = (!logs_charsets(map)).then(|| unlogged_charset_advice(task, source_id, name));
+    unwritable_value_error(name, target, error, advice.as_deref())
 }
 
 /// Returns whether the table map includes the character sets of its columns.
@@ -82,7 +82,7 @@ pub fn logs_charsets(map: &TableMap) -> bool {
 }
 
 /// Returns the advice for a character set mismatch on a source that does not log character sets.
-pub fn other_charset(task: &str, source_id: &str, name: &TableName) -> String {
+pub fn unlogged_charset_advice(task: &str, source_id: &str, name: &TableName) -> String {
     let [task, source_id, schema, table] = [task, source_id, &name.schema, &name.table].map(shell_word);
     format!(
         "First check whether the column had this character set when the row was written, because the \
@@ -94,7 +94,7 @@ pub fn other_charset(task: &str, source_id: &str, name: &TableName) -> String {
 
 /// Returns [`unwritable_table_error`]. For a character set mismatch, `advice` is put before the usual
 /// workaround.
-pub fn unwritable_value(
+pub fn unwritable_value_error(
     name: &TableName,
     target: &TableName,
     error: WriteError,
@@ -102,7 +102,7 @@ pub fn unwritable_value(
 ) -> Failure {
     let is_charset_mismatch =
         matches!(&error, WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::Charset);
-    let failure = unwritable(name, target, error);
+    let failure = unwritable_table_error(name, target, error);
     match advice.filter(|_| is_charset_mismatch) {
         None => failure,
         Some(advice) => failure.edit_workaround(|usual| format!("{advice} Otherwise: {usual}")),

@@ -4,23 +4,23 @@ use std::collections::{HashMap, HashSet};
 use dm_proto::error::Scope;
 use dm_schema::{TableModel, TableName};
 
-use super::names::lower;
+use super::names::lowercase_name;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
     guards::{
         cascades::{self, LostCascade, RiskyChanges},
-        within,
+        with_guard_timeout,
     },
     rules::Rules,
     source,
-    target::TargetDefinitions,
+    target::TargetCatalog,
 };
 
 /// A lazily loaded cache of the target's foreign keys.
 pub struct ForeignKeys {
     /// `None` until a table needs the keys.
-    read: Option<Keys>,
+    graph: Option<ForeignKeyGraph>,
     /// Derived from the keys when a transaction first needs it.
     risky: Option<RiskyChanges>,
     /// Whether the source logs the rows that cascading actions change.
@@ -29,31 +29,31 @@ pub struct ForeignKeys {
     checked: bool,
 }
 
-struct Keys {
+struct ForeignKeyGraph {
     /// The conflict token of each table's group.
     groups: HashMap<TableName, u64>,
     /// The child and parent table of each key with a cascading action.
-    rules: Vec<(TableName, TableName)>,
+    cascading: Vec<(TableName, TableName)>,
 }
 
-impl Keys {
+impl ForeignKeyGraph {
     /// Builds the graph from `(child, parent, cascades)` triples. Groups without a cascading key are kept
     /// only if `all` is true.
     fn new(keys: Vec<(TableName, TableName, bool)>, all: bool) -> Self {
-        let groups = groups(&keys, all);
-        let rules = keys.into_iter().filter(|k| k.2).map(|(child, parent, _)| (child, parent)).collect();
-        Self { groups, rules }
+        let groups = group_tokens(&keys, all);
+        let cascading = keys.into_iter().filter(|k| k.2).map(|(child, parent, _)| (child, parent)).collect();
+        Self { groups, cascading }
     }
 }
 
 impl ForeignKeys {
     pub fn new(logs_cascades: bool, checked: bool) -> Self {
-        Self { read: None, risky: None, logs_cascades, checked }
+        Self { graph: None, risky: None, logs_cascades, checked }
     }
 
     /// Clears the cache, because DDL may have changed the keys.
-    pub fn forget(&mut self) {
-        (self.read, self.risky) = (None, None);
+    pub fn invalidate(&mut self) {
+        (self.graph, self.risky) = (None, None);
     }
 
     /// Returns the changes that may start a cascade which the filters keep from the target.
@@ -61,50 +61,53 @@ impl ForeignKeys {
         &mut self,
         context: &SubtaskContext,
         rules: &Rules,
-        definitions: &mut TargetDefinitions,
+        definitions: &mut TargetCatalog,
     ) -> Result<&RiskyChanges, Failure> {
         if self.risky.is_none() && !self.logs_cascades {
-            let keys = match &mut self.read {
+            let keys = match &mut self.graph {
                 Some(keys) => keys,
-                read => read.insert(Keys::new(definitions.foreign_keys().await?, self.checked)),
+                read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
             };
-            let finding = find_risky_changes(&keys.rules, context, rules);
-            self.risky =
-                Some(within(Scope::Upstream, "cannot read the foreign keys of the source", finding).await?);
+            let finding = find_risky_changes(&keys.cascading, context, rules);
+            self.risky = Some(
+                with_guard_timeout(Scope::Upstream, "cannot read the foreign keys of the source", finding)
+                    .await?,
+            );
         }
         Ok(self.risky.get_or_insert_default())
     }
 
     /// Returns the conflict token that `target` shares with the tables connected to it by foreign keys, or
     /// `None` if its changes need no ordering against other tables.
-    pub async fn group(
+    pub async fn group_token(
         &mut self,
         target: &TableName,
-        definitions: &mut TargetDefinitions,
+        definitions: &mut TargetCatalog,
     ) -> Result<Option<u64>, Failure> {
         // With foreign key checks, order matters even without cascades: a child row must not precede its
         // parent.
         if self.logs_cascades && !self.checked {
             return Ok(None);
         }
-        let keys = match &mut self.read {
+        let keys = match &mut self.graph {
             Some(keys) => keys,
-            read => read.insert(Keys::new(definitions.foreign_keys().await?, self.checked)),
+            read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
         };
-        Ok(keys.groups.get(&lower(target)).copied())
+        Ok(keys.groups.get(&lowercase_name(target)).copied())
     }
 
     /// Returns the indexes of the source columns that cascading keys on the target refer to. Returns `None`
     /// if there is no such key, or if the source logs cascades. Call [`Self::group_token`] first, which loads
     /// the keys.
-    pub async fn referenced(
+    pub async fn referenced_columns(
         &self,
         source: &TableModel,
         target: &TableName,
-        definitions: &TargetDefinitions,
+        definitions: &TargetCatalog,
     ) -> Result<Option<Vec<usize>>, Failure> {
-        let rules = self.read.iter().filter(|_| !self.logs_cascades).flat_map(|keys| &keys.rules);
-        let keys: Vec<_> = rules.filter(|(_, parent)| lower(parent) == lower(target)).cloned().collect();
+        let rules = self.graph.iter().filter(|_| !self.logs_cascades).flat_map(|keys| &keys.cascading);
+        let keys: Vec<_> =
+            rules.filter(|(_, parent)| lowercase_name(parent) == lowercase_name(target)).cloned().collect();
         if keys.is_empty() {
             return Ok(None);
         }
@@ -113,12 +116,12 @@ impl ForeignKeys {
     }
 
     /// Returns whether the source omits the effects of cascading actions from its binlog.
-    pub fn cascade_unlogged(&self) -> bool {
+    pub fn has_unlogged_cascades(&self) -> bool {
         !self.logs_cascades
     }
 
     /// Returns whether the target sessions have `foreign_key_checks` on.
-    pub fn checked(&self) -> bool {
+    pub fn checks_enabled(&self) -> bool {
         self.checked
     }
 }
@@ -137,24 +140,29 @@ async fn find_risky_changes(
     let only_selects_tables = subtask.routes.is_empty()
         && subtask.filters.is_empty()
         && subtask.expressions.is_empty()
-        && rules.condition().is_none();
+        && rules.where_condition().is_none();
     let suspects: Vec<_> = target_keys
         .iter()
-        .filter(|(child, parent)| rules.may_feed(child) && !(only_selects_tables && rules.migrates(parent)))
+        .filter(|(child, parent)| {
+            rules.may_write_to(child) && !(only_selects_tables && rules.migrates(parent))
+        })
         .collect();
     if suspects.is_empty() {
         return Ok(RiskyChanges::default());
     }
-    let source_keys = cascades::source_keys(&mut source::connect(&context.source).await?).await?;
-    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| lower(child)).collect();
+    let source_keys = cascades::read_cascading_keys(&mut source::connect(&context.source).await?).await?;
+    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| lowercase_name(child)).collect();
     let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
     lost.retain(
-        |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&lower(&child))),
+        |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&lowercase_name(&child))),
     );
-    let parents: HashSet<TableName> = source_keys.iter().map(|key| lower(&key.parent)).collect();
+    let parents: HashSet<TableName> = source_keys.iter().map(|key| lowercase_name(&key.parent)).collect();
     for (child, parent) in suspects {
-        if !rules.migrates(parent) && !rules.may_feed(parent) && !parents.contains(&lower(parent)) {
-            lost.extend(LostCascade::of_excluded_parent(child, parent));
+        if !rules.migrates(parent)
+            && !rules.may_write_to(parent)
+            && !parents.contains(&lowercase_name(parent))
+        {
+            lost.extend(LostCascade::for_excluded_parent(child, parent));
         }
     }
     Ok(RiskyChanges::new(&lost, &source_keys, rules))
@@ -162,12 +170,12 @@ async fn find_risky_changes(
 
 /// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
 /// case.
-pub fn connected(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
-    let mut all: Vec<TableName> = targets.iter().map(lower).collect();
+pub fn connected_tables(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
+    let mut all: Vec<TableName> = targets.iter().map(lowercase_name).collect();
     let mut next = 0;
     while let Some(table) = all.get(next).cloned() {
         for (child, parent, _) in keys {
-            let (child, parent) = (lower(child), lower(parent));
+            let (child, parent) = (lowercase_name(child), lowercase_name(parent));
             let other = if child == table {
                 parent
             } else if parent == table {
@@ -189,15 +197,15 @@ pub fn connected(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -
 ///
 /// A cascade must stay in order with the child's own changes, and a parent's change with those of the
 /// children that restrict it.
-fn groups(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName, u64> {
+fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName, u64> {
     let mut group: HashMap<TableName, TableName> = HashMap::new();
     for (child, parent, _) in keys {
         let name = |of: &TableName, group: &HashMap<TableName, TableName>| {
-            group.get(&lower(of)).cloned().unwrap_or_else(|| lower(of))
+            group.get(&lowercase_name(of)).cloned().unwrap_or_else(|| lowercase_name(of))
         };
         let (from, into) = (name(child, &group), name(parent, &group));
-        group.entry(lower(child)).or_insert_with(|| from.clone());
-        group.entry(lower(parent)).or_insert_with(|| into.clone());
+        group.entry(lowercase_name(child)).or_insert_with(|| from.clone());
+        group.entry(lowercase_name(parent)).or_insert_with(|| into.clone());
         for member in group.values_mut().filter(|g| **g == from) {
             member.clone_from(&into);
         }
@@ -216,8 +224,11 @@ fn groups(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName
             name.clone_from(least);
         }
     }
-    let cascading: Vec<TableName> =
-        keys.iter().filter(|k| all || k.2).filter_map(|k| group.get(&lower(&k.0)).cloned()).collect();
+    let cascading: Vec<TableName> = keys
+        .iter()
+        .filter(|k| all || k.2)
+        .filter_map(|k| group.get(&lowercase_name(&k.0)).cloned())
+        .collect();
     group
         .into_iter()
         .filter(|(_, name)| cascading.contains(name))
@@ -237,22 +248,22 @@ mod tests {
             (t("grandchild"), t("child"), false),
             (t("other"), t("plain"), false),
         ];
-        assert_eq!(groups(&keys, true).len(), 5);
-        let groups = super::groups(&keys, false);
+        assert_eq!(group_tokens(&keys, true).len(), 5);
+        let groups = super::group_tokens(&keys, false);
         assert_eq!(groups.len(), 3, "{groups:?}");
         assert!(groups.contains_key(&t("parent")) && groups[&t("child")] == groups[&t("grandchild")]);
         // A table that was resolved before the keys were reloaded must have the same token as the others.
         let mut keys = [(t("child"), t("parent"), true), (t("child"), t("second"), true)];
-        let before = super::groups(&keys, false);
+        let before = super::group_tokens(&keys, false);
         keys.reverse();
-        assert_eq!(before, super::groups(&keys, false), "whatever the order");
+        assert_eq!(before, super::group_tokens(&keys, false), "whatever the order");
     }
 
     #[test]
     fn all_tables_that_foreign_keys_connect_are_found() {
         let t = |n: &str| TableName::new("d", n);
         let keys = [(t("C"), t("p"), false), (t("g"), t("c"), true), (t("x"), t("y"), true)];
-        assert_eq!(connected(&[t("P")], &keys), [t("p"), t("c"), t("g")]);
-        assert_eq!(connected(&[t("z")], &keys), [t("z")]);
+        assert_eq!(connected_tables(&[t("P")], &keys), [t("p"), t("c"), t("g")]);
+        assert_eq!(connected_tables(&[t("z")], &keys), [t("z")]);
     }
 }

@@ -7,14 +7,14 @@ use dm_schema::TableName;
 /// The table names that this source publishes to the other sources. They are unknown until the source has
 /// been queried.
 #[derive(Debug, Default)]
-pub struct Listed {
+pub struct ListedTables {
     names: Option<BTreeSet<TableName>>,
     changed: bool,
 }
 
-impl Listed {
+impl ListedTables {
     /// Sets the tables that the source has when the stream starts.
-    pub fn begin(&mut self, names: BTreeSet<TableName>) {
+    pub fn initialise(&mut self, names: BTreeSet<TableName>) {
         (self.names, self.changed) = (Some(names), true);
     }
 
@@ -22,7 +22,7 @@ impl Listed {
         self.changed |= self.names.as_mut().is_some_and(|names| names.insert(name));
     }
 
-    pub fn remove(&mut self, gone: impl Fn(&TableName) -> bool) {
+    pub fn remove_matching(&mut self, gone: impl Fn(&TableName) -> bool) {
         let Some(names) = &mut self.names else { return };
         let before = names.len();
         names.retain(|name| !gone(name));
@@ -44,16 +44,16 @@ mod tests {
     #[test]
     fn list_is_stored_only_after_a_change() {
         let name = |table: &str| TableName::new("d", table);
-        let mut listed = Listed::default();
+        let mut listed = ListedTables::default();
         listed.add(name("a"));
         assert!(listed.take_changed().is_none(), "the list is not initialised");
-        listed.begin(BTreeSet::from([name("a")]));
+        listed.initialise(BTreeSet::from([name("a")]));
         assert_eq!(listed.take_changed().unwrap().count(), 1);
         listed.add(name("a"));
-        listed.remove(|gone| *gone == name("b"));
+        listed.remove_matching(|gone| *gone == name("b"));
         assert!(listed.take_changed().is_none());
         listed.add(name("b"));
-        listed.remove(|gone| *gone == name("a"));
+        listed.remove_matching(|gone| *gone == name("a"));
         assert_eq!(listed.take_changed().unwrap().collect::<Vec<_>>(), [&name("b")]);
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::{
     checkpoint::{
-        packed::{pack, unpack},
+        compression::{compress_if_large, decompress_if_needed},
         stored::PendingDdl,
         stored_format::check_stored_format,
     },
@@ -41,19 +41,19 @@ pub struct OtherSource {
 
 /// The other sources by id. A source is `None` if its tables are unknown, because it has not started or an
 /// earlier release started it.
-pub type OtherSourcesNow = BTreeMap<String, Option<OtherSource>>;
+pub type OtherSourcesSnapshot = BTreeMap<String, Option<OtherSource>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Name {
+struct StoredName {
     schema: String,
     table: String,
 }
 
 /// The fields that are read from any meta record that lists a source's tables.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Text {
+struct TableRecord {
     #[serde(default)]
-    tables: Vec<Name>,
+    tables: Vec<StoredName>,
     #[serde(default, skip_serializing)]
     pending: Option<PendingDdl>,
     /// Present in the manifest of a load that adds its tables to those of a stream.
@@ -62,48 +62,52 @@ struct Text {
 }
 
 /// Serialises the record that tells other sources about tables that have not appeared in the binlog yet.
-pub fn listed<'n>(names: impl Iterator<Item = &'n TableName>, max_packet: usize) -> Vec<u8> {
-    let tables = names.map(|n| Name { schema: n.schema.clone(), table: n.table.clone() }).collect();
+pub fn encode_listed_tables<'n>(names: impl Iterator<Item = &'n TableName>, max_packet: usize) -> Vec<u8> {
+    let tables = names.map(|n| StoredName { schema: n.schema.clone(), table: n.table.clone() }).collect();
     // Serialisation cannot fail, because all keys are strings.
-    pack(serde_json::to_vec(&Text { tables, ..Text::default() }).unwrap_or_default(), max_packet)
+    compress_if_large(
+        serde_json::to_vec(&TableRecord { tables, ..TableRecord::default() }).unwrap_or_default(),
+        max_packet,
+    )
 }
 
 /// The kinds of meta record that a source has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Record {
+enum RecordKind {
     /// The base record of the definitions. Per-table rows hold the later changes.
     Definitions,
     /// The state that belongs to no table, including the pending DDL statement.
-    Rest,
+    GlobalState,
     /// See [`encode_listed_tables`].
     Listed,
     /// The load manifest.
     Load,
 }
 
-const RECORDS: [Record; 4] = [Record::Definitions, Record::Rest, Record::Listed, Record::Load];
+const RECORD_KINDS: [RecordKind; 4] =
+    [RecordKind::Definitions, RecordKind::GlobalState, RecordKind::Listed, RecordKind::Load];
 
 /// A parsed record, with its length and CRC32 on the target.
-type Known = ((u64, u64), Arc<Text>);
+type CachedRecord = ((u64, u64), Arc<TableRecord>);
 
 /// Reads the meta records of the other sources. The records are large and rarely change, so they are cached.
 pub struct OtherSources {
     subtask: Arc<SubtaskConfig>,
     ids: Vec<String>,
-    texts: HashMap<(String, Record), Known>,
+    cache: HashMap<(String, RecordKind), CachedRecord>,
 }
 
 impl OtherSources {
     pub fn new(context: &SubtaskContext) -> Self {
-        let ids = context.others.iter().map(|other| other.source_id.clone()).collect();
-        Self { subtask: Arc::clone(&context.subtask), ids, texts: HashMap::new() }
+        let ids = context.other_subtasks.iter().map(|other| other.source_id.clone()).collect();
+        Self { subtask: Arc::clone(&context.subtask), ids, cache: HashMap::new() }
     }
 
     /// Connects to the target and returns the tables and pending removals of every other source.
-    pub async fn now(&mut self) -> Result<OtherSourcesNow, Failure> {
+    pub async fn read_snapshot(&mut self) -> Result<OtherSourcesSnapshot, Failure> {
         let reading = async {
             let mut conn = target::connect(&self.subtask).await?;
-            let found = self.read(&mut conn).await;
+            let found = self.read_in_transaction(&mut conn).await;
             // The connection was only read from, so a failed disconnect is harmless.
             drop(conn.disconnect().await);
             found
@@ -111,64 +115,68 @@ impl OtherSources {
         READ_TIMEOUT.run(READ_ERROR, reading).await
     }
 
-    async fn read(&mut self, conn: &mut Conn) -> Result<OtherSourcesNow, Failure> {
+    async fn read_in_transaction(&mut self, conn: &mut Conn) -> Result<OtherSourcesSnapshot, Failure> {
         let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, READ_ERROR);
         // Read all records from one snapshot.
         conn.query_drop("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await.map_err(failed)?;
         conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.map_err(failed)?;
-        let mut sources = OtherSourcesNow::new();
+        let mut sources = OtherSourcesSnapshot::new();
         for id in self.ids.clone() {
             check_stored_format(conn, &self.subtask, &id).await?;
             let mut records = Vec::new();
-            for record in RECORDS {
-                records.push(self.text(conn, &id, record).await?);
+            for record in RECORD_KINDS {
+                records.push(self.read_record(conn, &id, record).await?);
             }
             let sql = format!(
                 "SELECT schema_name, table_name, definition <> '' FROM {} WHERE source_id = {} AND schema_name <> ''",
-                self.meta("definition"),
+                self.meta_table_name("definition"),
                 quote_string(&id)
             );
-            let rows: Vec<(String, String, bool)> = there(conn.query(sql).await)?.unwrap_or_default();
+            let rows: Vec<(String, String, bool)> =
+                allow_missing_table(conn.query(sql).await)?.unwrap_or_default();
             let rows = rows.into_iter().map(|(schema, table, there)| (TableName::new(schema, table), there));
-            sources.insert(id, known(records, rows));
+            sources.insert(id, combine_records(records, rows));
         }
         Ok(sources)
     }
 
-    fn meta(&self, suffix: &str) -> String {
+    fn meta_table_name(&self, suffix: &str) -> String {
         let task = &self.subtask.task;
         TableName::new(self.subtask.meta_schema.as_str(), format!("{task}_{suffix}")).quoted()
     }
 
     /// Returns a meta record of source `id`, if it exists. Downloads the record only if its length or
     /// checksum has changed.
-    async fn text(
+    async fn read_record(
         &mut self,
         conn: &mut Conn,
         id: &str,
-        record: Record,
-    ) -> Result<Option<Arc<Text>>, Failure> {
+        record: RecordKind,
+    ) -> Result<Option<Arc<TableRecord>>, Failure> {
         let (column, table, row) = match record {
-            Record::Definitions => {
+            RecordKind::Definitions => {
                 let row = format!("schema_name = '' AND table_name = {}", quote_string(ALL_DEFINITIONS));
                 ("definition", "definition", row)
             }
-            Record::Rest => ("definition", "definition", "schema_name = '' AND table_name = ''".to_owned()),
-            Record::Listed => ("table_schemas", "checkpoint", format!("stream = {TABLES_ROW}")),
-            Record::Load => ("bounds", "load", "chunk < 0".to_owned()),
+            RecordKind::GlobalState => {
+                ("definition", "definition", "schema_name = '' AND table_name = ''".to_owned())
+            }
+            RecordKind::Listed => ("table_schemas", "checkpoint", format!("stream = {TABLES_ROW}")),
+            RecordKind::Load => ("bounds", "load", "chunk < 0".to_owned()),
         };
-        let from = format!("FROM {} WHERE source_id = {} AND {row}", self.meta(table), quote_string(id));
+        let from =
+            format!("FROM {} WHERE source_id = {} AND {row}", self.meta_table_name(table), quote_string(id));
         let key = (id.to_owned(), record);
         let sum = format!("SELECT LENGTH({column}), CRC32({column}) {from}");
-        let Some(sum) = there(conn.query_first::<(u64, u64), _>(sum).await)?.flatten() else {
-            self.texts.remove(&key);
+        let Some(sum) = allow_missing_table(conn.query_first::<(u64, u64), _>(sum).await)?.flatten() else {
+            self.cache.remove(&key);
             return Ok(None);
         };
-        if let Some((_, text)) = self.texts.get(&key).filter(|(known, _)| *known == sum) {
+        if let Some((_, text)) = self.cache.get(&key).filter(|(known, _)| *known == sum) {
             return Ok(Some(Arc::clone(text)));
         }
         let stored: Option<Vec<u8>> =
-            there(conn.query_first(format!("SELECT {column} {from}")).await)?.flatten();
+            allow_missing_table(conn.query_first(format!("SELECT {column} {from}")).await)?.flatten();
         let broken = |e: &dyn std::fmt::Display| {
             Failure::new(
                 Code::CheckpointBroken,
@@ -177,22 +185,22 @@ impl OtherSources {
             .cause(e)
         };
         let stored = stored.unwrap_or_default();
-        let text = unpack(&stored).map_err(|e| broken(&e))?;
-        let text: Arc<Text> = Arc::new(serde_json::from_slice(&text).map_err(|e| broken(&e))?);
-        self.texts.insert(key, (sum, Arc::clone(&text)));
+        let text = decompress_if_needed(&stored).map_err(|e| broken(&e))?;
+        let text: Arc<TableRecord> = Arc::new(serde_json::from_slice(&text).map_err(|e| broken(&e))?);
+        self.cache.insert(key, (sum, Arc::clone(&text)));
         Ok(Some(text))
     }
 }
 
 /// Maps a missing meta table to `None`: an earlier release, which does not create that table, runs the task.
-fn there<T>(result: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
+fn allow_missing_table<T>(result: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
     none_if_missing(result).map_err(|e| from_mysql(&e, Scope::Downstream, READ_ERROR))
 }
 
 /// Combines a source's `records`, in the order of [`RECORD_KINDS`], with its per-table `rows` (name, still
 /// exists). Returns `None` if they do not cover all tables of the source.
-fn known(
-    records: Vec<Option<Arc<Text>>>,
+fn combine_records(
+    records: Vec<Option<Arc<TableRecord>>>,
     rows: impl Iterator<Item = (TableName, bool)>,
 ) -> Option<OtherSource> {
     let mut records = records.into_iter();
@@ -228,7 +236,7 @@ mod tests {
         TableName::new("d", table)
     }
 
-    fn text(json: &str) -> Option<Arc<Text>> {
+    fn text(json: &str) -> Option<Arc<TableRecord>> {
         Some(Arc::new(serde_json::from_str(json).unwrap()))
     }
 
@@ -244,17 +252,20 @@ mod tests {
                 r#"{"online":[],"pending":{"transaction":"u:1","after":[{"schema":"d","table":"new","create":"","mode":0}],"gone":[],"removes":[["d","old"]]},"cluster":"c","rows":2}"#,
             )
         };
-        let listed =
-            || Some(Arc::new(serde_json::from_slice(&listed([name("quiet")].iter(), 1 << 20)).unwrap()));
+        let listed = || {
+            Some(Arc::new(
+                serde_json::from_slice(&encode_listed_tables([name("quiet")].iter(), 1 << 20)).unwrap(),
+            ))
+        };
         let rows = || [(name("b"), false), (name("c"), true)].into_iter();
-        let found = known(vec![all(), rest(), listed(), None], rows()).unwrap();
+        let found = combine_records(vec![all(), rest(), listed(), None], rows()).unwrap();
         assert_eq!(found.tables, BTreeSet::from(["a", "c", "new", "quiet"].map(name)));
         assert_eq!(found.removes, [name("old")]);
         // Without a list or a manifest, the tables that the stream has not seen are unknown.
-        assert_eq!(known(vec![all(), rest(), None, None], rows()), None);
+        assert_eq!(combine_records(vec![all(), rest(), None, None], rows()), None);
         let loading =
             text(r#"{"snapshots":[],"tables":[{"schema":"d","table":"x","create":"..","first":0}]}"#);
-        let found = known(vec![None, None, None, loading], std::iter::empty()).unwrap();
+        let found = combine_records(vec![None, None, None, loading], std::iter::empty()).unwrap();
         assert_eq!(found.tables, BTreeSet::from([name("x")]));
     }
 }

@@ -7,16 +7,19 @@ use dm_schema::{RowWriter, RowWriterOptions, TableModel, TableName, TableTokenRe
 use tracing::warn;
 
 use super::{
-    catalog::Catalog,
-    compatibility::{logs_charsets, other_charset, unwritable, unwritable_now, usable},
-    foreign_keys::{ForeignKeys, connected},
+    compatibility::{
+        check_replicable, logs_charsets, unlogged_charset_advice, unwritable_event_error,
+        unwritable_table_error,
+    },
+    foreign_keys::{ForeignKeys, connected_tables},
+    live_catalogs::LiveCatalogs,
     names::table_number,
-    row_definition::RowDefinitions,
+    row_definition::DefinitionResolver,
     running_ddl::RunningDdl,
-    servers::Servers,
-    table::Table,
+    schema_tracker::SchemaTracker,
+    table::ReplicatedTable,
     unverified::UnverifiedTables,
-    writers::{ToDrain, Writers},
+    writers::{TokenSwitch, WriterCache},
 };
 use crate::{
     checkpoint::stored::{PendingDdl, StoredTables},
@@ -25,13 +28,13 @@ use crate::{
     guards::cascades::RiskyChanges,
     privileges::Grants,
     rules::{Rules, row_filter::RowFilter},
-    source::{Definitions, damaged},
+    source::{SourceCatalog, corrupt_event_failure},
 };
 
 /// The replicated tables of one subtask.
-pub struct Tables {
-    pub catalog: Catalog,
-    pub servers: Servers,
+pub struct TableRegistry {
+    pub tracker: SchemaTracker,
+    pub servers: LiveCatalogs,
     /// The privileges of the source account, once a statement-format write has needed them.
     pub source_grants: Option<Grants>,
     task: String,
@@ -39,45 +42,45 @@ pub struct Tables {
     /// target.
     time_zone: (Option<String>, Option<String>),
     foreign_keys: ForeignKeys,
-    writers: Writers,
+    writers: WriterCache,
     unverified: UnverifiedTables,
     running: Option<RunningDdl>,
 }
 
-impl Tables {
+impl TableRegistry {
     pub fn new(context: &SubtaskContext, stored: StoredTables) -> Result<Self, Failure> {
         let checked = crate::context::foreign_key_checks(&context.subtask);
         Ok(Self {
-            catalog: Catalog::new(
+            tracker: SchemaTracker::new(
                 Rules::new(&context.subtask)?,
-                context.others.iter().map(Rules::new).collect::<Result<_, _>>()?,
+                context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?,
                 context.subtask.shard_mode.is_some(),
-                stored.in_cluster(&context.cluster_id),
+                stored.for_cluster(&context.cluster_id),
             ),
-            servers: Servers::new(context),
+            servers: LiveCatalogs::new(context),
             source_grants: None,
             task: context.task.clone(),
             time_zone: (context.subtask.timezone.clone(), None),
             foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
-            writers: Writers::default(),
+            writers: WriterCache::default(),
             unverified: UnverifiedTables::new(Arc::clone(&context.status)),
             running: None,
         })
     }
 
-    pub fn source(&mut self) -> &mut Definitions {
+    pub fn source_catalog(&mut self) -> &mut SourceCatalog {
         &mut self.servers.source
     }
 
     /// Records which tables the source has. Their definitions are read only when rows arrive. A failure is
     /// only logged.
     pub async fn list_source_tables(&mut self) {
-        match self.servers.source.tables().await {
+        match self.servers.source.list_tables().await {
             Ok(names) => {
-                let catalog = &mut self.catalog;
+                let catalog = &mut self.tracker;
                 if !catalog.others.is_empty() {
                     let listed = names.iter().filter(|name| catalog.may_be_shared(name)).cloned().collect();
-                    catalog.listed.begin(listed);
+                    catalog.listed.initialise(listed);
                 }
                 catalog.add_existing(names.into_iter());
             }
@@ -91,7 +94,7 @@ impl Tables {
     /// Reads the default character sets of the source's databases.
     pub async fn read_charsets(&mut self) -> Result<(), Failure> {
         let charsets = self.servers.source.schema_charsets().await?;
-        self.catalog.add_charsets(charsets);
+        self.tracker.add_charsets(charsets);
         Ok(())
     }
 
@@ -101,62 +104,65 @@ impl Tables {
         &mut self,
         map: &Arc<TableMap>,
         at: &BinlogPosition,
-    ) -> Result<Option<Arc<Table>>, Failure> {
-        if let Some(table) = self.writers.of_map(map) {
+    ) -> Result<Option<Arc<ReplicatedTable>>, Failure> {
+        if let Some(table) = self.writers.get_by_map(map) {
             return Ok(table);
         }
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
-        let filter = RowFilter::new(&self.catalog.rules, &name);
-        let table = match self.catalog.rules.target_of(&name)? {
+        let filter = RowFilter::new(&self.tracker.rules, &name);
+        let table = match self.tracker.rules.target_of(&name)? {
             None => None,
             Some(_) if filter.skips_all() => None,
-            Some(target) => Some(self.table(map, name, target, at).await?),
+            Some(target) => Some(self.prepare_table(map, name, target, at).await?),
         };
-        self.writers.remember(map, table.clone());
+        self.writers.insert_map(map, table.clone());
         Ok(table)
     }
 
     /// Returns the changes that may start a cascade which the filters keep from the target.
     pub async fn risky_changes(&mut self, context: &SubtaskContext) -> Result<&RiskyChanges, Failure> {
-        self.foreign_keys.risky_changes(context, &self.catalog.rules, &mut self.servers.target).await
+        self.foreign_keys.risky_changes(context, &self.tracker.rules, &mut self.servers.target).await
     }
 
     /// Returns the cached result of [`Self::resolve`] for this table map, if there is one.
-    pub fn resolved(&self, map: &Arc<TableMap>) -> Option<Option<Arc<Table>>> {
-        self.writers.of_map(map)
+    pub fn cached_resolution(&self, map: &Arc<TableMap>) -> Option<Option<Arc<ReplicatedTable>>> {
+        self.writers.get_by_map(map)
     }
 
     /// Returns whether unwritten rows of a table count as filtered, as opposed to belonging to a table that
     /// is not migrated.
-    pub fn filters(&self, map: &TableMap, table: Option<&Table>) -> bool {
-        let rules = &self.catalog.rules;
+    pub fn counts_as_filtered(&self, map: &TableMap, table: Option<&ReplicatedTable>) -> bool {
+        let rules = &self.tracker.rules;
         let name = || TableName::new(map.schema_lossy(), map.table_lossy());
         table.is_some() || (!rules.events.is_empty() && matches!(rules.target_of(&name()), Ok(Some(_))))
     }
 
     /// Checks the table's definition against `map`. Returns the cached table, or builds its row writer,
     /// filters and ordering from the source and target definitions.
-    async fn table(
+    async fn prepare_table(
         &mut self,
         map: &TableMap,
         name: TableName,
         target: TableName,
         at: &BinlogPosition,
-    ) -> Result<Arc<Table>, Failure> {
-        if let Some(error) = &map.unreadable {
-            return Err(damaged(format!("in the table map of {name} at {}", at.text()), error.clone()));
+    ) -> Result<Arc<ReplicatedTable>, Failure> {
+        if let Some(error) = &map.columns_error {
+            return Err(corrupt_event_failure(
+                format!("in the table map of {name} at {}", at.text()),
+                error.clone(),
+            ));
         }
-        let (catalog, servers) = (&mut self.catalog, &mut self.servers);
-        let mut definitions = RowDefinitions { catalog, servers, map, name: &name, target: &target, at };
-        let mut model = definitions.find().await?;
+        let (tracker, servers) = (&mut self.tracker, &mut self.servers);
+        let mut definitions = DefinitionResolver { tracker, servers, map, name: &name, target: &target, at };
+        let mut model = definitions.resolve().await?;
         if let Some(table) = self.writers.get(&name) {
             return Ok(Arc::clone(table));
         }
-        if let Some(error) = &map.unread_metadata {
+        if let Some(error) = &map.metadata_error {
             warn!(table = %name, %error, "the column metadata in the binlog does not match the table's columns; decoding rows with the \
              table definition only");
         }
-        let Some(target_model) = definitions.servers.target.model(&target).await? else {
+        let Some(target_model) = definitions.servers.target.read_model(&target).await? else {
             return Err(Failure::new(
                 Code::TargetTableMissing,
                 format!(
@@ -165,52 +171,53 @@ impl Tables {
                 ),
             ));
         };
-        usable(&model, &target_model)?;
+        check_replicable(&model, &target_model)?;
         definitions.complete_charsets(&mut model).await?;
-        let compared = definitions.with_collations(&model).await?;
-        let filter = RowFilter::new(&self.catalog.rules, &name)
-            .with_expressions(&self.catalog.rules, &compared)
+        let compared = definitions.model_for_filters(&model).await?;
+        let filter = RowFilter::new(&self.tracker.rules, &name)
+            .with_expressions(&self.tracker.rules, &compared)
             .map_err(|f| f.context(format!("rows of {name} at {}", at.text())))?;
-        if let Some(stored) = self.catalog.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
-            model = model.with_names(&stored.merge.renamed);
+        if let Some(stored) = self.tracker.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
+            model = model.with_renamed_columns(&stored.merge.renamed);
         }
-        let mut writer = self.writer(map, &name, &model, &target_model)?;
-        self.unverified.examine(&target, &target_model);
-        if writer.has_own_times() {
+        let mut writer = self.build_row_writer(map, &name, &model, &target_model)?;
+        self.unverified.report_if_unverifiable(&target, &target_model);
+        if writer.has_auto_datetimes() {
             let (wanted, found) = &mut self.time_zone;
             let zone = match found.take() {
                 Some(zone) => zone,
-                None => self.servers.target.time_zone(wanted.as_deref()).await?,
+                None => self.servers.target.resolve_time_zone(wanted.as_deref()).await?,
             };
             writer.set_time_zone(&zone);
             *found = Some(zone);
         }
-        let group = self.foreign_keys.group(&target, &mut self.servers.target).await?;
+        let group = self.foreign_keys.group_token(&target, &mut self.servers.target).await?;
         if group.is_some() {
-            writer.use_table_token(TableTokenReason::Asked("foreign keys"), group);
+            writer.use_table_token(TableTokenReason::Requested("foreign keys"), group);
         }
         if model.sequence {
             // The last value of a sequence must be applied last.
-            writer.use_table_token(TableTokenReason::Asked("a sequence"), None);
+            writer.use_table_token(TableTokenReason::Requested("a sequence"), None);
         }
-        let doubted = !logs_charsets(map) && writer.doubt_charsets();
-        let other_charset = doubted.then(|| other_charset(&self.task, &self.catalog.rules.source_id, &name));
-        self.writers.unify(&target, &mut writer);
-        let referenced = self.foreign_keys.referenced(&model, &target, &self.servers.target).await?;
+        let doubted = !logs_charsets(map) && writer.distrust_charsets();
+        let charset_advice =
+            doubted.then(|| unlogged_charset_advice(&self.task, &self.tracker.rules.source_id, &name));
+        self.writers.unify_token_modes(&target, &mut writer);
+        let referenced = self.foreign_keys.referenced_columns(&model, &target, &self.servers.target).await?;
         if referenced.is_some() {
             writer.keep_child_timestamps(&self.servers.target.cascade_descendants(&target).await?);
         }
-        let table = Arc::new(Table {
+        let table = Arc::new(ReplicatedTable {
             source: name,
             hints: model.column_hints(),
             writer,
-            cascades: group.is_some() && self.foreign_keys.cascade_unlogged(),
+            cascades: group.is_some() && self.foreign_keys.has_unlogged_cascades(),
             referenced,
-            checked: self.foreign_keys.checked(),
+            foreign_key_checks: self.foreign_keys.checks_enabled(),
             number: table_number(&target),
-            shared: self.catalog.others_write_to(&target),
-            noted: Arc::default(),
-            other_charset,
+            shared: self.tracker.others_write_to(&target),
+            safe_mode_warned: Arc::default(),
+            charset_advice,
             sequence: model.sequence,
             filter,
         });
@@ -218,69 +225,69 @@ impl Tables {
         Ok(table)
     }
 
-    fn writer(
+    fn build_row_writer(
         &self,
         map: &TableMap,
         name: &TableName,
         model: &TableModel,
         target_model: &TableModel,
     ) -> Result<RowWriter, Failure> {
-        let Catalog { rules, others, .. } = &self.catalog;
+        let SchemaTracker { rules, others, .. } = &self.tracker;
         let target = &target_model.name;
-        let extracted = rules.extracted(name)?;
+        let extracted = rules.extracted_columns(name)?;
         // If several tables merge into one, only the full row image identifies a row.
         let merged = !others.is_empty() || name != target;
         let mut writer =
             RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
-                .map_err(|e| unwritable_now(&self.task, &rules.source_id, name, target, e, map))?;
-        if self.catalog.is_merged(target) {
-            let expected = writer.expect_keys(model, target_model, &extracted);
-            expected.map_err(|e| unwritable(name, target, e))?;
-            let merge = self.catalog.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
-            writer.distrust(&merge.loose);
-            writer.tell_apart(target_model, &merge.left);
+                .map_err(|e| unwritable_event_error(&self.task, &rules.source_id, name, target, e, map))?;
+        if self.tracker.is_merged(target) {
+            let expected = writer.anticipate_unique_keys(model, target_model, &extracted);
+            expected.map_err(|e| unwritable_table_error(name, target, e))?;
+            let merge = self.tracker.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
+            writer.set_unreliable_columns(&merge.loose);
+            writer.exclude_other_shards(target_model, &merge.left);
         }
         #[cfg(feature = "test-switches")]
-        crate::test_switches::break_writer(&mut writer);
+        crate::test_switches::inject_writer_faults(&mut writer);
         Ok(writer)
     }
 
     /// Serialises all further changes of a table with one conflict token, because its row images lack unique
     /// key columns.
-    pub fn order_as_a_whole(&mut self, table: &Table) {
+    pub fn switch_to_table_token(&mut self, table: &ReplicatedTable) {
         let mut writer = table.writer.clone();
-        writer.use_table_token(TableTokenReason::Asked("row images"), None);
+        writer.use_table_token(TableTokenReason::Requested("row images"), None);
         let target = writer.target().clone();
-        self.writers.unify(&target, &mut writer);
+        self.writers.unify_token_modes(&target, &mut writer);
     }
 
     /// Takes the pending switch to a table token. The caller must apply the table's earlier changes first,
     /// because they lack that token.
-    pub fn take_to_drain(&mut self) -> Option<ToDrain> {
-        self.writers.take_to_drain()
+    pub fn take_token_switch(&mut self) -> Option<TokenSwitch> {
+        self.writers.take_token_switch()
     }
 
     /// Applies the effects of a DDL event, and invalidates all cached tables and foreign keys.
-    pub fn replace(&mut self, pending: PendingDdl) {
-        self.catalog.apply(pending);
-        self.writers.forget();
-        self.foreign_keys.forget();
+    pub fn apply_ddl(&mut self, pending: PendingDdl) {
+        self.tracker.apply(pending);
+        self.writers.invalidate();
+        self.foreign_keys.invalidate();
     }
 
     /// Applies the effects of a DDL event that affects only `targets` (in lower case), and keeps the other
     /// tables cached.
-    pub fn replace_of(&mut self, targets: &[TableName], pending: PendingDdl) {
-        self.writers.forget_of(targets, &pending);
+    pub fn apply_ddl_to_tables(&mut self, targets: &[TableName], pending: PendingDdl) {
+        self.writers.invalidate_tables(targets, &pending);
         if targets.len() > 1 {
             // The DDL may have changed the foreign keys that connect the tables.
-            self.foreign_keys.forget();
+            self.foreign_keys.invalidate();
         }
-        self.catalog.apply(pending);
+        self.tracker.apply(pending);
     }
 
     /// Returns `targets` and all tables that foreign keys on the target connect to them, in lower case.
-    pub async fn connected(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
-        Ok(connected(targets, &self.servers.target.foreign_keys().await?))
+    pub async fn connected_tables(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
+        Ok(connected_tables(targets, &self.servers.target.foreign_keys().await?))
     }
 
     /// Registers DDL that runs in the background while rows of other tables are applied. Rows of `targets`
@@ -292,7 +299,7 @@ impl Tables {
     /// Applies the effects of the background DDL, which has finished.
     pub fn end_ddl(&mut self) {
         if let Some(RunningDdl { targets, pending }) = self.running.take() {
-            self.replace_of(&targets, pending);
+            self.apply_ddl_to_tables(&targets, pending);
         }
     }
 
@@ -302,16 +309,16 @@ impl Tables {
     }
 
     /// Returns whether the rows of a table have to wait for the background DDL.
-    pub fn waits(&self, map: &TableMap) -> Result<bool, Failure> {
-        self.running.as_ref().map_or(Ok(false), |running| running.concerns(map, &self.catalog.rules))
+    pub fn is_blocked_by_ddl(&self, map: &TableMap) -> Result<bool, Failure> {
+        self.running.as_ref().map_or(Ok(false), |running| running.blocks(map, &self.tracker.rules))
     }
 
     /// Returns the definitions to store, if they have changed since the last call.
     pub fn take_changed(&mut self) -> Option<StoredTables> {
-        self.catalog.take_changed().then(|| self.to_stored())
+        self.tracker.take_changed().then(|| self.to_stored())
     }
 
     pub fn to_stored(&self) -> StoredTables {
-        self.catalog.to_stored(self.running.as_ref().map(|running| running.pending.clone()))
+        self.tracker.to_stored(self.running.as_ref().map(|running| running.pending.clone()))
     }
 }

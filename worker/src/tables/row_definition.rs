@@ -1,15 +1,17 @@
 //! Finds the table definition that matches a row event.
 use dm_binlog::{BinlogPosition, TableMap};
 use dm_proto::error::Code;
-use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_from_events};
+use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_table_from_map};
 
-use super::{catalog::Catalog, compatibility::without_history, servers::Servers};
-use crate::{checkpoint::stored::StoredTable, failure::Failure, transaction::text::charset_of};
+use super::{
+    compatibility::reject_system_versioned, live_catalogs::LiveCatalogs, schema_tracker::SchemaTracker,
+};
+use crate::{checkpoint::stored::StoredTable, failure::Failure, transaction::text::charset_of_collation};
 
 /// The inputs for finding the definition with which the rows of one table are decoded.
-pub struct RowDefinitions<'a> {
-    pub catalog: &'a mut Catalog,
-    pub servers: &'a mut Servers,
+pub struct DefinitionResolver<'a> {
+    pub tracker: &'a mut SchemaTracker,
+    pub servers: &'a mut LiveCatalogs,
     /// The TABLE_MAP event that precedes the rows.
     pub map: &'a TableMap,
     pub name: &'a TableName,
@@ -17,46 +19,46 @@ pub struct RowDefinitions<'a> {
     pub at: &'a BinlogPosition,
 }
 
-impl RowDefinitions<'_> {
+impl DefinitionResolver<'_> {
     /// Returns a definition that matches the table map, and tracks it. Tries the tracked definition, the
     /// source's current one, the target's, and finally the metadata in the event.
-    pub async fn find(&mut self) -> Result<TableModel, Failure> {
+    pub async fn resolve(&mut self) -> Result<TableModel, Failure> {
         let Self { map, name, target, at, .. } = *self;
         let mut misfit = None;
-        if let Some(mut stored) = self.catalog.get(name).cloned() {
+        if let Some(mut stored) = self.tracker.get(name).cloned() {
             if map.columns.iter().any(|c| c.charset.is_some()) {
                 // The event has the character sets, so the database default is not needed.
                 stored.charset.clear();
             }
             let model = stored.model()?;
-            without_history(&model)?;
+            reject_system_versioned(&model)?;
             match model.verify_against(map) {
                 Ok(()) if stored.merge.unchecked => {
-                    self.same_names(&model).await?;
-                    self.catalog.confirm(stored);
+                    self.check_unambiguous_columns(&model).await?;
+                    self.tracker.confirm(stored);
                     return Ok(model);
                 }
                 Ok(()) => return Ok(model),
                 // A definition that came from the binlog must match, because there is no better one.
                 Err(error) if stored.known_gtids.is_empty() && stored.known_file.is_empty() => {
-                    if let Some((stored, model)) = self.with_other_charset(stored).await? {
-                        self.catalog.confirm(stored);
+                    if let Some((stored, model)) = self.retry_with_current_charsets(stored).await? {
+                        self.tracker.confirm(stored);
                         return Ok(model);
                     }
-                    return Err(mismatch(name, at, &error));
+                    return Err(definition_mismatch_error(name, at, &error));
                 }
                 Err(error) => misfit = Some(error),
             }
         }
         if misfit.is_none()
-            && let Some(stored) = self.servers.at_source(name).await?
+            && let Some(stored) = self.servers.source_definition(name).await?
         {
             let model = stored.model()?;
-            without_history(&model)?;
+            reject_system_versioned(&model)?;
             match model.verify_against(map) {
                 Ok(()) => {
-                    self.same_names(&model).await?;
-                    self.catalog.confirm(stored);
+                    self.check_unambiguous_columns(&model).await?;
+                    self.tracker.confirm(stored);
                     return Ok(model);
                 }
                 Err(error) => misfit = Some(error),
@@ -64,27 +66,27 @@ impl RowDefinitions<'_> {
         }
         // The source has altered or dropped the table since, but the target still has the definition of this
         // position.
-        if let Some(create) = self.servers.target.read(target).await? {
-            let stored = StoredTable::of(name, create);
+        if let Some(create) = self.servers.target.read_definition(target).await? {
+            let stored = StoredTable::from_create(name, create);
             let model = stored.model()?;
             match model.verify_against(map) {
                 Ok(()) => {
-                    self.catalog.confirm(stored);
+                    self.tracker.confirm(stored);
                     return Ok(model);
                 }
                 Err(error) => misfit = Some(misfit.unwrap_or(error)),
             }
         }
         // Neither server has the definition of this position, but the event may have full metadata.
-        if let Some(create) = create_from_events(map, charset_of) {
-            let stored = StoredTable::of(name, create);
+        if let Some(create) = create_table_from_map(map, charset_of_collation) {
+            let stored = StoredTable::from_create(name, create);
             let model = stored.model()?;
-            model.verify_against(map).map_err(|error| mismatch(name, at, &error))?;
-            self.catalog.confirm(stored);
+            model.verify_against(map).map_err(|error| definition_mismatch_error(name, at, &error))?;
+            self.tracker.confirm(stored);
             return Ok(model);
         }
         Err(match misfit {
-            Some(error) => mismatch(name, at, &error),
+            Some(error) => definition_mismatch_error(name, at, &error),
             None => Failure::new(
                 Code::TargetTableMissing,
                 format!(
@@ -99,7 +101,7 @@ impl RowDefinitions<'_> {
     /// Retries a definition with the table's current character set on the source, then on the target, and
     /// returns the first variant whose column sizes match. The database may have had another default when the
     /// table was created.
-    async fn with_other_charset(
+    async fn retry_with_current_charsets(
         &mut self,
         stored: StoredTable,
     ) -> Result<Option<(StoredTable, TableModel)>, Failure> {
@@ -107,7 +109,7 @@ impl RowDefinitions<'_> {
             return Ok(None);
         }
         let on_source = self.servers.source_model(&stored.name()).await?.and_then(|model| model.charset);
-        let on_target = self.servers.target.model(self.target).await?.and_then(|model| model.charset);
+        let on_target = self.servers.target.read_model(self.target).await?.and_then(|model| model.charset);
         for charset in on_source.into_iter().chain(on_target) {
             let other = StoredTable { charset, ..stored.clone() };
             let model = other.model()?;
@@ -123,13 +125,13 @@ impl RowDefinitions<'_> {
     ///
     /// The source's current definition may be newer than the rows. If columns of equal type have been renamed
     /// or reordered since, only the target shows it, unless the events have column names.
-    async fn same_names(&mut self, model: &TableModel) -> Result<(), Failure> {
+    async fn check_unambiguous_columns(&mut self, model: &TableModel) -> Result<(), Failure> {
         let Self { map, name, target, at, .. } = *self;
         if map.columns.iter().all(|c| c.name.is_some()) {
             return Ok(());
         }
-        let Some(other) = self.servers.target.model(target).await? else { return Ok(()) };
-        let other = self.catalog.without_extracted(name, other)?;
+        let Some(other) = self.servers.target.read_model(target).await? else { return Ok(()) };
+        let other = self.tracker.without_extracted(name, other)?;
         let same =
             other.columns.iter().zip(&model.columns).all(|(a, b)| a.is_named(&b.name) && same_members(a, b));
         if same || other.verify_against(map).is_err() {
@@ -176,7 +178,7 @@ impl RowDefinitions<'_> {
     /// target, which would then misinterpret the bytes.
     async fn add_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
         let Self { map, name, .. } = *self;
-        let logged = |at: usize| map.columns.get(at)?.charset.and_then(charset_of);
+        let logged = |at: usize| map.columns.get(at)?.charset.and_then(charset_of_collation);
         for (at, column) in model.columns.iter_mut().enumerate().filter(|(_, c)| c.ty.kind.is_text()) {
             if let Some(charset) = logged(at).filter(|c| *c != "binary") {
                 column.charset = Some(charset.to_owned());
@@ -188,7 +190,7 @@ impl RowDefinitions<'_> {
         }
         let on_source = self.servers.source_model(name).await?;
         let of_table = |column: &Column| on_source.as_ref()?.column(&column.name)?.charset.clone();
-        let schema = self.catalog.charset(&name.schema).map(str::to_owned);
+        let schema = self.tracker.charset(&name.schema).map(str::to_owned);
         let filled = |first: &dyn Fn(&Column) -> Option<String>,
                       second: &dyn Fn(&Column) -> Option<String>| {
             let mut filled = model.clone();
@@ -206,8 +208,8 @@ impl RowDefinitions<'_> {
 
     /// Returns `model` with its collations filled in if the table has expression filters, which must compare
     /// strings as the source does.
-    pub async fn with_collations(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
-        if self.catalog.rules.expressions.about(self.name).next().is_none() {
+    pub async fn model_for_filters(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
+        if self.tracker.rules.expressions.filter_names(self.name).next().is_none() {
             return Ok(model.clone());
         }
         self.add_collations(model.clone()).await
@@ -244,7 +246,11 @@ fn same_members(a: &dm_schema::Column, b: &dm_schema::Column) -> bool {
     !matches!(b.ty.kind, TypeKind::Enum | TypeKind::Set) || a.ty.members_agree(&b.ty)
 }
 
-fn mismatch(name: &TableName, at: &BinlogPosition, error: &dm_schema::ModelError) -> Failure {
+fn definition_mismatch_error(
+    name: &TableName,
+    at: &BinlogPosition,
+    error: &dm_schema::ModelError,
+) -> Failure {
     Failure::new(
         Code::ColumnCountMismatch,
         format!("the definition of table {name} does not match its row events at {}", at.text()),

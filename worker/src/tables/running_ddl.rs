@@ -2,7 +2,7 @@
 use dm_binlog::TableMap;
 use dm_schema::TableName;
 
-use super::names::lower;
+use super::names::lowercase_name;
 use crate::{checkpoint::stored::PendingDdl, failure::Failure, rules::Rules};
 
 #[derive(Debug)]
@@ -15,8 +15,8 @@ pub struct RunningDdl {
 
 impl RunningDdl {
     /// Returns whether the rows of a table have to wait for this statement.
-    pub fn concerns(&self, map: &TableMap, rules: &Rules) -> Result<bool, Failure> {
+    pub fn blocks(&self, map: &TableMap, rules: &Rules) -> Result<bool, Failure> {
         let target = rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?;
-        Ok(target.is_some_and(|target| self.targets.contains(&lower(&target))))
+        Ok(target.is_some_and(|target| self.targets.contains(&lowercase_name(&target))))
     }
 }

@@ -8,7 +8,7 @@ use crate::rules::row_filter::RowFilter;
 
 /// A source table with everything that is needed to decode, filter and write its rows.
 #[derive(Clone)]
-pub struct Table {
+pub struct ReplicatedTable {
     pub source: TableName,
     pub hints: Vec<ColumnHint>,
     pub writer: RowWriter,
@@ -18,23 +18,23 @@ pub struct Table {
     /// The columns that such keys refer to, or `None` if no such key refers to this table.
     pub referenced: Option<Vec<usize>>,
     /// Whether the target sessions always have `foreign_key_checks` on.
-    pub checked: bool,
+    pub foreign_key_checks: bool,
     /// Number of the target's table, see [`super::names::table_number`].
     pub number: u64,
     /// Whether the rules of the task's other sources allow them to write to the target table.
     pub shared: bool,
     /// Set after the warning that safe mode cannot protect this table has been logged.
-    pub noted: Arc<AtomicBool>,
+    pub safe_mode_warned: Arc<AtomicBool>,
     /// The advice for a character set mismatch, if the source logs no character sets.
-    pub other_charset: Option<String>,
+    pub charset_advice: Option<String>,
     /// Whether the table is a sequence, for which the same value may arrive repeatedly.
     pub sequence: bool,
     pub filter: RowFilter,
 }
 
-impl Table {
+impl ReplicatedTable {
     /// Returns whether a row change triggers a cascading action that the target has to repeat.
-    pub fn cascades_with(&self, change: RowChange<'_, '_>) -> bool {
+    pub fn triggers_cascade(&self, change: RowChange<'_, '_>) -> bool {
         let Some(referenced) = &self.referenced else { return false };
         match change {
             RowChange::Insert { .. } => false,

@@ -15,19 +15,19 @@ pub struct TokenModes {
 
 /// How to reconcile a table's token mode with the other tables that have the same target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unify {
+pub enum TokenAdjustment {
     /// The table is the first for its target, or has the same mode as the others.
-    Agrees,
+    Unchanged,
     /// The other tables already use this table token, so this table adopts it.
-    Follow(u64),
+    Adopt(u64),
     /// The other tables use key tokens. They switch to this table token once their sent changes are applied.
-    Change(u64),
+    SwitchAll(u64),
 }
 
 impl TokenModes {
     /// Compares a table's token mode with the mode in use for `target`, records the common mode, and returns
     /// what has to change.
-    pub fn unify(&mut self, target: &TableName, mode: &TokenMode) -> Unify {
+    pub fn unify(&mut self, target: &TableName, mode: &TokenMode) -> TokenAdjustment {
         let own = match mode {
             TokenMode::Keys => None,
             TokenMode::Table { token, .. } => Some(*token),
@@ -35,22 +35,22 @@ impl TokenModes {
         let key = TableName::new(target.schema.to_lowercase(), target.table.to_lowercase());
         let before = *self.by_target.entry(key.clone()).or_insert(own);
         match (before, own) {
-            (Some(token), None) => Unify::Follow(token),
+            (Some(token), None) => TokenAdjustment::Adopt(token),
             (None, Some(token)) => {
                 self.by_target.insert(key, own);
-                Unify::Change(token)
+                TokenAdjustment::SwitchAll(token)
             }
-            _ => Unify::Agrees,
+            _ => TokenAdjustment::Unchanged,
         }
     }
 
     /// Forgets the mode of `target` (in lower case). All changes of that table must have been applied.
-    pub fn forget_one(&mut self, target: &TableName) {
+    pub fn remove(&mut self, target: &TableName) {
         self.by_target.remove(target);
     }
 
     /// Forgets all modes. All changes must have been applied.
-    pub fn forget(&mut self) {
+    pub fn clear(&mut self) {
         self.by_target.clear();
     }
 }
@@ -65,12 +65,12 @@ mod tests {
         let target = TableName::new("d", "T");
         let table = TokenMode::Table { token: 7, reason: TableTokenReason::NoKey };
         let mut modes = TokenModes::default();
-        assert_eq!(modes.unify(&target, &TokenMode::Keys), Unify::Agrees);
-        assert_eq!(modes.unify(&target, &TokenMode::Keys), Unify::Agrees);
-        assert_eq!(modes.unify(&TableName::new("d", "t"), &table), Unify::Change(7));
-        assert_eq!(modes.unify(&target, &TokenMode::Keys), Unify::Follow(7));
-        assert_eq!(modes.unify(&target, &table), Unify::Agrees);
-        modes.forget();
-        assert_eq!(modes.unify(&target, &TokenMode::Keys), Unify::Agrees);
+        assert_eq!(modes.unify(&target, &TokenMode::Keys), TokenAdjustment::Unchanged);
+        assert_eq!(modes.unify(&target, &TokenMode::Keys), TokenAdjustment::Unchanged);
+        assert_eq!(modes.unify(&TableName::new("d", "t"), &table), TokenAdjustment::SwitchAll(7));
+        assert_eq!(modes.unify(&target, &TokenMode::Keys), TokenAdjustment::Adopt(7));
+        assert_eq!(modes.unify(&target, &table), TokenAdjustment::Unchanged);
+        modes.clear();
+        assert_eq!(modes.unify(&target, &TokenMode::Keys), TokenAdjustment::Unchanged);
     }
 }

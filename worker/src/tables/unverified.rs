@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_proto::error::Code;
 use dm_schema::{TableModel, TableName, has_unchecked_generated_columns};
 
-use crate::{failure::Failure, guards::name_list, status::SubtaskStatus};
+use crate::{failure::Failure, guards::format_name_list, status::SubtaskStatus};
 
 const FINDING: &str = "unverified_generated_columns";
 
@@ -21,14 +21,14 @@ impl UnverifiedTables {
 
     /// Adds a target table to the finding if its stored generated columns cannot be compared. Call it before
     /// the table's first row.
-    pub fn examine(&mut self, name: &TableName, table: &TableModel) {
+    pub fn report_if_unverifiable(&mut self, name: &TableName, table: &TableModel) {
         if !has_unchecked_generated_columns(table) || !self.names.insert(name.to_string()) {
             return;
         }
         let message = format!(
             "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
              worker cannot compare the values with the source's: {}",
-            name_list(&Vec::from_iter(self.names.iter().cloned()))
+            format_name_list(&Vec::from_iter(self.names.iter().cloned()))
         );
         let finding = Failure::new(Code::ValueNotRepresentable, message)
             .workaround("Compare these columns on both servers before you switch the application.");

@@ -3,12 +3,12 @@ use dm_dial::Query as _;
 use dm_schema::{quote_identifier, quote_string};
 use mysql_async::Conn;
 
-use super::TargetDefinitions;
+use super::TargetCatalog;
 use crate::{connection, failure::Failure};
 
 /// The definition and the objects of a database on the target.
 #[derive(Debug, Default)]
-pub struct Contents {
+pub struct DatabaseContents {
     /// The output of `SHOW CREATE DATABASE`.
     pub create: String,
     /// The default character set.
@@ -17,45 +17,48 @@ pub struct Contents {
     /// The names of the tables, without views.
     pub tables: Vec<String>,
     /// Views, routines and events, each with its kind.
-    pub others: Vec<String>,
+    pub other_objects: Vec<String>,
     /// Whether the account lacks the privileges to see routines or events, so that `other_objects` may be
     /// incomplete.
     pub hides_objects: bool,
     /// Whether the server compares table names case-insensitively.
-    pub folds: bool,
+    pub ignores_case: bool,
 }
 
-impl Contents {
+impl DatabaseContents {
     pub fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.others.is_empty()
+        self.tables.is_empty() && self.other_objects.is_empty()
     }
 
     /// Returns a table name in the form in which the target compares it: in lower case if the target ignores
     /// case.
-    pub fn folded(&self, table: &str) -> String {
-        if self.folds { table.to_lowercase() } else { table.to_owned() }
+    pub fn comparable_name(&self, table: &str) -> String {
+        if self.ignores_case { table.to_lowercase() } else { table.to_owned() }
     }
 }
 
-impl TargetDefinitions {
+impl TargetCatalog {
     /// Lists the objects in a database on the target. Returns `None` if the database does not exist.
-    pub async fn contents(&self, schema: &str) -> Result<Option<Contents>, Failure> {
+    pub async fn database_contents(&self, schema: &str) -> Result<Option<DatabaseContents>, Failure> {
         let message =
             format!("cannot list the objects of database {} on the target", quote_identifier(schema));
         let work = async {
             // Use a separate connection, because `USE` changes the session.
-            let mut conn = connection::open(self.reading.server()).await?;
-            let contents = read(&mut conn, schema).await?;
+            let mut conn = connection::open(self.connection.server()).await?;
+            let contents = read_database_contents(&mut conn, schema).await?;
             // Nothing was written, so an error while disconnecting does not matter.
             let _ = conn.disconnect().await;
             Ok(contents)
         };
-        super::definitions::QUERY_TIMEOUT.query(&message, work).await
+        super::target_catalog::QUERY_TIMEOUT.query(&message, work).await
     }
 }
 
 /// Selects a database with `USE` and lists its objects. Returns `None` if the database does not exist.
-async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Contents>> {
+async fn read_database_contents(
+    conn: &mut Conn,
+    schema: &str,
+) -> mysql_async::Result<Option<DatabaseContents>> {
     let show = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
     let create = match conn.query_first::<(String, String), _>(show).await {
         Err(mysql_async::Error::Server(e)) if e.code == connection::UNKNOWN_DATABASE => return Ok(None),
@@ -65,12 +68,13 @@ async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Conte
     let session: Option<(String, String, bool)> = conn
         .query_first("SELECT @@character_set_database, @@collation_database, @@lower_case_table_names > 0")
         .await?;
-    let (charset, collation, folds) = session.unwrap_or_default();
-    let mut contents = Contents { create, charset, collation, folds, ..Contents::default() };
+    let (charset, collation, ignores_case) = session.unwrap_or_default();
+    let mut contents =
+        DatabaseContents { create, charset, collation, ignores_case, ..DatabaseContents::default() };
     let tables: Vec<(String, String)> = conn.query("SHOW FULL TABLES").await?;
     for (name, kind) in tables {
         if kind.ends_with("VIEW") {
-            contents.others.push(format!("view {}", quote_identifier(&name)));
+            contents.other_objects.push(format!("view {}", quote_identifier(&name)));
         } else {
             contents.tables.push(name);
         }
@@ -85,7 +89,9 @@ async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Conte
     ];
     for sql in others {
         let named: Vec<(String, String)> = conn.query(sql).await?;
-        contents.others.extend(named.iter().map(|(kind, name)| format!("{kind} {}", quote_identifier(name))));
+        contents
+            .other_objects
+            .extend(named.iter().map(|(kind, name)| format!("{kind} {}", quote_identifier(name))));
     }
     Ok(Some(contents))
 }

@@ -1,13 +1,13 @@
 //! Converts errors of the target protocol into failures of a subtask.
 use dm_proto::error::{Code, Scope};
 use dm_schema::{quote_identifier, quote_string};
-use dm_target::{DdlJobState, TargetError, Verdict};
+use dm_target::{DdlJobState, Recovery, TargetError};
 use tracing::warn;
 
 use crate::{
     connection::NO_SUCH_TABLE,
     context::Process,
-    failure::{Failure, NO_CLEAR_TEXT, Next},
+    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED},
 };
 
 const DISK_FULL: u16 = 1021;
@@ -21,21 +21,21 @@ const ROW_TOO_LARGE: u16 = 8025;
 /// Converts an error of the target protocol into a failure. If the fence rejected a write, also counts and
 /// logs the rejection.
 pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &TargetError) -> Failure {
-    if error.is_refusal() {
-        process.metrics.packet_refused(task, source_id);
+    if error.is_fence_rejection() {
+        process.metrics.count_fence_rejection(task, source_id);
         warn!(error = %error, "the target rejected a write of this worker: another worker has taken over");
     }
-    classify(error)
+    classify_target_error(error)
 }
 
 /// Converts an error of the target protocol into a failure with a code, a retry policy and a workaround.
-pub fn classify(error: &TargetError) -> Failure {
+pub fn classify_target_error(error: &TargetError) -> Failure {
     let mut failure = Failure::new(error_code(error), error_message(error))
         .scope(Scope::Downstream)
         .cause(error.user_cause())
-        .next(retry_policy(error));
+        .retry_policy(retry_policy(error));
     if let TargetError::Foreign { found, .. } = error {
-        failure.owner = Some(found.clone());
+        failure.owner_cluster = Some(found.clone());
     }
     match specific_workaround(error) {
         Some(text) => failure.workaround(text),
@@ -43,18 +43,18 @@ pub fn classify(error: &TargetError) -> Failure {
     }
 }
 
-fn retry_policy(error: &TargetError) -> Next {
+fn retry_policy(error: &TargetError) -> RetryPolicy {
     match error {
-        TargetError::Fenced { epoch_found, .. } => Next::Fenced(*epoch_found),
+        TargetError::Fenced { epoch_found, .. } => RetryPolicy::Fenced(*epoch_found),
         // `Unanswered` is not in this list: the statement may be equally slow every time, so its retries are limited.
         TargetError::Lost { .. }
         | TargetError::Timeout { .. }
         | TargetError::DdlStillRunning { .. }
-        | TargetError::DdlJob { .. } => Next::Unreachable,
-        error if error.passes() => Next::Unreachable,
-        other => match other.verdict() {
-            Verdict::Retryable => Next::Retry,
-            Verdict::NeedsPerson | Verdict::Superseded => Next::Person,
+        | TargetError::DdlJob { .. } => RetryPolicy::Unreachable,
+        error if error.is_transient() => RetryPolicy::Unreachable,
+        other => match other.recovery() {
+            Recovery::Retryable => RetryPolicy::Retry,
+            Recovery::Manual | Recovery::Superseded => RetryPolicy::Manual,
         },
     }
 }
@@ -76,9 +76,8 @@ fn error_code(error: &TargetError) -> Code {
         | TargetError::Closed
         | TargetError::DdlStillRunning { .. }
         | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
-        TargetError::NoTls { .. } | TargetError::Sql { code: 1044 | 1045 | NO_CLEAR_TEXT, .. } => {
-            Code::DatabaseOpen
-        }
+        TargetError::NoTls { .. }
+        | TargetError::Sql { code: 1044 | 1045 | SECURE_TRANSPORT_REQUIRED, .. } => Code::DatabaseOpen,
         TargetError::Sql { code: NO_SUCH_TABLE, .. } => Code::TargetTableMissing,
         TargetError::Sql { code: DISK_FULL | TABLE_FULL | PACKET_TOO_LARGE | ROW_TOO_LARGE, .. } => {
             Code::TargetFull
@@ -96,13 +95,13 @@ fn error_message(error: &TargetError) -> String {
     let message = error.user_message();
     let TargetError::Sql { code, .. } = error else { return message };
     let diagnosis = match *code {
-        1044 | 1045 | NO_CLEAR_TEXT => "access is denied",
+        1044 | 1045 | SECURE_TRANSPORT_REQUIRED => "access is denied",
         NO_SUCH_TABLE => "a table does not exist",
         DISK_FULL | TABLE_FULL => "the disk or the table is full",
         PACKET_TOO_LARGE => "the request exceeds max_allowed_packet",
         ROW_TOO_LARGE => "a row exceeds the target's size limit",
         _ if error.is_too_large() => "the transaction exceeds the target's size limit",
-        _ if error.passes() => "the target is temporarily rejecting writes",
+        _ if error.is_transient() => "the target is temporarily rejecting writes",
         // Scripts that were written for DM search for this prefix.
         _ => return format!("execute statement failed: {message}"),
     };

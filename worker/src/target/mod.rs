@@ -1,11 +1,11 @@
 //! Reads definitions and settings from the target database. All writes go through `dm-target`.
 mod contents;
-mod definitions;
 pub mod errors;
+mod target_catalog;
 mod time_zone;
 
-pub use contents::Contents;
-pub use definitions::TargetDefinitions;
+pub use contents::DatabaseContents;
+pub use target_catalog::TargetCatalog;
 
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use mysql_async::Conn;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dm_binlog::{
-    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, Fragment, Fragments, Gtid,
-    PayloadEvent, RowsEvent, TableMap,
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, Fragment, FragmentAssembler,
+    Gtid, PayloadEvent, RowsEvent, TableMap,
     maria_flags::{EXTRA_ROLLBACK_ALTER, EXTRA_START_ALTER},
     position_after,
 };
@@ -18,18 +18,18 @@ use dm_proto::{error::Code, worker::ErrorOperator};
 use self::replace::Annotation;
 pub use super::{
     Transaction,
-    statement::{Author, Statement},
-    text::short,
+    statement::{SourceSyntax, Statement},
+    text::abbreviate_sql,
 };
 use super::{
-    excluded::Excluded,
-    spool::{Held, HeldRows, Passed},
+    excluded::ExcludedTables,
+    spool::{ExcludedRows, SpooledEvent, SpooledRows},
     spool_space::SpoolSpace,
 };
 use crate::{
     failure::Failure,
-    source::{SourceIdentity, damaged},
-    transaction::operators::find,
+    source::{SourceIdentity, corrupt_event_failure},
+    transaction::operators::find_operator,
 };
 
 /// The upper limit of `max_allowed_packet`. No event is larger.
@@ -37,11 +37,11 @@ const MAX_EVENT_BYTES: u64 = 1 << 30;
 
 /// What the GTID event of an event group says about the rest of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Head {
+enum GroupKind {
     /// Either BEGIN or a single statement follows.
-    Open,
+    Undetermined,
     /// The group has no BEGIN event, and ends with a commit.
-    Begun,
+    ImplicitBegin,
     /// The group consists of the next statement only.
     Standalone,
 }
@@ -52,18 +52,18 @@ pub struct Assembler {
     pub open: Option<Transaction>,
     position: BinlogPosition,
     /// The start position of the last event.
-    event: BinlogPosition,
+    event_start: BinlogPosition,
     /// Whether the header of the last event had its end position.
-    placed: bool,
+    has_end_position: bool,
     /// Whether the source has omitted events of this file. Headers have 32-bit positions, so the real
     /// position may then be higher by a multiple of 4 GiB.
     gap: bool,
     operators: Arc<[ErrorOperator]>,
-    pub excluded: Option<Excluded>,
-    pub author: Author,
+    pub excluded: Option<ExcludedTables>,
+    pub author: SourceSyntax,
     space: Arc<SpoolSpace>,
     /// The fragments of an incomplete row event.
-    fragments: Fragments,
+    fragments: FragmentAssembler,
     /// The checksum algorithm of the current binlog file.
     checksum: Option<ChecksumAlgorithm>,
     annotation: Annotation,
@@ -78,15 +78,15 @@ impl Assembler {
 
     /// Sets the server that wrote the binlog, which determines how statements are parsed.
     pub fn set_source(&mut self, identity: &SourceIdentity) {
-        self.author = Author {
+        self.author = SourceSyntax {
             mariadb: identity.flavor == Flavor::MariaDb,
-            lower_case: identity.keeps_lower_case(),
+            lower_case: identity.stores_lower_case_names(),
             collations: Arc::default(),
         };
     }
 
     /// Sets the tables whose rows are only counted instead of buffered.
-    pub fn exclude(&mut self, excluded: Excluded) {
+    pub fn set_excluded_tables(&mut self, excluded: ExcludedTables) {
         self.excluded = Some(excluded);
     }
 
@@ -96,17 +96,17 @@ impl Assembler {
     }
 
     /// Returns whether a transaction has started and its end has not been read yet.
-    pub fn is_open(&self) -> bool {
+    pub fn in_transaction(&self) -> bool {
         self.open.is_some()
     }
 
     /// Returns whether the real position may be higher than the tracked position by a multiple of 4 GiB.
-    pub fn is_vague(&self) -> bool {
+    pub fn is_position_ambiguous(&self) -> bool {
         self.gap
     }
 
     /// Marks the position as exact, after the caller has found the file too small for any higher position.
-    pub fn set_sure(&mut self) {
+    pub fn confirm_position(&mut self) {
         self.gap = false;
     }
 
@@ -117,23 +117,23 @@ impl Assembler {
 
     /// Returns the position and GTID of the open transaction, or the position of the last event if none is
     /// open.
-    pub fn start(&self) -> (&BinlogPosition, Option<&Gtid>) {
+    pub fn current_start(&self) -> (&BinlogPosition, Option<&Gtid>) {
         match &self.open {
             Some(open) => (open.position(), open.gtid.as_ref()),
-            None => (&self.event, None),
+            None => (&self.event_start, None),
         }
     }
 
-    fn operator(&self, at: &BinlogPosition, gtid: Option<&Gtid>) -> Option<ErrorOperator> {
-        if self.operators.is_empty() { None } else { find(&self.operators, at, gtid).cloned() }
+    fn find_operator(&self, at: &BinlogPosition, gtid: Option<&Gtid>) -> Option<ErrorOperator> {
+        if self.operators.is_empty() { None } else { find_operator(&self.operators, at, gtid).cloned() }
     }
 
     /// Advances the position past an event and returns the event's start. A binlog operator at that start is
     /// attached to the open transaction.
-    fn moved(&mut self, header: &EventHeader) -> BinlogPosition {
+    fn advance_position(&mut self, header: &EventHeader) -> BinlogPosition {
         let mut before = self.position.clone();
-        let bits = header.end_bits(before.pos);
-        self.placed = bits == Some(header.log_pos);
+        let bits = header.end_position_low_bits(before.pos);
+        self.has_end_position = bits == Some(header.log_pos);
         if let Some(bits) = bits {
             self.position.pos = position_after(before.pos, bits);
             // Events are not contiguous where the source omits transactions that are already applied.
@@ -142,9 +142,9 @@ impl Assembler {
                 before.pos = start;
             }
         }
-        self.event.clone_from(&before);
+        self.event_start.clone_from(&before);
         if !self.operators.is_empty() && self.open.as_ref().is_some_and(|t| t.operator.is_none()) {
-            let operator = self.operator(&before, None);
+            let operator = self.find_operator(&before, None);
             if let Some(open) = &mut self.open {
                 open.operator = operator;
             }
@@ -154,7 +154,7 @@ impl Assembler {
 
     /// Consumes an event that `decoder` has decoded, and returns the transaction if the event completes it.
     /// Errors include the binlog location.
-    pub fn step(
+    pub fn push_event(
         &mut self,
         decoder: &mut Decoder,
         header: &EventHeader,
@@ -162,49 +162,51 @@ impl Assembler {
         raw: &Bytes,
     ) -> Result<Option<Transaction>, Failure> {
         let result = match event {
-            Event::Fragment(fragment) => self.fragment(decoder, header, fragment),
-            _ if self.fragments.is_open() && !self.skips_contents() => Err(Failure::new(
+            Event::Fragment(fragment) => self.handle_fragment(decoder, header, fragment),
+            _ if self.fragments.has_partial_event() && !self.skips_contents() => Err(Failure::new(
                 Code::BinlogCorrupt,
                 format!(
                     "the last fragment of a row event is missing from the binlog before {}",
                     self.position.text()
                 ),
             )),
-            _ => self.take(header, event, raw),
+            _ => self.handle_event(header, event, raw),
         };
         result.map_err(|failure| self.first_failure(failure))
     }
 
     /// Buffers a fragment of a row event, and handles the reassembled event after the last fragment.
-    fn fragment(
+    fn handle_fragment(
         &mut self,
         decoder: &mut Decoder,
         header: &EventHeader,
         fragment: &Fragment<'_>,
     ) -> Result<Option<Transaction>, Failure> {
-        self.moved(header);
+        self.advance_position(header);
         if self.skips_contents() {
             // The rows are not needed, and a fragment never ends a transaction.
             return Ok(None);
         }
-        let broken = |e| damaged("in a fragmented row event", e);
+        let broken = |e| corrupt_event_failure("in a fragmented row event", e);
         let whole = self.fragments.push(fragment, self.checksum, MAX_EVENT_BYTES).map_err(broken)?;
         let Some(whole) = whole.map(Bytes::from) else { return Ok(None) };
         match decoder.decode(&whole).map_err(broken)? {
-            (_, Event::Rows(rows)) => self.rows(&rows, &whole),
-            (inner, _) => Err(self.unsupported(&inner, "a fragmented event that is not a row event")),
+            (_, Event::Rows(rows)) => self.handle_rows(&rows, &whole),
+            (inner, _) => {
+                Err(self.unsupported_event_error(&inner, "a fragmented event that is not a row event"))
+            }
         }
     }
 
     /// Handles the events of a compressed transaction (`binlog_transaction_compression`), which all end where
     /// the payload ends. They are decompressed one at a time, so they need no more memory than an
     /// uncompressed transaction.
-    fn payload(
+    fn handle_payload(
         &mut self,
         outer: &EventHeader,
         payload: &PayloadEvent<'_>,
     ) -> Result<Option<Transaction>, Failure> {
-        let inside = |e| damaged("in a compressed transaction", e);
+        let inside = |e| corrupt_event_failure("in a compressed transaction", e);
         let mut reader = payload.reader(outer, MAX_EVENT_BYTES).map_err(inside)?;
         let mut finished = None;
         loop {
@@ -222,25 +224,25 @@ impl Assembler {
                     ),
                 ));
             }
-            finished = self.take(&item.header, &item.event, &Bytes::copy_from_slice(item.raw))?;
+            finished = self.handle_event(&item.header, &item.event, &Bytes::copy_from_slice(item.raw))?;
         }
     }
 
     /// Prefixes a failure with the start of the open transaction and the current position, in DM's format.
     /// Outside a transaction, the location is that of the next event, which could not be read.
-    pub fn located(&self, failure: Failure) -> Failure {
+    pub fn add_location(&self, failure: Failure) -> Failure {
         let start = self.open.as_ref().map_or(&self.position, |open| &open.start);
-        self.located_from(start, failure)
+        self.add_location_from(start, failure)
     }
 
     /// Prefixes a failure with the range from `start` to the current position, in DM's format.
-    fn located_from(&self, start: &BinlogPosition, failure: Failure) -> Failure {
+    fn add_location_from(&self, start: &BinlogPosition, failure: Failure) -> Failure {
         let gtid = self.open.as_ref().and_then(|t| t.gtid.as_ref());
         failure.context(super::location_text(start, &self.position, gtid))
     }
 
     /// Handles an unfragmented event like [`Assembler::push_event`], but does not add the location to errors.
-    pub fn take(
+    pub fn handle_event(
         &mut self,
         header: &EventHeader,
         event: &Event<'_>,
@@ -260,14 +262,17 @@ impl Assembler {
                 if let Some(end) = header.next_position().filter(|_| self.position.pos == 4) {
                     self.position.pos = u64::from(end);
                 }
-                self.forget_unfinished()?;
+                self.discard_unfinished()?;
             }
             return Ok(None);
         }
-        let before = self.moved(header);
-        if self.open.is_none() && matches!(event, Event::Query(_)) && self.operator(&before, None).is_some() {
+        let before = self.advance_position(header);
+        if self.open.is_none()
+            && matches!(event, Event::Query(_))
+            && self.find_operator(&before, None).is_some()
+        {
             // If the source writes no GTID events, the statement itself starts the transaction.
-            self.current(header, before.clone());
+            self.current_transaction(header, before.clone());
         }
         if let (Event::Query(query), Some(open)) = (event, &mut self.open)
             && !open.begun
@@ -279,27 +284,30 @@ impl Assembler {
             return self.skip_event(header, event);
         }
         match event {
-            Event::Gtid(gtid) => self.begin(gtid.gtid.clone(), header, before, Head::Open),
-            Event::AnonymousGtid(_) => self.begin(None, header, before, Head::Open),
+            Event::Gtid(gtid) => {
+                self.begin_transaction(gtid.gtid.clone(), header, before, GroupKind::Undetermined)
+            }
+            Event::AnonymousGtid(_) => self.begin_transaction(None, header, before, GroupKind::Undetermined),
             Event::MariaGtid(gtid) => {
-                let head = if gtid.is_standalone() { Head::Standalone } else { Head::Begun };
-                self.begin(Some(gtid.gtid.clone()), header, before, head)?;
+                let head =
+                    if gtid.is_standalone() { GroupKind::Standalone } else { GroupKind::ImplicitBegin };
+                self.begin_transaction(Some(gtid.gtid.clone()), header, before, head)?;
                 if self.skips_contents() {
                     return Ok(None);
                 }
                 if let Some(open) = &mut self.open {
                     // Both phases of a two-phase ALTER carry the statement. Only the commit phase is
                     // executed.
-                    open.void = gtid.flags_extra & (EXTRA_START_ALTER | EXTRA_ROLLBACK_ALTER) != 0;
+                    open.is_noop = gtid.flags_extra & (EXTRA_START_ALTER | EXTRA_ROLLBACK_ALTER) != 0;
                 }
                 Ok(None)
             }
-            Event::Query(query) | Event::LoadQuery(query) => self.query(header, query, before),
-            Event::Xid(_) => self.finish().map(Some),
+            Event::Query(query) | Event::LoadQuery(query) => self.handle_query(header, query, before),
+            Event::Xid(_) => self.finish_transaction().map(Some),
             Event::TableMap(map) => {
                 // The decoder keeps the table map for the row events that follow.
-                if self.open.is_none() && !self.excluded(map) {
-                    return Err(self.no_transaction());
+                if self.open.is_none() && !self.is_excluded(map) {
+                    return Err(self.rows_outside_transaction_error());
                 }
                 Ok(None)
             }
@@ -307,12 +315,12 @@ impl Assembler {
                 self.annotation.set(statement);
                 Ok(None)
             }
-            Event::Rows(rows) => self.rows(rows, raw),
+            Event::Rows(rows) => self.handle_rows(rows, raw),
             Event::Payload(payload) => {
-                self.current(header, before);
-                self.payload(header, payload)
+                self.current_transaction(header, before);
+                self.handle_payload(header, payload)
             }
-            Event::XaPrepare(prepare) => self.xa_prepare(prepare),
+            Event::XaPrepare(prepare) => self.handle_xa_prepare(prepare),
             Event::Incident(incident) => Err(Failure::new(
                 Code::BinlogCorrupt,
                 "the source logged an incident event: changes are missing from its binlog",
@@ -320,37 +328,38 @@ impl Assembler {
             .cause(&incident.message)),
             // These events belong to the next statement, which is rejected if it changes migrated data.
             Event::IntVar(_) | Event::Rand(_) | Event::UserVar(_) => Ok(None),
-            other if other.carries_data() => {
-                Err(self.unsupported(header, &format!("an unsupported event of type {}", header.type_code)))
-            }
+            other if other.carries_data() => Err(self.unsupported_event_error(
+                header,
+                &format!("an unsupported event of type {}", header.type_code),
+            )),
             _ => Ok(None),
         }
     }
 
     /// Opens a transaction at its GTID event. Fails if the previous transaction is still open.
-    fn begin(
+    fn begin_transaction(
         &mut self,
         gtid: Option<Gtid>,
         header: &EventHeader,
         start: BinlogPosition,
-        kind: Head,
+        kind: GroupKind,
     ) -> Result<Option<Transaction>, Failure> {
         if self.open.is_some() {
-            return Err(self.no_end());
+            return Err(self.unterminated_transaction_error());
         }
         self.open = Some(Transaction {
-            operator: self.operator(&start, gtid.as_ref()),
+            operator: self.find_operator(&start, gtid.as_ref()),
             gtid,
             timestamp: header.timestamp,
             start,
-            standalone: kind == Head::Standalone,
-            begun: kind == Head::Begun,
+            standalone: kind == GroupKind::Standalone,
+            begun: kind == GroupKind::ImplicitBegin,
             ..Transaction::default()
         });
         Ok(None)
     }
 
-    fn no_end(&self) -> Failure {
+    fn unterminated_transaction_error(&self) -> Failure {
         let start = self.open.as_ref().map(|open| open.start.text()).unwrap_or_default();
         Failure::new(
             Code::BinlogCorrupt,
@@ -362,8 +371,8 @@ impl Assembler {
     }
 
     /// Returns the open transaction, or opens one at `start` for a source that writes no GTID events.
-    fn current(&mut self, header: &EventHeader, start: BinlogPosition) -> &mut Transaction {
-        let operator = if self.open.is_none() { self.operator(&start, None) } else { None };
+    fn current_transaction(&mut self, header: &EventHeader, start: BinlogPosition) -> &mut Transaction {
+        let operator = if self.open.is_none() { self.find_operator(&start, None) } else { None };
         self.open.get_or_insert_with(|| Transaction {
             timestamp: header.timestamp,
             operator,
@@ -372,38 +381,42 @@ impl Assembler {
         })
     }
 
-    fn excluded(&mut self, map: &Arc<TableMap>) -> bool {
-        self.excluded.as_mut().is_some_and(|excluded| excluded.has(map))
+    fn is_excluded(&mut self, map: &Arc<TableMap>) -> bool {
+        self.excluded.as_mut().is_some_and(|excluded| excluded.contains(map))
     }
 
     /// Buffers a row event, or only counts its rows if the table is excluded. Returns the transaction if the
     /// event ends it.
-    fn rows(&mut self, rows: &RowsEvent<'_>, raw: &Bytes) -> Result<Option<Transaction>, Failure> {
+    fn handle_rows(&mut self, rows: &RowsEvent<'_>, raw: &Bytes) -> Result<Option<Transaction>, Failure> {
         let ends_statement = rows.ends_statement();
         let resets_omitted = self.annotation.resets_omitted(rows);
         if let Some(open) = &mut self.open {
-            open.marker.read(rows);
+            open.marker.add_from_event(rows);
         }
-        let held = if self.excluded(&rows.table) {
+        let held = if self.is_excluded(&rows.table) {
             let (kind, table) = (rows.kind, Arc::clone(&rows.table));
-            Held::Passed(Passed { kind, rows: rows.count(), table })
+            SpooledEvent::Excluded(ExcludedRows { kind, rows: rows.count(), table })
         } else {
             let end = raw.len().saturating_sub(self.checksum.map_or(0, ChecksumAlgorithm::size));
-            Held::Rows(HeldRows { table: Arc::clone(&rows.table), event: raw.slice(..end), resets_omitted })
+            SpooledEvent::Rows(SpooledRows {
+                table: Arc::clone(&rows.table),
+                event: raw.slice(..end),
+                resets_omitted,
+            })
         };
-        self.hold(held)?;
+        self.spool_event(held)?;
         let ends = self.open.as_ref().is_some_and(|open| open.standalone && !open.begun && ends_statement);
-        if ends { self.finish().map(Some) } else { Ok(None) }
+        if ends { self.finish_transaction().map(Some) } else { Ok(None) }
     }
 
-    fn hold(&mut self, held: Held) -> Result<(), Failure> {
+    fn spool_event(&mut self, held: SpooledEvent) -> Result<(), Failure> {
         match &mut self.open {
             Some(open) => open.events.push(held, &self.space),
-            None => Err(self.no_transaction()),
+            None => Err(self.rows_outside_transaction_error()),
         }
     }
 
-    fn no_transaction(&self) -> Failure {
+    fn rows_outside_transaction_error(&self) -> Failure {
         Failure::new(
             Code::BinlogCorrupt,
             format!(
@@ -415,14 +428,14 @@ impl Assembler {
     }
 
     /// Closes the open transaction at the current position and returns it.
-    fn finish(&mut self) -> Result<Transaction, Failure> {
+    fn finish_transaction(&mut self) -> Result<Transaction, Failure> {
         let Some(mut transaction) = self.open.take() else {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
                 format!("the commit event at {} belongs to no transaction", self.position.text()),
             ));
         };
-        if !self.placed {
+        if !self.has_end_position {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
                 format!(
@@ -432,7 +445,7 @@ impl Assembler {
             ));
         }
         transaction.end = self.position.clone();
-        if transaction.void {
+        if transaction.is_noop {
             transaction.events.clear();
             transaction.ddl = None;
         }
@@ -440,7 +453,7 @@ impl Assembler {
         Ok(transaction)
     }
 
-    fn unsupported(&self, header: &EventHeader, what: &str) -> Failure {
+    fn unsupported_event_error(&self, header: &EventHeader, what: &str) -> Failure {
         Failure::new(
             Code::EventUnsupported,
             format!("cannot replicate {what} (event type {})", header.type_code),

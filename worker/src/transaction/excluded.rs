@@ -7,39 +7,39 @@ use dm_schema::TableName;
 use crate::rules::{Rules, row_filter::RowFilter};
 
 /// The cache is cleared when it reaches this size.
-const REMEMBERED: usize = 4096;
+const MAX_CACHED_TABLE_MAPS: usize = 4096;
 
 /// Caches, for each table map, whether the rules exclude its table.
-pub struct Excluded {
+pub struct ExcludedTables {
     rules: Rules,
-    known: HashMap<u64, (Arc<TableMap>, bool)>,
+    cache: HashMap<u64, (Arc<TableMap>, bool)>,
 }
 
-impl Excluded {
+impl ExcludedTables {
     pub fn new(rules: Rules) -> Self {
-        Self { rules, known: HashMap::new() }
+        Self { rules, cache: HashMap::new() }
     }
 
     /// Returns whether the table is not migrated. Ambiguous routes return `false`, and are reported when the
     /// rows are written.
-    pub fn has(&mut self, map: &Arc<TableMap>) -> bool {
-        if let Some((known, excluded)) = self.known.get(&map.table_id)
+    pub fn contains(&mut self, map: &Arc<TableMap>) -> bool {
+        if let Some((known, excluded)) = self.cache.get(&map.table_id)
             && known == map
         {
             return *excluded;
         }
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
         let excluded = matches!(self.rules.target_of(&name), Ok(None));
-        if self.known.len() >= REMEMBERED {
-            self.known.clear();
+        if self.cache.len() >= MAX_CACHED_TABLE_MAPS {
+            self.cache.clear();
         }
-        self.known.insert(map.table_id, (Arc::clone(map), excluded));
+        self.cache.insert(map.table_id, (Arc::clone(map), excluded));
         excluded
     }
 
     /// Returns whether `tables` is not empty and each table is either not migrated or has all its row events
     /// filtered.
-    pub fn has_all(&self, tables: &[TableName]) -> bool {
+    pub fn contains_all(&self, tables: &[TableName]) -> bool {
         let has = |table: &TableName| match self.rules.target_of(table) {
             Ok(None) => true,
             Ok(Some(_)) => RowFilter::new(&self.rules, table).skips_all(),

@@ -20,27 +20,27 @@ pub struct GtidOrder {
 
 impl GtidOrder {
     /// Creates the checker for a stream that starts after `start`.
-    pub fn behind(start: &StartAt) -> Self {
+    pub fn starting_after(start: &StartAt) -> Self {
         let mut order = Self::default();
         if let StartAt::Gtid(GtidSet::MariaDb(set)) = start {
-            set.iter().for_each(|gtid| order.note(gtid));
+            set.iter().for_each(|gtid| order.record(gtid));
         }
         order
     }
 
     /// Tolerates transactions before the start GTIDs. A relay log returns the whole first file, whereas a
     /// source omits them.
-    pub fn begins_with_its_file(&mut self) {
+    pub fn allow_events_before_start(&mut self) {
         self.before_start = self.last.keys().copied().collect();
     }
 
     /// Marks the domains whose start GTID is in the GTID_LIST event of a new binlog file as having reached
     /// their start.
-    pub fn file_follows(&mut self, listed: &[Gtid]) {
+    pub fn record_gtid_list(&mut self, listed: &[Gtid]) {
         self.before_start.retain(|domain| self.last.get(domain).is_some_and(|start| !listed.contains(start)));
     }
 
-    fn note(&mut self, gtid: Gtid) {
+    fn record(&mut self, gtid: Gtid) {
         if let Gtid::MariaDb { domain, .. } = gtid {
             self.last.insert(domain, gtid);
         }
@@ -74,7 +74,7 @@ impl GtidOrder {
                  and run `start-task --remove-meta`."
             )));
         }
-        self.note(gtid.clone());
+        self.record(gtid.clone());
         Ok(())
     }
 }
@@ -89,10 +89,11 @@ mod tests {
     #[test]
     fn relay_log_events_before_the_start_are_accepted() {
         let gtid = |domain, seq| Gtid::MariaDb { domain, server: 1, seq };
-        let mut order =
-            GtidOrder::behind(&StartAt::Gtid(GtidSet::parse(Flavor::MariaDb, "0-1-10,7-1-3").unwrap()));
-        order.begins_with_its_file();
-        order.file_follows(&[gtid(0, 8), gtid(7, 3)]);
+        let mut order = GtidOrder::starting_after(&StartAt::Gtid(
+            GtidSet::parse(Flavor::MariaDb, "0-1-10,7-1-3").unwrap(),
+        ));
+        order.allow_events_before_start();
+        order.record_gtid_list(&[gtid(0, 8), gtid(7, 3)]);
         for (domain, seq, in_order) in
             [(0, 9, true), (7, 2, false), (0, 10, true), (0, 9, false), (0, 11, true)]
         {
@@ -107,7 +108,7 @@ mod tests {
     #[test]
     fn sequence_numbers_must_increase_within_a_domain() {
         let start = StartAt::Gtid(GtidSet::parse(Flavor::MariaDb, "0-1-10,7-2-3").unwrap());
-        let mut order = GtidOrder::behind(&start);
+        let mut order = GtidOrder::starting_after(&start);
         let mut check = |domain, server, seq| {
             order.check(&Gtid::MariaDb { domain, server, seq }, &BinlogPosition::new("b.000002", 400))
         };

@@ -4,12 +4,12 @@ use crate::failure::Failure;
 
 /// The location of a transaction in DM's format, from which scripts extract positions and statements.
 #[derive(Debug, Clone)]
-pub struct Location {
+pub struct TransactionLocation {
     location: String,
 }
 
-impl Location {
-    pub fn of(transaction: &Transaction) -> Self {
+impl TransactionLocation {
+    pub fn from_transaction(transaction: &Transaction) -> Self {
         Self { location: transaction.location() }
     }
 

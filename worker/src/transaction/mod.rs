@@ -10,7 +10,7 @@ pub mod savepoint;
 pub mod spool;
 pub mod spool_space;
 pub mod statement;
-pub mod statement_changes;
+pub mod statement_dml;
 pub mod text;
 pub mod xid;
 
@@ -19,9 +19,9 @@ use dm_proto::{error::Code, worker::ErrorOperator};
 use dm_target::{ExecutedSet, TxnId};
 
 use self::{
-    savepoint::Savepoints, spool::Spool, statement::Statement, statement_changes::StatementChanges, xid::Xa,
+    savepoint::Savepoints, spool::Spool, statement::Statement, statement_dml::StatementDml, xid::XaStep,
 };
-use crate::{failure::Failure, guards::loops::Marker};
+use crate::{failure::Failure, guards::loops::OriginMarker};
 
 /// A source transaction, as the assembler has read it from the binlog.
 #[derive(Debug, Default)]
@@ -37,34 +37,34 @@ pub struct Transaction {
     /// The row events.
     pub events: Spool,
     /// The origin of the changes, if a raft-dm task wrote them.
-    pub marker: Marker,
+    pub marker: OriginMarker,
     /// The DDL statement. Rows follow it only in `CREATE TABLE ... SELECT`.
     pub ddl: Option<Statement>,
     /// The step of an XA transaction that this event group performs.
-    pub xa: Option<Xa>,
+    pub xa: Option<XaStep>,
     /// The binlog operator that matches this transaction.
     pub operator: Option<ErrorOperator>,
     /// The text of the first statement of a skipped transaction, even if it could not be parsed.
-    pub passed: String,
+    pub skipped_sql: String,
     /// The default database of the skipped statement.
     pub schema: String,
     savepoints: Savepoints,
     /// Statement-format DML on tables that are not migrated.
-    pub statement_changes: StatementChanges,
+    pub statement_changes: StatementDml,
     /// Whether BEGIN was read, or is implied by the GTID event.
     pub begun: bool,
     standalone: bool,
     /// Whether the transaction has no effect, so that only its id is added to the executed set.
-    pub void: bool,
+    pub is_noop: bool,
     /// The error for an event that could not be interpreted. It is reported only if the transaction turns out
     /// not to be in the executed set.
-    pub misread: Option<Box<Failure>>,
+    pub deferred_failure: Option<Box<Failure>>,
 }
 
 impl Transaction {
     /// Returns the id of this transaction in `executed`: its end position or its GTID, depending on the kind
     /// of set.
-    pub fn name(&self, executed: &ExecutedSet) -> Result<TxnId, Failure> {
+    pub fn txn_id(&self, executed: &ExecutedSet) -> Result<TxnId, Failure> {
         match (executed, &self.gtid) {
             (ExecutedSet::Position(set), _) => {
                 Ok(TxnId::Position { generation: set.generation(), end: self.end.clone() })
@@ -98,13 +98,14 @@ impl Transaction {
 
     /// Formats the start, the end and any DDL statement in DM's format, from which scripts extract positions.
     pub fn location(&self) -> String {
-        let origin = self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::short(&ddl.sql)));
+        let origin =
+            self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::abbreviate_sql(&ddl.sql)));
         location_text(self.position(), &self.end, self.gtid.as_ref()) + &origin.unwrap_or_default()
     }
 
     /// Returns whether an event of this transaction could not be interpreted.
-    pub fn is_misread(&self) -> bool {
-        self.misread.is_some()
+    pub fn has_deferred_failure(&self) -> bool {
+        self.deferred_failure.is_some()
     }
 }
 

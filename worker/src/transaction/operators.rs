@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 /// Returns the binlog operator for `gtid`, or for the event that starts at `at`. An operator with a GTID
 /// never matches by position.
-pub fn find<'a>(
+pub fn find_operator<'a>(
     list: &'a [ErrorOperator],
     at: &BinlogPosition,
     gtid: Option<&Gtid>,
@@ -28,7 +28,7 @@ pub fn replaces_event(operator: &ErrorOperator) -> bool {
 
 /// Returns whether the contents of one event caused the failure, rather than the stream, the source server or
 /// the target.
-pub fn is_of_one_event(failure: &Failure) -> bool {
+pub fn is_caused_by_event(failure: &Failure) -> bool {
     let others = [Code::BinlogCorrupt, Code::BinlogRead, Code::SourceIdentityChanged, Code::PacketRefused];
     !others.iter().any(|c| failure.error.is(*c))
 }
@@ -48,8 +48,8 @@ mod tests {
         };
         let list = [operator(4, ""), operator(100, "0-1-7")];
         let gtid = Gtid::parse(dm_binlog::Flavor::MariaDb, "0-1-7").unwrap();
-        assert_eq!(find(&list, &position(4), None).map(|o| o.pos), Some(4));
-        assert_eq!(find(&list, &position(100), None), None, "another server's position");
-        assert_eq!(find(&list, &position(900), Some(&gtid)).map(|o| o.pos), Some(100));
+        assert_eq!(find_operator(&list, &position(4), None).map(|o| o.pos), Some(4));
+        assert_eq!(find_operator(&list, &position(100), None), None, "another server's position");
+        assert_eq!(find_operator(&list, &position(900), Some(&gtid)).map(|o| o.pos), Some(100));
     }
 }

@@ -11,21 +11,21 @@ use dm_target::TxnId;
 use super::{
     assembler::Transaction,
     spool_space::SpoolSpace,
-    xid::{Xa, Xid},
+    xid::{XaStep, Xid},
 };
 use crate::failure::Failure;
 
 /// Each prepared transaction is a gap in the executed set, whose text is sent with every request to the
 /// target.
-const MOST: usize = 1024;
+const MAX_PREPARED: usize = 1024;
 /// Each transaction that has spilled to disk keeps a file open.
-const MOST_FILES: usize = 64;
+const MAX_SPILLED: usize = 64;
 /// A larger transaction spills to disk, because it may wait for a long time. Smaller transactions spill when
 /// together they exceed the memory limit of one spool.
-const SMALL_BYTES: u64 = 256 << 10;
-const SHOWN: usize = 4;
+const SPILL_THRESHOLD_BYTES: u64 = 256 << 10;
+const MAX_LISTED_IN_STATUS: usize = 4;
 
-struct Prepared {
+struct PreparedTransaction {
     xid: Xid,
     txn: TxnId,
     transaction: Transaction,
@@ -34,7 +34,7 @@ struct Prepared {
 /// The XA transactions that are prepared, but neither committed nor rolled back.
 pub struct PreparedXa {
     /// The transactions in the order in which they were prepared.
-    waiting: Vec<Prepared>,
+    waiting: Vec<PreparedTransaction>,
     space: Arc<SpoolSpace>,
 }
 
@@ -45,7 +45,7 @@ impl PreparedXa {
 
     /// Buffers a prepared transaction until it is resolved. Fails on a duplicate XID, or if too many are
     /// buffered.
-    pub fn hold(&mut self, xid: Xid, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
+    pub fn insert(&mut self, xid: Xid, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
         if self.waiting.iter().any(|p| p.xid == xid) {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
@@ -54,29 +54,29 @@ impl PreparedXa {
                 ),
             ));
         }
-        if self.waiting.len() >= MOST {
-            return Err(self.too_many(&format!(
-                "{MOST} XA transactions are prepared, and neither committed nor rolled back"
+        if self.waiting.len() >= MAX_PREPARED {
+            return Err(self.limit_exceeded_error(&format!(
+                "{MAX_PREPARED} XA transactions are prepared, and neither committed nor rolled back"
             )));
         }
         let held: u64 = self.waiting.iter().map(|p| p.transaction.events.memory_bytes()).sum();
         let bytes = transaction.events.memory_bytes();
-        if bytes > SMALL_BYTES || held + bytes > self.space.memory_bytes() {
+        if bytes > SPILL_THRESHOLD_BYTES || held + bytes > self.space.memory_limit_bytes() {
             transaction.events.spill(&self.space)?;
         }
         let files = self.waiting.iter().filter(|p| p.transaction.events.is_on_disk()).count();
-        if transaction.events.is_on_disk() && files >= MOST_FILES {
-            return Err(self.too_many(&format!(
+        if transaction.events.is_on_disk() && files >= MAX_SPILLED {
+            return Err(self.limit_exceeded_error(&format!(
                 "{files} XA transactions that are too large for memory are prepared, and neither committed nor rolled back"
             )));
         }
         transaction.events.seal()?;
-        self.waiting.push(Prepared { xid, txn, transaction });
+        self.waiting.push(PreparedTransaction { xid, txn, transaction });
         Ok(())
     }
 
     /// Returns the error for an exceeded limit, with the advice to resolve the oldest transaction.
-    fn too_many(&self, what: &str) -> Failure {
+    fn limit_exceeded_error(&self, what: &str) -> Failure {
         let first = self.waiting.first().map(|p| p.xid.to_string()).unwrap_or_default();
         Failure::new(
             Code::XaUndecided,
@@ -92,21 +92,21 @@ impl PreparedXa {
     /// `transaction`. A commit moves the prepared rows into `transaction`.
     ///
     /// Committing an unknown XID fails, unless a binlog operator has `replaced` the commit.
-    pub fn decide(
+    pub fn resolve(
         &mut self,
-        xa: &Xa,
+        xa: &XaStep,
         transaction: &mut Transaction,
         replaced: bool,
     ) -> Result<Option<TxnId>, Failure> {
-        let (Xa::Prepare(xid) | Xa::Commit(xid) | Xa::Rollback(xid)) = xa;
+        let (XaStep::Prepare(xid) | XaStep::Commit(xid) | XaStep::Rollback(xid)) = xa;
         match (self.take(xid), xa) {
-            (Some(prepared), Xa::Commit(_)) => {
+            (Some(prepared), XaStep::Commit(_)) => {
                 transaction.events = prepared.transaction.events;
                 Ok(Some(prepared.txn))
             }
             (Some(prepared), _) => Ok(Some(prepared.txn)),
             // The transaction was prepared before the stream started, so there is nothing to discard.
-            (None, Xa::Rollback(_)) => Ok(None),
+            (None, XaStep::Rollback(_)) => Ok(None),
             (None, _) if replaced => Ok(None),
             (None, _) => Err(Failure::new(
                 Code::XaUndecided,
@@ -120,19 +120,19 @@ impl PreparedXa {
         }
     }
 
-    fn take(&mut self, xid: &Xid) -> Option<Prepared> {
+    fn take(&mut self, xid: &Xid) -> Option<PreparedTransaction> {
         let at = self.waiting.iter().position(|p| p.xid == *xid)?;
         Some(self.waiting.remove(at))
     }
 
     /// Returns the binlog positions at which the prepared transactions start.
-    pub fn starts(&self) -> impl Iterator<Item = &BinlogPosition> + Clone {
+    pub fn start_positions(&self) -> impl Iterator<Item = &BinlogPosition> + Clone {
         self.waiting.iter().map(|p| &p.transaction.start)
     }
 
     /// Describes the oldest prepared transactions, and how to resolve them, for the task's status.
-    pub fn text(&self) -> String {
-        let each = self.waiting.iter().take(SHOWN).map(|p| {
+    pub fn status_text(&self) -> String {
+        let each = self.waiting.iter().take(MAX_LISTED_IN_STATUS).map(|p| {
             let (xid, start) = (&p.xid, p.transaction.start.text());
             format!(
                 "XA transaction {xid}, prepared at {start}, waits for `XA COMMIT {xid}` or `XA ROLLBACK \
@@ -140,8 +140,8 @@ impl PreparedXa {
             )
         });
         let mut text = each.collect::<Vec<_>>().join("; ");
-        if self.waiting.len() > SHOWN {
-            text.push_str(&format!("; and {} more", self.waiting.len() - SHOWN));
+        if self.waiting.len() > MAX_LISTED_IN_STATUS {
+            text.push_str(&format!("; and {} more", self.waiting.len() - MAX_LISTED_IN_STATUS));
         }
         text
     }
@@ -152,7 +152,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::transaction::spool::{Held, HeldRows, tests::table};
+    use crate::transaction::spool::{SpooledEvent, SpooledRows, tests::table};
 
     fn space(memory: u64) -> (tempfile::TempDir, Arc<SpoolSpace>) {
         let dir = tempfile::tempdir().unwrap();
@@ -166,7 +166,7 @@ mod tests {
         let xid = Xid { format_id: 1, gtrid, bqual: Vec::new() };
         let mut transaction = Transaction::default();
         transaction.events.push(
-            Held::Rows(HeldRows {
+            SpooledEvent::Rows(SpooledRows {
                 resets_omitted: false,
                 table: table(0),
                 event: Bytes::from(vec![0; bytes]),
@@ -174,7 +174,7 @@ mod tests {
             &prepared.space,
         )?;
         let txn = TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", number as u64) };
-        prepared.hold(xid, txn, transaction)
+        prepared.insert(xid, txn, transaction)
     }
 
     fn memory(prepared: &PreparedXa) -> u64 {
@@ -200,21 +200,21 @@ mod tests {
     fn exceeding_a_limit_fails_with_advice() {
         let (_dir, space) = space(16 << 20);
         let mut prepared = PreparedXa::new(Arc::clone(&space));
-        for number in 0..MOST {
+        for number in 0..MAX_PREPARED {
             hold(&mut prepared, number, 10).unwrap();
         }
-        let failure = hold(&mut prepared, MOST, 10).unwrap_err();
+        let failure = hold(&mut prepared, MAX_PREPARED, 10).unwrap_err();
         assert!(failure.error.is(Code::XaUndecided));
         assert!(failure.error.message.contains("1024 XA transactions are prepared"), "{failure}");
         assert!(failure.error.workaround.contains("`XA COMMIT X'30',X'',1`"), "{failure:?}");
         let mut prepared = PreparedXa::new(Arc::clone(&space));
-        for number in 0..MOST_FILES {
+        for number in 0..MAX_SPILLED {
             hold(&mut prepared, number, 300 << 10).unwrap();
             assert!(prepared.waiting[number].transaction.events.is_on_disk());
         }
-        let failure = hold(&mut prepared, MOST_FILES, 300 << 10).unwrap_err();
+        let failure = hold(&mut prepared, MAX_SPILLED, 300 << 10).unwrap_err();
         assert!(failure.error.message.contains("64 XA transactions that are too large"), "{failure}");
         // A small transaction needs no file.
-        hold(&mut prepared, MOST_FILES, 10).unwrap();
+        hold(&mut prepared, MAX_SPILLED, 10).unwrap();
     }
 }

@@ -7,7 +7,7 @@ use dm_target::TxnId;
 use parking_lot::Mutex;
 
 /// This exceeds the number of transactions that are sent individually.
-const RECENT: usize = 16 << 10;
+const MAX_RECENT_TRANSACTIONS: usize = 16 << 10;
 
 /// A DDL statement that runs in the background while the stream continues.
 #[derive(Clone)]
@@ -16,10 +16,10 @@ pub struct OpenDdl {
     /// The statement that is executed on the target.
     pub sql: String,
     /// The binlog location in DM's format.
-    pub place: String,
+    pub location: String,
     /// The start of the statement's own event.
     pub start: BinlogPosition,
-    pub head: BinlogPosition,
+    pub transaction_start: BinlogPosition,
 }
 
 /// The id, start position and end offset of recent transactions, and the latest background DDL.
@@ -28,9 +28,9 @@ pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition, u64)>>, Mut
 
 impl RecentTransactions {
     /// Records the binlog range of a transaction, and evicts the oldest entry if the list is full.
-    pub fn note(&self, txn: &TxnId, start: &BinlogPosition, end: u64) {
+    pub fn record(&self, txn: &TxnId, start: &BinlogPosition, end: u64) {
         let mut recent = self.0.lock();
-        if recent.len() >= RECENT {
+        if recent.len() >= MAX_RECENT_TRANSACTIONS {
             recent.pop_front();
         }
         recent.push_back((txn.clone(), start.clone(), end));
@@ -46,9 +46,10 @@ impl RecentTransactions {
     }
 
     /// Returns whether some of the consecutive transactions `txns` may have been evicted.
-    pub fn may_lack(&self, txns: &[TxnId]) -> bool {
+    pub fn may_have_evicted(&self, txns: &[TxnId]) -> bool {
         let recent = self.0.lock();
-        recent.len() >= RECENT && recent.front().is_some_and(|(oldest, ..)| txns.contains(oldest))
+        recent.len() >= MAX_RECENT_TRANSACTIONS
+            && recent.front().is_some_and(|(oldest, ..)| txns.contains(oldest))
     }
 
     /// Returns the start position of `txn`, if it is recent or is the latest background DDL.
@@ -68,7 +69,7 @@ impl RecentTransactions {
 
     /// Returns the start of the latest background DDL's statement, and the start of its transaction.
     pub fn ddl_start(&self) -> Option<[BinlogPosition; 2]> {
-        self.1.lock().as_ref().map(|ddl| [ddl.start.clone(), ddl.head.clone()])
+        self.1.lock().as_ref().map(|ddl| [ddl.start.clone(), ddl.transaction_start.clone()])
     }
 }
 
@@ -82,16 +83,16 @@ mod tests {
         let txn = |pos| TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", pos) };
         let start = BinlogPosition { file: "b.000001".to_owned(), pos: 4 };
         let recent = RecentTransactions::default();
-        recent.note(&txn(5), &start, 5);
+        recent.record(&txn(5), &start, 5);
         recent.begin_ddl(OpenDdl {
             txn: txn(5),
             sql: String::new(),
-            place: String::new(),
+            location: String::new(),
             start: start.clone(),
-            head: start.clone(),
+            transaction_start: start.clone(),
         });
         for pos in 6..30_000 {
-            recent.note(&txn(pos), &BinlogPosition { file: "b.000001".to_owned(), pos: pos - 1 }, pos);
+            recent.record(&txn(pos), &BinlogPosition { file: "b.000001".to_owned(), pos: pos - 1 }, pos);
         }
         assert_eq!(recent.start_of(&txn(5)), Some(start));
         assert_eq!(recent.start_of(&txn(7)), None);

@@ -17,49 +17,49 @@ use crate::failure::Failure;
 const BUFFER_BYTES: usize = 256 << 10;
 /// The approximate memory that an event needs in addition to its bytes.
 const OVERHEAD_BYTES: u64 = 64;
-const EVENT: u8 = 0;
-const PASSED: u8 = 1;
-const RESETTING_EVENT: u8 = 2;
+const FRAME_ROWS: u8 = 0;
+const FRAME_EXCLUDED_ROWS: u8 = 1;
+const FRAME_RESETTING_ROWS: u8 = 2;
 
 /// A buffered row event.
 #[derive(Debug, Clone)]
-pub enum Held {
-    Rows(HeldRows),
+pub enum SpooledEvent {
+    Rows(SpooledRows),
     /// The event belongs to a table that is not migrated.
-    Passed(Passed),
+    Excluded(ExcludedRows),
 }
 
 /// A raw row event without its checksum, and its table map.
 #[derive(Debug, Clone)]
-pub struct HeldRows {
+pub struct SpooledRows {
     pub table: Arc<TableMap>,
     pub event: Bytes,
     /// The event is an UPDATE that also resets the columns which its after images omit to their defaults.
     pub resets_omitted: bool,
 }
 
-impl HeldRows {
+impl SpooledRows {
     /// Decodes the event. Only the column bitmaps are parsed, because the checksum and the table were checked
     /// on arrival.
-    pub fn read(&self) -> Result<RowsEvent<'_>, DecodeError> {
-        RowsEvent::of_table(&self.event, Arc::clone(&self.table))
+    pub fn decode(&self) -> Result<RowsEvent<'_>, DecodeError> {
+        RowsEvent::decode_with_table_map(&self.event, Arc::clone(&self.table))
     }
 }
 
 /// The summary of a row event that is not buffered. Its rows still count when the parts of a transaction are
 /// numbered.
 #[derive(Debug, Clone)]
-pub struct Passed {
+pub struct ExcludedRows {
     pub kind: RowsKind,
     pub rows: u64,
     pub table: Arc<TableMap>,
 }
 
-impl Held {
-    fn table(&mut self) -> &mut Arc<TableMap> {
+impl SpooledEvent {
+    fn table_mut(&mut self) -> &mut Arc<TableMap> {
         match self {
             Self::Rows(rows) => &mut rows.table,
-            Self::Passed(passed) => &mut passed.table,
+            Self::Excluded(passed) => &mut passed.table,
         }
     }
 }
@@ -75,11 +75,11 @@ struct SpoolTables {
 impl SpoolTables {
     /// Returns the index of a table map, adding the map if it is new. Otherwise `table` is replaced by the
     /// stored copy.
-    fn keep(&mut self, table: &mut Arc<TableMap>) -> u32 {
+    fn intern(&mut self, table: &mut Arc<TableMap>) -> u32 {
         let name = xxh3_64_with_seed(&table.table, xxh3_64(&table.schema));
         if let Some(&number) = self.by_name.get(&name)
             && let Some(known) = self.all.get(number as usize)
-            && (Arc::ptr_eq(known, table) || is_same(known, table))
+            && (Arc::ptr_eq(known, table) || has_same_definition(known, table))
         {
             table.clone_from(known);
             return number;
@@ -91,7 +91,7 @@ impl SpoolTables {
     }
 }
 
-fn is_same(a: &TableMap, b: &TableMap) -> bool {
+fn has_same_definition(a: &TableMap, b: &TableMap) -> bool {
     a.schema == b.schema && a.table == b.table && a.columns == b.columns && a.primary_key == b.primary_key
 }
 
@@ -107,7 +107,7 @@ pub struct SpoolMark {
 /// which the operating system deletes when the process exits.
 #[derive(Debug, Default)]
 pub struct Spool {
-    memory: Vec<Held>,
+    memory: Vec<SpooledEvent>,
     /// The number of events.
     count: usize,
     /// The size of the events in the file format, whether or not they have spilled.
@@ -131,16 +131,16 @@ impl Spool {
     ///
     /// # Errors
     /// Fails if the disk is full or the worker's spool limit is reached.
-    pub fn push(&mut self, mut held: Held, space: &Arc<SpoolSpace>) -> Result<(), Failure> {
+    pub fn push(&mut self, mut held: SpooledEvent, space: &Arc<SpoolSpace>) -> Result<(), Failure> {
         self.count += 1;
-        self.framed += framed(&held);
-        self.bytes += in_memory(&held);
+        self.framed += size_in_file(&held);
+        self.bytes += size_in_memory(&held);
         if let Some(file) = &mut self.file {
             return file.append(&mut held, &mut self.tables);
         }
-        self.tables.keep(held.table());
+        self.tables.intern(held.table_mut());
         self.memory.push(held);
-        if self.bytes > space.memory_bytes() { self.spill(space) } else { Ok(()) }
+        if self.bytes > space.memory_limit_bytes() { self.spill(space) } else { Ok(()) }
     }
 
     /// Returns the approximate memory that the events use, which is 0 after they have spilled.
@@ -181,10 +181,10 @@ impl Spool {
     }
 
     /// Discards the events that were appended after `mark`.
-    pub fn go_back(&mut self, mark: SpoolMark) -> Result<(), Failure> {
+    pub fn roll_back_to(&mut self, mark: SpoolMark) -> Result<(), Failure> {
         (self.count, self.framed, self.bytes) = (mark.count, mark.framed, mark.bytes);
         match &mut self.file {
-            Some(file) => file.cut(mark.framed),
+            Some(file) => file.truncate(mark.framed),
             None => {
                 self.memory.truncate(mark.count);
                 Ok(())
@@ -194,16 +194,16 @@ impl Spool {
 
     /// Returns a reader that starts at the first event. The spool must have been sealed since the last push.
     pub fn read(&self) -> Result<SpoolReader<'_>, Failure> {
-        let from = match &self.file {
+        let input = match &self.file {
             Some(file) => {
                 let mut source = &file.file;
-                source.seek(SeekFrom::Start(0)).map_err(|e| file.space.broken(&e))?;
+                source.seek(SeekFrom::Start(0)).map_err(|e| file.space.io_failure(&e))?;
                 let stream = BufReader::with_capacity(BUFFER_BYTES, source);
-                From::File { stream, left: file.written, space: &file.space }
+                SpoolInput::File { stream, remaining: file.written, space: &file.space }
             }
-            None => From::Memory(self.memory.iter()),
+            None => SpoolInput::Memory(self.memory.iter()),
         };
-        Ok(SpoolReader { from, tables: &self.tables.all })
+        Ok(SpoolReader { input, tables: &self.tables.all })
     }
 }
 
@@ -218,34 +218,34 @@ struct SpoolFile {
 
 impl SpoolFile {
     fn create(space: &Arc<SpoolSpace>) -> Result<Self, Failure> {
-        let file = space.file()?;
+        let file = space.create_file()?;
         Ok(Self { file, buffer: Vec::with_capacity(BUFFER_BYTES), written: 0, space: Arc::clone(space) })
     }
 
     /// Encodes an event as a frame at the end of the file. A large event bypasses the write buffer.
-    fn append(&mut self, held: &mut Held, tables: &mut SpoolTables) -> Result<(), Failure> {
-        let table = tables.keep(held.table()).to_le_bytes();
+    fn append(&mut self, held: &mut SpooledEvent, tables: &mut SpoolTables) -> Result<(), Failure> {
+        let table = tables.intern(held.table_mut()).to_le_bytes();
         match held {
-            Held::Rows(HeldRows { event, resets_omitted, .. }) => {
-                self.buffer.push(if *resets_omitted { RESETTING_EVENT } else { EVENT });
+            SpooledEvent::Rows(SpooledRows { event, resets_omitted, .. }) => {
+                self.buffer.push(if *resets_omitted { FRAME_RESETTING_ROWS } else { FRAME_ROWS });
                 self.buffer.extend_from_slice(&table);
-                self.buffer.extend_from_slice(&length(event).to_le_bytes());
+                self.buffer.extend_from_slice(&event_length(event).to_le_bytes());
                 if event.len() > BUFFER_BYTES {
-                    self.write_out()?;
+                    self.flush()?;
                     return self.write(event);
                 }
                 self.buffer.extend_from_slice(event);
             }
-            Held::Passed(passed) => {
-                self.buffer.extend_from_slice(&[PASSED, passed.kind as u8]);
+            SpooledEvent::Excluded(passed) => {
+                self.buffer.extend_from_slice(&[FRAME_EXCLUDED_ROWS, passed.kind as u8]);
                 self.buffer.extend_from_slice(&table);
                 self.buffer.extend_from_slice(&passed.rows.to_le_bytes());
             }
         }
-        if self.buffer.len() >= BUFFER_BYTES { self.write_out() } else { Ok(()) }
+        if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
-    fn write_out(&mut self) -> Result<(), Failure> {
+    fn flush(&mut self) -> Result<(), Failure> {
         let buffer = std::mem::take(&mut self.buffer);
         let written = self.write(&buffer);
         self.buffer = buffer;
@@ -254,22 +254,22 @@ impl SpoolFile {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.space.take(bytes.len() as u64)?;
+        self.space.reserve(bytes.len() as u64)?;
         self.written += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(|e| self.space.broken(&e))
+        self.file.write_all(bytes).map_err(|e| self.space.io_failure(&e))
     }
 
     fn seal(&mut self) -> Result<(), Failure> {
-        self.write_out()?;
+        self.flush()?;
         self.buffer = Vec::new();
         Ok(())
     }
 
-    fn cut(&mut self, len: u64) -> Result<(), Failure> {
-        self.write_out()?;
+    fn truncate(&mut self, len: u64) -> Result<(), Failure> {
+        self.flush()?;
         let cut = self.file.set_len(len).and_then(|()| self.file.seek(SeekFrom::Start(len)));
-        cut.map_err(|e| self.space.broken(&e))?;
-        self.space.give_back(self.written.saturating_sub(len));
+        cut.map_err(|e| self.space.io_failure(&e))?;
+        self.space.release(self.written.saturating_sub(len));
         self.written = len;
         Ok(())
     }
@@ -277,80 +277,88 @@ impl SpoolFile {
 
 impl Drop for SpoolFile {
     fn drop(&mut self) {
-        self.space.give_back(self.written);
+        self.space.release(self.written);
     }
 }
 
-enum From<'a> {
-    Memory(std::slice::Iter<'a, Held>),
-    File { stream: BufReader<&'a File>, left: u64, space: &'a SpoolSpace },
+enum SpoolInput<'a> {
+    Memory(std::slice::Iter<'a, SpooledEvent>),
+    File { stream: BufReader<&'a File>, remaining: u64, space: &'a SpoolSpace },
 }
 
 /// Iterates over the events of a spool.
 pub struct SpoolReader<'a> {
-    from: From<'a>,
+    input: SpoolInput<'a>,
     tables: &'a [Arc<TableMap>],
 }
 
 impl SpoolReader<'_> {
     /// Returns the next event, or `None` after the last event.
-    pub fn advance(&mut self) -> Result<Option<Held>, Failure> {
-        match &mut self.from {
-            From::Memory(events) => Ok(events.next().cloned()),
-            From::File { left: 0, .. } => Ok(None),
-            From::File { stream, left, space } => {
-                let held = frame(stream, self.tables).map_err(|e| space.broken(&e))?;
-                *left = left.saturating_sub(framed(&held));
+    pub fn next_event(&mut self) -> Result<Option<SpooledEvent>, Failure> {
+        match &mut self.input {
+            SpoolInput::Memory(events) => Ok(events.next().cloned()),
+            SpoolInput::File { remaining: 0, .. } => Ok(None),
+            SpoolInput::File { stream, remaining, space } => {
+                let held = read_frame(stream, self.tables).map_err(|e| space.io_failure(&e))?;
+                *remaining = remaining.saturating_sub(size_in_file(&held));
                 Ok(Some(held))
             }
         }
     }
 }
 
-fn frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<Held> {
+fn read_frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<SpooledEvent> {
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the spool file is corrupt");
     let table = |number| tables.get(u32::from_le_bytes(number) as usize).map(Arc::clone).ok_or_else(damaged);
-    match number::<1>(stream)? {
-        [kind @ (EVENT | RESETTING_EVENT)] => {
-            let table = table(number(stream)?)?;
-            let mut event = vec![0; u32::from_le_bytes(number(stream)?) as usize];
+    match read_array::<1>(stream)? {
+        [kind @ (FRAME_ROWS | FRAME_RESETTING_ROWS)] => {
+            let table = table(read_array(stream)?)?;
+            let mut event = vec![0; u32::from_le_bytes(read_array(stream)?) as usize];
             stream.read_exact(&mut event)?;
-            Ok(Held::Rows(HeldRows { table, event: event.into(), resets_omitted: kind == RESETTING_EVENT }))
+            Ok(SpooledEvent::Rows(SpooledRows {
+                table,
+                event: event.into(),
+                resets_omitted: kind == FRAME_RESETTING_ROWS,
+            }))
         }
-        [PASSED] => {
-            let [kind] = number(stream)?;
+        [FRAME_EXCLUDED_ROWS] => {
+            let [kind] = read_array(stream)?;
             let kind = [RowsKind::Write, RowsKind::Update, RowsKind::Delete]
                 .into_iter()
                 .find(|k| *k as u8 == kind)
                 .ok_or_else(damaged)?;
-            let table = table(number(stream)?)?;
-            Ok(Held::Passed(Passed { kind, table, rows: u64::from_le_bytes(number(stream)?) }))
+            let table = table(read_array(stream)?)?;
+            Ok(SpooledEvent::Excluded(ExcludedRows {
+                kind,
+                table,
+                rows: u64::from_le_bytes(read_array(stream)?),
+            }))
         }
         _ => Err(damaged()),
     }
 }
 
-fn number<const N: usize>(stream: &mut impl Read) -> io::Result<[u8; N]> {
+fn read_array<const N: usize>(stream: &mut impl Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     stream.read_exact(&mut bytes).map(|()| bytes)
 }
 
 /// Returns the length of an event. It always fits, because the event header stores it in 32 bits.
-fn length(raw: &Bytes) -> u32 {
+fn event_length(raw: &Bytes) -> u32 {
     u32::try_from(raw.len()).unwrap_or(u32::MAX)
 }
 
-fn framed(held: &Held) -> u64 {
+fn size_in_file(held: &SpooledEvent) -> u64 {
     match held {
-        Held::Rows(rows) => 9 + rows.event.len() as u64,
-        Held::Passed(_) => 14,
+        SpooledEvent::Rows(rows) => 9 + rows.event.len() as u64,
+        SpooledEvent::Excluded(_) => 14,
     }
 }
 
-fn in_memory(held: &Held) -> u64 {
+fn size_in_memory(held: &SpooledEvent) -> u64 {
     match held {
-        Held::Rows(rows) => OVERHEAD_BYTES + rows.event.len() as u64,
-        Held::Passed(_) => OVERHEAD_BYTES,
+        SpooledEvent::Rows(rows) => OVERHEAD_BYTES + rows.event.len() as u64,
+        SpooledEvent::Excluded(_) => OVERHEAD_BYTES,
     }
 }
 

@@ -17,7 +17,7 @@ use dm_proto::error::{Code, Scope};
 use crate::{context::SubtaskContext, failure::Failure};
 
 /// A transaction spills to disk when its buffered events exceed this size.
-pub const MEMORY_BYTES: u64 = 16 << 20;
+pub const SPOOL_MEMORY_LIMIT_BYTES: u64 = 16 << 20;
 
 /// A subtask's handle to the disk quota that all subtasks of the worker share.
 #[derive(Debug, Default)]
@@ -34,10 +34,10 @@ pub struct SpoolSpace {
 
 impl SpoolSpace {
     /// Creates the spool space of a subtask in the worker's data directory.
-    pub fn of(context: &SubtaskContext) -> Arc<Self> {
+    pub fn for_subtask(context: &SubtaskContext) -> Arc<Self> {
         let (settings, total) = (&context.process.settings, Arc::clone(&context.process.spool_bytes));
         let (dir, limit) = (settings.data_dir.clone(), settings.spool_limit_bytes);
-        Arc::new(Self::new(dir, limit, MEMORY_BYTES, total, context.status.sync.spool_counter()))
+        Arc::new(Self::new(dir, limit, SPOOL_MEMORY_LIMIT_BYTES, total, context.status.sync.spool_counter()))
     }
 
     /// Creates a spool space with a disk `limit` and a `memory` limit per transaction, in bytes. Usage is
@@ -47,27 +47,27 @@ impl SpoolSpace {
     }
 
     /// Returns how many bytes one transaction may buffer in memory.
-    pub fn memory_bytes(&self) -> u64 {
+    pub fn memory_limit_bytes(&self) -> u64 {
         self.memory
     }
 
     /// Creates an unnamed temporary file in the spool directory.
-    pub fn file(&self) -> Result<File, Failure> {
-        tempfile::tempfile_in(&self.dir).map_err(|e| self.broken(&e))
+    pub fn create_file(&self) -> Result<File, Failure> {
+        tempfile::tempfile_in(&self.dir).map_err(|e| self.io_failure(&e))
     }
 
     /// Reserves `bytes` of the disk quota.
     ///
     /// # Errors
     /// Fails if the reservation would exceed the quota.
-    pub fn take(&self, bytes: u64) -> Result<(), Failure> {
+    pub fn reserve(&self, bytes: u64) -> Result<(), Failure> {
         let free = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
         match self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free) {
             Ok(_) => {
                 self.own.fetch_add(bytes, Ordering::Relaxed);
                 Ok(())
             }
-            Err(used) => Err(self.full(&format!(
+            Err(used) => Err(self.spool_full_error(&format!(
                 "the tasks of this worker already buffer {} MiB, and {} MiB are allowed",
                 used >> 20,
                 self.limit >> 20
@@ -75,12 +75,12 @@ impl SpoolSpace {
         }
     }
 
-    pub fn give_back(&self, bytes: u64) {
+    pub fn release(&self, bytes: u64) {
         self.total.fetch_sub(bytes, Ordering::Relaxed);
         self.own.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    fn full(&self, reason: &str) -> Failure {
+    fn spool_full_error(&self, reason: &str) -> Failure {
         Failure::new(
             Code::SpoolFull,
             format!(
@@ -93,7 +93,7 @@ impl SpoolSpace {
     }
 
     /// Converts an I/O error on a spool file into a failure.
-    pub fn broken(&self, error: &io::Error) -> Failure {
-        self.full("reading or writing the temporary file failed").cause(error)
+    pub fn io_failure(&self, error: &io::Error) -> Failure {
+        self.spool_full_error("reading or writing the temporary file failed").cause(error)
     }
 }

@@ -6,11 +6,14 @@ use dm_proto::error::Code;
 use dm_schema::{
     SqlMode,
     ddl::{DdlError, DdlStatement, empty_strings_as_null, parse},
-    lex::open_comments,
-    plain_types, reset_early_collation,
+    lex::resolve_executable_comments,
+    reset_early_collation, with_portable_types,
 };
 
-use super::text::{Collations, introduced_strings_as_hex, printed_options, short, text_collation, unnamed};
+use super::text::{
+    Collations, abbreviate_sql, implicit_collations, introduced_strings_as_hex, printed_options,
+    text_collation,
+};
 use crate::failure::Failure;
 
 /// `LOG_EVENT_THREAD_SPECIFIC_F`, a flag of the event header.
@@ -18,7 +21,7 @@ const USES_TEMPORARY_TABLE: u16 = 0x4;
 
 /// The properties of the source server that affect how its statements are parsed.
 #[derive(Debug, Clone, Default)]
-pub struct Author {
+pub struct SourceSyntax {
     /// MariaDB executes other versioned comments than MySQL does.
     pub mariadb: bool,
     /// Whether the server stores table names in lower case, however a statement spells them.
@@ -62,22 +65,22 @@ pub struct Statement {
     /// Whether the statement's character set could not be decoded, so that its non-ASCII bytes were replaced.
     pub garbled: bool,
     /// The server has printed the statement instead of logging the client's.
-    pub printed: Option<Printed>,
+    pub printed: Option<PrintedDefinition>,
 }
 
 /// How complete the definition is that a server logs for `CREATE TABLE ... SELECT`, or for `LIKE` a temporary table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Printed {
+pub enum PrintedDefinition {
     Complete,
     WithoutTableCharset,
     /// The columns lack their character sets and ON UPDATE.
     WithoutColumnAttributes,
 }
 
-impl Printed {
+impl PrintedDefinition {
     /// Determines from the table options and the SQL mode what the server has omitted from a printed
     /// definition.
-    fn of(options: &str, mode: SqlMode, uses_temporary_table: bool) -> Self {
+    fn classify(options: &str, mode: SqlMode, uses_temporary_table: bool) -> Self {
         /// `POSTGRESQL`, `ORACLE`, `MSSQL`, `DB2`, `MAXDB`, `NO_TABLE_OPTIONS` and `ANSI`.
         const OMIT_TABLE_OPTIONS: u64 = (0b1_1111 << 8) | (1 << 14) | (1 << 18);
         /// `MYSQL323` and `MYSQL40`.
@@ -96,18 +99,19 @@ impl Printed {
 }
 
 /// Parses the text of a query event. `in_transaction` is true if a BEGIN precedes the event.
-pub fn statement(
+pub fn parse_statement(
     query: &QueryEvent<'_>,
     sql: &str,
     garbled: bool,
-    syntax: &Author,
+    syntax: &SourceSyntax,
     header: &EventHeader,
     in_transaction: bool,
 ) -> Result<Statement, Failure> {
     let vars: &StatusVars<'_> = &query.vars;
-    let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).read_by(syntax.mariadb);
+    let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb);
     let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;
-    let printed = printed_options(sql).map(|options| Printed::of(options, sql_mode, uses_temporary_table));
+    let printed = printed_options(sql)
+        .map(|options| PrintedDefinition::classify(options, sql_mode, uses_temporary_table));
     // A client can send a statement that looks printed, and MySQL 5.7 logs CREATE TABLE ... SELECT without a BEGIN.
     let is_certainly_printed = printed.is_some() && (in_transaction || uses_temporary_table);
     // A server prints with backslash escapes and explicit TIMESTAMP attributes, whatever the session says.
@@ -120,26 +124,27 @@ pub fn statement(
         false => (sql_mode, vars.explicit_timestamps()),
     };
     let schema = String::from_utf8_lossy(query.schema);
-    let opened = open_comments(sql, sql_mode, syntax.mariadb).map_err(DdlError::from);
+    let opened = resolve_executable_comments(sql, sql_mode, syntax.mariadb).map_err(DdlError::from);
     // Make the collations explicit: the target may have other defaults, under which other values compare
     // equal.
-    let unnamed = unnamed(vars, &syntax.collations);
+    let unnamed = implicit_collations(vars, &syntax.collations);
     let is_mysql_57 = !syntax.mariadb && vars.default_collation_for_utf8mb4.is_none();
     let opened = opened.map(|text| {
         if is_mysql_57 { reset_early_collation(&text, sql_mode).map_or(text, Into::into) } else { text }
     });
-    let whole = opened.map(|text| unnamed.write_into(&text, sql_mode).into_owned());
-    let plain = whole.map(|text| plain_types(&text, sql_mode).into_owned());
+    let whole = opened.map(|text| unnamed.make_explicit(&text, sql_mode).into_owned());
+    let plain = whole.map(|text| with_portable_types(&text, sql_mode).into_owned());
     let plain = plain.map(|text| empty_strings_as_null(&text, sql_mode).into_owned());
     let plain = plain.map(|text| introduced_strings_as_hex(text, sql_mode, text_collation(query)));
     let statements = plain.and_then(|text| parse(&text, sql_mode, &schema)).map_err(|e| {
         Failure::new(
             Code::DdlUnparseable,
-            format!("origin SQL: [{}]: cannot parse the statement", short(sql)),
+            format!("origin SQL: [{}]: cannot parse the statement", abbreviate_sql(sql)),
         )
         .cause(e)
     })?;
-    let in_its_case = |part: DdlStatement| if syntax.lower_case { part.in_lower_case() } else { part };
+    let in_its_case =
+        |part: DdlStatement| if syntax.lower_case { part.with_lower_case_names() } else { part };
     Ok(Statement {
         sql: sql.to_owned(),
         schema: schema.into_owned(),

@@ -3,14 +3,14 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use dm_binlog::{QueryEvent, StatusVars};
 use dm_schema::{
-    SqlMode, Unnamed,
+    DefaultCollations, SqlMode,
     charset::default_collation,
     lex::{TokenKind, tokenize},
 };
 use encoding_rs::Encoding;
 
 /// Returns the text of a QUERY event, and `true` if decoding failed and the non-ASCII bytes were replaced.
-pub fn of_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
+pub fn decode_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
     decode(&query.query, text_collation(query))
 }
 
@@ -43,7 +43,7 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
     }
     let encoding = match collation {
         None => Some(encoding_rs::UTF_8),
-        Some(number) => charset_of(number).and_then(encoding_of),
+        Some(number) => charset_of_collation(number).and_then(encoding_of),
     };
     match encoding.and_then(|e| e.decode_without_bom_handling_and_without_replacement(bytes)) {
         Some(text) => (text, false),
@@ -58,7 +58,7 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
 /// Restores the original bytes of strings such as `_latin1'é'` and `N'é'` in a decoded statement. The server does not
 /// convert them, so the target would take their UTF-8 bytes for other characters.
 pub fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: Option<u16>) -> String {
-    let encoding = client_collation.and_then(charset_of).and_then(encoding_of);
+    let encoding = client_collation.and_then(charset_of_collation).and_then(encoding_of);
     let Some(encoding) = encoding.filter(|e| *e != encoding_rs::UTF_8 && !sql.is_ascii()) else { return sql };
     let mut out = sql.clone();
     for pair in tokenize(&sql, mode).unwrap_or_default().windows(2).rev() {
@@ -105,7 +105,7 @@ fn encoding_of(charset: &str) -> Option<&'static Encoding> {
 
 /// Returns the character set of a collation id, or `None` for an unknown id. MySQL and MariaDB agree on these
 /// ids.
-pub fn charset_of(collation: u16) -> Option<&'static str> {
+pub fn charset_of_collation(collation: u16) -> Option<&'static str> {
     Some(match collation {
         5 | 8 | 15 | 31 | 47 | 48 | 49 | 94 => "latin1",
         33 | 76 | 83 | 192..=215 | 223 => "utf8mb3",
@@ -138,7 +138,7 @@ pub fn charset_of(collation: u16) -> Option<&'static str> {
         54 | 55 | 101..=124 => "utf16",
         60 | 61 | 160..=183 => "utf32",
         // MariaDB's NO PAD collations.
-        1025..=1300 => return charset_of(collation - 1024),
+        1025..=1300 => return charset_of_collation(collation - 1024),
         // MariaDB's uca1400 collations have 256 ids for each character set.
         2048..=2303 => "utf8mb3",
         2304..=2559 => "utf8mb4",
@@ -147,9 +147,9 @@ pub fn charset_of(collation: u16) -> Option<&'static str> {
 }
 
 /// Truncates a statement for use in a message.
-pub fn short(sql: &str) -> String {
-    const LONGEST: usize = 400;
-    match sql.char_indices().nth(LONGEST) {
+pub fn abbreviate_sql(sql: &str) -> String {
+    const MAX_CHARS: usize = 400;
+    match sql.char_indices().nth(MAX_CHARS) {
         Some((at, _)) => format!("{}...", &sql[..at]),
         None => sql.to_owned(),
     }
@@ -160,16 +160,16 @@ pub type Collations = BTreeMap<u16, String>;
 
 /// Returns the collations that the source used where a statement names none. A server that does not log its
 /// utf8mb4 default has only one.
-pub fn unnamed<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> Unnamed<'c> {
-    let name = |number: u16| known.get(&number).map(String::as_str).or_else(|| collation_of(number));
-    Unnamed {
+pub fn implicit_collations<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> DefaultCollations<'c> {
+    let name = |number: u16| known.get(&number).map(String::as_str).or_else(|| common_collation_name(number));
+    DefaultCollations {
         utf8mb4: vars.default_collation_for_utf8mb4.map_or(default_collation("utf8mb4"), name),
         database: vars.collation_server.and_then(name),
     }
 }
 
 /// Returns the name of a collation id, for the collations that are common server defaults.
-fn collation_of(number: u16) -> Option<&'static str> {
+fn common_collation_name(number: u16) -> Option<&'static str> {
     Some(match number {
         8 => "latin1_swedish_ci",
         45 => "utf8mb4_general_ci",
@@ -198,7 +198,8 @@ mod tests {
             ("CREATE DATABASE d", "utf8mb4_uca1400_swedish_ai_ci"),
             ("CREATE TABLE t (a TEXT) CHARSET=utf8mb4", "utf8mb4_0900_ai_ci"),
         ] {
-            let written = unnamed(&vars, &known).write_into(sql, dm_schema::SqlMode::default());
+            let written =
+                implicit_collations(&vars, &known).make_explicit(sql, dm_schema::SqlMode::default());
             assert_eq!(written, format!("{sql} COLLATE {collation}"));
         }
     }

@@ -13,7 +13,7 @@ pub struct Xid {
 
 /// The step of an XA transaction that an event group performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Xa {
+pub enum XaStep {
     /// The group holds the rows, which are not committed yet.
     Prepare(Xid),
     /// The group commits rows that were prepared earlier.
@@ -49,30 +49,30 @@ impl fmt::Display for Xid {
 }
 
 /// Parses `XA COMMIT xid` or `XA ROLLBACK xid` as servers log it. Returns `None` for any other statement.
-pub fn decision(text: &str) -> Option<Xa> {
+pub fn parse_xa_resolution(text: &str) -> Option<XaStep> {
     let text = text.trim();
     let mut words = text.splitn(3, char::is_whitespace);
     let (xa, verb, rest) = (words.next()?, words.next()?, words.next()?);
     if !xa.eq_ignore_ascii_case("XA") {
         return None;
     }
-    let xid = parse(rest)?;
+    let xid = parse_xid(rest)?;
     match verb.to_ascii_uppercase().as_str() {
-        "COMMIT" => Some(Xa::Commit(xid)),
-        "ROLLBACK" => Some(Xa::Rollback(xid)),
+        "COMMIT" => Some(XaStep::Commit(xid)),
+        "ROLLBACK" => Some(XaStep::Rollback(xid)),
         _ => None,
     }
 }
 
-fn parse(text: &str) -> Option<Xid> {
+fn parse_xid(text: &str) -> Option<Xid> {
     let mut parts = text.split(',').map(str::trim);
-    let gtrid = hex(parts.next()?)?;
-    let bqual = parts.next().map_or(Some(Vec::new()), hex)?;
+    let gtrid = parse_hex_literal(parts.next()?)?;
+    let bqual = parts.next().map_or(Some(Vec::new()), parse_hex_literal)?;
     let format_id = parts.next().map_or(Some(1), |n| n.parse().ok())?;
     parts.next().is_none().then_some(Xid { format_id, gtrid, bqual })
 }
 
-fn hex(text: &str) -> Option<Vec<u8>> {
+fn parse_hex_literal(text: &str) -> Option<Vec<u8>> {
     let digits = text.strip_prefix(['X', 'x'])?.strip_prefix('\'')?.strip_suffix('\'')?;
     let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     if digits.len() % 2 == 1 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -88,9 +88,9 @@ mod tests {
     #[test]
     fn logged_xids_round_trip() {
         let xid = Xid { format_id: 1, gtrid: b"g1".to_vec(), bqual: Vec::new() };
-        assert_eq!(decision("XA COMMIT X'6731',X'',1"), Some(Xa::Commit(xid.clone())));
-        assert_eq!(decision(&format!("xa rollback {xid}")), Some(Xa::Rollback(xid.clone())));
-        assert_eq!(decision("XA COMMIT X'6731'"), Some(Xa::Commit(xid)));
+        assert_eq!(parse_xa_resolution("XA COMMIT X'6731',X'',1"), Some(XaStep::Commit(xid.clone())));
+        assert_eq!(parse_xa_resolution(&format!("xa rollback {xid}")), Some(XaStep::Rollback(xid.clone())));
+        assert_eq!(parse_xa_resolution("XA COMMIT X'6731'"), Some(XaStep::Commit(xid)));
         for other in [
             "XA COMMIT X'6731',X'',1 ONE PHASE",
             "XA COMMIT 'g'",
@@ -100,7 +100,7 @@ mod tests {
             "XA START X'67',X'',1",
             "COMMIT",
         ] {
-            assert_eq!(decision(other), None, "{other}");
+            assert_eq!(parse_xa_resolution(other), None, "{other}");
         }
     }
 }

@@ -4,38 +4,40 @@ mod rename;
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
-    Dialect, Extracted, ServerVersion, SqlMode, TableModel, TableName, Unnamed, becomes_innodb,
-    charset::default_collation, collation::KnownCollations, is_transactional, with_innodb,
+    DefaultCollations, Dialect, ExtractedColumn, ServerVersion, SqlMode, TableModel, TableName,
+    becomes_innodb, charset::default_collation, collation::KnownCollations, convert_to_innodb,
+    is_transactional,
 };
 use dm_target::{DdlTracking, Feature, Profile};
 use tracing::warn;
 
-use crate::{context::SubtaskContext, failure::Failure, rules::Rules, transaction::text::short};
+use crate::{context::SubtaskContext, failure::Failure, rules::Rules, transaction::text::abbreviate_sql};
 
-pub use self::rename::{SESSION, rename};
+pub use self::rename::{DEFINITION_SESSION, rename_definition};
 
 /// The collation that servers omit from the definitions they print. A server with another default prints it.
-const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
+const IMPLICIT_COLLATIONS: DefaultCollations<'_> =
+    DefaultCollations { utf8mb4: Some("utf8mb4_general_ci"), database: None };
 
 /// Returns the dialect that translates the statements in a subtask's binlog.
-pub fn of(context: &SubtaskContext) -> Dialect {
+pub fn binlog_dialect(context: &SubtaskContext) -> Dialect {
     let source = &context.identity;
-    let mut dialect = between(source.flavor, &context.profile);
+    let mut dialect = definition_dialect(source.flavor, &context.profile);
     dialect.servers.source = ServerVersion::parse(source.flavor, &source.version);
     dialect
 }
 
 /// Returns the dialect that translates `SHOW CREATE` output. The source's version does not matter: a server
 /// prints only what is in effect, and a dump may come from another version.
-pub fn between(source: Flavor, target: &Profile) -> Dialect {
+pub fn definition_dialect(source: Flavor, target: &Profile) -> Dialect {
     let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
     let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
     // All versions of MySQL and MariaDB have the same default collation for latin1.
-    dialect.other_defaults = target
+    dialect.different_default_collations = target
         .default_collations
         .get("latin1")
         .is_some_and(|own| Some(own.as_str()) != default_collation("latin1"));
-    dialect.other_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
+    dialect.different_alter_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
     dialect.servers.target = match target.ddl {
         DdlTracking::Jobs => ServerVersion::TiDb,
         DdlTracking::UserLock => ServerVersion::parse(flavor, &target.version),
@@ -55,48 +57,57 @@ pub fn translate(dialect: &Dialect, sql: &str) -> String {
     let adapted = dialect.adapt(sql, |what| log_omission(what, sql));
     let sql = dialect.translate(&adapted, warned);
     let first_line = sql.lines().next().unwrap_or_default();
-    let replaced = |what: &str| warn!(what, statement = %short(first_line), "using InnoDB on the target for a non-transactional source table");
-    with_innodb(&sql, replaced).into_owned()
+    let replaced = |what: &str| warn!(what, statement = %abbreviate_sql(first_line), "using InnoDB on the target for a non-transactional source table");
+    convert_to_innodb(&sql, replaced).into_owned()
 }
 
 /// Logs a part of a statement that the translation has omitted.
 pub fn log_omission(what: &str, sql: &str) {
     let first_line = sql.lines().next().unwrap_or_default();
-    warn!(what, statement = %short(first_line), "omitting a part of the definition that the target does not support");
+    warn!(what, statement = %abbreviate_sql(first_line), "omitting a part of the definition that the target does not support");
 }
 
 /// Converts the source's `SHOW CREATE` output into the statement that creates the object on the target.
-pub fn as_made(
+pub fn target_definition(
     create: &str,
     source: &TableName,
     to: &TableName,
     rules: &Rules,
     dialect: &Dialect,
 ) -> Result<String, Failure> {
-    Ok(translate(dialect, &routed(create, source, to, rules)?))
+    Ok(translate(dialect, &route_definition(create, source, to, rules)?))
 }
 
 /// Returns the same statement as [`target_definition`], but passes omissions to `omitted` and logs nothing.
-pub fn preview(
+pub fn preview_target_definition(
     create: &str,
     (source, to): (&TableName, &TableName),
     rules: &Rules,
     dialect: &Dialect,
     omitted: impl FnMut(&str),
 ) -> Result<String, Failure> {
-    let routed = routed(create, source, to, rules)?;
+    let routed = route_definition(create, source, to, rules)?;
     let adapted = dialect.adapt(&routed, omitted);
-    Ok(with_innodb(&dialect.translate(&adapted, |_, _| {}), |_| {}).into_owned())
+    Ok(convert_to_innodb(&dialect.translate(&adapted, |_, _| {}), |_| {}).into_owned())
 }
 
 /// Rewrites a definition with explicit collations and with the target's names.
-fn routed(create: &str, source: &TableName, to: &TableName, rules: &Rules) -> Result<String, Failure> {
-    rename(&UNNAMED.write_into(create, SqlMode::default()), source, to, rules)
+fn route_definition(
+    create: &str,
+    source: &TableName,
+    to: &TableName,
+    rules: &Rules,
+) -> Result<String, Failure> {
+    rename_definition(&IMPLICIT_COLLATIONS.make_explicit(create, SqlMode::default()), source, to, rules)
 }
 
 /// Returns the failure for a missing target table to which a route adds columns. The operator must create
 /// such a table.
-pub fn no_extract_target(source: &TableName, target: &TableName, extracted: &[Extracted]) -> Failure {
+pub fn missing_extract_table_error(
+    source: &TableName,
+    target: &TableName,
+    extracted: &[ExtractedColumn],
+) -> Failure {
     let columns = extracted.iter().map(|e| e.column.as_str()).collect::<Vec<_>>().join(", ");
     Failure::new(
         Code::ExtractTarget,
@@ -112,7 +123,7 @@ pub fn no_extract_target(source: &TableName, target: &TableName, extracted: &[Ex
 
 /// Returns the reason why a table cannot be migrated exactly, such as system versioning or its storage
 /// engine. Returns `None` for a supported table.
-pub fn unfit(model: &TableModel) -> Option<String> {
+pub fn unsupported_table_reason(model: &TableModel) -> Option<String> {
     if model.system_versioned {
         return Some("the table is system-versioned, and its history cannot be replicated".to_owned());
     }

@@ -5,7 +5,7 @@ use dm_schema::{SqlMode, TableName, ddl};
 use crate::{failure::Failure, rules::Rules};
 
 /// The session settings under which `SHOW CREATE` output is executed on the target.
-pub const SESSION: [&str; 3] = [
+pub const DEFINITION_SESSION: [&str; 3] = [
     "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'",
     "SET NAMES utf8mb4",
     "SET default_storage_engine = InnoDB",
@@ -13,7 +13,7 @@ pub const SESSION: [&str; 3] = [
 
 /// Rewrites a definition with the target's names, including the names of the tables that its foreign keys
 /// reference.
-pub fn rename(
+pub fn rename_definition(
     create: &str,
     source: &TableName,
     target: &TableName,
@@ -31,7 +31,7 @@ pub fn rename(
         // Use `target` directly, because a table route may lead to another database than the database's own
         // route.
         true => Ok(statement.rewrite(|_| target.clone())),
-        false => rules.rewritten(statement),
+        false => rules.rewrite_for_target(statement),
     }
 }
 
@@ -51,7 +51,8 @@ mod tests {
         let rules = Rules::new(&task.unwrap().subtasks[0]).unwrap();
         let create = "CREATE TABLE `t` (\n  `a` int NOT NULL COMMENT 't',\n  \
                       CONSTRAINT `t` FOREIGN KEY (`a`) REFERENCES `p` (`id`)\n) ENGINE=InnoDB";
-        let renamed = rename(create, &TableName::new("d", "t"), &TableName::new("e", "t"), &rules).unwrap();
+        let renamed =
+            rename_definition(create, &TableName::new("d", "t"), &TableName::new("e", "t"), &rules).unwrap();
         let expected = create.replacen("`t`", "`e`.`t`", 1).replace("REFERENCES `p`", "REFERENCES `e`.`p`");
         assert_eq!(renamed, expected);
     }

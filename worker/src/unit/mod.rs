@@ -11,7 +11,7 @@ pub mod relay;
 pub mod sync;
 pub mod validate;
 
-use dm_target::{Attachment, Resume};
+use dm_target::{Attachment, ResumeState};
 
 use crate::{context::SubtaskContext, failure::Failure};
 
@@ -36,6 +36,6 @@ pub trait Unit: Send {
         self: Box<Self>,
         context: &SubtaskContext,
         attachment: Attachment,
-        resume: Resume,
+        resume: ResumeState,
     ) -> Result<UnitEnd, Failure>;
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::txn::TxnId;
 
-pub(crate) const CHECKS_ON: &str = "SET foreign_key_checks = 1";
-pub(crate) const CHECKS_OFF: &str = "SET foreign_key_checks = 0";
+pub(crate) const FOREIGN_KEY_CHECKS_ON: &str = "SET foreign_key_checks = 1";
+pub(crate) const FOREIGN_KEY_CHECKS_OFF: &str = "SET foreign_key_checks = 0";
 
 /// The expected result of a row statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,7 +48,7 @@ pub struct ChunkMark {
     /// The chunk's id in the load plan.
     pub chunk: u64,
     /// The index of this batch. The batches of a chunk are submitted in order and run on one lane.
-    pub piece: u32,
+    pub batch_index: u32,
     /// Whether this batch completes the chunk.
     pub last: bool,
     /// The number of rows in this batch.
@@ -78,7 +78,7 @@ pub struct Batch {
     pub(crate) statements: Vec<Statement>,
     pub(crate) checks: Vec<Check>,
     /// The input of the batch's `LOAD DATA LOCAL` statement, if any.
-    pub(crate) lines: Bytes,
+    pub(crate) infile_data: Bytes,
     /// A statement changes the session (`foreign_key_checks`), which a ROLLBACK does not undo.
     pub(crate) changes_session: bool,
     /// A statement changes the session's time zone.
@@ -130,10 +130,10 @@ impl Batch {
     ///
     /// The server only warns when it skips a row or truncates a value, so the request is aborted unless the
     /// counts equal `rows` and, if set, `warnings`.
-    pub fn push_lines(&mut self, sql: &[u8], lines: Bytes, rows: u64, warnings: Option<u64>) {
+    pub fn push_load_data(&mut self, sql: &[u8], lines: Bytes, rows: u64, warnings: Option<u64>) {
         self.sql.extend_from_slice(sql);
         self.end_statement(Expected { rows: Some(rows), strict: true, warnings, non_strict: false });
-        self.lines = lines;
+        self.infile_data = lines;
     }
 
     /// Records the SQL that was appended since the previous statement as a new statement.
@@ -143,7 +143,7 @@ impl Batch {
     }
 
     /// Makes any warning from the last added statement abort the request.
-    pub fn refuse_warnings(&mut self) {
+    pub fn reject_warnings(&mut self) {
         self.expect_warnings(Some(0), false);
     }
 
@@ -156,7 +156,7 @@ impl Batch {
     }
 
     /// Describes the transactions or the chunk that a statement belongs to, for error messages.
-    pub(crate) fn owner_of(&self, statement: usize) -> String {
+    pub(crate) fn describe_origin(&self, statement: usize) -> String {
         match (&self.part, &self.chunk) {
             (Some(part), _) => return format!("transaction {}", part.txn),
             (None, Some(chunk)) => return format!("chunk {} of the load", chunk.chunk),
@@ -174,7 +174,11 @@ impl Batch {
     /// Adds `SET foreign_key_checks`, for the statements that follow.
     pub fn check_foreign_keys(&mut self, on: bool) {
         self.changes_session = true;
-        self.push_statement(if on { CHECKS_ON } else { CHECKS_OFF }.as_bytes(), None, false);
+        self.push_statement(
+            if on { FOREIGN_KEY_CHECKS_ON } else { FOREIGN_KEY_CHECKS_OFF }.as_bytes(),
+            None,
+            false,
+        );
     }
 
     /// Sets the time zone of the statements that follow, in minutes east of UTC. Each batch begins and ends in UTC.
@@ -195,11 +199,11 @@ impl Batch {
 
     /// Returns the size of the statements and the `LOAD DATA` input.
     pub fn sql_bytes(&self) -> usize {
-        self.sql.len() + self.lines.len()
+        self.sql.len() + self.infile_data.len()
     }
 
     /// Returns the number of statements.
-    pub fn statements(&self) -> usize {
+    pub fn statement_count(&self) -> usize {
         self.statements.len()
     }
 

@@ -2,25 +2,26 @@
 
 use dm_failpoints::{Failpoint, hold};
 
-use crate::definitions;
-use crate::error::TargetError;
-use crate::literal;
-use crate::names::CONTROL_LANE;
-use crate::packet::{Packet, Swap};
-use crate::resume::CheckpointUpdate;
-use crate::rows;
-use crate::shared::{ControlLane, Shared};
-use crate::spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW};
-use crate::txn::TxnId;
+use crate::{
+    definitions,
+    error::TargetError,
+    literal, meta_rows,
+    names::CONTROL_LANE,
+    request::{Request, Swap},
+    resume::CheckpointUpdate,
+    shared::{ControlLane, Shared},
+    spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW},
+    txn::TxnId,
+};
 
 impl Shared {
     /// Commits the statements that `fill` adds in one fenced transaction on the control lane, and records the
     /// `applied` transactions in that lane's `done` column.
-    pub(crate) async fn control_packet(
+    pub(crate) async fn send_control_request(
         &self,
         control: &mut ControlLane,
         applied: &[&TxnId],
-        fill: impl FnOnce(&mut Packet),
+        fill: impl FnOnce(&mut Request),
     ) -> Result<(), TargetError> {
         let (low, done) = {
             let state = self.state();
@@ -34,7 +35,7 @@ impl Shared {
         let done_text = done.text();
         let swap =
             Swap { lane: CONTROL_LANE, attempt: self.attempt, seq: control.seq, low: &low, done: &done_text };
-        let mut request = Packet::begin(&self.spec, &self.names, swap);
+        let mut request = Request::begin(&self.spec, &self.names, swap);
         fill(&mut request);
         let request = request.commit();
         self.send(&mut control.link, &request).await?;
@@ -65,16 +66,20 @@ impl Shared {
             let covered: Vec<(TxnId, String)> =
                 state.ddl_done.iter().filter(|(txn, _)| executed.contains(txn)).cloned().collect();
             let nothing_else = update.source_identity.is_none()
-                && update.position_proof.is_none()
+                && update.source_fingerprint.is_none()
                 && update.schemas.is_none()
                 && update.rules.is_none()
                 && update.tables.is_none()
                 && update.definitions.is_empty()
-                && update.beside.is_empty();
-            if nothing_else && covered.is_empty() && !state.retire && executed == state.checkpointed {
+                && update.extra_statements.is_empty();
+            if nothing_else
+                && covered.is_empty()
+                && !state.has_surplus_lanes
+                && executed == state.checkpointed
+            {
                 return Ok(());
             }
-            (executed, covered, state.retire)
+            (executed, covered, state.has_surplus_lanes)
         };
         let lanes = u32::try_from(self.lane_acked.len()).unwrap_or(u32::MAX);
         if retire {
@@ -87,37 +92,37 @@ impl Shared {
             sql.extend_from_slice(b", `source_identity` = ");
             literal::text(&mut sql, identity);
         }
-        if let Some(fingerprint) = &update.position_proof {
+        if let Some(fingerprint) = &update.source_fingerprint {
             sql.extend_from_slice(b", `position_proof` = ");
             literal::text(&mut sql, fingerprint);
         }
         let windows = update.schemas.as_ref().map(|_| self.state().windows.clone());
         if update.schemas.is_some() {
             sql.extend_from_slice(b", `table_schemas` = ");
-            literal::blob(&mut sql, &definitions::mark(&self.spec));
+            literal::blob(&mut sql, &definitions::moved_placeholder(&self.spec));
             sql.extend_from_slice(b", `windows` = ''");
         }
-        let source = literal::text_string(&self.spec.source_id);
+        let source = literal::text_literal(&self.spec.source_id);
         sql.extend_from_slice(
             format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
         );
-        self.control_packet(control, &[], |request| {
+        self.send_control_request(control, &[], |request| {
             request.record_exactly(&sql, 1);
             if let Some(rules) = &update.rules {
-                request.record(&rows::store_beside(&self.spec, &self.names, RULES_ROW, rules));
+                request.record(&meta_rows::extra_row_sql(&self.spec, &self.names, RULES_ROW, rules));
             }
             if let Some(tables) = &update.tables {
-                request.record(&rows::store_beside(&self.spec, &self.names, TABLES_ROW, tables));
+                request.record(&meta_rows::extra_row_sql(&self.spec, &self.names, TABLES_ROW, tables));
             }
             if let Some((schemas, windows)) = update.schemas.as_ref().zip(windows) {
                 definitions::write_all(request, &self.spec, &self.names, schemas, &windows);
             }
-            definitions::write(request, &self.spec, &self.names, &update.definitions);
-            for statement in &update.beside {
+            definitions::write_rows(request, &self.spec, &self.names, &update.definitions);
+            for statement in &update.extra_statements {
                 request.record(statement.as_bytes());
             }
             for (_, text) in &covered {
-                let txn = literal::text_string(text);
+                let txn = literal::text_literal(text);
                 request.record(
                     format!(
                         "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `txn` = {txn}",
@@ -140,7 +145,7 @@ impl Shared {
         hold(Failpoint::AfterCheckpoint);
         let mut state = self.state();
         state.ddl_done.retain(|entry| !covered.contains(entry));
-        state.retire = false;
+        state.has_surplus_lanes = false;
         state.checkpointed = executed;
         Ok(())
     }

@@ -61,12 +61,12 @@ pub struct DdlStep {
     pub session: Vec<String>,
     /// Whether the statement affects only the tables in `objects`, so that other tables can be written
     /// concurrently.
-    pub beside: bool,
+    pub concurrent: bool,
 }
 
 /// The DDL statements of one transaction that run concurrently with row changes of other tables.
 #[derive(Debug, Clone)]
-pub struct DdlBeside {
+pub struct ConcurrentDdl {
     /// The transaction of all steps. The last step completes it.
     pub txn: TxnId,
     /// The transaction's start in the source's binlog.
@@ -108,7 +108,7 @@ impl DdlRecord {
     /// Returns whether only some parts of a split statement have run. Such a statement must not start over;
     /// [`DdlDecision::Run`] executes the remaining parts.
     pub fn is_partly_executed(&self) -> bool {
-        self.jobs.as_ref().is_some_and(|jobs| jobs.executed > 0 && !jobs.are_executed())
+        self.jobs.as_ref().is_some_and(|jobs| jobs.executed > 0 && !jobs.all_parts_executed())
     }
 }
 
@@ -129,7 +129,7 @@ pub struct DdlJobs {
 }
 
 impl DdlJobs {
-    pub(crate) fn are_executed(&self) -> bool {
+    pub(crate) fn all_parts_executed(&self) -> bool {
         self.executed >= self.parts.len().max(1)
     }
 }

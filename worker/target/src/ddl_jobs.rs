@@ -29,7 +29,7 @@ impl fmt::Display for DdlJobState {
 
 /// The progress of one DDL statement according to the server's job list.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub(crate) struct JobProgress {
     /// The number of executed parts.
     pub(crate) executed: usize,
     /// The id and state of an unfinished job.
@@ -44,9 +44,14 @@ impl DdlJobs {
     }
 
     /// Records `link` as the only connection that may send the parts.
-    pub(crate) async fn sent_by(self, link: &mut Link, spec: &TargetSpec) -> Result<Self, TargetError> {
+    pub(crate) async fn bind_to_connection(
+        self,
+        link: &mut Link,
+        spec: &TargetSpec,
+    ) -> Result<Self, TargetError> {
         let own = "SELECT ID, HOST FROM information_schema.processlist WHERE ID = CONNECTION_ID()";
-        let (connection, client) = link.first(own, spec.limits.packet).await?.ok_or_else(|| moved(link))?;
+        let (connection, client) =
+            link.first(own, spec.limits.statement).await?.ok_or_else(|| session_moved_error(link))?;
         Ok(Self { connection, client, ..self })
     }
 
@@ -54,7 +59,7 @@ impl DdlJobs {
     ///
     /// A proxy may move an idle session to another connection, which no later owner would wait for. The guard
     /// aborts the request on such a connection.
-    pub(crate) fn packets(&self, unsplit: &[u8], guard: Guard) -> Vec<Vec<u8>> {
+    pub(crate) fn remaining_requests(&self, unsplit: &[u8], guard: Guard) -> Vec<Vec<u8>> {
         let guard = guard.text(&[("CONNECTION_ID()", self.connection)]);
         let parts = if self.parts.is_empty() {
             vec![unsplit]
@@ -72,7 +77,7 @@ impl DdlJobs {
 
     /// Adds the executed and the remaining parts to the error of `part`. An operator who skips or replaces
     /// the statement needs to know the table's state.
-    pub(crate) fn at_part(&self, part: usize, mut error: TargetError) -> TargetError {
+    pub(crate) fn add_progress_to_error(&self, part: usize, mut error: TargetError) -> TargetError {
         if let TargetError::Sql { context, .. } = &mut error
             && let Some((done @ [_, ..], left)) = self.parts.split_at_checked(part)
         {
@@ -82,10 +87,10 @@ impl DdlJobs {
     }
 
     /// Computes the progress from the id, state and SQL of the statement's jobs.
-    fn read(&self, mut rows: Vec<(u64, String, Vec<u8>)>) -> Listed {
+    fn progress_from_rows(&self, mut rows: Vec<(u64, String, Vec<u8>)>) -> JobProgress {
         // The subjobs of a multi-change ALTER follow their job, with the same id but their own states.
         rows.dedup_by_key(|(id, ..)| *id);
-        let mut listed = Listed::default();
+        let mut listed = JobProgress::default();
         for (id, state, text) in rows {
             let text = String::from_utf8_lossy(&text);
             let number =
@@ -103,32 +108,32 @@ impl DdlJobs {
 }
 
 /// Returns the error for a session that a proxy has moved to another connection.
-pub(crate) fn moved(link: &Link) -> TargetError {
+pub(crate) fn session_moved_error(link: &Link) -> TargetError {
     TargetError::connection_unusable(link.role, "the session was moved to another server")
 }
 
 /// Reads the progress of `jobs` from `information_schema.ddl_jobs`.
-pub(crate) async fn listed(
+pub(crate) async fn read_job_progress(
     link: &mut Link,
     spec: &TargetSpec,
     jobs: &DdlJobs,
-) -> Result<Listed, TargetError> {
-    let pattern = crate::literal::text_string(&format!("%{}%", jobs.marker));
+) -> Result<JobProgress, TargetError> {
+    let pattern = crate::literal::text_literal(&format!("%{}%", jobs.marker));
     let sql =
         format!("SELECT JOB_ID, STATE, QUERY FROM information_schema.ddl_jobs WHERE QUERY LIKE {pattern}");
-    Ok(jobs.read(link.rows(&sql, spec.limits.packet).await?))
+    Ok(jobs.progress_from_rows(link.rows(&sql, spec.limits.statement).await?))
 }
 
 /// Returns whether the connection that may send the parts is still open, or `None` if a server of the cluster
 /// did not respond.
-pub(crate) async fn is_connected(
+pub(crate) async fn is_sender_connected(
     link: &mut Link,
     spec: &TargetSpec,
     jobs: &DdlJobs,
 ) -> Result<Option<bool>, TargetError> {
     let sql =
         format!("SELECT HOST FROM information_schema.cluster_processlist WHERE ID = {}", jobs.connection);
-    let found = link.rows::<String>(&sql, spec.limits.packet).await?.contains(&jobs.client);
+    let found = link.rows::<String>(&sql, spec.limits.statement).await?.contains(&jobs.client);
     Ok((found || link.warnings() == 0).then_some(found))
 }
 
@@ -145,7 +150,7 @@ mod tests {
         let jobs = DdlJobs { executed: 2, ..serde_json::from_str(STORED).unwrap() };
         let sent =
             "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE CONNECTION_ID() <> 7);ALTER /* m.2 */ c";
-        assert_eq!(jobs.packets(b"", Guard::Union), [sent.as_bytes()]);
+        assert_eq!(jobs.remaining_requests(b"", Guard::Union), [sent.as_bytes()]);
         assert_eq!(serde_json::to_string(&jobs).unwrap(), STORED);
     }
 
@@ -156,9 +161,9 @@ mod tests {
             |id, state: &str, part| (id, state.to_owned(), format!("ALTER /* m.{part} */").into_bytes());
         let ended =
             vec![row(9, "rollback done", 2), row(9, "none", 2), row(8, "synced", 1), row(8, "done", 1)];
-        assert_eq!(jobs.read(ended), Listed { executed: 2, running: None });
+        assert_eq!(jobs.progress_from_rows(ended), JobProgress { executed: 2, running: None });
         for state in ["queueing", "done", "rollingback", "paused", "of a later version"] {
-            let (id, found) = jobs.read(vec![row(1, state, 0)]).running.unwrap();
+            let (id, found) = jobs.progress_from_rows(vec![row(1, state, 0)]).running.unwrap();
             assert_eq!((id, found.to_string().as_str()), (1, state));
             assert_eq!(found == DdlJobState::Paused, state == "paused");
         }

@@ -4,36 +4,42 @@ use bytes::Bytes;
 use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep};
-use crate::ddl_jobs::moved;
-use crate::error::TargetError;
-use crate::link::Link;
-use crate::literal::{self, text_string};
-use crate::names::CONTROL_LANE;
-use crate::packet::Packet;
-use crate::profile::DdlTracking;
-use crate::rows::{definitions_text, session_text, store_origins};
-use crate::session;
-use crate::shared::{ControlLane, Shared};
-use crate::spec::MAIN_STREAM;
-use crate::txn::TxnId;
+use crate::{
+    ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep},
+    ddl_jobs::session_moved_error,
+    error::TargetError,
+    link::Link,
+    literal::{self, text_literal},
+    meta_rows::{definitions_text, origins_marker_sql, session_text},
+    names::CONTROL_LANE,
+    profile::DdlTracking,
+    request::Request,
+    session,
+    shared::{ControlLane, Shared},
+    spec::MAIN_STREAM,
+    txn::TxnId,
+};
 
 impl Shared {
     /// Stores the intent, executes the statement and records it as done. The caller must have drained the
     /// affected tables, and must not write to them until this function returns.
     pub(crate) async fn run_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
-        self.run_several(step, &[0]).await
+        self.run_ddl_statements(step, &[0]).await
     }
 
     /// Works like [`Self::run_ddl`] for SQL with several statements, which begin at the byte offsets
     /// `starts`.
-    pub(crate) async fn run_several(&self, step: DdlStep, starts: &[usize]) -> Result<(), TargetError> {
-        self.with_ddl(async |shared, link| shared.intent_to_done(link, step, starts).await).await
+    pub(crate) async fn run_ddl_statements(
+        &self,
+        step: DdlStep,
+        starts: &[usize],
+    ) -> Result<(), TargetError> {
+        self.with_ddl_link(async |shared, link| shared.run_with_intent(link, step, starts).await).await
     }
 
     /// Stores an intent record with the current definitions, executes `step` on `link` and marks the record
     /// as done. The last step adds its transaction to the executed set.
-    async fn intent_to_done(
+    async fn run_with_intent(
         &self,
         link: &mut Link,
         step: DdlStep,
@@ -50,11 +56,13 @@ impl Shared {
         };
         let mut before = Vec::with_capacity(step.objects.len());
         for object in &step.objects {
-            before.push((object.clone(), self.definition(link, object).await?));
+            before.push((object.clone(), self.read_definition(link, object).await?));
         }
         let jobs = match self.spec.profile.ddl {
             DdlTracking::UserLock => None,
-            DdlTracking::Jobs => Some(DdlJobs::new(&self.spec, &step.sql).sent_by(link, &self.spec).await?),
+            DdlTracking::Jobs => {
+                Some(DdlJobs::new(&self.spec, &step.sql).bind_to_connection(link, &self.spec).await?)
+            }
         };
         let record = DdlRecord {
             txn_text,
@@ -81,7 +89,8 @@ impl Shared {
         set?;
         self.run_statement(link, &record, starts).await?;
         hold(Failpoint::AfterStatement);
-        let (done, restored) = tokio::join!(self.ddl_done(&record), self.restore_session(link, &record));
+        let (done, restored) =
+            tokio::join!(self.record_ddl_done(&record), self.restore_session(link, &record));
         done?;
         hold(Failpoint::AfterDone);
         restored?;
@@ -100,48 +109,49 @@ impl Shared {
             return Ok(());
         }
         self.with_control_lane(async |shared, control| {
-            let marker = store_origins(&shared.spec, &shared.names, (CONTROL_LANE, control.seq), origins);
-            let fill = |request: &mut Packet| {
+            let marker =
+                origins_marker_sql(&shared.spec, &shared.names, (CONTROL_LANE, control.seq), origins);
+            let fill = |request: &mut Request| {
                 request.record(intent);
                 if let Some(marker) = &marker {
                     request.record(marker);
                 }
             };
-            shared.control_packet(control, &[], fill).await
+            shared.send_control_request(control, &[], fill).await
         })
         .await
     }
 
     /// Runs an unfinished DDL statement again if `decision` requires it, and records it as done.
-    pub(crate) async fn settle_ddl(
+    pub(crate) async fn resolve_ddl(
         &self,
         record: &DdlRecord,
         decision: DdlDecision,
     ) -> Result<(), TargetError> {
         if decision == DdlDecision::Run {
-            self.with_ddl(async |shared, link| shared.run_again(link, record.clone()).await).await?;
+            self.with_ddl_link(async |shared, link| shared.run_again(link, record.clone()).await).await?;
             hold(Failpoint::AfterStatement);
         }
-        self.ddl_done(record).await?;
+        self.record_ddl_done(record).await?;
         hold(Failpoint::AfterDone);
         let mut state = self.state();
         if let Some(txn) = record.txn.as_ref().filter(|_| record.last) {
             state.tracker.insert(txn)?;
             state.stats.transactions += 1;
         }
-        state.unfinished = false;
+        state.has_unfinished_ddl = false;
         Ok(())
     }
 
     /// Adds `txn` to the executed set without running it. The next checkpoint deletes its DDL records, if
     /// any.
-    pub(crate) async fn join_skipped(
+    pub(crate) async fn record_skipped(
         &self,
         control: &mut ControlLane,
         txn: &TxnId,
     ) -> Result<(), TargetError> {
         hold(Failpoint::BeforeSkip);
-        self.control_packet(control, &[txn], |_| {}).await?;
+        self.send_control_request(control, &[txn], |_| {}).await?;
         hold(Failpoint::AfterSkip);
         let mut state = self.state();
         let number = state.tracker.push(vec![txn.clone()], None)?;
@@ -156,11 +166,11 @@ impl Shared {
         control: &mut ControlLane,
         record: &DdlRecord,
     ) -> Result<(), TargetError> {
-        let sql = format!("DELETE FROM {} WHERE {}", self.names.ddl, self.intent_of(record));
+        let sql = format!("DELETE FROM {} WHERE {}", self.names.ddl, self.intent_condition(record));
         hold(Failpoint::BeforeForget);
-        self.control_packet(control, &[], |request| request.record_exactly(sql.as_bytes(), 1)).await?;
+        self.send_control_request(control, &[], |request| request.record_exactly(sql.as_bytes(), 1)).await?;
         hold(Failpoint::AfterForget);
-        self.state().unfinished = false;
+        self.state().has_unfinished_ddl = false;
         Ok(())
     }
 
@@ -168,16 +178,18 @@ impl Shared {
     async fn run_again(&self, link: &mut Link, mut record: DdlRecord) -> Result<(), TargetError> {
         if let Some(jobs) = record.jobs.take() {
             // The next owner has to wait for this connection.
-            record.jobs = Some(jobs.sent_by(link, &self.spec).await?);
-            let session = text_string(&session_text(&record));
+            record.jobs = Some(jobs.bind_to_connection(link, &self.spec).await?);
+            let session = text_literal(&session_text(&record));
             let sql = format!(
                 "UPDATE {} SET `session` = {session} WHERE {}",
                 self.names.ddl,
-                self.intent_of(&record)
+                self.intent_condition(&record)
             );
             hold(Failpoint::BeforeIntent);
             self.with_control_lane(async |shared, control| {
-                shared.control_packet(control, &[], |request| request.record_exactly(sql.as_bytes(), 1)).await
+                shared
+                    .send_control_request(control, &[], |request| request.record_exactly(sql.as_bytes(), 1))
+                    .await
             })
             .await?;
             hold(Failpoint::AfterIntent);
@@ -189,7 +201,7 @@ impl Shared {
 
     async fn set_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
         if !record.session.is_empty() {
-            link.run(record.session.join(";").as_bytes(), self.spec.limits.packet).await?;
+            link.execute(record.session.join(";").as_bytes(), self.spec.limits.statement).await?;
         }
         Ok(())
     }
@@ -197,7 +209,7 @@ impl Shared {
     async fn restore_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
         if !record.session.is_empty() {
             let settings = session::after_ddl(&self.spec, &record.session).join(";");
-            link.run(settings.as_bytes(), self.spec.limits.packet).await?;
+            link.execute(settings.as_bytes(), self.spec.limits.statement).await?;
         }
         Ok(())
     }
@@ -215,11 +227,11 @@ impl Shared {
             None => self.send_ddl(link, record, &record.sql, starts).await?,
             Some(jobs) => {
                 for (part, request) in
-                    (jobs.executed..).zip(jobs.packets(&record.sql, self.spec.profile.guard))
+                    (jobs.executed..).zip(jobs.remaining_requests(&record.sql, self.spec.profile.guard))
                 {
                     self.send_ddl(link, record, &request, &[0])
                         .await
-                        .map_err(|error| jobs.at_part(part, error))?;
+                        .map_err(|error| jobs.add_progress_to_error(part, error))?;
                 }
             }
         }
@@ -240,12 +252,14 @@ impl Shared {
         let (mut executed, mut warned_of) = (0, None);
         loop {
             let remaining = &sql[starts.get(executed).copied().unwrap_or(0)..];
-            let results = link.packet(remaining, &Bytes::new(), self.spec.limits.ddl).await;
+            let results = link.send_request(remaining, &Bytes::new(), self.spec.limits.ddl).await;
             executed += results.as_ref().err().map_or(0, |e| e.statement);
-            self.state().refused_statement = executed;
+            self.state().rejected_statement = executed;
             match results.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
-                Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => return Err(moved(link)),
+                Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => {
+                    return Err(session_moved_error(link));
+                }
                 // Another session locks the table, and the statement has changed nothing. With DDL jobs a
                 // retry is unsafe, because only the job list shows whether a job has started.
                 Err(error)
@@ -256,13 +270,13 @@ impl Shared {
                     self.state().stats.retries += 1;
                     if warned_of.replace(executed) != Some(executed) {
                         let waiting = &sql[starts.get(executed).copied().unwrap_or(0)..];
-                        self.warn_of_lock(link, &head(waiting), &error);
+                        self.warn_of_lock(link, &loggable_prefix(waiting), &error);
                     }
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
                 Err(error) => {
                     if let (TargetError::Sql { .. }, true) = (&error, *self.ddl_open.borrow()) {
-                        self.state().refused = record.txn.iter().cloned().collect();
+                        self.state().rejected_transactions = record.txn.iter().cloned().collect();
                     }
                     return Err(error);
                 }
@@ -272,8 +286,8 @@ impl Shared {
 
     /// Marks the intent record as done, or deletes it for DDL of the load. The last statement also records
     /// its transaction as applied.
-    async fn ddl_done(&self, record: &DdlRecord) -> Result<(), TargetError> {
-        let intent = self.intent_of(record);
+    async fn record_ddl_done(&self, record: &DdlRecord) -> Result<(), TargetError> {
+        let intent = self.intent_condition(record);
         let applied: Vec<_> =
             record.txn.iter().filter(|_| record.last && !self.spec.breaks_ddl_set()).collect();
         let sql = if record.txn.is_some() {
@@ -284,7 +298,9 @@ impl Shared {
         let records = u64::from(!self.spec.breaks_intent());
         self.with_control_lane(async |shared, control| {
             shared
-                .control_packet(control, &applied, |request| request.record_exactly(sql.as_bytes(), records))
+                .send_control_request(control, &applied, |request| {
+                    request.record_exactly(sql.as_bytes(), records)
+                })
                 .await
         })
         .await?;
@@ -295,11 +311,11 @@ impl Shared {
     }
 
     /// Returns the WHERE condition that matches the row of `record` while its state is `intent`.
-    fn intent_of(&self, record: &DdlRecord) -> String {
+    fn intent_condition(&self, record: &DdlRecord) -> String {
         format!(
             "`source_id` = {} AND `stream` = {MAIN_STREAM} AND `txn` = {} AND `ordinal` = {} AND `state` = 'intent'",
-            text_string(&self.spec.source_id),
-            text_string(&record.txn_text),
+            text_literal(&self.spec.source_id),
+            text_literal(&record.txn_text),
             record.ordinal
         )
     }
@@ -310,8 +326,8 @@ impl Shared {
             "INSERT INTO {} (`source_id`, `stream`, `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, \
              `session`, `definitions`) VALUES ({}, {MAIN_STREAM}, {}, {}, {}, {}, '{}', 'intent', ",
             self.names.ddl,
-            text_string(&self.spec.source_id),
-            text_string(&record.txn_text),
+            text_literal(&self.spec.source_id),
+            text_literal(&record.txn_text),
             record.ordinal,
             u8::from(record.last),
             record.hash,
@@ -330,7 +346,7 @@ impl Shared {
 
 /// Returns a statement up to its first parenthesis, string or line break. That names the table, but cannot
 /// expose a password in `CONNECTION = '..'`.
-fn head(sql: &[u8]) -> String {
+fn loggable_prefix(sql: &[u8]) -> String {
     let end = sql.iter().position(|byte| b"('\"\n".contains(byte)).unwrap_or(sql.len());
     String::from_utf8_lossy(&sql[..end.min(300)]).trim_end().to_owned()
 }

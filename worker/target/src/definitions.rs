@@ -4,12 +4,14 @@
 //! They have a separate meta table, because a target that logs full row images would otherwise write them to
 //! its binlog with every checkpoint.
 
-use crate::error::TargetError;
-use crate::literal::{self, text_string};
-use crate::names::Names;
-use crate::packet::Packet;
-use crate::resume::{CheckpointRow, Definition};
-use crate::spec::TargetSpec;
+use crate::{
+    error::TargetError,
+    literal::{self, text_literal},
+    names::MetaNames,
+    request::Request,
+    resume::{CheckpointRow, Definition},
+    spec::TargetSpec,
+};
 
 /// The `table_name` of the row that holds all definitions. Its `schema_name` is empty.
 pub const ALL: &str = "all";
@@ -17,7 +19,7 @@ const WINDOWS: &str = "windows";
 
 /// Returns the placeholder for the checkpoint column in which older versions kept the definitions. Those
 /// versions fail to parse it, show its text and stop.
-pub(crate) fn mark(spec: &TargetSpec) -> Vec<u8> {
+pub(crate) fn moved_placeholder(spec: &TargetSpec) -> Vec<u8> {
     let place = format!(
         "{}.{}_definition has them, written by a newer dm-worker: please upgrade this one",
         spec.meta_schema, spec.task
@@ -27,19 +29,19 @@ pub(crate) fn mark(spec: &TargetSpec) -> Vec<u8> {
 
 /// Returns whether a checkpoint's `table_schemas` is only the placeholder that points to the definition
 /// table.
-pub fn has_moved(schemas: &[u8]) -> bool {
+pub fn definitions_have_moved(schemas: &[u8]) -> bool {
     schemas.starts_with(br#"{"tables":""#)
 }
 
 /// Adds statements that replace all definition rows of the source with `schemas` and `windows`.
 pub(crate) fn write_all(
-    request: &mut Packet,
+    request: &mut Request,
     spec: &TargetSpec,
-    names: &Names,
+    names: &MetaNames,
     schemas: &[u8],
     windows: &str,
 ) {
-    let source = text_string(&spec.source_id);
+    let source = text_literal(&spec.source_id);
     request.record(format!("DELETE FROM {} WHERE `source_id` = {source}", names.definition).as_bytes());
     let row = |table: &str, text: &[u8]| Definition {
         schema: String::new(),
@@ -50,15 +52,15 @@ pub(crate) fn write_all(
     if !windows.is_empty() {
         rows.push(row(WINDOWS, windows.as_bytes()));
     }
-    write(request, spec, names, &rows);
+    write_rows(request, spec, names, &rows);
 }
 
 /// Adds statements that store `rows`, or delete those without a text.
-pub(crate) fn write(request: &mut Packet, spec: &TargetSpec, names: &Names, rows: &[Definition]) {
-    let source = text_string(&spec.source_id);
+pub(crate) fn write_rows(request: &mut Request, spec: &TargetSpec, names: &MetaNames, rows: &[Definition]) {
+    let source = text_literal(&spec.source_id);
     let mut sql = Vec::new();
     for Definition { schema, table, text } in rows {
-        let (schema, table) = (text_string(schema), text_string(table));
+        let (schema, table) = (text_literal(schema), text_literal(table));
         let Some(text) = text else {
             request.record(
                 format!(
@@ -87,20 +89,20 @@ pub(crate) fn write(request: &mut Packet, spec: &TargetSpec, names: &Names, rows
 }
 
 /// Returns the query for all definition rows of the source.
-pub(crate) fn query(spec: &TargetSpec, names: &Names) -> String {
+pub(crate) fn query(spec: &TargetSpec, names: &MetaNames) -> String {
     format!(
         "SELECT `schema_name`, `table_name`, `definition` FROM {} WHERE `source_id` = {}",
         names.definition,
-        text_string(&spec.source_id)
+        text_literal(&spec.source_id)
     )
 }
 
 /// Fills `checkpoint` from the result of [`query`], unless an older version stored the definitions inline.
-pub(crate) fn complete(
+pub(crate) fn fill_checkpoint(
     checkpoint: &mut CheckpointRow,
     found: Vec<(String, String, Vec<u8>)>,
 ) -> Result<(), TargetError> {
-    if !has_moved(&checkpoint.schemas) {
+    if !definitions_have_moved(&checkpoint.schemas) {
         return Ok(());
     }
     let mut all = None;
@@ -128,8 +130,8 @@ mod tests {
         for list in
             [&b""[..], br#"{"tables":[]}"#, br#"{"tables":[{"schema":"a"}],"online":[]}"#, b"\x78\x01"]
         {
-            assert!(!has_moved(list), "{list:?}");
+            assert!(!definitions_have_moved(list), "{list:?}");
         }
-        assert!(has_moved(br#"{"tables":"elsewhere"}"#));
+        assert!(definitions_have_moved(br#"{"tables":"elsewhere"}"#));
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use dm_dial::{Outcome, is_time_limit, is_too_large, outcome};
+use dm_dial::{ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large};
 
 use crate::ddl_jobs::DdlJobState;
 
@@ -107,11 +107,11 @@ impl fmt::Display for ErrorContext {
 
 /// How the caller must react to an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Recovery {
     /// Take over again after a backoff. No data was lost.
     Retryable,
     /// The operator must fix the cause first.
-    NeedsPerson,
+    Manual,
     /// Another worker owns the target. Report its epoch and stop without retrying.
     Superseded,
 }
@@ -342,20 +342,21 @@ impl TargetError {
     }
 
     /// Returns whether the caller must retry, wait for the operator, or stop.
-    pub fn verdict(&self) -> Verdict {
+    pub fn recovery(&self) -> Recovery {
         match self {
-            Self::Fenced { .. } => Verdict::Superseded,
+            Self::Fenced { .. } => Recovery::Superseded,
             Self::Refused1242 { .. }
             | Self::Lost { .. }
             | Self::Timeout { .. }
             | Self::Unanswered { .. }
             | Self::DdlJob { .. }
-            | Self::DdlStillRunning { .. } => Verdict::Retryable,
-            Self::Closed | Self::NotOneServer { .. } => Verdict::Retryable,
+            | Self::DdlStillRunning { .. } => Recovery::Retryable,
+            Self::Closed | Self::NotOneServer { .. } => Recovery::Retryable,
             Self::Sql { code, message, .. }
-                if outcome(*code, message) != Outcome::Final || is_time_limit(*code) =>
+                if classify_server_error(*code, message) != ServerErrorClass::Permanent
+                    || is_statement_timeout(*code) =>
             {
-                Verdict::Retryable
+                Recovery::Retryable
             }
             Self::Foreign { .. }
             | Self::MetaMissing { .. }
@@ -368,18 +369,18 @@ impl TargetError {
             | Self::NoTls { .. }
             | Self::Later { .. }
             | Self::Corrupt { .. }
-            | Self::Misuse { .. } => Verdict::NeedsPerson,
+            | Self::Misuse { .. } => Recovery::Manual,
         }
     }
 
     /// Returns whether the fence rejected a stale writer.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_fence_rejection(&self) -> bool {
         matches!(self, Self::Fenced { .. } | Self::Refused1242 { .. })
     }
 
     /// Returns whether the request's own statements caused the error, rather than the fence or the
     /// connection.
-    pub(crate) fn is_about_statements(&self) -> bool {
+    pub(crate) fn is_statement_error(&self) -> bool {
         matches!(
             self,
             Self::Sql { .. } | Self::RowsMissed { .. } | Self::Warned { .. } | Self::Unanswered { .. }
@@ -387,38 +388,38 @@ impl TargetError {
     }
 
     /// Returns whether the server rejected a statement on the DDL connection.
-    pub fn refuses_ddl(&self) -> bool {
+    pub fn is_ddl_error(&self) -> bool {
         matches!(self, Self::Sql { context, .. } if context.connection == ConnectionRole::Ddl)
     }
 
     /// Returns whether the server executed nothing because of a temporary condition: a lock conflict, or
     /// being read-only, full or not ready.
-    pub fn passes(&self) -> bool {
-        matches!(self, Self::Sql { code, message, .. } if matches!(outcome(*code, message), Outcome::Conflict | Outcome::Later))
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Sql { code, message, .. } if matches!(classify_server_error(*code, message), ServerErrorClass::Conflict | ServerErrorClass::Unavailable))
     }
 
     /// Returns whether the transaction exceeded the server's size limit.
     pub fn is_too_large(&self) -> bool {
-        matches!(self, Self::Sql { code, message, .. } if is_too_large(*code, message))
+        matches!(self, Self::Sql { code, message, .. } if is_transaction_too_large(*code, message))
     }
 
     /// Returns whether the error is a conflict, such as a deadlock, after which the request can be retried on
     /// the same connection.
     pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Sql { code, message, .. } if outcome(*code, message) == Outcome::Conflict)
+        matches!(self, Self::Sql { code, message, .. } if classify_server_error(*code, message) == ServerErrorClass::Conflict)
     }
 
     /// Adds the transaction or chunk of the failed statement, and converts the failure of a check statement
     /// to [`Self::CheckFailed`].
-    pub(crate) fn of_batch(mut self, batch: &crate::batch::Batch) -> Self {
+    pub(crate) fn with_batch_context(mut self, batch: &crate::batch::Batch) -> Self {
         if let Self::RowsMissed { statement, .. } = self
             && let Some(check) = batch.checks.iter().find(|check| check.statement == statement)
         {
             let (finding, remedy) = (check.finding.to_string(), check.remedy.to_string());
-            return Self::CheckFailed { finding, remedy, at: batch.owner_of(statement) };
+            return Self::CheckFailed { finding, remedy, at: batch.describe_origin(statement) };
         }
         if let Self::RowsMissed { statement, at, .. } | Self::Warned { statement, at, .. } = &mut self {
-            *at = batch.owner_of(*statement);
+            *at = batch.describe_origin(*statement);
         }
         self
     }
@@ -436,7 +437,9 @@ impl TargetError {
     ) -> Self {
         let context = ErrorContext::new(connection, operation);
         match error {
-            mysql_async::Error::Server(e) if outcome(e.code, &e.message) == Outcome::Unknown => {
+            mysql_async::Error::Server(e)
+                if classify_server_error(e.code, &e.message) == ServerErrorClass::OutcomeUnknown =>
+            {
                 Self::Lost { context, message: format!("Error {} ({}): {}", e.code, e.state, e.message) }
             }
             mysql_async::Error::Server(e) => {
@@ -457,15 +460,15 @@ mod tests {
     #[test]
     fn server_not_ready_is_retryable() {
         for (code, verdict) in [
-            (1047, Verdict::Retryable),
-            (3032, Verdict::Retryable),
-            (3168, Verdict::Retryable),
-            (1969, Verdict::Retryable),
-            (1146, Verdict::NeedsPerson),
+            (1047, Recovery::Retryable),
+            (3032, Recovery::Retryable),
+            (3168, Recovery::Retryable),
+            (1969, Recovery::Retryable),
+            (1146, Recovery::Manual),
         ] {
             let (state, message) = (String::new(), String::new());
             let context = ErrorContext::new(ConnectionRole::Control, Operation::Execute);
-            assert_eq!(TargetError::Sql { code, state, message, context }.verdict(), verdict, "{code}");
+            assert_eq!(TargetError::Sql { code, state, message, context }.recovery(), verdict, "{code}");
         }
     }
 }

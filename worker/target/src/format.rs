@@ -23,14 +23,14 @@ pub fn check_format(text: &str) -> Result<(), TargetError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ExecutedSet, Mode, marks::Done};
+    use crate::{ExecutedSet, TxnIdMode, lane_progress::LaneProgress};
 
     #[test]
     fn later_format_is_rejected_whatever_follows_the_stamp() {
         let stamped = "mariadb=;format 3 was written by a later version: run that one|anything|lanes?";
         let later = TargetError::Later { found: 3 };
         assert_eq!(ExecutedSet::parse(stamped), Err(later.clone()));
-        assert_eq!(Done::parse(Mode::Position, 1, stamped), Err(later));
+        assert_eq!(LaneProgress::parse(TxnIdMode::Position, 1, stamped), Err(later));
         for text in ["", "|lanes 0:4", "mariadb=;0-1-5", "position=1;format 3.000001:4"] {
             assert_eq!(check_format(text), Ok(()), "{text}");
         }

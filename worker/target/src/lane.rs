@@ -6,19 +6,21 @@ use dm_failpoints::{Failpoint, hold};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
-use crate::batch::Batch;
-use crate::error::TargetError;
-use crate::link::Link;
-use crate::literal;
-use crate::marks::Done;
-use crate::packet::{Packet, Swap};
-use crate::resume::CheckpointUpdate;
-use crate::rows::store_origins;
-use crate::shared::Shared;
+use crate::{
+    batch::Batch,
+    error::TargetError,
+    lane_progress::LaneProgress,
+    link::Link,
+    literal,
+    meta_rows::origins_marker_sql,
+    request::{Request, Swap},
+    resume::CheckpointUpdate,
+    shared::Shared,
+};
 
 /// A batch in a lane's queue. The queue can be unbounded, because each batch holds permits of the byte limit.
 #[derive(Debug)]
-pub(crate) struct Work {
+pub(crate) struct QueuedBatch {
     pub(crate) number: u64,
     pub(crate) batch: Batch,
     pub(crate) waits: Vec<(u32, u64)>,
@@ -35,7 +37,7 @@ pub(crate) struct Lane {
 
 impl Lane {
     /// Applies queued batches in order until the queue is closed or the attachment fails.
-    pub(crate) async fn run(mut self, shared: Arc<Shared>, mut queue: UnboundedReceiver<Work>) {
+    pub(crate) async fn run(mut self, shared: Arc<Shared>, mut queue: UnboundedReceiver<QueuedBatch>) {
         loop {
             let outcome = tokio::select! {
                 biased;
@@ -49,7 +51,7 @@ impl Lane {
                         outcome = self.apply(&shared, work) => outcome,
                     },
                 },
-                () = tokio::time::sleep(shared.spec.limits.ping) => self.link.ping(shared.spec.limits.packet).await,
+                () = tokio::time::sleep(shared.spec.limits.ping) => self.link.ping(shared.spec.limits.statement).await,
             };
             if let Err(error) = outcome {
                 shared.fail(error);
@@ -61,7 +63,7 @@ impl Lane {
 
     /// Waits for the batch's dependencies, then commits its rows and their progress record in one fenced
     /// transaction.
-    async fn apply(&mut self, shared: &Shared, work: Work) -> Result<(), TargetError> {
+    async fn apply(&mut self, shared: &Shared, work: QueuedBatch) -> Result<(), TargetError> {
         for &(lane, number) in &work.waits {
             let Some(acked) = shared.lane_acked.get(lane as usize) else { continue };
             let mut acked = acked.subscribe();
@@ -75,11 +77,11 @@ impl Lane {
                 };
                 match reached {
                     Some(reached) => break reached.map_err(|_| TargetError::Closed)?,
-                    None => self.link.ping(shared.spec.limits.packet).await?,
+                    None => self.link.ping(shared.spec.limits.statement).await?,
                 }
             }
         }
-        let (low, done) = self.record(shared, &work.batch).await?;
+        let (low, done) = self.progress_after(shared, &work.batch).await?;
         let done_text = done.text();
         let mut swap = Swap {
             lane: i32::try_from(self.index).unwrap_or(i32::MAX),
@@ -89,17 +91,17 @@ impl Lane {
             done: if shared.spec.breaks_done() { "" } else { &done_text },
         };
         if shared.spec.breaks_position() {
-            shared.send(&mut self.link, &Packet::begin(&shared.spec, &shared.names, swap).commit()).await?;
+            shared.send(&mut self.link, &Request::begin(&shared.spec, &shared.names, swap).commit()).await?;
             self.seq += 1;
             swap.seq = self.seq;
         }
-        let mut request = Packet::begin(&shared.spec, &shared.names, swap);
+        let mut request = Request::begin(&shared.spec, &shared.names, swap);
         if let Some(marker) =
-            store_origins(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins)
+            origins_marker_sql(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins)
         {
             request.record(&marker);
         }
-        request.rows(&work.batch, &shared.spec);
+        request.add_batch(&work.batch, &shared.spec);
         if let Some(mark) = &work.batch.chunk {
             let mut sql = format!(
                 "UPDATE {} SET `pieces` = `pieces` + 1, `row_count` = `row_count` + {}, `state` = '{}' WHERE `source_id` = ",
@@ -110,8 +112,11 @@ impl Lane {
             .into_bytes();
             literal::text(&mut sql, &shared.spec.source_id);
             sql.extend_from_slice(
-                format!(" AND `chunk` = {} AND `pieces` = {} AND `state` <> 'done'", mark.chunk, mark.piece)
-                    .as_bytes(),
+                format!(
+                    " AND `chunk` = {} AND `pieces` = {} AND `state` <> 'done'",
+                    mark.chunk, mark.batch_index
+                )
+                .as_bytes(),
             );
             request.record_exactly(&sql, 1);
         }
@@ -127,11 +132,12 @@ impl Lane {
         let results = match shared.send(&mut self.link, &request).await {
             Ok(results) => results,
             Err(error) => {
-                if error.is_about_statements() {
+                if error.is_statement_error() {
                     let part = work.batch.part.iter().map(|p| &p.txn);
-                    shared.state().refused = work.batch.txns.iter().chain(part).cloned().collect();
+                    shared.state().rejected_transactions =
+                        work.batch.txns.iter().chain(part).cloned().collect();
                 }
-                return Err(error.of_batch(&work.batch));
+                return Err(error.with_batch_context(&work.batch));
             }
         };
         shared.state().times.add_rows(started.elapsed());
@@ -143,13 +149,17 @@ impl Lane {
             hold(Failpoint::AfterChunk);
         }
         self.seq += 1;
-        let (missed, warnings) = request.misses(&results);
+        let (missed, warnings) = request.count_misses_and_warnings(&results);
         self.acknowledge(shared, work, done, missed, warnings)
     }
 
     /// Returns the `low` and `done` values to commit with `batch`. Writes a checkpoint first if `done` would
     /// exceed its size limit.
-    async fn record(&self, shared: &Shared, batch: &Batch) -> Result<(String, Done), TargetError> {
+    async fn progress_after(
+        &self,
+        shared: &Shared,
+        batch: &Batch,
+    ) -> Result<(String, LaneProgress), TargetError> {
         loop {
             {
                 let state = shared.state();
@@ -184,8 +194,8 @@ impl Lane {
     fn acknowledge(
         &self,
         shared: &Shared,
-        work: Work,
-        done: Done,
+        work: QueuedBatch,
+        done: LaneProgress,
         missed: u64,
         warnings: u64,
     ) -> Result<(), TargetError> {
@@ -196,7 +206,7 @@ impl Lane {
         if let Some(slot) = state.lane_done.get_mut(self.index as usize) {
             *slot = done;
         }
-        state.stats.packets += 1;
+        state.stats.requests += 1;
         state.stats.transactions += transactions;
         state.stats.rows += work.batch.rows;
         state.stats.rows_missed += missed;

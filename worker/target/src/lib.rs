@@ -13,34 +13,34 @@
 mod attachment;
 mod batch;
 mod broken;
+mod conflict_detector;
 mod control;
 mod damage;
 mod ddl;
 mod ddl_jobs;
-mod ddl_judge;
+mod ddl_outcome;
 mod ddl_run;
 mod definitions;
-mod detector;
-mod distance;
 mod error;
 mod exclusive;
 mod executed;
 mod format;
 mod lane;
+mod lane_progress;
 mod link;
 mod literal;
 mod load;
 mod load_plan;
-mod marks;
 mod meta;
+mod meta_rows;
 mod names;
-mod packet;
 mod probe;
 mod profile;
 mod remove;
+mod request;
 mod results;
 mod resume;
-mod rows;
+mod round_trip;
 mod session;
 mod shared;
 #[cfg(feature = "simulation")]
@@ -56,12 +56,11 @@ pub use batch::{Batch, ChunkMark, Expected, PartMark};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
 pub use damage::record_damage;
-pub use ddl::{DdlBeside, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecord, DdlStep};
+pub use ddl::{ConcurrentDdl, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecord, DdlStep};
 pub use ddl_jobs::DdlJobState;
-pub use ddl_judge::without_counter;
-pub use definitions::{ALL as ALL_DEFINITIONS, has_moved};
-pub use distance::Distance;
-pub use error::{ConnectionRole, ErrorContext, TargetError, Verdict};
+pub use ddl_outcome::strip_auto_increment;
+pub use definitions::{ALL as ALL_DEFINITIONS, definitions_have_moved};
+pub use error::{ConnectionRole, ErrorContext, Recovery, TargetError};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};
 pub use load::{ChunkState, LoadChunk, LoadState};
@@ -69,10 +68,13 @@ pub use meta::{GUARDED_TASK_COMMENT, create_meta, foreign_owner};
 pub use probe::{probe, probe_rows};
 pub use profile::{DdlTracking, Feature, Guard, Profile};
 pub use remove::remove_meta;
-pub use resume::{AddedTables, CheckpointRow, CheckpointUpdate, Definition, Resume, StartPoint, TargetStats};
+pub use resume::{
+    AddedTables, CheckpointRow, CheckpointUpdate, Definition, ResumeState, StartPoint, TargetStats,
+};
+pub use round_trip::RoundTripTime;
 pub use session::session_statements;
 pub use spec::{
-    ANEW_ROW, LOAD_STREAM, Limits, MAIN_STREAM, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,
+    LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,
 };
-pub use times::Times;
-pub use txn::{Mode, TxnId};
+pub use times::ExecutionTimes;
+pub use txn::{TxnId, TxnIdMode};

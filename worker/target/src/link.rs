@@ -3,30 +3,30 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dm_dial::{Outcome, Reply, outcome};
+use dm_dial::{RowsOrError, ServerErrorClass, classify_server_error};
 use futures::{StreamExt as _, stream};
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, OptsBuilder, Row};
 use tokio::time::{Instant, timeout};
 
 use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
-use crate::results::Results;
+use crate::results::ResultSets;
 use crate::session;
 use crate::spec::{TargetAddress, TargetSpec};
 
 /// The packet size for `LOAD DATA LOCAL` input. It must stay below the server's `max_allowed_packet`.
-const LINES_PACKET: usize = 128 << 10;
+const INFILE_PACKET_BYTES: usize = 128 << 10;
 
 /// The server's response to one statement of a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Answer {
+pub(crate) struct StatementResult {
     pub(crate) affected: u64,
     pub(crate) warnings: u64,
 }
 
 /// The error of a multi-statement request.
 #[derive(Debug)]
-pub(crate) struct PacketError {
+pub(crate) struct RequestError {
     /// The index of the failed statement.
     pub(crate) statement: usize,
     pub(crate) error: TargetError,
@@ -35,16 +35,16 @@ pub(crate) struct PacketError {
 /// A connection to the target. It becomes unusable after a timeout, a cancellation or any error other than a
 /// lock conflict, so that partial work is never continued.
 pub(crate) struct Link {
-    conn: Option<Wire>,
+    conn: Option<Transport>,
     pub(crate) role: ConnectionRole,
     /// Whether the connection stays open after any server error.
-    trying: bool,
+    tolerates_errors: bool,
     /// The shortest query time so far, which approximates a round trip.
-    pub(crate) quickest: Duration,
+    pub(crate) fastest_query: Duration,
 }
 
 /// A real or simulated connection.
-enum Wire {
+enum Transport {
     Server(Conn),
     #[cfg(feature = "simulation")]
     Simulated(Box<dyn crate::simulation::Session>),
@@ -53,50 +53,55 @@ enum Wire {
 impl Link {
     /// Connects and sets up the session.
     pub(crate) async fn open(spec: &TargetSpec, role: ConnectionRole) -> Result<Self, TargetError> {
-        Ok(Self::open_asking(spec, role, &[]).await?.0)
+        Ok(Self::open_with_queries(spec, role, &[]).await?.0)
     }
 
     /// Connects and returns the results of short `queries`, which are sent together with the session
     /// settings.
-    pub(crate) async fn open_asking(
+    pub(crate) async fn open_with_queries(
         spec: &TargetSpec,
         role: ConnectionRole,
         queries: &[String],
-    ) -> Result<(Self, Results), TargetError> {
-        let settings = session::for_writing(spec);
+    ) -> Result<(Self, ResultSets), TargetError> {
+        let settings = session::writer_settings(spec);
         let mut results = Vec::new();
         let opening = async {
             let wire;
             (wire, results) = dial(spec, &[&settings, queries].concat()).await?;
             Ok(wire)
         };
-        let link = Self::opened(Box::pin(opening), role, spec.limits.connect).await?;
-        Ok((link, Results::new(results).after(settings.len())))
+        let link = Self::open_with_timeout(Box::pin(opening), role, spec.limits.connect).await?;
+        Ok((link, ResultSets::new(results).skip(settings.len())))
     }
 
     /// Makes the connection stay open when the server rejects a statement.
-    pub(crate) fn trying(self) -> Self {
-        Self { trying: true, ..self }
+    pub(crate) fn tolerating_errors(self) -> Self {
+        Self { tolerates_errors: true, ..self }
     }
 
     /// Connects for [`crate::probe`].
-    pub(crate) async fn for_trying(
+    pub(crate) async fn open_for_probe(
         address: &TargetAddress,
         time_limit: Duration,
     ) -> Result<Self, TargetError> {
-        let opening =
-            async { Ok(Wire::Server(connect(address, &[session::FOR_TRYING.to_owned()]).await?.conn)) };
-        Ok(Self::opened(Box::pin(opening), ConnectionRole::Probe, time_limit).await?.trying())
+        let opening = async {
+            Ok(Transport::Server(connect(address, &[session::PROBE_SETTINGS.to_owned()]).await?.conn))
+        };
+        Ok(Self::open_with_timeout(Box::pin(opening), ConnectionRole::Probe, time_limit)
+            .await?
+            .tolerating_errors())
     }
 
     /// Waits up to `time_limit` for `opening` and wraps the connection.
-    async fn opened(
-        opening: impl Future<Output = mysql_async::Result<Wire>>,
+    async fn open_with_timeout(
+        opening: impl Future<Output = mysql_async::Result<Transport>>,
         role: ConnectionRole,
         time_limit: Duration,
     ) -> Result<Self, TargetError> {
         match timeout(time_limit, opening).await {
-            Ok(Ok(conn)) => Ok(Self { conn: Some(conn), role, trying: false, quickest: Duration::MAX }),
+            Ok(Ok(conn)) => {
+                Ok(Self { conn: Some(conn), role, tolerates_errors: false, fastest_query: Duration::MAX })
+            }
             Ok(Err(e)) => Err(TargetError::from_driver(&e, role, Operation::Connect)),
             Err(_) => {
                 Err(TargetError::Timeout { what: "connecting to the target".to_owned(), after: time_limit })
@@ -107,19 +112,19 @@ impl Link {
     /// Returns the warning count of the last statement.
     pub(crate) fn warnings(&self) -> u16 {
         match &self.conn {
-            Some(Wire::Server(conn)) => conn.get_warnings(),
+            Some(Transport::Server(conn)) => conn.get_warnings(),
             _ => 0,
         }
     }
 
     /// Returns whether the connection remains usable after `error`.
-    fn outlives(&self, error: &mysql_async::Error) -> bool {
+    fn survives(&self, error: &mysql_async::Error) -> bool {
         let mysql_async::Error::Server(e) = error else { return false };
-        self.trying || outcome(e.code, &e.message) == Outcome::Conflict
+        self.tolerates_errors || classify_server_error(e.code, &e.message) == ServerErrorClass::Conflict
     }
 
     /// Takes the connection out for one operation. Fails if an earlier operation did not put it back.
-    fn take(&mut self) -> Result<Wire, TargetError> {
+    fn take(&mut self) -> Result<Transport, TargetError> {
         self.conn.take().ok_or_else(|| {
             TargetError::connection_unusable(self.role, "the connection was closed after an earlier error")
         })
@@ -129,16 +134,16 @@ impl Link {
     /// statement. `lines` is the input of a `LOAD DATA LOCAL`, and the only data that the server can request.
     ///
     /// Cancelling the future closes the connection.
-    pub(crate) async fn packet(
+    pub(crate) async fn send_request(
         &mut self,
         sql: &[u8],
         lines: &Bytes,
         time_limit: Duration,
-    ) -> Result<Vec<Answer>, PacketError> {
-        let mut conn = self.take().map_err(|error| PacketError { statement: 0, error })?;
+    ) -> Result<Vec<StatementResult>, RequestError> {
+        let mut conn = self.take().map_err(|error| RequestError { statement: 0, error })?;
         let mut results = Vec::new();
-        lend(&mut conn, lines);
-        let outcome = read_answers(&mut conn, sql, time_limit, &mut results).await;
+        set_infile_data(&mut conn, lines);
+        let outcome = read_results(&mut conn, sql, time_limit, &mut results).await;
         let statement = results.len();
         match outcome {
             Ok(()) => {
@@ -146,50 +151,54 @@ impl Link {
                 Ok(results)
             }
             Err(Some(e)) => {
-                if self.outlives(&e) {
+                if self.survives(&e) {
                     self.conn = Some(conn);
                 } else {
-                    shut(conn).await;
+                    disconnect(conn).await;
                 }
-                Err(PacketError {
+                Err(RequestError {
                     statement,
                     error: TargetError::from_driver(&e, self.role, Operation::Execute),
                 })
             }
             Err(None) => {
                 let context = ErrorContext::new(self.role, Operation::Execute);
-                Err(PacketError { statement, error: TargetError::Unanswered { context, after: time_limit } })
+                Err(RequestError { statement, error: TargetError::Unanswered { context, after: time_limit } })
             }
         }
     }
 
     /// Executes SQL that returns no rows, and returns the result of its last statement.
-    pub(crate) async fn run(&mut self, sql: &[u8], time_limit: Duration) -> Result<Answer, TargetError> {
-        let results = self.packet(sql, &Bytes::new(), time_limit).await.map_err(|e| e.error)?;
+    pub(crate) async fn execute(
+        &mut self,
+        sql: &[u8],
+        time_limit: Duration,
+    ) -> Result<StatementResult, TargetError> {
+        let results = self.send_request(sql, &Bytes::new(), time_limit).await.map_err(|e| e.error)?;
         results.last().copied().ok_or_else(|| TargetError::Misuse {
             message: "the target returned no result for a statement".to_owned(),
         })
     }
 
     /// Sends `statements` in one request and returns their results, up to and including the first error.
-    async fn replies(
+    async fn query_until_error(
         &mut self,
         statements: &[String],
         time_limit: Duration,
     ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut conn = self.take()?;
         let started = Instant::now();
-        let Ok(replies) = timeout(time_limit, until_refused(&mut conn, statements)).await else {
+        let Ok(replies) = timeout(time_limit, replies_until_error(&mut conn, statements)).await else {
             return Err(TargetError::Timeout { what: "a query on the target".to_owned(), after: time_limit });
         };
-        self.quickest = self.quickest.min(started.elapsed());
+        self.fastest_query = self.fastest_query.min(started.elapsed());
         let replies = match replies {
             Ok(replies) => replies.into_iter().map(|reply| reply.map_err(mysql_async::Error::from)).collect(),
             Err(error) => vec![Err(error)],
         };
         match replies.last() {
-            Some(Err(error)) if !self.outlives(error) => {
-                shut(conn).await;
+            Some(Err(error)) if !self.survives(error) => {
+                disconnect(conn).await;
                 return Err(TargetError::from_driver(error, self.role, Operation::Query));
             }
             _ => self.conn = Some(conn),
@@ -199,24 +208,28 @@ impl Link {
     }
 
     /// Runs one or more statements in one round trip. Fails with the first error.
-    pub(crate) async fn ask(
+    pub(crate) async fn query_many(
         &mut self,
         statements: &[String],
         time_limit: Duration,
-    ) -> Result<Results, TargetError> {
-        self.replies(statements, time_limit).await?.into_iter().collect::<Result<_, _>>().map(Results::new)
+    ) -> Result<ResultSets, TargetError> {
+        self.query_until_error(statements, time_limit)
+            .await?
+            .into_iter()
+            .collect::<Result<_, _>>()
+            .map(ResultSets::new)
     }
 
     /// Runs every statement, continuing after errors. Requires [`Self::tolerating_errors`]. Each error before
     /// the last statement costs a round trip.
-    pub(crate) async fn each(
+    pub(crate) async fn query_each(
         &mut self,
         statements: &[String],
         time_limit: Duration,
     ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut all = Vec::with_capacity(statements.len());
         while let Some(remaining @ [_, ..]) = statements.get(all.len()..) {
-            all.extend(self.replies(remaining, time_limit).await?);
+            all.extend(self.query_until_error(remaining, time_limit).await?);
         }
         Ok(all)
     }
@@ -227,7 +240,7 @@ impl Link {
         sql: &str,
         time_limit: Duration,
     ) -> Result<Vec<T>, TargetError> {
-        self.ask(&[sql.to_owned()], time_limit).await?.rows()
+        self.query_many(&[sql.to_owned()], time_limit).await?.rows()
     }
 
     /// Runs a query and returns its first row.
@@ -236,7 +249,7 @@ impl Link {
         sql: &str,
         time_limit: Duration,
     ) -> Result<Option<T>, TargetError> {
-        self.ask(&[sql.to_owned()], time_limit).await?.first()
+        self.query_many(&[sql.to_owned()], time_limit).await?.first()
     }
 
     /// Sends COM_PING, which resets the session's `wait_timeout` and detects a dead peer.
@@ -256,27 +269,28 @@ impl Link {
 
     /// Closes the connection gracefully, which releases its locks.
     pub(crate) async fn close(mut self) {
-        self.shut().await;
+        self.disconnect().await;
     }
 
     /// Closes the connection gracefully and leaves the link unusable.
-    pub(crate) async fn shut(&mut self) {
+    pub(crate) async fn disconnect(&mut self) {
         if let Some(conn) = self.conn.take() {
-            shut(conn).await;
+            disconnect(conn).await;
         }
     }
 }
 
 /// Connects and returns the rows of `statements`, which must be safe to repeat.
-async fn dial(spec: &TargetSpec, statements: &[String]) -> mysql_async::Result<(Wire, Vec<Vec<Row>>)> {
+async fn dial(spec: &TargetSpec, statements: &[String]) -> mysql_async::Result<(Transport, Vec<Vec<Row>>)> {
     #[cfg(feature = "simulation")]
     if let Some(connecting) = crate::simulation::connect(spec) {
-        let mut wire = Wire::Simulated(connecting.await?);
-        let results = until_refused(&mut wire, statements).await?.into_iter().collect::<Result<_, _>>()?;
+        let mut wire = Transport::Simulated(connecting.await?);
+        let results =
+            replies_until_error(&mut wire, statements).await?.into_iter().collect::<Result<_, _>>()?;
         return Ok((wire, results));
     }
     let session = connect(&spec.address, statements).await?;
-    Ok((Wire::Server(session.conn), session.results))
+    Ok((Transport::Server(session.conn), session.results))
 }
 
 async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async::Result<dm_dial::Session> {
@@ -295,36 +309,36 @@ async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async:
     dm_dial::open(opts, address.tls.as_ref(), statements).await
 }
 
-async fn ping(wire: &mut Wire) -> mysql_async::Result<()> {
+async fn ping(wire: &mut Transport) -> mysql_async::Result<()> {
     match wire {
-        Wire::Server(conn) => conn.ping().await,
+        Transport::Server(conn) => conn.ping().await,
         #[cfg(feature = "simulation")]
-        Wire::Simulated(session) => session.query(b"PING").await.map(drop).map_err(Into::into),
+        Transport::Simulated(session) => session.query(b"PING").await.map(drop).map_err(Into::into),
     }
 }
 
 /// Registers `lines` as the data to send when the server reaches `LOAD DATA LOCAL`.
-fn lend(wire: &mut Wire, lines: &Bytes) {
+fn set_infile_data(wire: &mut Transport, lines: &Bytes) {
     if lines.is_empty() {
         return;
     }
     let packets: Vec<_> = (0..lines.len())
-        .step_by(LINES_PACKET)
-        .map(|at| Ok(lines.slice(at..lines.len().min(at + LINES_PACKET))))
+        .step_by(INFILE_PACKET_BYTES)
+        .map(|at| Ok(lines.slice(at..lines.len().min(at + INFILE_PACKET_BYTES))))
         .collect();
     #[allow(irrefutable_let_patterns)] // in a build without simulations
-    if let Wire::Server(conn) = wire {
+    if let Transport::Server(conn) = wire {
         conn.set_infile_handler(async move { Ok(stream::iter(packets).boxed()) });
     }
 }
 
 /// Closes a connection gracefully, or drops the socket after one second.
-async fn shut(wire: Wire) {
+async fn disconnect(wire: Transport) {
     #[allow(clippy::infallible_destructuring_match)] // in a build without simulations
     let conn = match wire {
-        Wire::Server(conn) => conn,
+        Transport::Server(conn) => conn,
         #[cfg(feature = "simulation")]
-        Wire::Simulated(session) => return drop(session),
+        Transport::Simulated(session) => return drop(session),
     };
     if let Ok(Err(e)) = timeout(Duration::from_secs(1), conn.disconnect()).await {
         tracing::debug!(error = %e, "cannot close a target connection gracefully");
@@ -336,26 +350,29 @@ async fn shut(wire: Wire) {
 ///
 /// `Err(None)` means that a statement timed out. The limit is per statement, so a long request succeeds as
 /// long as it makes progress.
-async fn read_answers(
-    wire: &mut Wire,
+async fn read_results(
+    wire: &mut Transport,
     sql: &[u8],
     time_limit: Duration,
-    results: &mut Vec<Answer>,
+    results: &mut Vec<StatementResult>,
 ) -> Result<(), Option<mysql_async::Error>> {
     #[allow(clippy::infallible_destructuring_match)] // in a build without simulations
     let conn = match wire {
-        Wire::Server(conn) => conn,
+        Transport::Server(conn) => conn,
         #[cfg(feature = "simulation")]
-        Wire::Simulated(session) => {
+        Transport::Simulated(session) => {
             let reply = timeout(time_limit, session.query(sql)).await.map_err(|_| None)?;
             let reply = reply.map_err(|e| Some(e.into()))?;
-            results.extend(reply.answers.iter().map(|&(affected, warnings)| Answer { affected, warnings }));
-            return reply.refusal().map_or(Ok(()), |refusal| Err(Some(refusal.into())));
+            results.extend(
+                reply.answers.iter().map(|&(affected, warnings)| StatementResult { affected, warnings }),
+            );
+            return reply.server_error().map_or(Ok(()), |refusal| Err(Some(refusal.into())));
         }
     };
     let mut result = timeout(time_limit, conn.query_iter(sql)).await.map_err(|_| None)?.map_err(Some)?;
     loop {
-        let counts = Answer { affected: result.affected_rows(), warnings: u64::from(result.warnings()) };
+        let counts =
+            StatementResult { affected: result.affected_rows(), warnings: u64::from(result.warnings()) };
         let more = !result.is_empty();
         while timeout(time_limit, result.next()).await.map_err(|_| None)?.map_err(Some)?.is_some() {}
         results.push(counts);
@@ -366,10 +383,13 @@ async fn read_answers(
 }
 
 /// Sends `statements` in one request and returns their replies, up to and including the first error.
-async fn until_refused(wire: &mut Wire, statements: &[String]) -> mysql_async::Result<Vec<Reply>> {
+async fn replies_until_error(
+    wire: &mut Transport,
+    statements: &[String],
+) -> mysql_async::Result<Vec<RowsOrError>> {
     match wire {
-        Wire::Server(conn) => dm_dial::until_refused(conn, statements).await,
+        Transport::Server(conn) => dm_dial::query_until_error(conn, statements).await,
         #[cfg(feature = "simulation")]
-        Wire::Simulated(session) => Ok(session.query(statements.join(";").as_bytes()).await?.replies()),
+        Transport::Simulated(session) => Ok(session.query(statements.join(";").as_bytes()).await?.replies()),
     }
 }

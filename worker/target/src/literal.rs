@@ -13,7 +13,7 @@ pub(crate) fn blob(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Returns `value` as a `_utf8mb4'...'` literal.
-pub(crate) fn text_string(value: &str) -> String {
+pub(crate) fn text_literal(value: &str) -> String {
     let mut out = Vec::with_capacity(value.len() + 16);
     text(&mut out, value);
     // Quoting only adds ASCII to valid UTF-8.
@@ -21,7 +21,7 @@ pub(crate) fn text_string(value: &str) -> String {
 }
 
 /// Quotes an identifier with backticks.
-pub(crate) fn ident(name: &str) -> String {
+pub(crate) fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

@@ -19,7 +19,7 @@ pub struct ChunkState {
     /// The planned chunk.
     pub chunk: LoadChunk,
     /// The number of committed batches.
-    pub pieces: u32,
+    pub batches: u32,
     /// The number of committed rows.
     pub rows: u64,
     /// Whether all rows of the chunk are committed.
@@ -30,7 +30,7 @@ pub struct ChunkState {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoadState {
     /// The load manifest, in the caller's format: the snapshot and the tables that the load may truncate.
-    pub note: Vec<u8>,
+    pub manifest: Vec<u8>,
     /// Whether the plan was stored completely. No row is loaded before that.
     pub planned: bool,
     /// The main stream has started.

@@ -10,9 +10,9 @@ use crate::load::LoadChunk;
 use crate::shared::{ControlLane, Shared};
 
 /// The size at which an INSERT of chunk records is split.
-const PLAN_PACKET: usize = 512 << 10;
+const PLAN_REQUEST_BYTES: usize = 512 << 10;
 /// The chunk id of the manifest row, whose presence means that the plan is complete.
-pub(crate) const MARKER: i64 = -1;
+pub(crate) const MANIFEST_CHUNK_ID: i64 = -1;
 
 impl Shared {
     /// Replaces the stored plan. The manifest row is written last, because it marks the plan as complete.
@@ -22,21 +22,23 @@ impl Shared {
         chunks: &[LoadChunk],
         manifest: &[u8],
     ) -> Result<(), TargetError> {
-        let source = literal::text_string(&self.spec.source_id);
+        let source = literal::text_literal(&self.spec.source_id);
         let clear = format!("DELETE FROM {} WHERE `source_id` = {source}", self.names.load);
         hold(Failpoint::BeforePlan);
         let mut statements = vec![clear.into_bytes()];
         statements.extend(self.insert_chunks(chunks));
         let (first, rest) = statements.split_at(statements.len().min(2));
-        self.control_packet(control, &[], |request| first.iter().for_each(|sql| request.record(sql))).await?;
+        self.send_control_request(control, &[], |request| first.iter().for_each(|sql| request.record(sql)))
+            .await?;
         for sql in rest {
-            self.control_packet(control, &[], |request| request.record(sql)).await?;
+            self.send_control_request(control, &[], |request| request.record(sql)).await?;
         }
-        let mut marker = format!("{}({source}, {MARKER}, '', '', ", self.insert_into_load()).into_bytes();
+        let mut marker =
+            format!("{}({source}, {MANIFEST_CHUNK_ID}, '', '', ", self.insert_into_load()).into_bytes();
         literal::blob(&mut marker, manifest);
         marker.extend_from_slice(b", 0, 0, 'planned')");
         hold(Failpoint::HalfPlan);
-        self.control_packet(control, &[], |request| request.record(&marker)).await?;
+        self.send_control_request(control, &[], |request| request.record(&marker)).await?;
         hold(Failpoint::AfterPlan);
         Ok(())
     }
@@ -50,18 +52,19 @@ impl Shared {
         removed: &[Range<u64>],
         manifest: &[u8],
     ) -> Result<(), TargetError> {
-        let source = literal::text_string(&self.spec.source_id);
+        let source = literal::text_literal(&self.spec.source_id);
         let load = &self.names.load;
         hold(Failpoint::BeforePlan);
         for sql in self.insert_chunks(added) {
-            self.control_packet(control, &[], |request| request.record(&sql)).await?;
+            self.send_control_request(control, &[], |request| request.record(&sql)).await?;
         }
         let mut update_manifest = format!("UPDATE {load} SET `bounds` = ").into_bytes();
         literal::blob(&mut update_manifest, manifest);
-        update_manifest
-            .extend_from_slice(format!(" WHERE `source_id` = {source} AND `chunk` = {MARKER}").as_bytes());
+        update_manifest.extend_from_slice(
+            format!(" WHERE `source_id` = {source} AND `chunk` = {MANIFEST_CHUNK_ID}").as_bytes(),
+        );
         hold(Failpoint::HalfPlan);
-        self.control_packet(control, &[], |request| {
+        self.send_control_request(control, &[], |request| {
             for ids in removed {
                 let (first, end) = (ids.start, ids.end);
                 request.record(
@@ -93,7 +96,7 @@ impl Shared {
     /// Returns the INSERT statements for `chunks`, each sized for one request.
     fn insert_chunks(&self, chunks: &[LoadChunk]) -> Vec<Vec<u8>> {
         let mut statements = Vec::new();
-        let source = literal::text_string(&self.spec.source_id);
+        let source = literal::text_literal(&self.spec.source_id);
         let insert = self.insert_into_load();
         let mut sql = insert.clone().into_bytes();
         for (index, chunk) in chunks.iter().enumerate() {
@@ -107,7 +110,7 @@ impl Shared {
             sql.extend_from_slice(b", ");
             literal::blob(&mut sql, &chunk.bounds);
             sql.extend_from_slice(b", 0, 0, 'planned')");
-            if sql.len() >= PLAN_PACKET || index + 1 == chunks.len() {
+            if sql.len() >= PLAN_REQUEST_BYTES || index + 1 == chunks.len() {
                 statements.push(sql.clone());
                 sql.truncate(insert.len());
             }

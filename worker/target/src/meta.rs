@@ -2,19 +2,21 @@
 
 use dm_failpoints::{Failpoint, hold};
 
-use crate::damage::clear_damage;
-use crate::error::{ConnectionRole, TargetError};
-use crate::link::Link;
-use crate::literal::{ident, text_string};
-use crate::names::{CONTROL_LANE, Names};
-use crate::results::Results;
-use crate::rows;
-use crate::spec::{MAIN_STREAM, TargetSpec};
+use crate::{
+    damage::clear_damage,
+    error::{ConnectionRole, TargetError},
+    link::Link,
+    literal::{quote_identifier, text_literal},
+    meta_rows,
+    names::{CONTROL_LANE, MetaNames},
+    results::ResultSets,
+    spec::{MAIN_STREAM, TargetSpec},
+};
 
 /// The attributes of text columns in keys. Such a column must fit into 767 bytes, the limit of MySQL 5.6 and
 /// of the COMPACT row format.
-const KEY: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
-const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+const KEY_COLUMN_OPTIONS: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
 /// The comment of the lane table. A table without it comes from a release that did not check for triggers, events and
 /// lost cascades, and an upgrade must not stop such a task. Earlier releases ignore the comment.
 pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";
@@ -30,36 +32,36 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
             message: "the meta tables may only be created in stage CREATING".to_owned(),
         });
     }
-    let names = Names::new(spec);
+    let names = MetaNames::new(spec);
     let schema = format!(
         "SELECT 1 FROM information_schema.schemata WHERE schema_name = {}",
-        text_string(&spec.meta_schema)
+        text_literal(&spec.meta_schema)
     );
-    let (link, mut schemas) = Link::open_asking(spec, ConnectionRole::Meta, &[schema]).await?;
-    let mut link = link.trying();
+    let (link, mut schemas) = Link::open_with_queries(spec, ConnectionRole::Meta, &[schema]).await?;
+    let mut link = link.tolerating_errors();
     let mut statements = Vec::new();
     // Check first, so that an existing schema needs no CREATE privilege.
     if schemas.first::<u8>()?.is_none() {
         statements.push(format!("CREATE DATABASE IF NOT EXISTS {}", names.schema));
     }
-    let [lane, others @ ..] = tables(&names);
+    let [lane, others @ ..] = meta_tables_sql(&names);
     statements.push(lane);
     statements.push(format!(
         "INSERT IGNORE INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, \
          `low`, `done`) VALUES ({}, {MAIN_STREAM}, {CONTROL_LANE}, {}, 0, 0, 0, 0, '', '')",
         names.lane,
-        text_string(&spec.source_id),
-        text_string(&spec.cluster_id),
+        text_literal(&spec.source_id),
+        text_literal(&spec.cluster_id),
     ));
     // Create these tables after the INSERT, because DDL flushes the server's log even if commits do not. The
     // leader is about to commit stage CREATED, after which a lost row would stop the task.
     statements.extend(others);
     hold(Failpoint::BeforeMeta);
-    link.run(statements.join(";").as_bytes(), spec.limits.packet).await?;
+    link.execute(statements.join(";").as_bytes(), spec.limits.statement).await?;
     // DM's table comes last, so that the other queries return results even if it is rejected.
     let mut queries = engine_queries(spec).to_vec();
-    queries.push(dm_table(spec, &names));
-    let mut results = link.each(&queries, spec.limits.packet).await?;
+    queries.push(dm_checkpoint_table_sql(spec, &names));
+    let mut results = link.query_each(&queries, spec.limits.statement).await?;
     match results.pop() {
         // The target has `sql_require_primary_key`, or is MySQL 5.6 without JSON. DM could not store its
         // checkpoint here either.
@@ -69,25 +71,27 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
         Some(Err(error)) => return Err(error),
         _ => {}
     }
-    check_engines(spec, &mut Results::new(results.into_iter().collect::<Result<_, _>>()?))?;
-    let source = text_string(&spec.source_id);
+    check_engines(spec, &mut ResultSets::new(results.into_iter().collect::<Result<_, _>>()?))?;
+    let source = text_literal(&spec.source_id);
     let mut last = Vec::new();
     if spec.adopt || spec.adopt_from.is_some() {
         let from = spec.adopt_from.as_ref().filter(|_| !spec.adopt);
-        let from = from.map(|cluster| format!(" AND `cluster_id` = {}", text_string(cluster)));
+        let from = from.map(|cluster| format!(" AND `cluster_id` = {}", text_literal(cluster)));
         let adopt = format!(
             "UPDATE {} SET `cluster_id` = {} WHERE `source_id` = {source}{}",
             names.lane,
-            text_string(&spec.cluster_id),
+            text_literal(&spec.cluster_id),
             from.unwrap_or_default()
         );
         last.push(adopt);
     }
-    last.push(rows::control_query(spec, &names, false));
-    let found = rows::lane_rows(&mut link.ask(&last, spec.limits.packet).await?.after(last.len() - 1))?;
+    last.push(meta_rows::control_query(spec, &names, false));
+    let found = meta_rows::parse_lane_rows(
+        &mut link.query_many(&last, spec.limits.statement).await?.skip(last.len() - 1),
+    )?;
     link.close().await;
     hold(Failpoint::AfterMeta);
-    let control = rows::control_of(&found)?;
+    let control = meta_rows::find_control_row(&found)?;
     spec.check_owner(&control.cluster_id)?;
     if control.epoch > 0 {
         // The user has started an existing task again, which is how a repair is confirmed.
@@ -98,20 +102,20 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
 
 /// Returns the id of the other cluster that owns this task and source on the target, if any. Writes nothing.
 pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetError> {
-    let names = Names::new(spec);
+    let names = MetaNames::new(spec);
     let [lane, ..] = engine_queries(spec);
-    let (mut link, mut engines) = Link::open_asking(spec, ConnectionRole::Meta, &[lane]).await?;
+    let (mut link, mut engines) = Link::open_with_queries(spec, ConnectionRole::Meta, &[lane]).await?;
     let rows = match engines.first::<Option<String>>()? {
-        Some(_) => rows::lanes(&mut link, spec, &names, false).await?,
+        Some(_) => meta_rows::read_lane_rows(&mut link, spec, &names, false).await?,
         None => Vec::new(),
     };
     link.close().await;
-    let control = rows.into_iter().find(rows::LaneRow::is_control).map(|row| row.cluster_id);
+    let control = rows.into_iter().find(meta_rows::LaneRow::is_control).map(|row| row.cluster_id);
     Ok(control.filter(|cluster| spec.check_owner(cluster).is_err()))
 }
 
 /// Returns DM's own CREATE TABLE statement for its checkpoint table.
-fn dm_table(spec: &TargetSpec, names: &Names) -> String {
+fn dm_checkpoint_table_sql(spec: &TargetSpec, names: &MetaNames) -> String {
     format!(
         "CREATE TABLE IF NOT EXISTS {}.{} (id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, \
          cp_table VARCHAR(128) NOT NULL, binlog_name VARCHAR(128), binlog_pos INT UNSIGNED, binlog_gtid TEXT, \
@@ -121,64 +125,64 @@ fn dm_table(spec: &TargetSpec, names: &Names) -> String {
          update_time timestamp NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP, \
          UNIQUE KEY uk_id_schema_table (id, cp_schema, cp_table)) ENGINE=InnoDB",
         names.schema,
-        ident(&format!("{}_syncer_checkpoint", spec.task))
+        quote_identifier(&format!("{}_syncer_checkpoint", spec.task))
     )
 }
 
 /// Returns the CREATE TABLE statements of all meta tables, starting with the lane table.
-fn tables(names: &Names) -> [String; 5] {
+fn meta_tables_sql(names: &MetaNames) -> [String; 5] {
     [
         format!(
-            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `stream` INT UNSIGNED NOT NULL, \
-             `lane` INT NOT NULL, `cluster_id` VARCHAR(191) {KEY}, `epoch` BIGINT UNSIGNED NOT NULL, \
+            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `stream` INT UNSIGNED NOT NULL, \
+             `lane` INT NOT NULL, `cluster_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `epoch` BIGINT UNSIGNED NOT NULL, \
              `attempt` BIGINT UNSIGNED NOT NULL, `seq` BIGINT UNSIGNED NOT NULL, `generation` BIGINT UNSIGNED NOT NULL, \
-             `low` MEDIUMTEXT NOT NULL, `done` MEDIUMTEXT NOT NULL, PRIMARY KEY (`source_id`, `stream`, `lane`)) {END} \
+             `low` MEDIUMTEXT NOT NULL, `done` MEDIUMTEXT NOT NULL, PRIMARY KEY (`source_id`, `stream`, `lane`)) {TABLE_OPTIONS} \
              COMMENT '{GUARDED_TASK_COMMENT}'",
             names.lane
         ),
         format!(
-            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `stream` INT UNSIGNED NOT NULL, \
+            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `stream` INT UNSIGNED NOT NULL, \
              `generation` BIGINT UNSIGNED NOT NULL, `executed` MEDIUMTEXT NOT NULL, `source_identity` TEXT NOT NULL, \
              `position_proof` TEXT NOT NULL, `table_schemas` LONGBLOB NOT NULL, `windows` MEDIUMTEXT NOT NULL, \
-             PRIMARY KEY (`source_id`, `stream`)) {END}",
+             PRIMARY KEY (`source_id`, `stream`)) {TABLE_OPTIONS}",
             names.checkpoint
         ),
         format!(
-            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `stream` INT UNSIGNED NOT NULL, \
+            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `stream` INT UNSIGNED NOT NULL, \
              `txn` VARBINARY(700) NOT NULL, `ordinal` INT UNSIGNED NOT NULL, `last` TINYINT NOT NULL, \
              `hash` BIGINT UNSIGNED NOT NULL, `class` VARCHAR(16) NOT NULL, `state` VARCHAR(16) NOT NULL, \
              `sql_text` LONGBLOB NOT NULL, `session` MEDIUMTEXT NOT NULL, `definitions` LONGTEXT NOT NULL, \
-             PRIMARY KEY (`source_id`, `stream`, `txn`, `ordinal`)) {END}",
+             PRIMARY KEY (`source_id`, `stream`, `txn`, `ordinal`)) {TABLE_OPTIONS}",
             names.ddl
         ),
         format!(
-            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `chunk` BIGINT NOT NULL, \
-             `schema_name` VARCHAR(191) {KEY}, `table_name` VARCHAR(191) {KEY}, `bounds` LONGBLOB NOT NULL, \
+            "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `chunk` BIGINT NOT NULL, \
+             `schema_name` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `table_name` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `bounds` LONGBLOB NOT NULL, \
              `pieces` INT UNSIGNED NOT NULL, `row_count` BIGINT UNSIGNED NOT NULL, `state` VARCHAR(16) NOT NULL, \
-             PRIMARY KEY (`source_id`, `chunk`)) {END}",
+             PRIMARY KEY (`source_id`, `chunk`)) {TABLE_OPTIONS}",
             names.load
         ),
-        definitions(names),
+        definition_table_sql(names),
     ]
 }
 
-fn definitions(names: &Names) -> String {
+fn definition_table_sql(names: &MetaNames) -> String {
     format!(
-        "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `schema_name` VARCHAR(64) {KEY}, \
-         `table_name` VARCHAR(64) {KEY}, `definition` LONGBLOB NOT NULL, \
-         PRIMARY KEY (`source_id`, `schema_name`, `table_name`)) {END}",
+        "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `schema_name` VARCHAR(64) {KEY_COLUMN_OPTIONS}, \
+         `table_name` VARCHAR(64) {KEY_COLUMN_OPTIONS}, `definition` LONGBLOB NOT NULL, \
+         PRIMARY KEY (`source_id`, `schema_name`, `table_name`)) {TABLE_OPTIONS}",
         names.definition
     )
 }
 
 /// Creates the definition table, which tasks from older versions lack.
-pub(crate) async fn add_definitions(
+pub(crate) async fn create_definition_table(
     link: &mut Link,
     spec: &TargetSpec,
-    names: &Names,
+    names: &MetaNames,
 ) -> Result<(), TargetError> {
-    link.run(definitions(names).as_bytes(), spec.limits.packet).await?;
-    match check_engines(spec, &mut link.ask(&engine_queries(spec), spec.limits.packet).await?)? {
+    link.execute(definition_table_sql(names).as_bytes(), spec.limits.statement).await?;
+    match check_engines(spec, &mut link.query_many(&engine_queries(spec), spec.limits.statement).await?)? {
         true => Ok(()),
         false => Err(TargetError::MetaMissing { what: format!("table {}", names.definition) }),
     }
@@ -186,18 +190,18 @@ pub(crate) async fn add_definitions(
 
 /// Returns a query for the storage engine of each meta table. A missing table yields no row.
 pub(crate) fn engine_queries(spec: &TargetSpec) -> [String; 5] {
-    Names::unquoted(spec).map(|table| {
+    MetaNames::unquoted(spec).map(|table| {
         format!(
             "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-            text_string(&spec.meta_schema),
-            text_string(&table)
+            text_literal(&spec.meta_schema),
+            text_literal(&table)
         )
     })
 }
 
 /// Checks from the results of [`engine_queries`] that the required meta tables exist and that all use InnoDB.
 /// Returns whether the definition table exists.
-pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut Results) -> Result<bool, TargetError> {
+pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut ResultSets) -> Result<bool, TargetError> {
     let mut exists = |table: &str| match engines.first::<Option<String>>()? {
         Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => Ok(true),
         Some(engine) => Err(TargetError::FenceNotHeld {
@@ -205,7 +209,7 @@ pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut Results) -> Result<
         }),
         None => Ok(false),
     };
-    let [required @ .., definitions] = Names::unquoted(spec);
+    let [required @ .., definitions] = MetaNames::unquoted(spec);
     for table in required {
         if !exists(&table)? {
             return Err(TargetError::MetaMissing { what: format!("table {}.{table}", spec.meta_schema) });

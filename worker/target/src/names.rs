@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::literal::ident;
+use crate::literal::quote_identifier;
 use crate::spec::{MAIN_STREAM, TargetSpec};
 
 /// Number of the lane that carries checkpoints, DDL records and every change of lane rows.
@@ -10,7 +10,7 @@ pub(crate) const CONTROL_LANE: i32 = -1;
 
 /// Quoted names of the meta tables of a task.
 #[derive(Debug, Clone)]
-pub(crate) struct Names {
+pub(crate) struct MetaNames {
     pub(crate) schema: String,
     pub(crate) lane: String,
     pub(crate) checkpoint: String,
@@ -19,10 +19,11 @@ pub(crate) struct Names {
     pub(crate) definition: String,
 }
 
-impl Names {
+impl MetaNames {
     pub(crate) fn new(spec: &TargetSpec) -> Self {
-        let schema = ident(&spec.meta_schema);
-        let table = |suffix: &str| format!("{schema}.{}", ident(&format!("{}_{suffix}", spec.task)));
+        let schema = quote_identifier(&spec.meta_schema);
+        let table =
+            |suffix: &str| format!("{schema}.{}", quote_identifier(&format!("{}_{suffix}", spec.task)));
         Self {
             lane: table("lane"),
             checkpoint: table("checkpoint"),
@@ -47,17 +48,17 @@ pub(crate) fn stream_of(spec: &TargetSpec, lane: i32) -> u32 {
 /// Returns the name of the user lock that a lane's connection holds, by which a later owner finds the
 /// connection to kill. The name fits the servers' limit of 64 characters.
 pub(crate) fn lock_name(spec: &TargetSpec, stream: u32, lane: i32, attempt: u64) -> String {
-    hashed(spec, &format!("{stream}\0{lane}\0{attempt}"))
+    hashed_lock_name(spec, &format!("{stream}\0{lane}\0{attempt}"))
 }
 
 /// Returns the name of the user lock for DDL, which is the same for all attempts. Its holder knows that no
 /// earlier DDL is running, even after overlapping takeovers.
 pub(crate) fn ddl_lock_name(spec: &TargetSpec) -> String {
-    hashed(spec, "spine")
+    hashed_lock_name(spec, "spine")
 }
 
 /// Returns a fixed-length lock name that is unique to the task, the source and `key`.
-fn hashed(spec: &TargetSpec, key: &str) -> String {
+fn hashed_lock_name(spec: &TargetSpec, key: &str) -> String {
     let full = format!("{}\0{}\0{}\0{key}", spec.meta_schema, spec.task, spec.source_id);
     format!("raft-dm.{:032x}", xxh3_128(full.as_bytes()))
 }

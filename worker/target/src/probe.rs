@@ -8,16 +8,16 @@ use bytes::Bytes;
 use dm_dial::ServerIdentity;
 use mysql_async::{Row, prelude::FromRow};
 
-use crate::error::{TargetError, Verdict};
+use crate::error::{Recovery, TargetError};
 use crate::link::Link;
-use crate::literal::{ident, text_string};
+use crate::literal::{quote_identifier, text_literal};
 use crate::profile::{DdlTracking, Feature, Guard, Profile};
-use crate::results::typed;
+use crate::results::convert_rows;
 use crate::spec::TargetAddress;
 
-const DEADLINE: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A little more than the 6 MiB that a row may have in TiDB by default.
-const LARGE_ROW: usize = 6_500_000;
+const LARGE_ROW_BYTES: usize = 6_500_000;
 /// Variables that writing sessions set if the server has them. With these values, a duplicate key fails the
 /// statement that causes it, no statement commits in batches or warns that loading statistics timed out, and
 /// AUTO_RANDOM columns accept the source's values.
@@ -40,9 +40,11 @@ pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Re
     if crate::simulation::is_installed() {
         return Ok(Profile::default());
     }
-    let (mut probe, mut other) =
-        tokio::try_join!(Probe::open(address, meta_schema, task), Link::for_trying(address, DEADLINE))?;
-    let found = Box::pin(probe.all(&mut other)).await;
+    let (mut probe, mut other) = tokio::try_join!(
+        Probe::open(address, meta_schema, task),
+        Link::open_for_probe(address, PROBE_TIMEOUT)
+    )?;
+    let found = Box::pin(probe.run_all(&mut other)).await;
     probe.link.close().await;
     other.close().await;
     found
@@ -56,7 +58,7 @@ pub async fn probe_rows(
     profile: &mut Profile,
 ) -> Result<(), TargetError> {
     let mut probe = Probe::open(address, meta_schema, task).await?;
-    let found = Box::pin(probe.on_rows(profile)).await;
+    let found = Box::pin(probe.test_row_writes(profile)).await;
     probe.link.close().await;
     found
 }
@@ -70,13 +72,13 @@ struct Probe {
 }
 
 /// The result of one statement.
-type Answer = Result<Vec<Row>, TargetError>;
+type QueryResult = Result<Vec<Row>, TargetError>;
 
 /// Maps a permanent server error to `None`. A temporary error says nothing about the server's features, and
 /// stays an error.
-fn tried<T>(result: Result<T, TargetError>) -> Result<Option<T>, TargetError> {
+fn if_supported<T>(result: Result<T, TargetError>) -> Result<Option<T>, TargetError> {
     match result {
-        Err(error @ TargetError::Sql { .. }) if error.verdict() == Verdict::NeedsPerson => Ok(None),
+        Err(error @ TargetError::Sql { .. }) if error.recovery() == Recovery::Manual => Ok(None),
         result => result.map(Some),
     }
 }
@@ -86,32 +88,35 @@ fn unsafe_target(reason: &str, remedy: impl Into<String>) -> TargetError {
 }
 
 /// Returns whether the server accepted the SELECT of a condition and evaluated it as true.
-fn is_true(result: Answer) -> Result<bool, TargetError> {
-    Ok(tried(result)?.map(typed::<Option<u8>>).transpose()? == Some(vec![Some(1)]))
+fn is_true(result: QueryResult) -> Result<bool, TargetError> {
+    Ok(if_supported(result)?.map(convert_rows::<Option<u8>>).transpose()? == Some(vec![Some(1)]))
 }
 
 /// Runs all statements and returns each result. Those that may fail belong at the end, where an error costs
 /// no round trip.
-async fn each<const N: usize>(link: &mut Link, statements: [&str; N]) -> Result<[Answer; N], TargetError> {
-    let results = link.each(&statements.map(str::to_owned), DEADLINE).await?;
+async fn query_each<const N: usize>(
+    link: &mut Link,
+    statements: [&str; N],
+) -> Result<[QueryResult; N], TargetError> {
+    let results = link.query_each(&statements.map(str::to_owned), PROBE_TIMEOUT).await?;
     results.try_into().map_err(|_| TargetError::Misuse {
         message: "the target returned no result for a statement".to_owned(),
     })
 }
 
 /// Returns the first form of guard that aborts a request exactly when it should, and the connection's id.
-async fn guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
+async fn detect_guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
     for guard in [Guard::Branch, Guard::Union] {
         let request =
             format!("SET @dm_step = 1;{};SET @dm_step = 2;{};SET @dm_step = 3", guard.rows(0), guard.rows(1));
-        let result = link.run(request.as_bytes(), DEADLINE).await;
+        let result = link.execute(request.as_bytes(), PROBE_TIMEOUT).await;
         let aborted = matches!(result, Err(TargetError::Sql { code: 1242, .. }));
-        tried(result)?;
+        if_supported(result)?;
         if !aborted {
             continue;
         }
         if let Some((Some(1), id)) =
-            link.first::<(Option<u8>, u64)>("SELECT @dm_step = 2, CONNECTION_ID()", DEADLINE).await?
+            link.first::<(Option<u8>, u64)>("SELECT @dm_step = 2, CONNECTION_ID()", PROBE_TIMEOUT).await?
         {
             return Ok((guard, id));
         }
@@ -126,29 +131,29 @@ async fn guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
 impl Probe {
     async fn open(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Self, TargetError> {
         Ok(Self {
-            link: Link::for_trying(address, DEADLINE).await?,
+            link: Link::open_for_probe(address, PROBE_TIMEOUT).await?,
             name: format!("raft-dm.probe.{:016x}", rand::random::<u64>()),
-            lanes: format!("{}.{}", ident(meta_schema), ident(&format!("{task}_lane"))),
+            lanes: format!("{}.{}", quote_identifier(meta_schema), quote_identifier(&format!("{task}_lane"))),
         })
     }
 
     /// Runs all tests. The `other` connection tests the guards, and is then killed to test KILL.
-    async fn all(&mut self, other: &mut Link) -> Result<Profile, TargetError> {
-        let (guard, features) = tokio::join!(guard(other), self.asked());
+    async fn run_all(&mut self, other: &mut Link) -> Result<Profile, TargetError> {
+        let (guard, features) = tokio::join!(detect_guard(other), self.query_features());
         // Report the guard's error first: on a server without multi-statement support, it explains why the
         // queries failed too.
         let (guard, id) = guard?;
         let (mut profile, has_table) = features?;
         profile.guard = guard;
-        profile.kills = self.kills(profile.ddl, other, id).await?;
+        profile.can_kill = self.can_kill(profile.ddl, other, id).await?;
         if has_table {
-            self.on_rows(&mut profile).await?;
+            self.test_row_writes(&mut profile).await?;
         }
         Ok(profile)
     }
 
     /// Returns the part of the profile that needs no writes, and whether the lane table exists.
-    async fn asked(&mut self) -> Result<(Profile, bool), TargetError> {
+    async fn query_features(&mut self) -> Result<(Profile, bool), TargetError> {
         let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
         let show = format!(
             "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'log_bin', {}, \
@@ -161,23 +166,24 @@ impl Probe {
             "SELECT 0 /*M! + 1 */",
             "SELECT HEX(CONVERT(_latin1 X'E9' USING utf8mb4)) = 'C3A9'",
             "SELECT _utf8mb4'a' COLLATE utf8mb4_general_ci = _utf8mb4'A'",
-            &self.no_scratch_row(),
+            &self.no_scratch_row_query(),
         ];
-        let [variables, defaults, mariadb, converts, collates, table] = each(&mut self.link, queries).await?;
-        let variables: BTreeMap<String, String> = typed(variables?)?.into_iter().collect();
+        let [variables, defaults, mariadb, converts, collates, table] =
+            query_each(&mut self.link, queries).await?;
+        let variables: BTreeMap<String, String> = convert_rows(variables?)?.into_iter().collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
         let tidb = variables.contains_key("tidb_txn_mode");
         let mut profile = Profile {
             version: value("version").to_owned(),
-            server: ServerIdentity::of(value),
+            server: ServerIdentity::from_variables(value),
             has_binlog: !tidb && matches!(value("log_bin"), "ON" | "1"),
             mariadb: is_true(mariadb)?,
             settings: settings.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect(),
             converts_text: is_true(converts)?,
             applies_collations: is_true(collates)?,
             folds_names: matches!(value("lower_case_table_names"), "1" | "2"),
-            default_collations: typed(defaults?)?.into_iter().collect(),
+            default_collations: convert_rows(defaults?)?.into_iter().collect(),
             load_data: None,
             local_infile: matches!(value("local_infile"), "ON" | "1"),
             // TiDB shows the variable but ignores it. In mode 0, INSERT takes the lock too.
@@ -214,14 +220,14 @@ impl Probe {
             &format!("SELECT {vector}('[1]') IS NOT NULL"),
         ];
         let [collations, tablespaces, explicit, full_names, unannotated, vectors] =
-            each(&mut self.link, queries).await?;
-        profile.tablespaces = typed(tried(tablespaces)?.unwrap_or_default())?;
-        match tried(explicit)? {
+            query_each(&mut self.link, queries).await?;
+        profile.tablespaces = convert_rows(if_supported(tablespaces)?.unwrap_or_default())?;
+        match if_supported(explicit)? {
             Some(_) if implicit_timestamps => profile.settings.push(EXPLICIT_TIMESTAMPS.to_owned()),
             _ => profile.implicit_timestamps = implicit_timestamps,
         }
-        profile.collations = typed(tried(full_names)?.map_or(collations, Ok)?)?;
-        if profile.mariadb && !tidb && tried(unannotated)?.is_some() {
+        profile.collations = convert_rows(if_supported(full_names)?.map_or(collations, Ok)?)?;
+        if profile.mariadb && !tidb && if_supported(unannotated)?.is_some() {
             profile.load_settings.push(NO_ANNOTATIONS.to_owned());
         }
         profile.vectors = is_true(vectors)?;
@@ -229,27 +235,27 @@ impl Probe {
     }
 
     /// Tests the row size limit and `LOAD DATA LOCAL` on scratch rows of the lane table.
-    async fn on_rows(&mut self, profile: &mut Profile) -> Result<(), TargetError> {
+    async fn test_row_writes(&mut self, profile: &mut Profile) -> Result<(), TargetError> {
         if profile.ddl == DdlTracking::Jobs {
-            profile.max_row = self.max_row(profile).await?;
+            profile.max_row = self.detect_row_size_limit(profile).await?;
         }
-        profile.load_data = Some(profile.local_infile && self.load_data(profile).await?);
+        profile.load_data = Some(profile.local_infile && self.supports_load_data(profile).await?);
         Ok(())
     }
 
     /// Returns a query that is true if the lane table has no scratch row of this probe.
-    fn no_scratch_row(&self) -> String {
+    fn no_scratch_row_query(&self) -> String {
         format!("SELECT COUNT(*) = 0 FROM {} WHERE `source_id` = '{}'", self.lanes, self.name)
     }
 
     /// Runs a query. Returns `None` if the server does not support it.
     async fn rows<T: FromRow>(&mut self, sql: &str) -> Result<Option<Vec<T>>, TargetError> {
-        tried(self.link.rows(sql, DEADLINE).await)
+        if_supported(self.link.rows(sql, PROBE_TIMEOUT).await)
     }
 
     /// Returns whether the server accepts `condition` and evaluates it as true.
     async fn holds(&mut self, condition: &str) -> Result<bool, TargetError> {
-        is_true(self.link.rows(&format!("SELECT {condition}"), DEADLINE).await)
+        is_true(self.link.rows(&format!("SELECT {condition}"), PROBE_TIMEOUT).await)
     }
 
     /// Returns the table features that this TiDB lacks or has disabled.
@@ -277,25 +283,26 @@ impl Probe {
     }
 
     /// Returns whether the `other` connection can be found and killed in the way that a takeover does it.
-    async fn kills(&mut self, ddl: DdlTracking, other: &mut Link, id: u64) -> Result<bool, TargetError> {
+    async fn can_kill(&mut self, ddl: DdlTracking, other: &mut Link, id: u64) -> Result<bool, TargetError> {
         let found = match ddl {
             DdlTracking::UserLock => self.finds_by_lock(other, id).await?,
-            DdlTracking::Jobs => self.finds_in_lists(id).await?,
+            DdlTracking::Jobs => self.finds_in_process_list(id).await?,
         };
         // The id might belong to an unrelated connection.
         if !found {
             return Ok(false);
         }
-        tried(self.link.run(format!("KILL CONNECTION {id}").as_bytes(), DEADLINE).await)?;
+        if_supported(self.link.execute(format!("KILL CONNECTION {id}").as_bytes(), PROBE_TIMEOUT).await)?;
         // The first ping may succeed while the connection is closing.
-        Ok(other.ping(DEADLINE).await.is_err() || other.ping(DEADLINE).await.is_err())
+        Ok(other.ping(PROBE_TIMEOUT).await.is_err() || other.ping(PROBE_TIMEOUT).await.is_err())
     }
 
     /// Returns whether a user lock identifies `other` as connection `id`. Fails if the server has no user
     /// locks.
     async fn finds_by_lock(&mut self, other: &mut Link, id: u64) -> Result<bool, TargetError> {
-        let lock = other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), DEADLINE).await;
-        if tried(lock)? != Some(Some(Some(1))) {
+        let lock =
+            other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), PROBE_TIMEOUT).await;
+        if if_supported(lock)? != Some(Some(Some(1))) {
             return Err(unsafe_target(
                 "the target does not support user locks (GET_LOCK), which are needed to wait for a \
                  previous worker's DDL",
@@ -307,10 +314,10 @@ impl Probe {
 
     /// Returns whether `id` is unique in the cluster's process list. Fails if the account cannot read that
     /// list or all DDL jobs.
-    async fn finds_in_lists(&mut self, id: u64) -> Result<bool, TargetError> {
+    async fn finds_in_process_list(&mut self, id: u64) -> Result<bool, TargetError> {
         // Without a global privilege the job list has gaps, and some versions pair one job's SQL with another
         // job's state.
-        let grants: Vec<String> = self.link.rows("SHOW GRANTS", DEADLINE).await?;
+        let grants: Vec<String> = self.link.rows("SHOW GRANTS", PROBE_TIMEOUT).await?;
         let global =
             grants.iter().any(|grant| grant.contains(" ON *.* ") && !grant.starts_with("GRANT USAGE ON"));
         let jobs = self.rows::<u64>("SELECT JOB_ID FROM information_schema.ddl_jobs LIMIT 1").await?;
@@ -320,41 +327,44 @@ impl Probe {
         if let Some(listed) = listed.filter(|listed| global && jobs.is_some() && !listed.is_empty()) {
             return Ok(listed.len() == 1);
         }
-        let account: String = self.link.first("SELECT CURRENT_USER()", DEADLINE).await?.unwrap_or_default();
+        let account: String =
+            self.link.first("SELECT CURRENT_USER()", PROBE_TIMEOUT).await?.unwrap_or_default();
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         Err(unsafe_target(
             "cannot track DDL jobs on the target: the account cannot see all of \
              information_schema.ddl_jobs and its own rows of cluster_processlist",
             format!(
                 "Run this statement on the target: GRANT PROCESS ON *.* TO {}@{};",
-                ident(user),
-                ident(host)
+                quote_identifier(user),
+                quote_identifier(host)
             ),
         ))
     }
 
     /// Inserts a large scratch row and returns the size limit from the error, or `None` if no limit is
     /// reported.
-    async fn max_row(&mut self, profile: &Profile) -> Result<Option<usize>, TargetError> {
+    async fn detect_row_size_limit(&mut self, profile: &Profile) -> Result<Option<usize>, TargetError> {
         let lanes = &self.lanes;
-        let row =
-            format!("({}, 0, -2, '', 0, 0, 0, 0, '', REPEAT('x', {LARGE_ROW}))", text_string(&self.name));
+        let row = format!(
+            "({}, 0, -2, '', 0, 0, 0, 0, '', REPEAT('x', {LARGE_ROW_BYTES}))",
+            text_literal(&self.name)
+        );
         let result = self
             .link
-            .run(format!("{};INSERT INTO {lanes} VALUES {row}", profile.begin).as_bytes(), DEADLINE)
+            .execute(format!("{};INSERT INTO {lanes} VALUES {row}", profile.begin).as_bytes(), PROBE_TIMEOUT)
             .await;
-        self.link.run(b"ROLLBACK", DEADLINE).await?;
+        self.link.execute(b"ROLLBACK", PROBE_TIMEOUT).await?;
         match result {
             // "entry too large, the max entry size is N, the size of data is M"
             Err(TargetError::Sql { code: 8025, message, .. }) => {
                 Ok(message.split(|c: char| !c.is_ascii_digit()).find_map(|number| number.parse().ok()))
             }
-            result => tried(result).map(|_| None),
+            result => if_supported(result).map(|_| None),
         }
     }
 
     /// Returns whether `LOAD DATA LOCAL` reports its row count and can be rolled back.
-    async fn load_data(&mut self, profile: &Profile) -> Result<bool, TargetError> {
+    async fn supports_load_data(&mut self, profile: &Profile) -> Result<bool, TargetError> {
         let lanes = &self.lanes;
         let line = Bytes::from(format!("{}\t0\t-2\t-\t0\t0\t0\t0\t-\t-\n", self.name));
         let request = format!(
@@ -362,18 +372,20 @@ impl Probe {
             profile.begin,
             profile.guard.rows(1)
         );
-        let counts = match self.link.packet(request.as_bytes(), &line, DEADLINE).await.map_err(|e| e.error) {
-            // Some proxies close the connection when the server requests a file. INSERT works everywhere.
-            Err(TargetError::Lost { .. }) => return Ok(false),
-            result => tried(result)?.is_some(),
-        };
-        let check = self.no_scratch_row();
-        let [rolled_back, gone] = each(&mut self.link, ["ROLLBACK", &check]).await?;
+        let counts =
+            match self.link.send_request(request.as_bytes(), &line, PROBE_TIMEOUT).await.map_err(|e| e.error)
+            {
+                // Some proxies close the connection when the server requests a file. INSERT works everywhere.
+                Err(TargetError::Lost { .. }) => return Ok(false),
+                result => if_supported(result)?.is_some(),
+            };
+        let check = self.no_scratch_row_query();
+        let [rolled_back, gone] = query_each(&mut self.link, ["ROLLBACK", &check]).await?;
         rolled_back?;
         let undone = is_true(gone)?;
         if !undone {
             let delete = format!("DELETE FROM {lanes} WHERE `source_id` = '{}'", self.name);
-            self.link.run(delete.as_bytes(), DEADLINE).await?;
+            self.link.execute(delete.as_bytes(), PROBE_TIMEOUT).await?;
         }
         Ok(counts && undone)
     }

@@ -92,7 +92,7 @@ pub struct Profile {
     /// How a DDL statement is tracked after its connection is lost.
     pub ddl: DdlTracking,
     /// The account can find and kill its other connections.
-    pub kills: bool,
+    pub can_kill: bool,
     /// Whether `LOAD DATA LOCAL` is transactional and reports its row count. `None` if there was no table to
     /// test it on.
     pub load_data: Option<bool>,
@@ -135,7 +135,7 @@ impl Default for Profile {
             begin: "BEGIN",
             settings: Vec::new(),
             ddl: DdlTracking::UserLock,
-            kills: true,
+            can_kill: true,
             load_data: Some(false),
             local_infile: false,
             load_data_locks: false,
@@ -169,7 +169,7 @@ impl fmt::Display for Profile {
             Some(false) => "INSERT",
             None => "tried when the task starts",
         };
-        let kill = if self.kills { "works" } else { "is not used" };
+        let kill = if self.can_kill { "works" } else { "is not used" };
         let text = if self.converts_text { "as the source has it" } else { "as UTF-8" };
         write!(
             f,

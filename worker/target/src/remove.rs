@@ -2,15 +2,17 @@
 
 use dm_failpoints::{Failpoint, hold};
 
-use crate::error::{ConnectionRole, TargetError};
-use crate::link::Link;
-use crate::literal::{ident, text_string};
-use crate::names::{CONTROL_LANE, Names};
-use crate::rows;
-use crate::spec::{ANEW_ROW, MAIN_STREAM, TargetSpec};
+use crate::{
+    error::{ConnectionRole, TargetError},
+    link::Link,
+    literal::{quote_identifier, text_literal},
+    meta_rows,
+    names::{CONTROL_LANE, MetaNames},
+    spec::{MAIN_STREAM, META_REMOVED_ROW, TargetSpec},
+};
 
 /// The validation tables and DM's tables, as (suffix after the task name, column with the source id).
-const OTHERS: [(&str, &str); 11] = [
+const OTHER_META_TABLES: [(&str, &str); 11] = [
     ("validation", "source_id"),
     ("validation_error", "source_id"),
     ("syncer_checkpoint", "id"),
@@ -35,14 +37,14 @@ pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
             message: "the meta rows may only be removed in stage CREATING".to_owned(),
         });
     }
-    let names = Names::new(spec);
+    let names = MetaNames::new(spec);
     let mut link = Link::open(spec, ConnectionRole::Meta).await?;
     let tables = format!(
         "SELECT table_name FROM information_schema.tables WHERE table_schema = {}",
-        text_string(&spec.meta_schema)
+        text_literal(&spec.meta_schema)
     );
-    let present: Vec<String> = link.rows(&tables, spec.limits.packet).await?;
-    let outcome = remove(&mut link, spec, &names, &present).await;
+    let present: Vec<String> = link.rows(&tables, spec.limits.statement).await?;
+    let outcome = delete_source_rows(&mut link, spec, &names, &present).await;
     // An open transaction ends with its connection.
     link.close().await;
     outcome
@@ -50,16 +52,16 @@ pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
 
 /// Checks the owner and deletes the source's rows in one transaction. `present` lists the tables of the meta
 /// schema.
-async fn remove(
+async fn delete_source_rows(
     link: &mut Link,
     spec: &TargetSpec,
-    names: &Names,
+    names: &MetaNames,
     present: &[String],
 ) -> Result<(), TargetError> {
-    let source = text_string(&spec.source_id);
-    link.run(spec.profile.begin.as_bytes(), spec.limits.packet).await?;
+    let source = text_literal(&spec.source_id);
+    link.execute(spec.profile.begin.as_bytes(), spec.limits.statement).await?;
     // The row locks make a previous owner's request either commit before the removal or fail after it.
-    for row in rows::lanes(link, spec, names, true).await? {
+    for row in meta_rows::read_lane_rows(link, spec, names, true).await? {
         spec.check_owner(&row.cluster_id)?;
         if row.epoch > spec.epoch {
             return Err(TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch });
@@ -72,7 +74,7 @@ async fn remove(
             "INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, \
              `low`, `done`) VALUES ({source}, {MAIN_STREAM}, {CONTROL_LANE}, {}, {}, 0, 0, 0, '', '')",
             names.lane,
-            text_string(&spec.cluster_id),
+            text_literal(&spec.cluster_id),
             spec.epoch
         ),
     ];
@@ -82,22 +84,22 @@ async fn remove(
     // The next load must know that the target may still hold rows from the previous run.
     statements.push(format!(
         "INSERT INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
-         `table_schemas`, `windows`) VALUES ({source}, {ANEW_ROW}, 0, '', '', '', '', '')",
+         `table_schemas`, `windows`) VALUES ({source}, {META_REMOVED_ROW}, 0, '', '', '', '', '')",
         names.checkpoint
     ));
-    for (suffix, column) in OTHERS {
+    for (suffix, column) in OTHER_META_TABLES {
         let name = format!("{}_{suffix}", spec.task);
         if present.contains(&name) {
             statements.push(format!(
                 "DELETE FROM {}.{} WHERE `{column}` = {source}",
                 names.schema,
-                ident(&name)
+                quote_identifier(&name)
             ));
         }
     }
     statements.push("COMMIT".to_owned());
     hold(Failpoint::BeforeRemove);
-    link.run(statements.join(";").as_bytes(), spec.limits.packet).await?;
+    link.execute(statements.join(";").as_bytes(), spec.limits.statement).await?;
     hold(Failpoint::AfterRemove);
     tracing::info!(source = %spec.source_id, task = %spec.task, "removed the task's checkpoint from the target");
     Ok(())

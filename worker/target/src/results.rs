@@ -5,9 +5,9 @@ use mysql_async::{Row, prelude::FromRow};
 use crate::error::TargetError;
 
 /// Result sets, consumed in the order of their statements.
-pub(crate) struct Results(std::vec::IntoIter<Vec<Row>>);
+pub(crate) struct ResultSets(std::vec::IntoIter<Vec<Row>>);
 
-impl Results {
+impl ResultSets {
     pub(crate) fn new(all: Vec<Vec<Row>>) -> Self {
         Self(all.into_iter())
     }
@@ -17,7 +17,7 @@ impl Results {
         let exhausted = || TargetError::Misuse {
             message: "more result sets were read than statements were sent".to_owned(),
         };
-        typed(self.0.next().ok_or_else(exhausted)?)
+        convert_rows(self.0.next().ok_or_else(exhausted)?)
     }
 
     /// Returns the first row of the next result set.
@@ -26,13 +26,13 @@ impl Results {
     }
 
     /// Skips the result sets of the next `statements` statements.
-    pub(crate) fn after(mut self, statements: usize) -> Self {
+    pub(crate) fn skip(mut self, statements: usize) -> Self {
         self.0.by_ref().take(statements).for_each(drop);
         self
     }
 }
 
-pub(crate) fn typed<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>, TargetError> {
+pub(crate) fn convert_rows<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>, TargetError> {
     let unexpected = |_| TargetError::Corrupt {
         what: "a query result from the target".to_owned(),
         message: "a column has an unexpected type".to_owned(),

@@ -27,7 +27,7 @@ pub struct CheckpointRow {
     /// Identity of the source as the caller stored it.
     pub source_identity: String,
     /// The source fingerprint, which detects replaced binlog files in position mode.
-    pub position_proof: String,
+    pub source_fingerprint: String,
     /// Table schemas as the caller stored them, all in one text.
     pub schemas: Vec<u8>,
     /// The definitions that have changed since `schemas` was stored. `None` if an older version wrote the
@@ -39,7 +39,7 @@ pub struct CheckpointRow {
 
 /// The progress of a source, as read from the target during a takeover.
 #[derive(Debug, Clone)]
-pub struct Resume {
+pub struct ResumeState {
     /// The applied transactions, which the caller must skip.
     pub executed: ExecutedSet,
     /// Where to start reading: before the first hole of `executed`.
@@ -51,7 +51,7 @@ pub struct Resume {
     /// The rules that the main stream has used, in the caller's format. Empty if none were stored.
     pub rules: Vec<u8>,
     /// The progress of a previous run was removed, but its rows may still be in the target's tables.
-    pub begun_anew: bool,
+    pub meta_was_removed: bool,
     /// The description that [`crate::record_damage`] has stored since the task was last started.
     pub damage: Option<Vec<u8>>,
     /// The DDL whose outcome is unknown. The caller must first pass it to [`crate::Attachment::resolve_ddl`].
@@ -76,7 +76,7 @@ pub struct StartPoint {
     /// Identity of the source.
     pub source_identity: String,
     /// The source fingerprint, which detects replaced binlog files in position mode.
-    pub position_proof: String,
+    pub source_fingerprint: String,
     /// Table schemas at the start.
     pub schemas: Vec<u8>,
     /// The binlog ranges whose changes may already be on the target. May be empty.
@@ -84,7 +84,7 @@ pub struct StartPoint {
     /// The rules of the stream. An empty value is not stored.
     pub rules: Vec<u8>,
     /// Statements on other meta tables to commit in the same transaction.
-    pub beside: Vec<String>,
+    pub extra_statements: Vec<String>,
 }
 
 /// The changes to the checkpoint after added tables have been loaded.
@@ -104,7 +104,7 @@ pub struct CheckpointUpdate {
     /// Identity of the source.
     pub source_identity: Option<String>,
     /// The source fingerprint, which detects replaced binlog files in position mode.
-    pub position_proof: Option<String>,
+    pub source_fingerprint: Option<String>,
     /// All table definitions in one text, which replaces all earlier `definitions`.
     pub schemas: Option<Vec<u8>>,
     /// The new rules of the stream.
@@ -114,14 +114,14 @@ pub struct CheckpointUpdate {
     /// The definitions that have changed.
     pub definitions: Vec<Definition>,
     /// Statements on other meta tables to commit in the same transaction.
-    pub beside: Vec<String>,
+    pub extra_statements: Vec<String>,
 }
 
 /// Counters of one attachment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TargetStats {
     /// Requests committed.
-    pub packets: u64,
+    pub requests: u64,
     /// Source transactions committed.
     pub transactions: u64,
     /// Row changes committed.

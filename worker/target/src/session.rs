@@ -1,33 +1,36 @@
 //! Session settings of every target connection.
 
-use dm_proto::config::MODES_LEFT_OUT;
+use dm_proto::config::EXCLUDED_SQL_MODES;
 
 use crate::spec::{LOAD_STREAM, TargetAddress, TargetSpec};
 
 /// The SQL modes of every session, regardless of the user's `session` settings.
-const MODES: [&str; 4] =
+const REQUIRED_SQL_MODES: [&str; 4] =
     ["STRICT_ALL_TABLES", "ALLOW_INVALID_DATES", "NO_AUTO_VALUE_ON_ZERO", "NO_ENGINE_SUBSTITUTION"];
 
 /// A MariaDB source can log rows that violate a CHECK (`check_constraint_checks=0`), and a MariaDB target
 /// accepts them like a replica. Other servers ignore the comment. The user's variables are set later and
 /// override this one.
-const CHECKS: &str = "SET SESSION autocommit = 1 /*M!100201 , SESSION check_constraint_checks = 0 */";
+const DISABLE_CHECK_CONSTRAINTS: &str =
+    "SET SESSION autocommit = 1 /*M!100201 , SESSION check_constraint_checks = 0 */";
 
-pub(crate) const FOR_TRYING: &str = "SET NAMES utf8mb4, sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 2, \
+pub(crate) const PROBE_SETTINGS: &str = "SET NAMES utf8mb4, sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 2, \
      lock_wait_timeout = 5, wait_timeout = 10";
 
 /// Returns the statements that set up a session. The user's variables come first, so that the required
 /// settings override them.
 pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> Vec<String> {
     let others = address.session.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("sql_mode"));
-    let mut out = vec![CHECKS.to_owned()];
-    out.extend(others.map(|(name, value)| format!("SET SESSION {} = {}", variable(name), value_text(value))));
-    out.extend(fixed(&modes(address).join(","), foreign_key_checks));
+    let mut out = vec![DISABLE_CHECK_CONSTRAINTS.to_owned()];
+    out.extend(others.map(|(name, value)| {
+        format!("SET SESSION {} = {}", sanitise_variable_name(name), value_text(value))
+    }));
+    out.extend(required_settings(&sql_modes(address).join(","), foreign_key_checks));
     out
 }
 
 /// Returns [`session_statements`] plus the settings that the target's profile requires.
-pub(crate) fn for_writing(spec: &TargetSpec) -> Vec<String> {
+pub(crate) fn writer_settings(spec: &TargetSpec) -> Vec<String> {
     let of_load = spec.profile.load_settings.iter().filter(|_| spec.stream == LOAD_STREAM);
     let own = spec.profile.settings.iter().chain(of_load).cloned().collect();
     [session_statements(&spec.address, spec.foreign_key_checks), own].concat()
@@ -59,15 +62,15 @@ pub(crate) fn after_ddl(spec: &TargetSpec, settings: &[String]) -> Vec<String> {
             dm_dial::pinned_value(name).unwrap_or_else(|| "DEFAULT".to_owned())
         )
     };
-    changed.map(restore).chain(for_writing(spec)).collect()
+    changed.map(restore).chain(writer_settings(spec)).collect()
 }
 
 /// Returns the required SQL modes plus the permitted ones from the user's `session`.
-fn modes(address: &TargetAddress) -> Vec<String> {
-    let mut modes: Vec<String> = MODES.iter().map(|m| (*m).to_owned()).collect();
+fn sql_modes(address: &TargetAddress) -> Vec<String> {
+    let mut modes: Vec<String> = REQUIRED_SQL_MODES.iter().map(|m| (*m).to_owned()).collect();
     for (_, value) in address.session.iter().filter(|(name, _)| name.eq_ignore_ascii_case("sql_mode")) {
         for mode in value.trim_matches(['\'', '"']).split(',').map(|m| m.trim().to_ascii_uppercase()) {
-            if !mode.is_empty() && !MODES_LEFT_OUT.contains(&mode.as_str()) && !modes.contains(&mode) {
+            if !mode.is_empty() && !EXCLUDED_SQL_MODES.contains(&mode.as_str()) && !modes.contains(&mode) {
                 modes.push(mode);
             }
         }
@@ -77,7 +80,7 @@ fn modes(address: &TargetAddress) -> Vec<String> {
 
 /// Returns the statement that sets the usual `sql_mode`, without the strict modes if `non_strict` is set.
 pub(crate) fn set_mode(address: &TargetAddress, non_strict: bool) -> String {
-    let mut modes = modes(address);
+    let mut modes = sql_modes(address);
     // TRADITIONAL implies strict mode.
     modes.retain(|mode| !non_strict || (!mode.starts_with("STRICT_") && mode != "TRADITIONAL"));
     format!("SET SESSION sql_mode = '{}'", modes.join(","))
@@ -85,7 +88,7 @@ pub(crate) fn set_mode(address: &TargetAddress, non_strict: bool) -> String {
 
 /// Returns the settings that every session needs. They are restored after a DDL statement with its own
 /// settings.
-fn fixed(sql_mode: &str, foreign_key_checks: bool) -> [String; 3] {
+fn required_settings(sql_mode: &str, foreign_key_checks: bool) -> [String; 3] {
     [
         "SET NAMES binary".to_owned(),
         "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned(),
@@ -99,7 +102,7 @@ fn fixed(sql_mode: &str, foreign_key_checks: bool) -> [String; 3] {
 }
 
 /// Removes the characters that cannot occur in a variable name.
-fn variable(name: &str) -> String {
+fn sanitise_variable_name(name: &str) -> String {
     name.chars().filter(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.')).collect()
 }
 

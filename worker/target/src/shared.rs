@@ -11,23 +11,25 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::detector::Detector;
-use crate::distance::Distance;
-use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
-use crate::executed::ExecutedSet;
-use crate::link::{Answer, Link};
-use crate::marks::Done;
-use crate::names::Names;
-use crate::packet::Packet;
-use crate::resume::TargetStats;
-use crate::rows;
-use crate::spec::TargetSpec;
-use crate::times::Times;
-use crate::tracker::Tracker;
-use crate::txn::TxnId;
+use crate::{
+    conflict_detector::ConflictDetector,
+    error::{ConnectionRole, ErrorContext, Operation, TargetError},
+    executed::ExecutedSet,
+    lane_progress::LaneProgress,
+    link::{Link, StatementResult},
+    meta_rows,
+    names::MetaNames,
+    request::Request,
+    resume::TargetStats,
+    round_trip::RoundTripTime,
+    spec::TargetSpec,
+    times::ExecutionTimes,
+    tracker::AckTracker,
+    txn::TxnId,
+};
 
 /// How long a request is retried after lock conflicts before a warning is logged.
-const LONG_WAIT: Duration = Duration::from_secs(5);
+const LOCK_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// A load chunk whose last batch has not been submitted yet.
 #[derive(Debug)]
@@ -40,11 +42,11 @@ pub(crate) struct OpenChunk {
 /// The mutable state of an attachment. None of it survives a failure.
 #[derive(Debug)]
 pub(crate) struct State {
-    pub(crate) tracker: Tracker,
-    pub(crate) detector: Detector,
+    pub(crate) tracker: AckTracker,
+    pub(crate) detector: ConflictDetector,
     /// `done` of each lane as last acknowledged.
-    pub(crate) lane_done: Vec<Done>,
-    pub(crate) control_done: Done,
+    pub(crate) lane_done: Vec<LaneProgress>,
+    pub(crate) control_done: LaneProgress,
     /// The last acknowledged checkpoint.
     pub(crate) checkpointed: ExecutedSet,
     pub(crate) generation: u64,
@@ -53,7 +55,7 @@ pub(crate) struct State {
     /// The transactions, with their stored ids, of the done DDL records that no checkpoint covers yet.
     pub(crate) ddl_done: Vec<(TxnId, String)>,
     /// The next checkpoint must delete the lane rows beyond the current lane count.
-    pub(crate) retire: bool,
+    pub(crate) has_surplus_lanes: bool,
     /// Lane of the large transaction that is being applied in parts.
     pub(crate) part_lane: Option<(TxnId, u32)>,
     /// The load chunks in progress, by id.
@@ -63,16 +65,16 @@ pub(crate) struct State {
     /// The marker of origins for each DDL transaction that is not applied yet.
     pub(crate) ddl_origins: HashMap<TxnId, Vec<u8>>,
     /// A DDL statement with an unknown outcome must be resolved first.
-    pub(crate) unfinished: bool,
+    pub(crate) has_unfinished_ddl: bool,
     /// The transactions of the request that the target rejected.
-    pub(crate) refused: Vec<TxnId>,
+    pub(crate) rejected_transactions: Vec<TxnId>,
     /// The index of the rejected statement in a multi-statement DDL.
-    pub(crate) refused_statement: usize,
+    pub(crate) rejected_statement: usize,
     /// The load has finished, and this attachment's lane rows are deleted.
     pub(crate) load_finished: bool,
     pub(crate) in_flight: u64,
     pub(crate) stats: TargetStats,
-    pub(crate) times: Times,
+    pub(crate) times: ExecutionTimes,
 }
 
 /// The connection of lane -1.
@@ -94,7 +96,7 @@ pub(crate) struct DdlLink {
 /// The state that all connections of an attachment share.
 pub(crate) struct Shared {
     pub(crate) spec: TargetSpec,
-    pub(crate) names: Names,
+    pub(crate) names: MetaNames,
     pub(crate) attempt: u64,
     /// The target's `max_allowed_packet`.
     pub(crate) max_packet: usize,
@@ -108,7 +110,7 @@ pub(crate) struct Shared {
     pub(crate) queue: Arc<Semaphore>,
     /// The total number of permits in `queue`.
     pub(crate) queue_bytes: usize,
-    pub(crate) distance: Distance,
+    pub(crate) round_trip_time: RoundTripTime,
     /// Serialises the operations that must happen in source order.
     pub(crate) order: tokio::sync::Mutex<()>,
     pub(crate) control: tokio::sync::Mutex<ControlLane>,
@@ -117,26 +119,26 @@ pub(crate) struct Shared {
     /// Whether a concurrent DDL is running.
     pub(crate) ddl_open: watch::Sender<bool>,
     /// See [`crate::Attachment::closed_gracefully`].
-    pub(crate) in_order: Arc<AtomicBool>,
+    pub(crate) closed_gracefully: Arc<AtomicBool>,
 }
 
 impl Shared {
     pub(crate) fn new(
         spec: TargetSpec,
-        names: Names,
+        names: MetaNames,
         attempt: u64,
-        (max_packet, distance): (usize, Distance),
+        (max_packet, round_trip_time): (usize, RoundTripTime),
         state: State,
         control: ControlLane,
         ddl: Link,
     ) -> Self {
-        let queue_bytes = spec.limits.queue_bytes.saturating_mul(distance.growth());
+        let queue_bytes = spec.limits.queue_bytes.saturating_mul(round_trip_time.size_factor());
         let queue_bytes = queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
             lane_acked: state.lane_done.iter().map(|_| watch::Sender::new(0)).collect(),
             queue: Arc::new(Semaphore::new(queue_bytes)),
             queue_bytes,
-            distance,
+            round_trip_time,
             names,
             attempt,
             max_packet,
@@ -149,7 +151,7 @@ impl Shared {
             control: tokio::sync::Mutex::new(control),
             ddl: tokio::sync::Mutex::new(DdlLink { link: ddl, busy: false }),
             ddl_open: watch::Sender::new(false),
-            in_order: Arc::default(),
+            closed_gracefully: Arc::default(),
         }
     }
 
@@ -161,7 +163,7 @@ impl Shared {
     pub(crate) fn fail(&self, error: TargetError) {
         let mut failure = self.failure.lock();
         if failure.is_none() {
-            if error.is_refusal() {
+            if error.is_fence_rejection() {
                 tracing::warn!(
                     source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
                     "the target's fence rejected a write"
@@ -184,21 +186,21 @@ impl Shared {
     }
 
     /// Returns the error that failed the attachment, or [`TargetError::Closed`] if there is none.
-    pub(crate) fn reason(&self) -> TargetError {
+    pub(crate) fn failure_reason(&self) -> TargetError {
         self.failure().unwrap_or(TargetError::Closed)
     }
 
     pub(crate) fn check_alive(&self) -> Result<(), TargetError> {
-        if self.dead.is_cancelled() { Err(self.reason()) } else { Ok(()) }
+        if self.dead.is_cancelled() { Err(self.failure_reason()) } else { Ok(()) }
     }
 
     /// Waits until no batch is in flight and no concurrent DDL is running.
     pub(crate) async fn drained(&self) -> Result<(), TargetError> {
-        self.ddl_ended().await?;
+        self.wait_for_ddl().await?;
         let mut in_flight = self.in_flight.subscribe();
         tokio::select! {
             biased;
-            () = self.dead.cancelled() => Err(self.reason()),
+            () = self.dead.cancelled() => Err(self.failure_reason()),
             waited = in_flight.wait_for(|n| *n == 0) => waited.map(drop).map_err(|_| TargetError::Closed),
         }
     }
@@ -219,7 +221,11 @@ impl Shared {
 
     /// Sends a request, retrying with jittered backoff after a deadlock or lock wait timeout. Other errors
     /// are returned at once.
-    pub(crate) async fn send(&self, link: &mut Link, request: &Packet) -> Result<Vec<Answer>, TargetError> {
+    pub(crate) async fn send(
+        &self,
+        link: &mut Link,
+        request: &Request,
+    ) -> Result<Vec<StatementResult>, TargetError> {
         if request.text.len() >= self.max_packet {
             // The server would close the connection on every retry.
             return Err(TargetError::Sql {
@@ -237,14 +243,14 @@ impl Shared {
         let mut pause = Duration::from_millis(5);
         let mut warned = false;
         loop {
-            match link.packet(&request.text, &request.lines, self.spec.limits.packet).await {
-                Ok(results) if results.len() == request.statements() => return Ok(results),
+            match link.send_request(&request.text, &request.infile_data, self.spec.limits.statement).await {
+                Ok(results) if results.len() == request.statement_count() => return Ok(results),
                 Ok(results) => {
                     return Err(TargetError::FenceNotHeld {
                         what: format!(
                             "it returned {} results for {} statements",
                             results.len(),
-                            request.statements()
+                            request.statement_count()
                         ),
                     });
                 }
@@ -257,7 +263,7 @@ impl Shared {
                     self.state().stats.retries += 1;
                     tracing::debug!(connection = %link.role, error = %e.error, "retrying the request after a lock conflict");
                     // Brief deadlocks are normal, and the status already shows the task's own DDL.
-                    if !warned && started.elapsed() >= LONG_WAIT && !*self.ddl_open.borrow() {
+                    if !warned && started.elapsed() >= LOCK_WARNING_DELAY && !*self.ddl_open.borrow() {
                         self.warn_of_lock(link, "a batch of rows", &e.error);
                         warned = true;
                     }
@@ -267,7 +273,7 @@ impl Shared {
                 }
                 Err(e) => {
                     let error = request.classify(e, link.role);
-                    return Err(self.explain(error).await);
+                    return Err(self.diagnose_fence_rejection(error).await);
                 }
             }
         }
@@ -275,7 +281,7 @@ impl Shared {
 
     /// Converts a fence rejection to [`TargetError::Fenced`] if the target has a higher epoch. Returns other
     /// errors unchanged.
-    pub(crate) async fn explain(&self, error: TargetError) -> TargetError {
+    pub(crate) async fn diagnose_fence_rejection(&self, error: TargetError) -> TargetError {
         if !matches!(error, TargetError::Refused1242 { .. }) {
             return error;
         }
@@ -284,7 +290,7 @@ impl Shared {
             "request rejected by the target's fence (error 1242)"
         );
         let Ok(mut link) = Link::open(&self.spec, ConnectionRole::OwnerCheck).await else { return error };
-        let row = rows::control_row(&mut link, &self.spec, &self.names).await;
+        let row = meta_rows::read_control_row(&mut link, &self.spec, &self.names).await;
         link.close().await;
         match row {
             Ok(row) if row.epoch > self.spec.epoch => {

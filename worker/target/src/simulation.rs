@@ -18,12 +18,12 @@ pub struct Reply {
 }
 
 impl Reply {
-    pub(crate) fn refusal(&self) -> Option<ServerError> {
+    pub(crate) fn server_error(&self) -> Option<ServerError> {
         self.error.clone().map(|(code, message)| ServerError { code, message, state: "HY000".to_owned() })
     }
 
-    pub(crate) fn replies(self) -> Vec<dm_dial::Reply> {
-        let refusal = self.refusal().map(Err);
+    pub(crate) fn replies(self) -> Vec<dm_dial::RowsOrError> {
+        let refusal = self.server_error().map(Err);
         self.rows.into_iter().map(|rows| Ok(rows.into_iter().map(row).collect())).chain(refusal).collect()
     }
 }

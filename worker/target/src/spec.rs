@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::error::TargetError;
 use crate::profile::Profile;
-use crate::txn::Mode;
+use crate::txn::TxnIdMode;
 
 /// The stream id of binlog replication.
 pub const MAIN_STREAM: u32 = 0;
@@ -17,7 +17,7 @@ pub const RULES_ROW: u32 = 1000;
 /// The extra checkpoint row that lists the source tables without a stored definition.
 pub const TABLES_ROW: u32 = 1001;
 /// The extra checkpoint row that exists if the source's previous progress was removed.
-pub const ANEW_ROW: u32 = 1002;
+pub const META_REMOVED_ROW: u32 = 1002;
 /// The checkpoint row that describes why rows on the target may be wrong.
 pub(crate) const DAMAGE_ROW: u32 = 1003;
 
@@ -72,7 +72,7 @@ pub struct TargetSpec {
     /// Allows adopting the rows of the named cluster only.
     pub adopt_from: Option<String>,
     /// How transactions are identified.
-    pub mode: Mode,
+    pub mode: TxnIdMode,
     /// Whether the sessions check foreign keys.
     pub foreign_key_checks: bool,
     /// The server's features.
@@ -99,7 +99,7 @@ impl TargetSpec {
         cluster_id: &str,
         epoch: u64,
         lanes: u32,
-        mode: Mode,
+        mode: TxnIdMode,
     ) -> Self {
         Self {
             address,
@@ -205,15 +205,15 @@ pub struct Limits {
     /// The timeout for opening a connection and setting up its session.
     pub connect: Duration,
     /// The timeout for each statement of a request.
-    pub packet: Duration,
+    pub statement: Duration,
     /// How long a request is retried after deadlocks and lock wait timeouts.
     pub retry: Duration,
     /// The timeout for a DDL statement.
     pub ddl: Duration,
     /// How long the takeover transaction waits for the previous owner's row locks.
-    pub take_over: Duration,
+    pub takeover: Duration,
     /// How long a takeover waits for the previous owner's DDL connection to close.
-    pub former_ddl: Duration,
+    pub previous_ddl: Duration,
     /// The timeout for draining in [`crate::Attachment::close`].
     pub close: Duration,
     /// Interval of pings on idle connections; `wait_timeout` is 10 s.
@@ -227,13 +227,13 @@ impl Default for Limits {
         Self {
             queue_bytes: 16 << 20,
             connect: Duration::from_secs(10),
-            packet: Duration::from_secs(60),
+            statement: Duration::from_secs(60),
             retry: Duration::from_secs(120),
             ddl: Duration::from_secs(7 * 24 * 3600),
             // Both are below `wait_timeout`, because the lanes are not pinged during a takeover. The caller
             // retries.
-            take_over: Duration::from_secs(7),
-            former_ddl: Duration::from_secs(7),
+            takeover: Duration::from_secs(7),
+            previous_ddl: Duration::from_secs(7),
             close: Duration::from_secs(30),
             ping: Duration::from_secs(3),
             done_bytes: 16 << 10,

@@ -2,23 +2,25 @@
 
 use dm_failpoints::{Failpoint, hold};
 
-use crate::definitions;
-use crate::error::TargetError;
-use crate::executed::ExecutedSet;
-use crate::literal;
-use crate::load_plan::MARKER;
-use crate::marks::Done;
-use crate::names::CONTROL_LANE;
-use crate::packet::Packet;
-use crate::resume::{AddedTables, StartPoint};
-use crate::rows;
-use crate::shared::{ControlLane, Shared};
-use crate::spec::{LOAD_STREAM, MAIN_STREAM, RULES_ROW};
+use crate::{
+    definitions,
+    error::TargetError,
+    executed::ExecutedSet,
+    lane_progress::LaneProgress,
+    literal,
+    load_plan::MANIFEST_CHUNK_ID,
+    meta_rows,
+    names::CONTROL_LANE,
+    request::Request,
+    resume::{AddedTables, StartPoint},
+    shared::{ControlLane, Shared},
+    spec::{LOAD_STREAM, MAIN_STREAM, RULES_ROW},
+};
 
 impl Shared {
     /// Stores `start` as the checkpoint of a new generation and clears the progress of all lanes, in one
     /// transaction. With `finish`, it also finishes the load. Returns the generation.
-    pub(crate) async fn start_main(
+    pub(crate) async fn start_main_stream(
         &self,
         control: &mut ControlLane,
         start: StartPoint,
@@ -33,14 +35,14 @@ impl Shared {
                     message: "the start position and the task use different GTID modes".to_owned(),
                 });
             }
-            let mut cleared = Done::empty(self.spec.mode, generation);
+            let mut cleared = LaneProgress::empty(self.spec.mode, generation);
             cleared.roster.clone_from(&state.control_done.roster);
             if finish {
                 cleared.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
             }
             (generation, executed, cleared)
         };
-        let source = literal::text_string(&self.spec.source_id);
+        let source = literal::text_literal(&self.spec.source_id);
         let names = &self.names;
         let mut checkpoint = format!(
             "REPLACE INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
@@ -52,25 +54,25 @@ impl Shared {
         checkpoint.extend_from_slice(b", ");
         literal::text(&mut checkpoint, &start.source_identity);
         checkpoint.extend_from_slice(b", ");
-        literal::text(&mut checkpoint, &start.position_proof);
+        literal::text(&mut checkpoint, &start.source_fingerprint);
         checkpoint.extend_from_slice(b", ");
-        literal::blob(&mut checkpoint, &definitions::mark(&self.spec));
+        literal::blob(&mut checkpoint, &definitions::moved_placeholder(&self.spec));
         checkpoint.extend_from_slice(b", '')");
         let clear = format!(
             "UPDATE {} SET `generation` = {generation}, `low` = '', `done` = IF(`lane` = {CONTROL_LANE}, {}, '') \
              WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
             names.lane,
-            literal::text_string(&roster.text()),
+            literal::text_literal(&roster.text()),
         );
         hold(Failpoint::BeforeBegin);
-        self.control_packet(control, &[], |request| {
+        self.send_control_request(control, &[], |request| {
             request.record(clear.as_bytes());
             request.record(&checkpoint);
             if !start.rules.is_empty() {
-                request.record(&rows::store_beside(&self.spec, names, RULES_ROW, &start.rules));
+                request.record(&meta_rows::extra_row_sql(&self.spec, names, RULES_ROW, &start.rules));
             }
             definitions::write_all(request, &self.spec, names, &start.schemas, &start.windows);
-            for statement in &start.beside {
+            for statement in &start.extra_statements {
                 request.record(statement.as_bytes());
             }
             request.record(
@@ -92,18 +94,18 @@ impl Shared {
         state.checkpointed = executed.clone();
         state.tracker.restart(executed);
         for done in &mut state.lane_done {
-            *done = Done::empty(self.spec.mode, generation);
+            *done = LaneProgress::empty(self.spec.mode, generation);
         }
         state.control_done = roster;
         state.ddl_done.clear();
-        state.unfinished = false;
+        state.has_unfinished_ddl = false;
         state.load_finished = finish;
         Ok(generation)
     }
 
     /// Finishes the load of added tables and stores their definitions and rules for the main stream, in one
     /// transaction.
-    pub(crate) async fn add_to_main(
+    pub(crate) async fn add_tables_to_main_stream(
         &self,
         control: &mut ControlLane,
         added: AddedTables,
@@ -111,16 +113,16 @@ impl Shared {
         let (spec, names) = (&self.spec, &self.names);
         let mut moved =
             format!("UPDATE {} SET `windows` = '', `table_schemas` = ", names.checkpoint).into_bytes();
-        literal::blob(&mut moved, &definitions::mark(spec));
-        let source = literal::text_string(&spec.source_id);
+        literal::blob(&mut moved, &definitions::moved_placeholder(spec));
+        let source = literal::text_literal(&spec.source_id);
         moved.extend_from_slice(
             format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
         );
         self.set_roster(LOAD_STREAM, 0);
         hold(Failpoint::BeforeBegin);
-        self.control_packet(control, &[], |request| {
+        self.send_control_request(control, &[], |request| {
             request.record_exactly(&moved, 1);
-            request.record(&rows::store_beside(spec, names, RULES_ROW, &added.rules));
+            request.record(&meta_rows::extra_row_sql(spec, names, RULES_ROW, &added.rules));
             definitions::write_all(request, spec, names, &added.schemas, &added.windows);
             self.end_load(request);
         })
@@ -131,8 +133,8 @@ impl Shared {
     }
 
     /// Adds the statements that mark the load as finished and delete its lane rows.
-    fn end_load(&self, request: &mut Packet) {
-        let (source, names) = (literal::text_string(&self.spec.source_id), &self.names);
+    fn end_load(&self, request: &mut Request) {
+        let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
         // This guard aborts the request unless every chunk is recorded as done.
         request.record(
             format!(
@@ -144,7 +146,7 @@ names.load
         );
         request.record_exactly(
             format!(
-                "UPDATE {} SET `state` = 'finished' WHERE `source_id` = {source} AND `chunk` = {MARKER}",
+                "UPDATE {} SET `state` = 'finished' WHERE `source_id` = {source} AND `chunk` = {MANIFEST_CHUNK_ID}",
                 names.load
             )
             .as_bytes(),

@@ -3,29 +3,29 @@
 use std::time::Duration;
 
 /// Further samples of a kind are dropped until the caller collects them.
-const MOST: usize = 4096;
+const MAX_SAMPLES: usize = 4096;
 
 /// The execution times on the target since they were last collected.
 #[derive(Debug, Default)]
-pub struct Times {
+pub struct ExecutionTimes {
     /// Transactions of rows, retries included.
     pub rows: Vec<Duration>,
     /// DDL statements.
     pub ddl: Vec<Duration>,
 }
 
-impl Times {
+impl ExecutionTimes {
     pub(crate) fn add_rows(&mut self, elapsed: Duration) {
-        add(&mut self.rows, elapsed);
+        push_sample(&mut self.rows, elapsed);
     }
 
     pub(crate) fn add_ddl(&mut self, elapsed: Duration) {
-        add(&mut self.ddl, elapsed);
+        push_sample(&mut self.ddl, elapsed);
     }
 }
 
-fn add(times: &mut Vec<Duration>, elapsed: Duration) {
-    if times.len() < MOST {
+fn push_sample(times: &mut Vec<Duration>, elapsed: Duration) {
+    if times.len() < MAX_SAMPLES {
         times.push(elapsed);
     }
 }

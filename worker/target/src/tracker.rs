@@ -19,7 +19,7 @@ struct Slot {
 
 /// Derives the executed set from acknowledgements that arrive out of order.
 #[derive(Debug)]
-pub(crate) struct Tracker {
+pub(crate) struct AckTracker {
     front: u64,
     window: VecDeque<Slot>,
     /// The transactions before the first unacknowledged batch. It counts only commits that this attachment
@@ -29,7 +29,7 @@ pub(crate) struct Tracker {
     acked: ExecutedSet,
 }
 
-impl Tracker {
+impl AckTracker {
     /// Creates a tracker from the executed set that the takeover read.
     pub(crate) fn new(executed: ExecutedSet) -> Self {
         Self { front: 0, window: VecDeque::new(), low: executed.without_explicit(), acked: executed }
@@ -92,16 +92,16 @@ impl Tracker {
 
     /// Marks a prepared XA transaction or a concurrent DDL as a hole. Must be called before any later batch
     /// is pushed.
-    pub(crate) fn hold(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
-        self.low.hold(txn, start)?;
-        self.acked.hold(txn, start)
+    pub(crate) fn mark_hole(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
+        self.low.mark_hole(txn, start)?;
+        self.acked.mark_hole(txn, start)
     }
 
     /// Moves the watermark to `position` if all batches are acknowledged, and returns whether they are.
-    pub(crate) fn pass(&mut self, position: &BinlogPosition) -> bool {
+    pub(crate) fn advance_position(&mut self, position: &BinlogPosition) -> bool {
         if self.window.is_empty() {
-            self.low.pass(position);
-            self.acked.pass(position);
+            self.low.advance_position(position);
+            self.acked.advance_position(position);
         }
         self.window.is_empty()
     }
@@ -126,9 +126,9 @@ mod tests {
     use dm_binlog::{BinlogPosition, Gtid};
     use proptest::prelude::*;
 
-    use super::Tracker;
+    use super::AckTracker;
     use crate::executed::{ExecutedSet, ResumePoint};
-    use crate::txn::{Mode, TxnId};
+    use crate::txn::{TxnId, TxnIdMode};
 
     fn txn(i: usize) -> TxnId {
         TxnId::Position { generation: 1, end: at(i as u64 + 1) }
@@ -146,7 +146,7 @@ mod tests {
             sizes in prop::collection::vec(0_usize..4, 1..40),
             order in prop::collection::vec(any::<prop::sample::Index>(), 40),
         ) {
-            let mut tracker = Tracker::new(ExecutedSet::empty(Mode::Position, 1));
+            let mut tracker = AckTracker::new(ExecutedSet::empty(TxnIdMode::Position, 1));
             let mut next = 0;
             let mut open = Vec::new();
             for size in &sizes {
@@ -181,9 +181,9 @@ mod tests {
     #[test]
     fn ddl_resolved_early_does_not_cover_a_hole() {
         let txn = |seq| TxnId::Gtid(Gtid::MariaDb { domain: 0, server: 1, seq });
-        let mut tracker = Tracker::new(ExecutedSet::parse("mariadb=0-1-4;0-1-6:8").unwrap());
+        let mut tracker = AckTracker::new(ExecutedSet::parse("mariadb=0-1-4;0-1-6:8").unwrap());
         tracker.insert(&txn(9)).unwrap();
-        tracker.hold(&txn(5), &at(4)).unwrap();
+        tracker.mark_hole(&txn(5), &at(4)).unwrap();
         let number = tracker.push(vec![txn(10)], None).unwrap();
         tracker.ack(number).unwrap();
         for set in [tracker.low(), tracker.acked()] {
@@ -197,13 +197,13 @@ mod tests {
     /// The last event in the binlog may belong to a prepared XA transaction.
     #[test]
     fn idle_source_advances_the_position_without_covering_a_hole() {
-        let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, at(4)));
+        let mut tracker = AckTracker::new(ExecutedSet::up_to_position(1, at(4)));
         let number = tracker.push(vec![txn(9)], None).unwrap();
-        assert!(!tracker.pass(&at(10)), "a batch is in flight");
+        assert!(!tracker.advance_position(&at(10)), "a batch is in flight");
         tracker.ack(number).unwrap();
-        tracker.hold(&txn(19), &at(10)).unwrap();
+        tracker.mark_hole(&txn(19), &at(10)).unwrap();
         let next = BinlogPosition::new("b.000002", 4);
-        assert!(tracker.pass(&at(20)) && tracker.pass(&next));
+        assert!(tracker.advance_position(&at(20)) && tracker.advance_position(&next));
         for set in [tracker.low(), tracker.acked()] {
             assert!(!set.contains(&txn(19)), "{set}");
             assert_eq!(set.resume_point(), ResumePoint::Position(Some(at(10))));
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn applied_transaction_is_rejected() {
-        let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, at(10)));
+        let mut tracker = AckTracker::new(ExecutedSet::up_to_position(1, at(10)));
         assert!(tracker.push(vec![txn(3)], None).is_err());
         assert!(tracker.push(vec![txn(30)], None).is_ok());
     }

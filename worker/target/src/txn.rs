@@ -6,7 +6,7 @@ use dm_binlog::{BinlogPosition, Flavor, Gtid};
 
 /// How the transactions of a source are identified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub enum TxnIdMode {
     /// MySQL GTIDs (also tagged ones).
     MySqlGtid,
     /// MariaDB GTIDs; the source must run with `gtid_strict_mode`.
@@ -40,11 +40,11 @@ impl fmt::Display for TxnId {
 
 impl TxnId {
     /// Parses the text that [`fmt::Display`] writes.
-    pub fn parse(mode: Mode, text: &str) -> Option<Self> {
+    pub fn parse(mode: TxnIdMode, text: &str) -> Option<Self> {
         match mode {
-            Mode::MySqlGtid => Gtid::parse(Flavor::MySql, text).ok().map(Self::Gtid),
-            Mode::MariaDbGtid => Gtid::parse(Flavor::MariaDb, text).ok().map(Self::Gtid),
-            Mode::Position => {
+            TxnIdMode::MySqlGtid => Gtid::parse(Flavor::MySql, text).ok().map(Self::Gtid),
+            TxnIdMode::MariaDbGtid => Gtid::parse(Flavor::MariaDb, text).ok().map(Self::Gtid),
+            TxnIdMode::Position => {
                 let (generation, end) = text.split_once('/')?;
                 Some(Self::Position {
                     generation: generation.parse().ok()?,

@@ -13,7 +13,7 @@ use dm_tests::{Pair, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{WorkerFixture, same},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -21,13 +21,13 @@ const KILLS: u64 = 5;
 
 async fn killed_while_writing((source, target): Pair, gtid: bool) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, gtid).await?;
-    writing_and_killed(fixture).await.map(drop)
+    kill_repeatedly_during_writes(fixture).await.map(drop)
 }
 
 /// Kills the worker repeatedly during writes to the source, and compares the tables. Returns the last leader
 /// session.
-pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFixture, Leader)> {
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+pub async fn kill_repeatedly_during_writes(mut fixture: WorkerFixture) -> Result<(WorkerFixture, Leader)> {
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -36,7 +36,7 @@ pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFix
             "CREATE TABLE shop.n (w INT, v INT)",
         ])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     drop(leader);
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..3)
@@ -50,7 +50,7 @@ pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFix
                     pace.tick().await;
                     n += 1;
                     // Retry after a deadlock or a lock wait timeout, as an application would.
-                    while let Err(error) = transaction(&mut conn, w, n).await {
+                    while let Err(error) = write_transaction(&mut conn, w, n).await {
                         match error {
                             mysql_async::Error::Server(e) if matches!(e.code, 1213 | 1205) => {
                                 conn.query_drop("ROLLBACK").await?;
@@ -65,9 +65,9 @@ pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFix
         })
         .collect();
     for round in 1..=KILLS {
-        let leader = fixture.sync(1 + round, 1 + round, MetaStage::MetaCreated).await?;
+        let leader = fixture.start_sync(1 + round, 1 + round, MetaStage::MetaCreated).await?;
         leader
-            .until("rows flow", Duration::from_secs(30), |s| {
+            .wait_for_subtask("rows flow", Duration::from_secs(30), |s| {
                 s.sync.as_ref().is_some_and(|p| p.transactions > 20)
             })
             .await?;
@@ -79,10 +79,10 @@ pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFix
     for writer in writers {
         assert!(tokio::time::timeout(Duration::from_secs(60), writer).await??? > 0);
     }
-    let leader = fixture.sync(20, 20, MetaStage::MetaCreated).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    let leader = fixture.start_sync(20, 20, MetaStage::MetaCreated).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     let report = leader.reports.borrow().clone();
     assert_eq!(report.sources[0].subtasks[0].sync.as_ref().unwrap().rows_missed, 0);
     Ok((fixture, leader))
@@ -105,7 +105,7 @@ async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_is_reported_to_the_leader() -> Result<()> {
-    let (mut fixture, leader) = WorkerFixture::following().await?;
+    let (mut fixture, leader) = WorkerFixture::start_replicating().await?;
     let mut reports = leader.reports.clone();
     let (stopped, last) = tokio::join!(
         fixture.worker().stop(Duration::from_secs(20)),
@@ -118,7 +118,7 @@ async fn a_graceful_shutdown_is_reported_to_the_leader() -> Result<()> {
 }
 
 /// Runs transaction `n` of writer `w` on tables with and without a key. Every 50th call also deletes rows.
-async fn transaction(conn: &mut mysql_async::Conn, w: i32, n: i32) -> Result<(), mysql_async::Error> {
+async fn write_transaction(conn: &mut mysql_async::Conn, w: i32, n: i32) -> Result<(), mysql_async::Error> {
     conn.query_drop("BEGIN").await?;
     conn.query_drop(format!("INSERT INTO shop.k (v) VALUES ({n}), ({n})")).await?;
     conn.query_drop(format!("INSERT INTO shop.n VALUES ({w}, {}), ({w}, {n})", n % 7)).await?;

@@ -4,62 +4,63 @@ use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
 use dm_tests::{Database, Pair, Server, pairs};
 
 use crate::{
-    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
-    operators::{consumed, operator, set, stopped},
+    operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
 
-pub const DDL_CONTEXT: i32 = 51101;
+pub const DDL_CONTEXT_ERROR: i32 = 51101;
 
 /// Starts the task and creates the database `d` on the source.
-pub async fn follow(fixture: &WorkerFixture) -> Result<Leader> {
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+pub async fn start_replicating(fixture: &WorkerFixture) -> Result<Leader> {
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
     Ok(leader)
 }
 
 async fn start((source, target): Pair) -> Result<(WorkerFixture, Leader)> {
     let fixture = WorkerFixture::start(source, target, true).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     Ok((fixture, leader))
 }
 
 /// Runs the statements in one session in `d`, and waits until the target has them. Fails at once if the task stops.
 pub async fn replicate(fixture: &WorkerFixture, leader: &Leader, statements: &[&str]) -> Result<()> {
     fixture.source.run(&[&["USE d"], statements].concat()).await?;
-    let stop = leader.until("a stop", 2 * CAUGHT_UP, |report| report.stage() == Stage::Paused);
+    let stop =
+        leader.wait_for_subtask("a stop", 2 * CATCH_UP_TIMEOUT, |report| report.stage() == Stage::Paused);
     tokio::select! {
-        caught_up = fixture.caught_up() => caught_up,
+        caught_up = fixture.wait_caught_up() => caught_up,
         report = stop => anyhow::bail!("the task has stopped: {:?}", report?.errors),
     }
 }
 
 pub async fn assert_same(fixture: &WorkerFixture, queries: &[&str]) -> Result<()> {
     for query in queries {
-        same(fixture, query, query).await?;
+        assert_same_rows(fixture, query, query).await?;
     }
     Ok(())
 }
 
 /// Runs the statements in `d`, and asserts that the task stops with error 51101 and `fragment` in the
 /// message.
-pub async fn refused(
+pub async fn assert_ddl_rejected(
     fixture: &WorkerFixture,
     leader: &Leader,
     statements: &[&str],
     fragment: &str,
 ) -> Result<StopPoint> {
     fixture.source.run(&[&["USE d"], statements].concat()).await?;
-    let at = stopped(leader, DDL_CONTEXT).await?;
-    let report = leader.until_stage(Stage::Paused).await?;
+    let at = wait_for_stop_point(leader, DDL_CONTEXT_ERROR).await?;
+    let report = leader.wait_for_stage(Stage::Paused).await?;
     let error = report.errors.first().context("no error")?;
     assert!(error.message.contains(fragment), "{error:?}");
     Ok(at)
 }
 
-async fn resume(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
+async fn resume_and_catch_up(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     fixture.resume(leader).await?;
-    fixture.caught_up().await
+    fixture.wait_caught_up().await
 }
 
 /// Adds a named zone that is five hours behind UTC, and four from 2025-03-09 07:00 to 2025-11-02 06:00 UTC. With
@@ -149,7 +150,7 @@ async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() ->
     let winters = "SELECT id, UNIX_TIMESTAMP(d), UNIX_TIMESTAMP(DEFAULT(d)) FROM d.winters";
     assert_same(&fixture, &[winters, "SELECT added FROM d.l"]).await?;
 
-    refused(
+    assert_ddl_rejected(
         &fixture,
         &leader,
         &[IN_WEST, TO_TIMESTAMP],
@@ -158,23 +159,23 @@ async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() ->
     .await?;
     let kind =
         "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_NAME = 't' AND COLUMN_NAME = 'd'";
-    assert_eq!(rows(&fixture.target, kind).await?, ["'datetime'"]);
+    assert_eq!(query_rows(&fixture.target, kind).await?, ["'datetime'"]);
     // The target's tables differ from the source's, but not in the year of the rows.
     load_zone(&fixture.target, false).await?;
-    resume(&fixture, &leader).await?;
+    resume_and_catch_up(&fixture, &leader).await?;
     assert_same(&fixture, &[INSTANTS]).await?;
 
     let generated = "ALTER TABLE t ADD local_hour INT AS (HOUR(d)) STORED";
-    let at = refused(
+    let at = assert_ddl_rejected(
         &fixture,
         &leader,
         &[IN_WEST, "INSERT INTO t VALUES (3, '2001-07-15')", generated],
         "Test/West",
     )
     .await?;
-    set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[generated])).await?;
-    consumed(&leader, 1).await?;
-    assert_eq!(rows(&fixture.target, "SELECT local_hour FROM d.t").await?.len(), 3);
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorReplace, &at, &[generated])).await?;
+    wait_for_operator_consumed(&leader, 1).await?;
+    assert_eq!(query_rows(&fixture.target, "SELECT local_hour FROM d.t").await?.len(), 3);
     Ok(())
 }
 
@@ -250,7 +251,7 @@ async fn mysql_truncates_fractional_seconds_as_mariadb_did() -> Result<()> {
     let statements =
         [SHORTEN, "ALTER TABLE t MODIFY last DATE", "SET sql_mode = 'EMPTY_STRING_IS_NULL'", empty];
     replicate(&fixture, &leader, &[&FRACTIONS[..], &statements].concat()).await?;
-    assert_eq!(rows(&fixture.target, "SELECT d FROM d.t").await?, ["'2025-12-31 23:59:59'"]);
+    assert_eq!(query_rows(&fixture.target, "SELECT d FROM d.t").await?, ["'2025-12-31 23:59:59'"]);
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
@@ -264,9 +265,10 @@ async fn mariadb_rounds_fractional_seconds_as_mysql_did() -> Result<()> {
     replicate(&fixture, &leader, &[&FRACTIONS[..], &[SHORTEN], &now].concat()).await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await?;
     // No mode makes MariaDB round to the next DATE.
-    refused(&fixture, &leader, &["ALTER TABLE t MODIFY last DATE"], "column `last` of `d`.`t`").await?;
+    assert_ddl_rejected(&fixture, &leader, &["ALTER TABLE t MODIFY last DATE"], "column `last` of `d`.`t`")
+        .await?;
     fixture.target.run(&["UPDATE d.t SET last = '2026-01-01'"]).await?;
-    resume(&fixture, &leader).await?;
+    resume_and_catch_up(&fixture, &leader).await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
@@ -280,10 +282,15 @@ async fn mysql_57_stops_only_where_it_would_round_up() -> Result<()> {
         "ALTER TABLE t MODIFY tm TIME(2), MODIFY last DATETIME(3)",
     ];
     replicate(&fixture, &leader, &[&FRACTIONS[..], &harmless].concat()).await?;
-    refused(&fixture, &leader, &[truncate, "ALTER TABLE t MODIFY d DATETIME"], "the target would round them")
-        .await?;
+    assert_ddl_rejected(
+        &fixture,
+        &leader,
+        &[truncate, "ALTER TABLE t MODIFY d DATETIME"],
+        "the target would round them",
+    )
+    .await?;
     fixture.target.run(&["UPDATE d.t SET d = '2025-12-31 23:59:59'"]).await?;
-    resume(&fixture, &leader).await?;
+    resume_and_catch_up(&fixture, &leader).await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
@@ -298,7 +305,7 @@ async fn alter_ignore_deletes_the_rows_that_the_source_deleted() -> Result<()> {
         "ALTER IGNORE TABLE t ADD CHECK (id < 10)",
     ];
     replicate(&fixture, &leader, &statements).await?;
-    assert_eq!(rows(&fixture.source, "SELECT id FROM d.t").await?, ["'1'", "'100'"]);
+    assert_eq!(query_rows(&fixture.source, "SELECT id FROM d.t").await?, ["'1'", "'100'"]);
     assert_same(&fixture, &["SELECT id FROM d.t"]).await
 }
 
@@ -320,12 +327,12 @@ async fn statements_that_depend_on_the_order_of_rows_stop_without_a_key() -> Res
         "ALTER IGNORE TABLE t ADD UNIQUE (c)",
     ];
     for (id, sql) in (1..).zip(ambiguous) {
-        let at = refused(&fixture, &leader, &[sql], "`d`.`t` has no key").await?;
-        set(&leader, operator(id, OperatorKind::OperatorReplace, &at, &[sql])).await?;
-        consumed(&leader, id).await?;
-        fixture.caught_up().await?;
+        let at = assert_ddl_rejected(&fixture, &leader, &[sql], "`d`.`t` has no key").await?;
+        set_operator(&leader, binlog_operator(id, OperatorKind::OperatorReplace, &at, &[sql])).await?;
+        wait_for_operator_consumed(&leader, id).await?;
+        fixture.wait_caught_up().await?;
     }
-    assert_eq!(rows(&fixture.target, "SELECT c FROM d.t").await?, ["'1'"]);
+    assert_eq!(query_rows(&fixture.target, "SELECT c FROM d.t").await?, ["'1'"]);
     Ok(())
 }
 
@@ -366,8 +373,8 @@ async fn a_rebuild_accepts_old_dates_and_stops_before_it_truncates_text_differen
     ];
     replicate(&fixture, &leader, &statements).await?;
     let cut = ["SET sql_mode = 'ALLOW_INVALID_DATES'", "ALTER TABLE t MODIFY wide TINYTEXT"];
-    refused(&fixture, &leader, &cut, "column `wide`").await?;
+    assert_ddl_rejected(&fixture, &leader, &cut, "column `wide`").await?;
     fixture.target.run(&["UPDATE d.t SET wide = LEFT(wide, 255)"]).await?;
-    resume(&fixture, &leader).await?;
+    resume_and_catch_up(&fixture, &leader).await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }

@@ -5,9 +5,9 @@ use dm_tests::{Pair, Server, StandIn, Switch, TARGET_USER, pairs};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
-    ddl_context::{assert_same, follow, refused, replicate},
-    fixture::{WorkerFixture, rows},
-    operators::{consumed, operator, set},
+    ddl_context::{assert_ddl_rejected, assert_same, replicate, start_replicating},
+    fixture::{WorkerFixture, query_rows},
+    operators::{binlog_operator, set_operator, wait_for_operator_consumed},
 };
 
 const COLUMNS: &str = "SELECT TABLE_NAME, COLUMN_NAME, ORDINAL_POSITION, DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'd'";
@@ -15,7 +15,7 @@ const INDEXES: &str = "SELECT TABLE_NAME, INDEX_NAME, COLUMN_NAME, NON_UNIQUE FR
 const CONSTRAINTS: &str =
     "SELECT TABLE_NAME, CONSTRAINT_NAME FROM information_schema.TABLE_CONSTRAINTS WHERE TABLE_SCHEMA = 'd'";
 
-async fn into_tidb() -> Result<(WorkerFixture, StandIn)> {
+async fn start_with_tidb_target() -> Result<(WorkerFixture, StandIn)> {
     let mut fixture = WorkerFixture::start(Server::MySql80, Server::MySql80, true).await?;
     fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(fixture.target.port(), &Switch::tidb_8()).await?;
@@ -24,7 +24,7 @@ async fn into_tidb() -> Result<(WorkerFixture, StandIn)> {
 }
 
 /// Returns the worker's metric of skipped DDL for this type of object.
-async fn skipped_ddl(fixture: &WorkerFixture, object: &str) -> Result<Option<String>> {
+async fn skipped_ddl_count(fixture: &WorkerFixture, object: &str) -> Result<Option<String>> {
     let mut stream = tokio::net::TcpStream::connect(&fixture.address).await?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
     let mut text = String::new();
@@ -38,8 +38,8 @@ async fn skipped_ddl(fixture: &WorkerFixture, object: &str) -> Result<Option<Str
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_of_stored_objects_is_logged_and_counted() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
-    fixture.with_rules("    block-allow-list: b\n", "block-allow-list:\n  b: {ignore-dbs: [other]}\n");
-    let leader = follow(&fixture).await?;
+    fixture.set_rules("    block-allow-list: b\n", "block-allow-list:\n  b: {ignore-dbs: [other]}\n");
+    let leader = start_replicating(&fixture).await?;
     let statements = [
         "CREATE TABLE t (id INT PRIMARY KEY)",
         "CREATE VIEW v AS SELECT 1 AS a",
@@ -55,9 +55,9 @@ async fn ddl_of_stored_objects_is_logged_and_counted() -> Result<()> {
     for (object, count) in
         [("view", "1"), ("trigger", "1"), ("procedure", "2"), ("function", "1"), ("event", "1")]
     {
-        assert_eq!(skipped_ddl(&fixture, object).await?.as_deref(), Some(count), "{object}");
+        assert_eq!(skipped_ddl_count(&fixture, object).await?.as_deref(), Some(count), "{object}");
     }
-    let log = std::fs::read_to_string(fixture.log())?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(
         log.lines().any(|line| line.contains("is not replicated") && line.contains("`d`.`work`")),
         "{log}"
@@ -71,7 +71,7 @@ async fn renamed_views_are_skipped_and_renamed_tables_are_not() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MySql80, Server::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE old", "CREATE VIEW old.v AS SELECT 1 AS a"]).await?;
     fixture.load_first();
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     let statements = [
         "RENAME TABLE old.v TO old.w",
         "CREATE VIEW v AS SELECT 1 AS a",
@@ -84,14 +84,14 @@ async fn renamed_views_are_skipped_and_renamed_tables_are_not() -> Result<()> {
     ];
     replicate(&fixture, &leader, &statements).await?;
     assert_same(&fixture, &["SELECT * FROM d.v", "SHOW TABLES FROM d"]).await?;
-    assert_eq!(skipped_ddl(&fixture, "view").await?.as_deref(), Some("6"));
+    assert_eq!(skipped_ddl_count(&fixture, "view").await?.as_deref(), Some("6"));
     Ok(())
 }
 
 async fn drop_database_keeps_hidden_objects((source, target): Pair, revoked: &str) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, true).await?;
     fixture.target.run(&[&format!("REVOKE {revoked} ON `%`.* FROM {TARGET_USER}")]).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     replicate(
         &fixture,
         &leader,
@@ -117,8 +117,8 @@ async fn drop_database_keeps_hidden_objects((source, target): Pair, revoked: &st
     ];
     replicate(&fixture, &leader, &again).await?;
     assert_same(&fixture, &[COLUMNS, "SELECT CHARSET(v) FROM d.t"]).await?;
-    assert_eq!(rows(&fixture.target, list).await?, ["'work'"]);
-    assert!(std::fs::read_to_string(fixture.log())?.contains("the database is kept on the target"));
+    assert_eq!(query_rows(&fixture.target, list).await?, ["'work'"]);
+    assert!(std::fs::read_to_string(fixture.log_path())?.contains("the database is kept on the target"));
     Ok(())
 }
 
@@ -137,7 +137,7 @@ async fn drop_database_keeps_events_that_the_account_cannot_see() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn create_table_select_of_mysql_57_is_accepted() -> Result<()> {
     let fixture = WorkerFixture::start(Server::MySql57, Server::MySql80, false).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     replicate(&fixture, &leader, &["CREATE TABLE t AS SELECT 1 AS id, NOW() AS at, CURDATE() AS today"])
         .await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
@@ -146,17 +146,17 @@ async fn create_table_select_of_mysql_57_is_accepted() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_read_only_option_of_a_database_stays_on_the_source() -> Result<()> {
     let fixture = WorkerFixture::start(Server::MySql80, Server::MySql84, true).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     let options = "SELECT OPTIONS FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME = 'd'";
     replicate(&fixture, &leader, &["ALTER DATABASE d READ ONLY = 1"]).await?;
-    assert_eq!(rows(&fixture.target, options).await?, ["''"]);
+    assert_eq!(query_rows(&fixture.target, options).await?, ["''"]);
     replicate(
         &fixture,
         &leader,
         &["ALTER DATABASE READ ONLY DEFAULT", "ALTER DATABASE READ ONLY 1 COLLATE latin1_bin"],
     )
     .await?;
-    assert_eq!(rows(&fixture.target, options).await?, ["''"]);
+    assert_eq!(query_rows(&fixture.target, options).await?, ["''"]);
     assert_same(
         &fixture,
         &["SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'd'"],
@@ -166,7 +166,7 @@ async fn the_read_only_option_of_a_database_stays_on_the_source() -> Result<()> 
 
 async fn conditional_clauses((source, target): Pair) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, true).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     let statements = [
         "CREATE TABLE parent (id INT PRIMARY KEY)",
         "CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT, c INT)",
@@ -222,7 +222,7 @@ async fn conditional_clauses_of_mariadb_work_on_mariadb() -> Result<()> {
 }
 
 async fn constraints_are_dropped(fixture: &WorkerFixture) -> Result<()> {
-    let leader = follow(fixture).await?;
+    let leader = start_replicating(fixture).await?;
     let statements = [
         "CREATE TABLE parent (id INT PRIMARY KEY)",
         "CREATE TABLE t (id INT PRIMARY KEY, a INT, p INT, CONSTRAINT u UNIQUE (a), CONSTRAINT c1 CHECK (a > 0), \
@@ -238,7 +238,7 @@ async fn constraints_are_dropped(fixture: &WorkerFixture) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drop_constraint_works_on_tidb() -> Result<()> {
-    let (fixture, _tidb) = into_tidb().await?;
+    let (fixture, _tidb) = start_with_tidb_target().await?;
     constraints_are_dropped(&fixture).await
 }
 
@@ -252,7 +252,7 @@ async fn drop_constraint_works_on_mysql_57_and_mariadb() -> Result<()> {
 
 /// Truncates a partition of one table per method: those of `alike` are replicated, and each of `different` stops the task.
 async fn truncate_partitions(fixture: &WorkerFixture, alike: &[&str], different: &[&str]) -> Result<()> {
-    let leader = follow(fixture).await?;
+    let leader = start_replicating(fixture).await?;
     for (number, method) in (1..).zip(alike.iter().chain(different)) {
         let create = format!(
             "CREATE TABLE t{number} (id INT, d DATE, s VARCHAR(9)) PARTITION BY {method} PARTITIONS 3"
@@ -263,15 +263,20 @@ async fn truncate_partitions(fixture: &WorkerFixture, alike: &[&str], different:
         let all = format!("SELECT * FROM d.t{number}");
         if alike.contains(method) {
             replicate(fixture, &leader, &[&create, &insert, &truncate]).await?;
-            assert!(rows(&fixture.source, &all).await?.len() < values.len(), "{method}");
+            assert!(query_rows(&fixture.source, &all).await?.len() < values.len(), "{method}");
         } else {
             // An empty table has no rows to lose.
             replicate(fixture, &leader, &[&create, &truncate, &insert]).await?;
-            let at = refused(fixture, &leader, &[&truncate], &format!("the partitions of `d`.`t{number}`"))
-                .await?;
-            assert_eq!(rows(&fixture.target, &all).await?.len(), values.len(), "{method}");
-            set(&leader, operator(number, OperatorKind::OperatorSkip, &at, &[])).await?;
-            consumed(&leader, number).await?;
+            let at = assert_ddl_rejected(
+                fixture,
+                &leader,
+                &[&truncate],
+                &format!("the partitions of `d`.`t{number}`"),
+            )
+            .await?;
+            assert_eq!(query_rows(&fixture.target, &all).await?.len(), values.len(), "{method}");
+            set_operator(&leader, binlog_operator(number, OperatorKind::OperatorSkip, &at, &[])).await?;
+            wait_for_operator_consumed(&leader, number).await?;
             replicate(fixture, &leader, &[&truncate.replace("p1", "ALL")]).await?;
         }
         assert_same(fixture, &[&all]).await?;
@@ -281,7 +286,7 @@ async fn truncate_partitions(fixture: &WorkerFixture, alike: &[&str], different:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncate_partition_stops_where_tidb_hashes_differently() -> Result<()> {
-    let (fixture, _tidb) = into_tidb().await?;
+    let (fixture, _tidb) = start_with_tidb_target().await?;
     truncate_partitions(&fixture, &["HASH (id)"], &["KEY (id)", "LINEAR HASH (id)"]).await
 }
 
@@ -294,7 +299,7 @@ async fn truncate_partition_stops_where_mariadb_hashes_differently() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn drop_partition_stops_where_strings_sort_differently() -> Result<()> {
     let fixture = WorkerFixture::start(Server::MySql80, Server::MySql57, true).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     let statements = [
         "CREATE TABLE t (s VARCHAR(9) COLLATE utf8mb4_0900_ai_ci) PARTITION BY RANGE COLUMNS (s) (PARTITION p0 VALUES \
          LESS THAN ('b'), PARTITION p1 VALUES LESS THAN ('m'), PARTITION p2 VALUES LESS THAN (MAXVALUE))",
@@ -303,7 +308,7 @@ async fn drop_partition_stops_where_strings_sort_differently() -> Result<()> {
     ];
     replicate(&fixture, &leader, &statements).await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await?;
-    refused(
+    assert_ddl_rejected(
         &fixture,
         &leader,
         &["INSERT INTO t VALUES ('~')", "ALTER TABLE t DROP PARTITION p1"],
@@ -316,7 +321,7 @@ async fn drop_partition_stops_where_strings_sort_differently() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn myisam_tables_get_no_foreign_keys_and_are_not_numbered() -> Result<()> {
     let fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
-    let leader = follow(&fixture).await?;
+    let leader = start_replicating(&fixture).await?;
     let statements = [
         "CREATE TABLE parent (id INT PRIMARY KEY)",
         "CREATE TABLE named (id INT PRIMARY KEY, p INT, CONSTRAINT fk FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE, \
@@ -330,7 +335,12 @@ async fn myisam_tables_get_no_foreign_keys_and_are_not_numbered() -> Result<()> 
     ];
     replicate(&fixture, &leader, &statements).await?;
     assert_same(&fixture, &[INDEXES, CONSTRAINTS, "SELECT * FROM d.t"]).await?;
-    refused(&fixture, &leader, &["ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY"], "is not InnoDB")
-        .await
-        .map(drop)
+    assert_ddl_rejected(
+        &fixture,
+        &leader,
+        &["ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY"],
+        "is not InnoDB",
+    )
+    .await
+    .map(drop)
 }

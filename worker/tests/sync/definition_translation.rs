@@ -6,12 +6,12 @@ use dm_proto::worker::{CheckItem, MetaStage, OperatorKind, Stage};
 use dm_tests::{Database, DatabaseOptions, Pair, Server, StandIn, Switch, TARGET_USER, pairs};
 
 use crate::{
-    fixture::{CAUGHT_UP, WorkerFixture, checked, rows, same},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
     leader::Leader,
-    operators::{operator, set, stopped},
+    operators::{binlog_operator, set_operator, wait_for_stop_point},
 };
 
-const ITEM: &str = "target_definitions";
+const CHECK_ITEM: &str = "target_definitions";
 const COLUMNS: &str = "SELECT table_name, column_name, ordinal_position, data_type FROM information_schema.columns \
                        WHERE table_schema = 'shop'";
 const KEYS: &str = "SELECT table_name, index_name, seq_in_index, column_name, non_unique FROM information_schema.statistics \
@@ -22,33 +22,33 @@ async fn run(database: &Database, statements: &[impl AsRef<str>]) -> Result<()> 
 }
 
 /// Returns the statements with `{t}` replaced by `table` in the database `shop`.
-fn on(table: &str, statements: &[&str]) -> Vec<String> {
+fn for_table(table: &str, statements: &[&str]) -> Vec<String> {
     statements.iter().map(|sql| sql.replace("{t}", &format!("shop.{table}"))).collect()
 }
 
 /// Runs the pre-check and returns its `target_definitions` items that have this state.
-async fn items(fixture: &WorkerFixture, state: &str) -> Result<Vec<CheckItem>> {
-    let items = checked(fixture).await?.items;
-    Ok(items.into_iter().filter(|item| item.name == ITEM && item.state == state).collect())
+async fn definition_check_items(fixture: &WorkerFixture, state: &str) -> Result<Vec<CheckItem>> {
+    let items = run_pre_check(fixture).await?.items;
+    Ok(items.into_iter().filter(|item| item.name == CHECK_ITEM && item.state == state).collect())
 }
 
 /// Waits until the target has caught up, and fails at once if the task stops.
 async fn caught_up(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     tokio::select! {
-        done = fixture.caught_up() => done,
-        Ok(report) = leader.until("an error", 2 * CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()) => {
+        done = fixture.wait_caught_up() => done,
+        Ok(report) = leader.wait_for_subtask("an error", 2 * CATCH_UP_TIMEOUT, |s| s.stage() == Stage::Paused && !s.errors.is_empty()) => {
             anyhow::bail!("the task has stopped: {:?}", report.errors)
         }
     }
 }
 
 async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
-    same(fixture, query, query).await
+    assert_same_rows(fixture, query, query).await
 }
 
 /// Returns the table's `SHOW CREATE TABLE` output, with `{t}` in place of its name.
 async fn definition(database: &Database, table: &str) -> Result<String> {
-    let shown = rows(database, &format!("SHOW CREATE TABLE shop.{table}")).await?.concat();
+    let shown = query_rows(database, &format!("SHOW CREATE TABLE shop.{table}")).await?.concat();
     Ok(shown.replace(table, "{t}"))
 }
 
@@ -60,14 +60,18 @@ async fn migrate(
     changes: &[&str],
 ) -> Result<(WorkerFixture, Leader)> {
     fixture.source.run(&["CREATE DATABASE IF NOT EXISTS shop"]).await?;
-    run(&fixture.source, &on("loaded", create)).await?;
+    run(&fixture.source, &for_table("loaded", create)).await?;
     fixture.load_first();
     let failures: Vec<_> =
-        checked(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+        run_pre_check(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
     assert!(failures.is_empty(), "{failures:?}");
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    run(&fixture.source, &[on("streamed", create), on("loaded", changes), on("streamed", changes)].concat())
-        .await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    run(
+        &fixture.source,
+        &[for_table("streamed", create), for_table("loaded", changes), for_table("streamed", changes)]
+            .concat(),
+    )
+    .await?;
     caught_up(&fixture, &leader).await?;
     assert_same(&fixture, KEYS).await?;
     assert_same(&fixture, COLUMNS).await?;
@@ -76,13 +80,13 @@ async fn migrate(
             "SELECT GROUP_CONCAT(column_name) FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = '{table}'"
         );
         // List the columns, because `*` omits invisible ones.
-        let columns = rows(&fixture.source, &query).await?.concat().replace('\'', "");
+        let columns = query_rows(&fixture.source, &query).await?.concat().replace('\'', "");
         assert_same(&fixture, &format!("SELECT {columns} FROM shop.{table}")).await?;
     }
     Ok((fixture, leader))
 }
 
-async fn between((source, target): Pair) -> Result<WorkerFixture> {
+async fn start_fixture((source, target): Pair) -> Result<WorkerFixture> {
     WorkerFixture::start(source, target, true).await
 }
 
@@ -98,10 +102,11 @@ async fn defaults_of_mariadb_work_on_mysql() -> Result<()> {
         "ALTER TABLE {t} ALTER b SET DEFAULT 'c', ALTER COLUMN h SET DEFAULT ABS(-4)",
         "INSERT INTO {t} (id) VALUES (2)",
     ];
-    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     for table in ["loaded", "streamed"] {
         for server in [&fixture.source, &fixture.target] {
-            run(server, &on(table, &["SET sql_log_bin = 0", "INSERT INTO {t} (id) VALUES (3)"])).await?;
+            run(server, &for_table(table, &["SET sql_log_bin = 0", "INSERT INTO {t} (id) VALUES (3)"]))
+                .await?;
         }
         assert_same(&fixture, &format!("SELECT a, b, e, n, f, h FROM shop.{table} WHERE id = 3")).await?;
     }
@@ -125,7 +130,7 @@ async fn options_of_mariadb_are_translated_for_mysql() -> Result<()> {
         "INSERT INTO {t} (id, z) VALUES (2, 'z')",
     ];
     for target in [Server::MySql80, Server::MySql57] {
-        migrate(between((Server::MariaDb, target)).await?, &create, &changes).await?;
+        migrate(start_fixture((Server::MariaDb, target)).await?, &create, &changes).await?;
     }
     Ok(())
 }
@@ -143,7 +148,7 @@ async fn json_of_mariadb_keeps_its_text_in_load_and_stream() -> Result<()> {
         "ALTER TABLE {t} CONVERT TO CHARACTER SET latin1",
         "INSERT INTO {t} VALUES (2, '[ 1.0 ]', '{\"z\":\"\u{e9}\",\"a\":2}', 'not JSON')",
     ];
-    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     let loaded = definition(&fixture.target, "loaded").await?;
     assert_eq!(loaded, definition(&fixture.target, "streamed").await?);
     assert_eq!(loaded.matches("json_valid").count(), 2, "{loaded}");
@@ -162,7 +167,7 @@ async fn checks_of_mariadb_follow_their_columns_on_mysql() -> Result<()> {
         "ALTER TABLE {t} CHANGE c e INT",
         "INSERT INTO {t} VALUES (2, 3, -1, 200, 5)",
     ];
-    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     for table in ["loaded", "streamed"] {
         for violation in ["a = 0", "e = 0", "d = id"] {
             let update = fixture.target.run(&[&format!("UPDATE shop.{table} SET {violation}")]).await;
@@ -183,9 +188,9 @@ async fn what_mysql_57_ignores_has_no_effect_on_mysql_8() -> Result<()> {
         "ALTER TABLE {t} ADD w INT DEFAULT 0 CHECK (w > v + 9), ADD CONSTRAINT d CHECK (w > 0)",
         "INSERT INTO {t} VALUES (2, -2, -2)",
     ];
-    let (fixture, _leader) = migrate(between(pairs::MYSQL_57_TO_84).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(start_fixture(pairs::MYSQL_57_TO_84).await?, &create, &changes).await?;
     let order = "SELECT collation FROM information_schema.statistics WHERE table_schema = 'shop' AND index_name = 'k'";
-    assert_eq!(rows(&fixture.target, order).await?, ["'A'", "'A'"]);
+    assert_eq!(query_rows(&fixture.target, order).await?, ["'A'", "'A'"]);
     Ok(())
 }
 
@@ -211,13 +216,13 @@ async fn syntax_of_mysql_80(pair: Pair) -> Result<()> {
         "ALTER DATABASE shop DEFAULT ENCRYPTION='N'",
         "INSERT INTO {t} (id, a, h, d, x) VALUES (2, 2, 2, -2, 'x')",
     ];
-    let (fixture, _leader) = migrate(between(pair).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(start_fixture(pair).await?, &create, &changes).await?;
     // Drop a constraint by the name that the source has generated.
     fixture
         .source
         .run(&["ALTER TABLE shop.streamed DROP CHECK streamed_chk_1", "UPDATE shop.streamed SET a = -a"])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     fixture.target.run(&["UPDATE shop.streamed SET a = 0"]).await?;
     assert_same(
         &fixture,
@@ -247,7 +252,7 @@ async fn literals_in_expressions_keep_their_characters_on_mariadb() -> Result<()
         "ALTER TABLE {t} ADD d TEXT DEFAULT (_utf8mb4'\u{fc}'), ADD l VARCHAR(9) AS (CONCAT(id, _latin1 X'E9'))",
         "INSERT INTO {t} (id) VALUES (2)",
     ];
-    migrate(between(pairs::MYSQL_80_TO_MARIADB).await?, &create, &changes).await.map(drop)
+    migrate(start_fixture(pairs::MYSQL_80_TO_MARIADB).await?, &create, &changes).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -258,14 +263,14 @@ async fn literals_in_generated_columns_stay_text_on_mysql_57() -> Result<()> {
         r#"INSERT INTO {t} (id, j) VALUES (1, '{"a": "x"}')"#,
     ];
     let changes = [r#"INSERT INTO {t} (id, j) VALUES (2, '{"a": "y"}')"#];
-    migrate(between(pairs::MYSQL_80_TO_57).await?, &create, &changes).await.map(drop)
+    migrate(start_fixture(pairs::MYSQL_80_TO_57).await?, &create, &changes).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_statement_does_not_hide_the_default_collation() -> Result<()> {
     let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) CHARSET latin1"];
     let changes = ["SET STATEMENT foreign_key_checks = 0 FOR ALTER TABLE {t} DEFAULT CHARACTER SET utf8mb4"];
-    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     assert_same(
         &fixture,
         "SELECT table_name, table_collation FROM information_schema.tables WHERE table_schema = 'shop'",
@@ -278,16 +283,16 @@ async fn set_statement_does_not_hide_the_default_collation() -> Result<()> {
 async fn json_of_mysql_is_not_converted_to_another_character_set_on_mariadb() -> Result<()> {
     let create =
         ["CREATE TABLE {t} (id INT PRIMARY KEY, j JSON)", "INSERT INTO {t} VALUES (1, '[\"\u{1F600}\"]')"];
-    let fixture = between(pairs::MYSQL_80_TO_MARIADB).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = start_fixture(pairs::MYSQL_80_TO_MARIADB).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE shop"]).await?;
     let changes = [
         "ALTER TABLE {t} CONVERT TO CHARSET utf8mb4",
         "SET sql_mode = ''",
         "ALTER TABLE {t} CONVERT TO CHARACTER SET latin1",
     ];
-    run(&fixture.source, &[on("t", &create), on("t", &changes)].concat()).await?;
-    stopped(&leader, 51106).await?;
+    run(&fixture.source, &[for_table("t", &create), for_table("t", &changes)].concat()).await?;
+    wait_for_stop_point(&leader, 51106).await?;
     assert_same(&fixture, "SELECT * FROM shop.t").await
 }
 
@@ -306,14 +311,14 @@ const TIMESTAMP_CHANGES: [&str; 4] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timestamp_gains_no_automatic_update_on_mysql_57() -> Result<()> {
     let (fixture, leader) =
-        migrate(between(pairs::MYSQL_80_TO_57).await?, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
+        migrate(start_fixture(pairs::MYSQL_80_TO_57).await?, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
     let automatic = "SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'shop' AND \
                      (extra <> '' OR column_default LIKE 'CURRENT%')";
-    assert_eq!(rows(&fixture.target, automatic).await?, Vec::<String>::new());
+    assert_eq!(query_rows(&fixture.target, automatic).await?, Vec::<String>::new());
     // The target would store the current time instead of NULL.
     fixture.source.run(&["CREATE TABLE shop.g (a TIMESTAMP NULL, g TIMESTAMP AS (a) STORED)"]).await?;
-    stopped(&leader, 51106).await?;
-    assert!(rows(&fixture.target, "SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
+    wait_for_stop_point(&leader, 51106).await?;
+    assert!(query_rows(&fixture.target, "SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
     Ok(())
 }
 
@@ -332,7 +337,7 @@ async fn a_timestamp_keeps_its_definition_if_the_session_can_set_explicit_defaul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tablespace_is_used_only_if_the_target_has_it() -> Result<()> {
-    let mut fixture = between(pairs::MYSQL_57_TO_80).await?;
+    let mut fixture = start_fixture(pairs::MYSQL_57_TO_80).await?;
     let shared = "CREATE TABLESPACE shared ADD DATAFILE 'shared.ibd'";
     fixture.target.run(&[shared]).await?;
     fixture
@@ -347,7 +352,7 @@ async fn a_tablespace_is_used_only_if_the_target_has_it() -> Result<()> {
         ])
         .await?;
     fixture.load_first();
-    let warnings = format!("{:?}", items(&fixture, "warning").await?);
+    let warnings = format!("{:?}", definition_check_items(&fixture, "warning").await?);
     assert!(
         warnings.contains("tablespace `own` (`shop`.`moved`)") && !warnings.contains("kept"),
         "{warnings}"
@@ -361,11 +366,11 @@ async fn a_tablespace_is_used_only_if_the_target_has_it() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fulltext_index_does_not_stop_a_task_into_tidb() -> Result<()> {
-    let mut fixture = between((Server::MariaDb, Server::MySql80)).await?;
+    let mut fixture = start_fixture((Server::MariaDb, Server::MySql80)).await?;
     fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(fixture.target.port(), &Switch::tidb_8()).await?;
     fixture.target_port = Some(tidb.port());
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -383,7 +388,7 @@ async fn a_fulltext_index_does_not_stop_a_task_into_tidb() -> Result<()> {
 /// The account has privileges on `shop` and `dm_meta` only, and neither database exists yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -> Result<()> {
-    let mut fixture = between(pairs::MARIADB_TO_80).await?;
+    let mut fixture = start_fixture(pairs::MARIADB_TO_80).await?;
     let mut account = vec![format!("CREATE USER narrow IDENTIFIED BY '{}'", fixture.target.password())];
     account.extend(
         ["shop", "dm_meta"].map(|db| format!("GRANT {} ON {db}.* TO narrow", dm_tests::TARGET_PRIVILEGES)),
@@ -403,8 +408,8 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
         ])
         .await?;
     fixture.load_first();
-    let failures = items(&fixture, "failure").await?;
-    let [failure] = failures.as_slice() else { anyhow::bail!("{:?}", checked(&fixture).await?.items) };
+    let failures = definition_check_items(&fixture, "failure").await?;
+    let [failure] = failures.as_slice() else { anyhow::bail!("{:?}", run_pre_check(&fixture).await?.items) };
     assert_eq!(failure.error.as_ref().context("no error")?.code, 51106);
     for part in [
         "`shop`.`long_key`, `shop`.`long_key_too`: Error 1170",
@@ -415,7 +420,7 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
     }
     assert!(!failure.message.contains("child"), "{failure:?}");
     let left = "SELECT schema_name FROM information_schema.schemata WHERE schema_name IN ('shop', 'dm_meta')";
-    assert_eq!(rows(&fixture.target, left).await?, Vec::<String>::new());
+    assert_eq!(query_rows(&fixture.target, left).await?, Vec::<String>::new());
     // Follow the advice of the pre-check.
     fixture
         .target
@@ -427,17 +432,22 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
             "CREATE TABLE shop.same_name (v INT)",
         ])
         .await?;
-    let states: Vec<_> =
-        checked(&fixture).await?.items.into_iter().filter(|i| i.name == ITEM).map(|i| i.state).collect();
+    let states: Vec<_> = run_pre_check(&fixture)
+        .await?
+        .items
+        .into_iter()
+        .filter(|i| i.name == CHECK_ITEM)
+        .map(|i| i.state)
+        .collect();
     assert_eq!(states, ["success"]);
-    fixture.sync(1, 1, MetaStage::MetaNone).await.map(drop)
+    fixture.start_sync(1, 1, MetaStage::MetaNone).await.map(drop)
 }
 
 /// Every definition is different, and the rejected one is listed last.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_finds_one_rejected_definition_among_many() -> Result<()> {
     let count = std::env::var("RAFT_DM_TABLES").map_or(Ok(1000), |count| count.parse::<u32>())?;
-    let mut fixture = between(pairs::MARIADB_TO_80).await?;
+    let mut fixture = start_fixture(pairs::MARIADB_TO_80).await?;
     let create = format!(
         "FOR n IN 1..{count} DO EXECUTE IMMEDIATE CONCAT('CREATE TABLE shop.t', n, ' (id INT PRIMARY KEY, v VARCHAR(', n, '))'); END FOR"
     );
@@ -448,7 +458,7 @@ async fn the_pre_check_finds_one_rejected_definition_among_many() -> Result<()> 
     fixture.load_first();
     let started = std::time::Instant::now();
     let failures: Vec<_> =
-        checked(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+        run_pre_check(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
     println!("the pre-check of {count} tables took {:.1?}", started.elapsed());
     assert!(
         matches!(failures.as_slice(), [only] if only.message.contains("`shop`.`z`: Error 1170")),
@@ -466,38 +476,51 @@ async fn a_table_created_by_hand_takes_uuid_and_inet_as_text() -> Result<()> {
          ('00000000-0000-4000-8000-000000000000', '::1.2.3.4', '0.0.0.0'), \
          ('ffffffff-ffff-ffff-ffff-ffffffffffff', '1:0:2:3:4:5:6:7', '255.255.255.255'), (UUID(), '::ffff:1.2.3.4', NULL)",
     ];
-    let mut fixture = between(pairs::MARIADB_TO_80).await?;
+    let mut fixture = start_fixture(pairs::MARIADB_TO_80).await?;
     fixture.source.run(&["CREATE DATABASE shop"]).await?;
     run(
         &fixture.source,
-        &[on("before", &create), on("before", &insert), on("after", &create), on("after", &insert)].concat(),
+        &[
+            for_table("before", &create),
+            for_table("before", &insert),
+            for_table("after", &create),
+            for_table("after", &insert),
+        ]
+        .concat(),
     )
     .await?;
     fixture.target.run(&["CREATE DATABASE shop"]).await?;
-    run(&fixture.target, &on("before", &by_hand)).await?;
+    run(&fixture.target, &for_table("before", &by_hand)).await?;
     fixture.load_first();
     // Without a pre-check, the load stops at the other table and says what to do.
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let report =
-        leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    let report = leader
+        .wait_for_subtask("a stop", CATCH_UP_TIMEOUT, |s| s.stage() == Stage::Paused && !s.errors.is_empty())
+        .await?;
     assert!(report.errors[0].workaround.contains("Create `shop`.`after` on the target"), "{report:?}");
-    run(&fixture.target, &on("after", &by_hand)).await?;
+    run(&fixture.target, &for_table("after", &by_hand)).await?;
     fixture.resume(&leader).await?;
-    leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-    run(&fixture.source, &[on("streamed", &create), on("streamed", &insert)].concat()).await?;
-    let at = stopped(&leader, 10006).await?;
-    run(&fixture.target, &on("streamed", &by_hand)).await?;
-    set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     leader
-        .until("no error", Duration::from_secs(60), |s| s.stage() == Stage::Running && s.errors.is_empty())
+        .wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| {
+            s.unit == "Sync" && s.stage() == Stage::Running
+        })
+        .await?;
+    run(&fixture.source, &[for_table("streamed", &create), for_table("streamed", &insert)].concat()).await?;
+    let at = wait_for_stop_point(&leader, 10006).await?;
+    run(&fixture.target, &for_table("streamed", &by_hand)).await?;
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
+    leader
+        .wait_for_subtask("no error", Duration::from_secs(60), |s| {
+            s.stage() == Stage::Running && s.errors.is_empty()
+        })
         .await?;
     for table in ["before", "after", "streamed"] {
         let changes = [
             "UPDATE {t} SET b = '1.2.3.4' WHERE a <> '2001:db8::1'",
             "DELETE FROM {t} WHERE a = '::ffff:1.2.3.4'",
         ];
-        run(&fixture.source, &on(table, &changes)).await?;
+        run(&fixture.source, &for_table(table, &changes)).await?;
         caught_up(&fixture, &leader).await?;
         assert_same(&fixture, &format!("SELECT * FROM shop.{table}")).await?;
     }

@@ -13,6 +13,7 @@
 //! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test -p dm-worker --test sync -- --nocapture random_migrations
 //! ```
 mod casts;
+mod full_row_match;
 mod grammar;
 mod implicit_values;
 mod known_differences;
@@ -23,7 +24,6 @@ mod row_order;
 mod script;
 mod side_effects;
 mod snapshot;
-mod whole_rows;
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -53,7 +53,7 @@ enum Input {
     Script(String),
 }
 
-fn setup_of(seed: u64) -> Setup {
+fn setup_for_seed(seed: u64) -> Setup {
     let group = (seed / SEEDS_PER_PAIR) as usize;
     (pairs::ALL[group % pairs::ALL.len()], group % 3 != 1)
 }
@@ -81,15 +81,15 @@ fn inputs() -> Result<Vec<(Setup, Input)>> {
         }
         Err(_) => FIXED_SEEDS.to_vec(),
     };
-    Ok(seeds.into_iter().map(|seed| (setup_of(seed), Input::Seed(seed))).collect())
+    Ok(seeds.into_iter().map(|seed| (setup_for_seed(seed), Input::Seed(seed))).collect())
 }
 
 /// Runs one expansion of a rule, and another one if the source rejects it.
-async fn apply(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &str) -> Result<()> {
+async fn apply_rule(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &str) -> Result<()> {
     for _ in 0..MAX_ATTEMPTS {
         let before = (case.script.len(), case.accepted);
         for line in generator.lines(rule, case.source())? {
-            case.step(&line).await?;
+            case.run_step(&line).await?;
         }
         if case.script.len() == before.0 || case.accepted > before.1 {
             break;
@@ -98,35 +98,35 @@ async fn apply(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &str) -
     Ok(())
 }
 
-async fn generate(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<()> {
+async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<()> {
     let mut generator = Generator::new(grammar, seed);
     for line in generator.lines("setup", case.source())? {
-        case.step(&line).await?;
+        case.run_step(&line).await?;
     }
     for _ in 0..generator.random.random_range(1..=3) {
-        apply(case, &mut generator, "populated_table").await?;
-        apply(case, &mut generator, "change").await?;
+        apply_rule(case, &mut generator, "populated_table").await?;
+        apply_rule(case, &mut generator, "change").await?;
     }
-    case.step("start").await?;
+    case.run_step("start").await?;
     for _ in 0..STREAM_ROUNDS {
         if generator.random.random_ratio(1, 5) {
-            case.step("pause").await?;
+            case.run_step("pause").await?;
         }
         for _ in 0..generator.random.random_range(1..=4) {
-            apply(case, &mut generator, "change").await?;
+            apply_rule(case, &mut generator, "change").await?;
         }
-        case.step("compare").await?;
+        case.run_step("compare").await?;
     }
     Ok(())
 }
 
 /// Runs one case. Returns the executed steps and the outcome, even if the case could not be completed.
-async fn run(servers: &mut Servers, grammar: &Grammar, input: &Input) -> (Vec<String>, Result<Outcome>) {
+async fn run_case(servers: &mut Servers, grammar: &Grammar, input: &Input) -> (Vec<String>, Result<Outcome>) {
     let mut case = Case::new(servers);
     let outcome = async {
         match input {
-            Input::Seed(seed) => generate(&mut case, grammar, *seed).await?,
-            Input::Script(script) => case.steps(script).await?,
+            Input::Seed(seed) => run_random_steps(&mut case, grammar, *seed).await?,
+            Input::Script(script) => case.run_steps(script).await?,
         }
         case.finish().await
     }
@@ -150,7 +150,8 @@ async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
             Some((_, servers)) => servers,
             None => Servers::start((source, target), gtid).await?,
         };
-        let (script, outcome) = Box::pin(run(&mut servers, &Grammar::parse(&grammar, source)?, input)).await;
+        let (script, outcome) =
+            Box::pin(run_case(&mut servers, &Grammar::parse(&grammar, source)?, input)).await;
         let name = match input {
             Input::Seed(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),

@@ -5,9 +5,9 @@ use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::{Flavor, Workload, WorkloadOptions, check_workload};
 
-use crate::fixture::{WorkerFixture, same};
+use crate::fixture::{WorkerFixture, assert_same_rows};
 
-const DEADLINE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Values that a line-based reader, a character set or session settings could corrupt.
 pub const TYPES: [&str; 8] = [
@@ -29,7 +29,7 @@ pub const TYPES: [&str; 8] = [
 ];
 
 /// Returns the binlog file and position in the dump's `metadata` file.
-fn metadata(dir: &Path) -> Result<(String, String)> {
+fn dump_position(dir: &Path) -> Result<(String, String)> {
     let text = std::fs::read_to_string(dir.join("metadata"))?;
     let value = |name: &str| {
         text.lines().find_map(|l| l.strip_prefix(name)).map(str::to_owned).with_context(|| text.clone())
@@ -51,31 +51,31 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     std::fs::create_dir(&dump_dir)?;
     std::fs::write(dump_dir.join("thesis.txt"), "years of work")?;
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     let stopped = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    let rejected = leader.until("the directory is rejected", DEADLINE, stopped).await?;
+    let rejected = leader.wait_for_subtask("the directory is rejected", TIMEOUT, stopped).await?;
     assert_eq!(rejected.errors[0].code, 32001, "{rejected:?}");
     assert!(rejected.errors[0].message.contains("thesis.txt"), "{rejected:?}");
     std::fs::rename(dump_dir.join("thesis.txt"), fixture.scratch.path().join("thesis.txt"))?;
     fixture.resume(&leader).await?;
-    let done = leader.until_stage(Stage::Finished).await?;
+    let done = leader.wait_for_stage(Stage::Finished).await?;
     let load = done.load.context("progress")?;
     assert!(load.tables.len() >= 7 && load.tables.iter().all(|t| t.finished), "{load:?}");
     assert_eq!((done.unit.as_str(), load.rows_done), ("Dump", load.rows_total));
     workload.stop().await?;
-    let position = metadata(&dump_dir)?;
+    let position = dump_position(&dump_dir)?;
 
     // The next owner of the source must recognise that the dump is complete.
     fixture.worker().kill9()?;
     drop(leader);
     fixture.start_worker()?;
     let leader = fixture.leader(2).await?;
-    leader.assign(fixture.bound(2, MetaStage::MetaCreating)).await?;
-    leader.until_stage(Stage::Finished).await?;
+    leader.assign(fixture.bound_sources(2, MetaStage::MetaCreating)).await?;
+    leader.wait_for_stage(Stage::Finished).await?;
     fixture.pause(&leader).await?;
     fixture.resume(&leader).await?;
-    leader.until_stage(Stage::Finished).await?;
-    assert_eq!(metadata(&dump_dir)?, position, "the dump was repeated");
+    leader.wait_for_stage(Stage::Finished).await?;
+    assert_eq!(dump_position(&dump_dir)?, position, "the dump was repeated");
 
     let loaded = Command::new("myloader")
         .args(["-h", "127.0.0.1", "-u", "root", "-P", &fixture.target.port().to_string()])
@@ -84,9 +84,9 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
         .output()?;
     let stderr = String::from_utf8_lossy(&loaded.stderr);
     assert!(loaded.status.success() && !stderr.contains("CRITICAL"), "{stderr}");
-    fixture.follow_from(&position.0, &position.1)?;
-    fixture.start_anew(&leader, 3, |s| s.task_revision = 2).await?;
-    fixture.caught_up().await?;
+    fixture.replicate_from(&position.0, &position.1)?;
+    fixture.recreate_task(&leader, 3, |s| s.task_revision = 2).await?;
+    fixture.wait_caught_up().await?;
     assert_eq!(check_workload(fixture.target.opts(), "work").await?, Vec::<String>::new());
     for sql in [
         "SELECT * FROM `odd names`.`t 1`",
@@ -96,7 +96,7 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
         "SELECT * FROM work.items",
         "SELECT a, b, c, COUNT(*) FROM work.heap GROUP BY 1, 2, 3",
     ] {
-        same(&fixture, sql, sql).await?;
+        assert_same_rows(&fixture, sql, sql).await?;
     }
     Ok(())
 }

@@ -14,15 +14,15 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
-    fixture::{WorkerFixture, checked, rows, same},
+    fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
     leader::Leader,
 };
 
-const DEADLINE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const TABLES: [&str; 4] = ["posts", "names", "log", "cache"];
 
 /// Creates MyISAM tables with one, two and no unique keys, and a MEMORY table, each with 2^`doublings` rows.
-async fn fill(source: &Database, doublings: usize) -> Result<()> {
+async fn create_tables(source: &Database, doublings: usize) -> Result<()> {
     let mut statements = vec![
         "SET max_heap_table_size = 268435456, tmp_table_size = 268435456".to_owned(),
         "CREATE DATABASE forum CHARACTER SET latin1".to_owned(),
@@ -46,7 +46,7 @@ async fn fill(source: &Database, doublings: usize) -> Result<()> {
 }
 
 /// Writes to all tables until `stop` is set. The task returns the number of statements that changed rows.
-fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
+fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
     let (opts, stop) = (source.opts(), Arc::clone(stop));
     tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;
@@ -77,60 +77,60 @@ fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
     })
 }
 
-async fn equal(fixture: &WorkerFixture) -> Result<()> {
-    fixture.caught_up().await?;
+async fn assert_replicated_as_innodb(fixture: &WorkerFixture) -> Result<()> {
+    fixture.wait_caught_up().await?;
     for table in TABLES {
         let sql = format!("SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v, t))) FROM forum.{table}");
-        same(fixture, &sql, &sql).await?;
+        assert_same_rows(fixture, &sql, &sql).await?;
         let sql = format!("SELECT id, v, t, COUNT(*) FROM forum.{table} GROUP BY id, v, t");
-        same(fixture, &sql, &sql).await?;
+        assert_same_rows(fixture, &sql, &sql).await?;
     }
     let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
-    assert_eq!(rows(&fixture.target, sql).await?, ["'InnoDB'"]);
+    assert_eq!(query_rows(&fixture.target, sql).await?, ["'InnoDB'"]);
     Ok(())
 }
 
-async fn copied_while_somebody_writes(source: Flavor, target: Flavor, interrupt: bool) -> Result<()> {
+async fn load_during_writes(source: Flavor, target: Flavor, interrupt: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     // The manual requires this privilege for non-transactional tables only.
     fixture
         .source
         .run(&["SET sql_log_bin = 0", &format!("GRANT LOCK TABLES ON `%`.* TO {SOURCE_USER}")])
         .await?;
-    fill(&fixture.source, 16).await?;
+    create_tables(&fixture.source, 16).await?;
     fixture.load_first();
     if interrupt {
         // Throttle the load so that it can be interrupted.
-        fixture.with_rules("    loader-config-name: l\n", "loaders:\n  l:\n    max-rows-per-second: 40000\n");
+        fixture.set_rules("    loader-config-name: l\n", "loaders:\n  l:\n    max-rows-per-second: 40000\n");
     }
     let stop = Arc::new(AtomicBool::new(false));
-    let writers = [write(&fixture.source, &stop), write(&fixture.source, &stop)];
+    let writers = [spawn_writer(&fixture.source, &stop), spawn_writer(&fixture.source, &stop)];
     let leader: Leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     let leader = if interrupt {
         let half_done = |s: &SubtaskReport| {
             s.load.as_ref().is_some_and(|l| l.rows_done > 120_000 && l.rows_done < l.rows_total)
         };
-        leader.until("rows are loaded", DEADLINE, half_done).await?;
+        leader.wait_for_subtask("rows are loaded", TIMEOUT, half_done).await?;
         fixture.worker().kill9()?;
         drop(leader);
         fixture.start_worker()?;
-        fixture.with_rules("", "");
+        fixture.set_rules("", "");
         let leader = fixture.leader(2).await?;
-        leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
+        leader.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
         leader
     } else {
         leader
     };
-    leader.until("the load is done", DEADLINE, |s| s.unit == "Sync").await?;
+    leader.wait_for_subtask("the load is done", TIMEOUT, |s| s.unit == "Sync").await?;
     stop.store(true, Ordering::Relaxed);
     let mut changed = 0;
     for writer in writers {
         changed += writer.await??;
     }
     assert!(changed > 20, "{changed} changes");
-    equal(&fixture).await?;
-    let log = std::fs::read_to_string(fixture.log())?;
+    assert_replicated_as_innodb(&fixture).await?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(log.contains("using InnoDB on the target"), "{log}");
     // Changes after the load are replicated too.
     fixture
@@ -141,28 +141,28 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, interrupt:
             "TRUNCATE forum.names",
         ])
         .await?;
-    equal(&fixture).await
+    assert_replicated_as_innodb(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn non_transactional_tables_are_copied_from_mariadb() -> Result<()> {
-    copied_while_somebody_writes(Flavor::MariaDb, Flavor::MySql, false).await
+    load_during_writes(Flavor::MariaDb, Flavor::MySql, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn non_transactional_tables_are_copied_from_mysql() -> Result<()> {
-    copied_while_somebody_writes(Flavor::MySql, Flavor::MariaDb, false).await
+    load_during_writes(Flavor::MySql, Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_load_of_non_transactional_tables_resumes() -> Result<()> {
-    copied_while_somebody_writes(Flavor::MariaDb, Flavor::MariaDb, true).await
+    load_during_writes(Flavor::MariaDb, Flavor::MariaDb, true).await
 }
 
 /// Replicates DDL on non-transactional tables, and DDL that names an engine unknown to the source.
-async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
+async fn replicate_engine_ddl(source: Flavor, target: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, true).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     let mut conn = fixture.source.conn().await?;
     for sql in [
         "CREATE DATABASE forum",
@@ -185,26 +185,26 @@ async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
         conn.query_drop(sql).await.with_context(|| sql.to_owned())?;
     }
     conn.disconnect().await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     for table in ["a", "h", "copy", "d", "unknown"] {
         let sql = format!("SELECT * FROM forum.{table}");
-        same(&fixture, &sql, &sql).await?;
+        assert_same_rows(&fixture, &sql, &sql).await?;
     }
     let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
-    assert_eq!(rows(&fixture.target, sql).await?, ["'InnoDB'"]);
-    let seen = leader.until("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
+    assert_eq!(query_rows(&fixture.target, sql).await?, ["'InnoDB'"]);
+    let seen = leader.wait_for_subtask("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert!(seen.errors.is_empty() && seen.sync.is_some_and(|s| s.rows_missed == 0));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_on_non_transactional_tables_from_mariadb() -> Result<()> {
-    statements_are_followed(Flavor::MariaDb, Flavor::MySql).await
+    replicate_engine_ddl(Flavor::MariaDb, Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_on_non_transactional_tables_from_mysql() -> Result<()> {
-    statements_are_followed(Flavor::MySql, Flavor::MariaDb).await
+    replicate_engine_ddl(Flavor::MySql, Flavor::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,12 +219,12 @@ async fn the_pre_check_names_non_transactional_tables() -> Result<()> {
         ])
         .await?;
     fixture.load_first();
-    let items = checked(&fixture).await?.items;
+    let items = run_pre_check(&fixture).await?.items;
     let warned = |text: &str| items.iter().any(|i| i.state == "warning" && i.message.contains(text));
     assert!(warned("`forum`.`a` (Aria)") && warned("n of `forum`.`a`"), "{items:?}");
     assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["INSERT INTO forum.a (g) VALUES (1), (2)"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM forum.a", "SELECT * FROM forum.a").await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM forum.a", "SELECT * FROM forum.a").await
 }

@@ -12,10 +12,10 @@ use mysql_async::prelude::Queryable;
 
 use crate::{
     first_version_files::SavedFiles,
-    fixture::{WorkerFixture, rows, same},
+    fixture::{WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
-    load_resume::DEADLINE,
-    validation::{seen, validated},
+    load_resume::TIMEOUT,
+    validation::{configure_validator, validation_report},
 };
 
 /// The fixture's name, the servers, and whether the source has GTIDs.
@@ -29,7 +29,7 @@ const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
 const TERM: u64 = 3;
 
 /// Statements that ran before the binlog starts. The rows of `big.k` are long enough for three chunks.
-const BEFORE: [&str; 10] = [
+const BEFORE_BINLOG: [&str; 10] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.a (id INT PRIMARY KEY, x VARCHAR(10), y VARCHAR(10))",
     "CREATE TABLE shop.b (id INT PRIMARY KEY, v INT)",
@@ -65,7 +65,7 @@ const PENDING: [&str; 3] = [
 
 /// Changes after the kill. They touch every chunk, and the resulting definitions no longer fit the earlier
 /// rows.
-const SINCE: [&str; 9] = [
+const AFTER_KILL: [&str; 9] = [
     "INSERT INTO shop.a VALUES (3, 30, 'x3', 'y3')",
     "ALTER TABLE shop.a CHANGE x z VARCHAR(10) AFTER y, DROP COLUMN n",
     "INSERT INTO shop.a VALUES (4, 'y4', 'z4')",
@@ -79,7 +79,7 @@ const SINCE: [&str; 9] = [
 
 /// Selects a row of a finished chunk. The test changes it on the target to detect whether the chunk is copied
 /// again.
-const COPIED: &str = "id = 0";
+const COPIED_ROW: &str = "id = 0";
 
 /// Returns the path of the worker binary of commit 9d37e4f.
 pub fn first_worker() -> Result<PathBuf> {
@@ -89,7 +89,7 @@ pub fn first_worker() -> Result<PathBuf> {
 }
 
 /// Starts the servers without a worker, runs the statements on the source, and resets its binlog.
-async fn fixture((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerFixture> {
+async fn start_servers((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerFixture> {
     let options = DatabaseOptions { gtid, server_id: Some(77), ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_with(flavor, options, flavor).await?;
     fixture.worker().kill9()?;
@@ -101,62 +101,66 @@ async fn fixture((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerF
 }
 
 /// Returns the assignment of the source with the tasks `t1` and `t2`.
-fn tasks(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
+fn bind_both_tasks(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
     let only = |schema: &str| format!("block-allow-list:\n  only: {{do-dbs: [{schema}]}}\n");
-    fixture.with_rules("    block-allow-list: only\n", &only("big"));
-    fixture.with_more_rules("    mydumper-config-name: one\n", "mydumpers:\n  one: {threads: 1}\n");
-    let mut second = fixture.bound(epoch, meta).remove(0).subtasks.remove(0);
+    fixture.set_rules("    block-allow-list: only\n", &only("big"));
+    fixture.add_rules("    mydumper-config-name: one\n", "mydumpers:\n  one: {threads: 1}\n");
+    let mut second = fixture.bound_sources(epoch, meta).remove(0).subtasks.remove(0);
     (second.task, second.config) = ("t2".into(), second.config.replacen("name: t1", "name: t2", 1));
-    fixture.with_rules("    block-allow-list: only\n", &only("shop"));
-    validated(fixture, "full");
-    let mut sources = fixture.bound(epoch, meta);
+    fixture.set_rules("    block-allow-list: only\n", &only("shop"));
+    configure_validator(fixture, "full");
+    let mut sources = fixture.bound_sources(epoch, meta);
     sources[0].subtasks.push(second);
     sources
 }
 
-async fn until_row(database: &Database, sql: &str) -> Result<()> {
-    wait_until(DEADLINE, sql, || async { Ok(!rows(database, sql).await?.is_empty()) }).await
+async fn wait_for_row(database: &Database, sql: &str) -> Result<()> {
+    wait_until(TIMEOUT, sql, || async { Ok(!query_rows(database, sql).await?.is_empty()) }).await
 }
 
-async fn until_sync(leader: &Leader, task: &str) -> Result<()> {
+async fn wait_for_sync_unit(leader: &Leader, task: &str) -> Result<()> {
     let syncs = |s: &SubtaskReport| {
         assert!(s.errors.is_empty(), "{s:?}");
         s.task == task && s.unit == "Sync" && s.stage() == Stage::Running
     };
-    leader.until("the sync unit runs", DEADLINE, syncs).await.map(drop)
+    leader.wait_for_subtask("the sync unit runs", TIMEOUT, syncs).await.map(drop)
 }
 
 /// Runs the worker of commit 9d37e4f up to the state described above, kills it, and saves its files.
-async fn make(case: Case) -> Result<()> {
-    let mut fixture = fixture(case, &BEFORE).await?;
+async fn record_fixture(case: Case) -> Result<()> {
+    let mut fixture = start_servers(case, &BEFORE_BINLOG).await?;
     fixture.source.run(&LOADED).await?;
     fixture.program = first_worker()?;
     fixture.start_worker()?;
     let leader = fixture.leader(TERM).await?;
-    let mut sources = tasks(&mut fixture, 1, MetaStage::MetaNone);
+    let mut sources = bind_both_tasks(&mut fixture, 1, MetaStage::MetaNone);
     sources[0].subtasks[1].load_limit = Some(LoadLimit { rows_per_second: 100, bytes_per_second: 0 });
     leader.assign(sources).await?;
-    until_sync(&leader, "t1").await?;
+    wait_for_sync_unit(&leader, "t1").await?;
     fixture.source.run(&APPLIED).await?;
-    leader.until("a validated row", DEADLINE, |s| seen(s).processed.is_some_and(|p| p.inserted > 0)).await?;
-    until_row(&fixture.target, "SELECT 1 FROM shop.b").await?;
-    until_row(&fixture.target, "SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
+    leader
+        .wait_for_subtask("a validated row", TIMEOUT, |s| {
+            validation_report(s).processed.is_some_and(|p| p.inserted > 0)
+        })
+        .await?;
+    wait_for_row(&fixture.target, "SELECT 1 FROM shop.b").await?;
+    wait_for_row(&fixture.target, "SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
     let half = "SELECT 1 FROM dm_meta.t2_load a, dm_meta.t2_load b WHERE a.table_name = 'k' AND a.state = 'done' \
                 AND b.state = 'loading'";
-    until_row(&fixture.target, half).await?;
+    wait_for_row(&fixture.target, half).await?;
 
     let mut reader = fixture.target.conn().await?;
     reader.query_drop("BEGIN; SELECT * FROM shop.b").await?;
     fixture.source.run(&PENDING).await?;
     let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'ALTER TABLE%'";
-    until_row(&fixture.target, waits).await?;
-    let (file, pos) = fixture.end().await?;
+    wait_for_row(&fixture.target, waits).await?;
+    let (file, pos) = fixture.binlog_end().await?;
     let end = format!("({file}, {pos})");
-    leader.until_relay("the whole relay log", |r| r.is_some_and(|r| r.relay_binlog == end)).await?;
+    leader.wait_for_relay("the whole relay log", |r| r.is_some_and(|r| r.relay_binlog == end)).await?;
     fixture.worker().kill9()?;
     let others = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'dm_target'";
-    wait_until(DEADLINE, "the end of the worker's connections", || async {
-        Ok(rows(&fixture.target, others).await?.is_empty())
+    wait_until(TIMEOUT, "the end of the worker's connections", || async {
+        Ok(query_rows(&fixture.target, others).await?.is_empty())
     })
     .await?;
     reader.disconnect().await?;
@@ -173,36 +177,38 @@ async fn make(case: Case) -> Result<()> {
 #[ignore = "regenerates the fixtures with the binaries of commit 9d37e4f"]
 async fn make_fixtures() -> Result<()> {
     for case in [MARIADB, MYSQL, POSITIONS] {
-        make(case).await.context(case.0)?;
+        record_fixture(case).await.context(case.0)?;
     }
     Ok(())
 }
 
-async fn goes_on(case: Case) -> Result<()> {
-    let mut fixture = fixture(case, &[&BEFORE[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
+async fn resume_from_fixture(case: Case) -> Result<()> {
+    let mut fixture =
+        start_servers(case, &[&BEFORE_BINLOG[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
     let saved = SavedFiles::named(case.0)?;
     tokio::try_join!(saved.restore_binlog(&mut fixture.source), saved.restore_target(&fixture.target))?;
     let data = fixture.scratch.path().join("data-w1");
     saved.restore_worker(&data)?;
-    fixture.source.run(&SINCE).await?;
+    fixture.source.run(&AFTER_KILL).await?;
     assert_eq!(
-        rows(&fixture.target, "SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
+        query_rows(&fixture.target, "SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
         ["'intent'"]
     );
     let chunks =
-        rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'").await?;
+        query_rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'")
+            .await?;
     assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
-    fixture.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED}")]).await?;
+    fixture.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED_ROW}")]).await?;
     // A validation that started from scratch could not reach this count.
     fixture.target.run(&["UPDATE dm_meta.t1_validation SET inserted = 1000"]).await?;
 
     fixture.start_worker()?;
-    let stale = fixture.leader(TERM - 1).await?.refusal().await?;
+    let stale = fixture.leader(TERM - 1).await?.wait_for_rejection().await?;
     assert!(stale.contains(&format!("already accepted term {TERM}")), "{stale}");
     let leader = fixture.leader(TERM + 1).await?;
-    leader.assign(tasks(&mut fixture, 2, MetaStage::MetaCreated)).await?;
+    leader.assign(bind_both_tasks(&mut fixture, 2, MetaStage::MetaCreated)).await?;
     for task in ["t1", "t2"] {
-        until_sync(&leader, task).await?;
+        wait_for_sync_unit(&leader, task).await?;
     }
     // A statement on a whole database waits for all rows before it.
     for schema in ["shop", "big"] {
@@ -211,24 +217,29 @@ async fn goes_on(case: Case) -> Result<()> {
             format!("CREATE TABLE {schema}.last (v INT)"),
         );
         fixture.source.run(&[&barrier, &last]).await?;
-        until_row(&fixture.target, &format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
+        wait_for_row(&fixture.target, &format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
     }
     for table in ["shop.a", "shop.b", "shop.e", "shop.n", "big.a"] {
         let all = format!("SELECT * FROM {table}");
-        same(&fixture, &all, &all).await?;
+        assert_same_rows(&fixture, &all, &all).await?;
     }
-    let others = format!("SELECT id, LENGTH(v), CRC32(v) FROM big.k WHERE NOT {COPIED}");
-    same(&fixture, &others, &others).await?;
+    let others = format!("SELECT id, LENGTH(v), CRC32(v) FROM big.k WHERE NOT {COPIED_ROW}");
+    assert_same_rows(&fixture, &others, &others).await?;
     assert_eq!(
-        rows(&fixture.target, &format!("SELECT v FROM big.k WHERE {COPIED}")).await?,
+        query_rows(&fixture.target, &format!("SELECT v FROM big.k WHERE {COPIED_ROW}")).await?,
         ["'copied once'"]
     );
-    let keeps_counting = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > 1000);
-    assert_eq!(seen(&leader.until("the validation resumes", DEADLINE, keeps_counting).await?).errors_new, 0);
+    let keeps_counting =
+        |s: &SubtaskReport| validation_report(s).processed.is_some_and(|p| p.inserted > 1000);
+    assert_eq!(
+        validation_report(&leader.wait_for_subtask("the validation resumes", TIMEOUT, keeps_counting).await?)
+            .errors_new,
+        0
+    );
 
-    let (file, _) = fixture.end().await?;
+    let (file, _) = fixture.binlog_end().await?;
     let relay =
-        leader.until_relay("the relay log", |r| r.is_some_and(|r| r.relay_binlog.contains(&file))).await?;
+        leader.wait_for_relay("the relay log", |r| r.is_some_and(|r| r.relay_binlog.contains(&file))).await?;
     // MariaDB is identified by host and port, so the saved relay log may count as another server's and be
     // restarted.
     if case.1 == Flavor::MySql {
@@ -242,15 +253,15 @@ async fn goes_on(case: Case) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_resumes_by_gtid() -> Result<()> {
-    goes_on(MARIADB).await
+    resume_from_fixture(MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_gtid() -> Result<()> {
-    goes_on(MYSQL).await
+    resume_from_fixture(MYSQL).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_position() -> Result<()> {
-    goes_on(POSITIONS).await
+    resume_from_fixture(POSITIONS).await
 }

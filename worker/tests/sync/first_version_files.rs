@@ -10,7 +10,7 @@ use dm_tests::Database;
 use mysql_async::{Row, Value, prelude::Queryable};
 
 /// A longer run of the letter `x` is saved as a call of REPEAT.
-const RUN: usize = 100;
+const MAX_LITERAL_RUN: usize = 100;
 
 pub struct SavedFiles(PathBuf);
 
@@ -41,7 +41,7 @@ impl SavedFiles {
                 let create: (String, String) = conn.query_first(show).await?.context("no table")?;
                 lines.push(create.1.lines().map(str::trim).collect::<Vec<_>>().join(" "));
                 let rows: Vec<Row> = conn.query(format!("SELECT * FROM {schema}.{table}")).await?;
-                let tuple = |row: Row| row.unwrap().iter().map(literal).collect::<Vec<_>>().join(",");
+                let tuple = |row: Row| row.unwrap().iter().map(sql_literal).collect::<Vec<_>>().join(",");
                 let tuples: Vec<String> = rows.into_iter().map(|row| format!("({})", tuple(row))).collect();
                 // One row per line keeps the meta tables readable.
                 for batch in tuples.chunks(if *schema == "dm_meta" { 1 } else { 500 }) {
@@ -61,7 +61,7 @@ impl SavedFiles {
     /// Stops the source and saves its binlog.
     pub async fn save_binlog(&self, source: &mut Database) -> Result<()> {
         source.stop().await?;
-        copy(&source.dir().join("data"), &self.0.join("source"), &is_of_binlog)
+        copy_matching(&source.dir().join("data"), &self.0.join("source"), &is_binlog_or_uuid_file)
     }
 
     /// Restarts the source with the saved binlog, and on MySQL with the matching server UUID.
@@ -70,34 +70,34 @@ impl SavedFiles {
         let data = source.dir().join("data");
         for entry in fs::read_dir(&data)? {
             let path = entry?.path();
-            if is_of_binlog(&path) {
+            if is_binlog_or_uuid_file(&path) {
                 fs::remove_file(path)?;
             }
         }
-        copy(&self.0.join("source"), &data, &is_of_binlog)?;
+        copy_matching(&self.0.join("source"), &data, &is_binlog_or_uuid_file)?;
         source.restart().await
     }
 
     pub fn save_worker(&self, data_dir: &Path) -> Result<()> {
-        copy(data_dir, &self.0.join("worker"), &|_| true)
+        copy_matching(data_dir, &self.0.join("worker"), &|_| true)
     }
 
     pub fn restore_worker(&self, data_dir: &Path) -> Result<()> {
-        copy(&self.0.join("worker"), data_dir, &|_| true)
+        copy_matching(&self.0.join("worker"), data_dir, &|_| true)
     }
 }
 
-fn is_of_binlog(path: &Path) -> bool {
+fn is_binlog_or_uuid_file(path: &Path) -> bool {
     path.file_stem().is_some_and(|stem| stem == "binlog") || path.ends_with("auto.cnf")
 }
 
-fn copy(from: &Path, to: &Path, wanted: &dyn Fn(&Path) -> bool) -> Result<()> {
+fn copy_matching(from: &Path, to: &Path, wanted: &dyn Fn(&Path) -> bool) -> Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
         let entry = entry?;
         let (path, to) = (entry.path(), to.join(entry.file_name()));
         match (wanted(&path), path.is_dir()) {
-            (true, true) => copy(&path, &to, wanted)?,
+            (true, true) => copy_matching(&path, &to, wanted)?,
             (true, false) => fs::write(to, fs::read(path)?)?,
             (false, _) => {}
         }
@@ -105,9 +105,9 @@ fn copy(from: &Path, to: &Path, wanted: &dyn Fn(&Path) -> bool) -> Result<()> {
     Ok(())
 }
 
-fn literal(value: &Value) -> String {
+fn sql_literal(value: &Value) -> String {
     match value {
-        Value::Bytes(bytes) if bytes.len() > RUN && bytes.iter().all(|b| *b == b'x') => {
+        Value::Bytes(bytes) if bytes.len() > MAX_LITERAL_RUN && bytes.iter().all(|b| *b == b'x') => {
             format!("REPEAT('x',{})", bytes.len())
         }
         other => other.as_sql(false),

@@ -7,16 +7,16 @@ use std::{
 use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, CheckRequest, CheckResponse, MetaStage, SourceReport, Stage, Subtask};
 use dm_tests::{
-    Database, DatabaseOptions, Diff, Flavor, Program, Running, SOURCE_USER, Scratch, ServerChoice, StandIn,
-    Switch, TARGET_USER, compare_databases, free_port, start_source_and_target, wait_until,
+    ChildProcess, Database, DatabaseOptions, Diff, Flavor, Program, SOURCE_USER, Scratch, ServerChoice,
+    StandIn, Switch, TARGET_USER, compare_databases, free_port, start_source_and_target, wait_until,
 };
 use mysql_async::prelude::Queryable;
 
-use crate::leader::{Leader, check};
+use crate::leader::{Leader, request_pre_check};
 
 pub const CLUSTER: &str = "cluster-1";
 pub const TASK: &str = "t1";
-pub const CAUGHT_UP: Duration = Duration::from_secs(60);
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A source, a target and a worker without a cluster: the test itself acts as the leader.
 pub struct WorkerFixture {
@@ -25,8 +25,8 @@ pub struct WorkerFixture {
     /// The TiDB stand-in between the worker and the target, if `RAFT_DM_STAND_IN` is set.
     stand_in: Option<StandIn>,
     pub scratch: Scratch,
-    worker: Option<Running>,
-    second: Option<Running>,
+    worker: Option<ChildProcess>,
+    second_worker: Option<ChildProcess>,
     pub address: String,
     rules: String,
     /// The `meta` lines of the task's instance, which set the start position.
@@ -47,7 +47,7 @@ pub struct WorkerFixture {
     /// The value of `RAFT_DM_BROKEN` at the worker's next start.
     pub broken: &'static str,
     /// Whether the worker's next start enables failpoints. See [`WorkerFixture::hold`].
-    pub holds: bool,
+    pub enable_failpoints: bool,
     /// Extra arguments for the worker's next start.
     pub arguments: &'static [&'static str],
     /// The binary for the worker's next start.
@@ -90,7 +90,7 @@ impl WorkerFixture {
             target,
             scratch: Scratch::new("worker")?,
             worker: None,
-            second: None,
+            second_worker: None,
             address,
             rules: String::new(),
             start: String::new(),
@@ -102,7 +102,7 @@ impl WorkerFixture {
             source_lines: "",
             target_lines: "",
             broken: "",
-            holds: false,
+            enable_failpoints: false,
             arguments: &[],
             program: dm_tests::program_path!("dm-worker"),
         };
@@ -112,31 +112,31 @@ impl WorkerFixture {
     }
 
     /// Starts two MariaDB servers with GTIDs, and calls [`Self::replicate_keyless_table`].
-    pub async fn following() -> Result<(Self, Leader)> {
+    pub async fn start_replicating() -> Result<(Self, Leader)> {
         let fixture = Self::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-        let leader = fixture.followed().await?;
+        let leader = fixture.replicate_keyless_table().await?;
         Ok((fixture, leader))
     }
 
     /// Starts the task and replicates `shop.n`, a table without a key that has two equal rows.
-    pub async fn followed(&self) -> Result<Leader> {
-        let leader = self.sync(1, 1, MetaStage::MetaNone).await?;
+    pub async fn replicate_keyless_table(&self) -> Result<Leader> {
+        let leader = self.start_sync(1, 1, MetaStage::MetaNone).await?;
         let rows =
             ["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)", "INSERT INTO shop.n VALUES (1), (1)"];
         self.source.run(&rows).await?;
-        self.caught_up().await?;
+        self.wait_caught_up().await?;
         Ok(leader)
     }
 
     /// Sets the task's rules: `instance` has lines of its `mysql-instances` entry, and `sections` has
     /// top-level sections.
-    pub fn with_rules(&mut self, instance: &str, sections: &str) {
+    pub fn set_rules(&mut self, instance: &str, sections: &str) {
         self.rules = format!("{instance}\u{0}{sections}");
     }
 
     /// Sets the task's start position to the current end of the source's binlog.
     pub async fn mark_start(&mut self) -> Result<()> {
-        let (file, pos) = self.end().await?;
+        let (file, pos) = self.binlog_end().await?;
         self.start = format!("    meta:\n      binlog-name: {file}\n      binlog-pos: {pos}\n");
         Ok(())
     }
@@ -150,7 +150,7 @@ impl WorkerFixture {
     }
 
     /// Returns the file and position of the current end of the source's binlog.
-    pub async fn end(&self) -> Result<(String, u64)> {
+    pub async fn binlog_end(&self) -> Result<(String, u64)> {
         let mut conn = self.source.conn().await?;
         let sql = self.source.server().show_binlog_status();
         let row: mysql_async::Row = conn.query_first(sql).await?.context("no binlog")?;
@@ -172,7 +172,7 @@ impl WorkerFixture {
 
     /// Stops the task and starts it as a new task, as `start-task` does. `configure` can change the subtask
     /// first.
-    pub async fn start_anew(
+    pub async fn recreate_task(
         &self,
         leader: &Leader,
         epoch: u64,
@@ -182,8 +182,8 @@ impl WorkerFixture {
         let mut reports = leader.reports.clone();
         let ended = |s: &SourceReport| s.subtasks.iter().all(|t| t.stage() == Stage::Stopped);
         let gone = reports.wait_for(|r| r.sources.iter().all(ended));
-        tokio::time::timeout(CAUGHT_UP, gone).await.context("the task did not stop")??;
-        let mut sources = self.bound(epoch, MetaStage::MetaNone);
+        tokio::time::timeout(CATCH_UP_TIMEOUT, gone).await.context("the task did not stop")??;
+        let mut sources = self.bound_sources(epoch, MetaStage::MetaNone);
         configure(&mut sources[0].subtasks[0]);
         leader.assign(sources).await
     }
@@ -210,42 +210,43 @@ impl WorkerFixture {
         self.mode = mode;
         self.start.clear();
         let section = format!("loaders:\n  files:\n    dir: {}\n", dir.display());
-        self.with_rules("    loader-config-name: files\n", &section);
+        self.set_rules("    loader-config-name: files\n", &section);
     }
 
     /// Appends to the rules of [`Self::set_rules`].
-    pub fn with_more_rules(&mut self, instance: &str, sections: &str) {
+    pub fn add_rules(&mut self, instance: &str, sections: &str) {
         let (before, rest) = self.rules.split_once('\u{0}').unwrap_or(("", ""));
         self.rules = format!("{before}{instance}\u{0}{rest}{sections}");
     }
 
     /// Makes the task incremental from this binlog position, and clears its rules.
-    pub fn follow_from(&mut self, file: &str, pos: &str) -> Result<()> {
+    pub fn replicate_from(&mut self, file: &str, pos: &str) -> Result<()> {
         self.mode = "incremental";
-        self.with_rules("", "");
+        self.set_rules("", "");
         self.start_at(&format!("({file}, {pos})"))
     }
 
     pub fn start_worker(&mut self) -> Result<()> {
-        self.worker = Some(self.process("w1", &self.address, &self.log())?);
+        self.worker = Some(self.spawn_worker("w1", &self.address, &self.log_path())?);
         Ok(())
     }
 
     /// Starts a second worker process, `w2`, and returns its address.
     pub fn start_second(&mut self) -> Result<String> {
         let address = format!("127.0.0.1:{}", free_port());
-        self.second = Some(self.process("w2", &address, &self.scratch.path().join("second.log"))?);
+        self.second_worker =
+            Some(self.spawn_worker("w2", &address, &self.scratch.path().join("second.log"))?);
         Ok(address)
     }
 
     /// Kills the second worker process, if there is one.
     pub fn kill_second(&mut self) -> Result<()> {
-        self.second.take().map_or(Ok(()), |mut second| second.kill9())
+        self.second_worker.take().map_or(Ok(()), |mut second| second.kill9())
     }
 
-    fn process(&self, name: &str, address: &str, log: &Path) -> Result<Running> {
+    fn spawn_worker(&self, name: &str, address: &str, log: &Path) -> Result<ChildProcess> {
         let mut program = Program::new(&self.program);
-        if self.holds {
+        if self.enable_failpoints {
             program = program.env("RAFT_DM_HOLD_DIR", self.scratch.path().join("holds"));
         }
         program
@@ -272,14 +273,14 @@ impl WorkerFixture {
     }
 
     /// Blocks every thread that reaches this failpoint, so nothing after it runs before the worker is killed.
-    pub fn hold_everybody(&self, failpoint: &str) -> Result<()> {
+    pub fn hold_all(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "everybody")?)
     }
 
     /// Waits until the worker is blocked at this failpoint.
-    pub async fn held(&self, failpoint: &str) -> Result<()> {
+    pub async fn wait_until_held(&self, failpoint: &str) -> Result<()> {
         let held = self.hold_file(&format!("{failpoint}.held"))?;
-        wait_until(CAUGHT_UP, failpoint, || async { Ok(held.exists()) }).await
+        wait_until(CATCH_UP_TIMEOUT, failpoint, || async { Ok(held.exists()) }).await
     }
 
     /// Unblocks the worker at this failpoint.
@@ -289,17 +290,17 @@ impl WorkerFixture {
 
     /// Waits until the worker is blocked at this failpoint, then kills and restarts it.
     pub async fn kill_at(&mut self, failpoint: &str) -> Result<()> {
-        self.held(failpoint).await?;
+        self.wait_until_held(failpoint).await?;
         self.worker().kill9()?;
         self.release(failpoint)?;
         self.start_worker()
     }
 
-    pub fn log(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.scratch.path().join("worker.log")
     }
 
-    pub fn worker(&mut self) -> &mut Running {
+    pub fn worker(&mut self) -> &mut ChildProcess {
         self.worker.as_mut().expect("a worker is running")
     }
 
@@ -341,7 +342,7 @@ impl WorkerFixture {
     }
 
     /// Returns the assignment that binds the source to the worker and runs the task.
-    pub fn bound(&self, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
+    pub fn bound_sources(&self, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
         vec![BoundSource {
             source_id: "s1".to_owned(),
             epoch,
@@ -361,11 +362,11 @@ impl WorkerFixture {
     }
 
     /// Opens a leader session, assigns the task, and waits until its sync unit runs.
-    pub async fn sync(&self, term: u64, epoch: u64, meta: MetaStage) -> Result<Leader> {
+    pub async fn start_sync(&self, term: u64, epoch: u64, meta: MetaStage) -> Result<Leader> {
         let leader = self.leader(term).await?;
-        leader.assign(self.bound(epoch, meta)).await?;
+        leader.assign(self.bound_sources(epoch, meta)).await?;
         leader
-            .until("the sync unit runs", Duration::from_secs(60), |s| {
+            .wait_for_subtask("the sync unit runs", Duration::from_secs(60), |s| {
                 assert!(s.errors.is_empty(), "{:?}", s.errors);
                 s.unit == "Sync" && s.stage() == Stage::Running
             })
@@ -380,13 +381,13 @@ impl WorkerFixture {
 
     /// Pauses the task and waits until the worker reports it as paused.
     pub async fn pause(&self, leader: &Leader) -> Result<()> {
-        leader.change(|s| s.set_desired(Stage::Paused)).await?;
-        leader.until_stage(Stage::Paused).await.map(drop)
+        leader.update_subtask(|s| s.set_desired(Stage::Paused)).await?;
+        leader.wait_for_stage(Stage::Paused).await.map(drop)
     }
 
     pub async fn resume(&self, leader: &Leader) -> Result<()> {
         leader
-            .change(|s| {
+            .update_subtask(|s| {
                 s.set_desired(Stage::Running);
                 s.resume_serial += 1;
             })
@@ -396,7 +397,7 @@ impl WorkerFixture {
     /// Waits until the target has all current changes of the source, by writing a marker row. An ALTER
     /// DATABASE precedes the marker because it waits for the rows of all other tables, which could otherwise
     /// arrive later.
-    pub async fn caught_up(&self) -> Result<()> {
+    pub async fn wait_caught_up(&self) -> Result<()> {
         self.source
             .run(&[
                 "CREATE DATABASE IF NOT EXISTS marker",
@@ -408,7 +409,7 @@ impl WorkerFixture {
         let mut conn = self.source.conn().await?;
         let newest: i64 = conn.query_first("SELECT MAX(id) FROM marker.m").await?.context("no marker")?;
         conn.disconnect().await?;
-        wait_until(CAUGHT_UP, "the marker row on the target", || async {
+        wait_until(CATCH_UP_TIMEOUT, "the marker row on the target", || async {
             let mut conn = self.target.conn().await?;
             // The stream may not have created the table yet.
             let seen: Option<Option<i64>> =
@@ -417,23 +418,25 @@ impl WorkerFixture {
             Ok(seen.flatten() >= Some(newest))
         })
         .await
-        .with_context(|| std::fs::read_to_string(self.log()).unwrap_or_default())
+        .with_context(|| std::fs::read_to_string(self.log_path()).unwrap_or_default())
     }
 }
 
 /// Runs a query and returns its rows as sorted text, including duplicates.
-pub async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
+pub async fn query_rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     let mut conn = database.conn().await?;
     let rows: Vec<mysql_async::Row> = conn.query(sql).await?;
     conn.disconnect().await?;
     // The driver's `Debug` output would show only the first bytes of each value.
-    let mut rows: Vec<String> =
-        rows.into_iter().map(|r| r.unwrap().iter().map(text).collect::<Vec<_>>().join(", ")).collect();
+    let mut rows: Vec<String> = rows
+        .into_iter()
+        .map(|r| r.unwrap().iter().map(format_value).collect::<Vec<_>>().join(", "))
+        .collect();
     rows.sort();
     Ok(rows)
 }
 
-fn text(value: &mysql_async::Value) -> String {
+fn format_value(value: &mysql_async::Value) -> String {
     match value {
         mysql_async::Value::Bytes(bytes) => format!("'{}'", bytes.escape_ascii()),
         other => format!("{other:?}"),
@@ -441,9 +444,9 @@ fn text(value: &mysql_async::Value) -> String {
 }
 
 /// Asserts that a query on the source and a query on the target return the same rows, in any order.
-pub async fn same(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
-    let left = rows(&fixture.source, source_query).await?;
-    let right = rows(&fixture.target, target_query).await?;
+pub async fn assert_same_rows(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
+    let left = query_rows(&fixture.source, source_query).await?;
+    let right = query_rows(&fixture.target, target_query).await?;
     assert_eq!(left.len(), right.len(), "{source_query}: number of rows");
     for (l, r) in left.iter().zip(&right) {
         assert_eq!(l, r, "{source_query}");
@@ -452,12 +455,12 @@ pub async fn same(fixture: &WorkerFixture, source_query: &str, target_query: &st
 }
 
 /// Runs the pre-check of the fixture's task.
-pub async fn checked(fixture: &WorkerFixture) -> Result<CheckResponse> {
+pub async fn run_pre_check(fixture: &WorkerFixture) -> Result<CheckResponse> {
     let request = CheckRequest {
         source_id: "s1".to_owned(),
         source_config: fixture.source_config(),
         task_config: fixture.task_config(),
         ..CheckRequest::default()
     };
-    check(&fixture.address, request).await
+    request_pre_check(&fixture.address, request).await
 }

@@ -4,8 +4,8 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{Pair, Server, pairs};
 
 use crate::{
-    fixture::{CAUGHT_UP, WorkerFixture, checked, rows},
-    value_edge_cases::{assert_same, into_tidb, run, started, stopped},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check},
+    value_edge_cases::{assert_same, run_as_utf8mb4, start_task, tidb_fixture, wait_for_code_and_error},
 };
 
 /// `simple` is evaluated by the worker, `mixed` by the servers.
@@ -25,8 +25,11 @@ async fn write_in_zones(fixture: &WorkerFixture, first: usize) -> Result<()> {
         );
         let [simple, mixed] =
             ["simple", "mixed"].map(|table| format!("INSERT INTO d.{table} (id, ts, n) VALUES {values}"));
-        run(&fixture.source, &["SET sql_mode = ''", &format!("SET time_zone = '{zone}'"), &simple, &mixed])
-            .await?;
+        run_as_utf8mb4(
+            &fixture.source,
+            &["SET sql_mode = ''", &format!("SET time_zone = '{zone}'"), &simple, &mixed],
+        )
+        .await?;
     }
     Ok(())
 }
@@ -35,17 +38,17 @@ async fn write_in_zones(fixture: &WorkerFixture, first: usize) -> Result<()> {
 async fn stored_generated_columns_keep_the_values_of_the_time_zone_that_wrote_them() -> Result<()> {
     for (source, target) in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_57] {
         let mut fixture = WorkerFixture::start(source, target, true).await?;
-        run(&fixture.source, &GENERATED_TABLES).await?;
+        run_as_utf8mb4(&fixture.source, &GENERATED_TABLES).await?;
         write_in_zones(&fixture, 0).await?;
         fixture.load_first();
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         write_in_zones(&fixture, 100).await?;
         for table in ["simple", "mixed"] {
             let update = format!("UPDATE d.{table} SET n = n + 1, ts = ts + INTERVAL 0 DAY WHERE id % 2 = 0");
             let delete = format!("DELETE FROM d.{table} WHERE id IN (1, 101)");
             fixture.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
         }
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
         assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
     }
@@ -67,14 +70,18 @@ async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row
         .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), zone, &insert("loaded")])
         .await?;
     fixture.load_first();
-    let leader = started(&fixture).await?;
+    let leader = start_task(&fixture).await?;
     for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
-        let (code, error) = stopped(&leader).await?;
+        let (code, error) = wait_for_code_and_error(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
         fixture.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
         fixture.resume(&leader).await?;
-        leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        fixture.caught_up().await?;
+        leader
+            .wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| {
+                s.unit == "Sync" && s.stage() == Stage::Running
+            })
+            .await?;
+        fixture.wait_caught_up().await?;
         assert_same(&fixture, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
         if table == "loaded" {
             fixture.source.run(&[zone, &insert("streamed")]).await?;
@@ -94,27 +101,31 @@ async fn assert_stops_and_recovers(
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     let create = |table| format!("CREATE TABLE d.{table} (id INT PRIMARY KEY, {columns} STORED)");
     let insert = |table| format!("INSERT INTO d.{table} (id, c) VALUES (1, NULL), (2, {value})");
-    run(
+    run_as_utf8mb4(
         &fixture.source,
         &[setting, "CREATE DATABASE d", &create("loaded"), &create("streamed"), &insert("loaded")],
     )
     .await?;
     fixture.load_first();
-    let leader = started(&fixture).await?;
+    let leader = start_task(&fixture).await?;
     for table in ["loaded", "streamed"] {
-        let (code, error) = stopped(&leader).await?;
+        let (code, error) = wait_for_code_and_error(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}` (`g`)")), "{error}");
-        assert!(rows(&fixture.target, &format!("SELECT id FROM d.{table}")).await?.is_empty());
-        let report = leader.until("an error", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
+        assert!(query_rows(&fixture.target, &format!("SELECT id FROM d.{table}")).await?.is_empty());
+        let report = leader.wait_for_subtask("an error", CATCH_UP_TIMEOUT, |s| !s.errors.is_empty()).await?;
         let advice = &report.errors[0].workaround;
         fixture.target.run(&[advice.split('"').nth(1).context("no statement")?]).await?;
         fixture.resume(&leader).await?;
-        leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        fixture.caught_up().await?;
+        leader
+            .wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| {
+                s.unit == "Sync" && s.stage() == Stage::Running
+            })
+            .await?;
+        fixture.wait_caught_up().await?;
         assert_same(&fixture, &format!("SELECT id, g FROM d.{table}")).await?;
         if table == "loaded" {
             // The settings of the session that opens a table determine its generated values.
-            run(&fixture.source, &[setting, "FLUSH LOCAL TABLES", &insert("streamed")]).await?;
+            run_as_utf8mb4(&fixture.source, &[setting, "FLUSH LOCAL TABLES", &insert("streamed")]).await?;
         }
     }
     Ok(())
@@ -173,13 +184,13 @@ async fn assert_equal_values_pass(mut fixture: WorkerFixture, source: Server) ->
             ids.map(|id| format!("({id} % 300, 'é', {id}, 'it''s é', '2025-07-01 00:30:00.5')")).collect();
         format!("INSERT INTO d.t (n, k, id, s, ts) VALUES {}", values.join(","))
     };
-    run(
+    run_as_utf8mb4(
         &fixture.source,
         &["CREATE DATABASE d", &create, &insert(0..250), "INSERT INTO d.t (k, id) VALUES ('', 0)"],
     )
     .await?;
     fixture.load_first();
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     let changes = [
         "BEGIN",
         &insert(250..500),
@@ -191,8 +202,8 @@ async fn assert_equal_values_pass(mut fixture: WorkerFixture, source: Server) ->
         "SET binlog_row_image = 'MINIMAL'",
         "UPDATE d.t SET n = 5 WHERE id < 9",
     ];
-    run(&fixture.source, &changes).await?;
-    fixture.caught_up().await?;
+    run_as_utf8mb4(&fixture.source, &changes).await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT HEX(k), id, gi, gd, gb + 0, gy, gt, ga, HEX(CONVERT(gc USING utf8mb4)), HEX(gv), MD5(gl), ge, gs FROM d.t").await
 }
 
@@ -203,7 +214,7 @@ async fn equal_values_of_every_type_pass_the_check() -> Result<()> {
             .await
             .context(source)?;
     }
-    let (fixture, _tidb) = into_tidb(Server::MariaDb, &[]).await?;
+    let (fixture, _tidb) = tidb_fixture(Server::MariaDb, &[]).await?;
     assert_equal_values_pass(fixture, Server::MariaDb).await
 }
 
@@ -214,7 +225,7 @@ async fn values_follow_the_global_variables_of_the_source() -> Result<()> {
         let mut fixture = WorkerFixture::start(source, target, true).await?;
         let globals = "SET GLOBAL lc_time_names = 'de_DE', GLOBAL div_precision_increment = 20, GLOBAL default_week_format = 3";
         fixture.source.run(&[globals]).await?;
-        let items = checked(&fixture).await?.items.into_iter();
+        let items = run_pre_check(&fixture).await?.items.into_iter();
         let warnings: Vec<_> =
             items.filter(|item| item.name == "target_session" && item.state == "warning").collect();
         assert_eq!(warnings.len(), 3, "{warnings:?}");
@@ -228,13 +239,13 @@ async fn values_follow_the_global_variables_of_the_source() -> Result<()> {
             .run(&["CREATE DATABASE d", create, "INSERT INTO d.t (id) VALUES (1)", "FLUSH LOCAL TABLES"])
             .await?;
         fixture.load_first();
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.caught_up().await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.wait_caught_up().await?;
         fixture.source.run(&["INSERT INTO d.t (id) VALUES (8)"]).await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         assert_same(&fixture, "SELECT * FROM d.t").await?;
         let query = "SELECT COUNT(*) FROM d.t WHERE q - id DIV 7 = 0.14285714285714285714 AND m <> 'July'";
-        assert_eq!(rows(&fixture.source, query).await?, ["'2'"]);
+        assert_eq!(query_rows(&fixture.source, query).await?, ["'2'"]);
     }
     Ok(())
 }
@@ -242,9 +253,9 @@ async fn values_follow_the_global_variables_of_the_source() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_names_tables_whose_values_cannot_be_compared() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
-    run(&fixture.source, &GENERATED_TABLES).await?;
+    run_as_utf8mb4(&fixture.source, &GENERATED_TABLES).await?;
     fixture.load_first();
-    let items = checked(&fixture).await?.items;
+    let items = run_pre_check(&fixture).await?.items;
     let warning =
         items.iter().find(|item| item.message.contains("stored generated columns")).context("no warning")?;
     assert!(warning.state == "warning" && warning.message.ends_with(": `d`.`simple`"), "{warning:?}");
@@ -256,16 +267,16 @@ async fn the_pre_check_names_tables_whose_values_cannot_be_compared() -> Result<
 async fn an_update_of_rows_that_differ_on_the_target_passes_the_check() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
     let create = "CREATE TABLE d.t (id INT PRIMARY KEY, a INT, b INT, g INT AS (a + b) STORED)";
-    run(
+    run_as_utf8mb4(
         &fixture.source,
         &["CREATE DATABASE d", create, "INSERT INTO d.t (id, a, b) VALUES (1, 1, 1), (2, 2, 2)"],
     )
     .await?;
     fixture.load_first();
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.caught_up().await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.wait_caught_up().await?;
     fixture.target.run(&["UPDATE d.t SET a = 0"]).await?;
     fixture.source.run(&["UPDATE d.t SET b = b + 10"]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.t").await
 }

@@ -7,10 +7,10 @@ use dm_tests::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{CAUGHT_UP, WorkerFixture, checked};
+use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture, run_pre_check};
 
 /// Global settings that could disturb a migration. Each server gets the variables that it supports.
-const AWKWARD: [(&str, &str); 43] = [
+const AWKWARD_SETTINGS: [(&str, &str); 43] = [
     ("alter_algorithm", "'INSTANT'"),
     ("auto_increment_increment", "7"),
     ("autocommit", "0"),
@@ -57,16 +57,18 @@ const AWKWARD: [(&str, &str); 43] = [
 ];
 
 /// Applies the awkward settings. Returns a session that was opened earlier and so keeps the usual ones.
-async fn make_awkward(server: &Database) -> Result<Conn> {
+async fn apply_awkward_settings(server: &Database) -> Result<Conn> {
     let mut conn = server.conn().await?;
     let known: Vec<(String, String)> = conn.query("SHOW GLOBAL VARIABLES").await?;
-    for (name, value) in AWKWARD.iter().filter(|(name, _)| known.iter().any(|(known, _)| known == name)) {
+    for (name, value) in
+        AWKWARD_SETTINGS.iter().filter(|(name, _)| known.iter().any(|(known, _)| known == name))
+    {
         conn.query_drop(format!("SET GLOBAL {name} = {value}")).await.context(*name)?;
     }
     Ok(conn)
 }
 
-async fn table(conn: &mut Conn, name: &str) -> Result<Vec<Vec<mysql_async::Value>>> {
+async fn table_rows(conn: &mut Conn, name: &str) -> Result<Vec<Vec<mysql_async::Value>>> {
     let rows: Vec<mysql_async::Row> = conn.query(format!("SELECT * FROM shop.{name} ORDER BY 1")).await?;
     Ok(rows.into_iter().map(mysql_async::Row::unwrap).collect())
 }
@@ -95,12 +97,12 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
             .await?;
     }
     let (mut source, mut target) =
-        tokio::try_join!(make_awkward(&fixture.source), make_awkward(&fixture.target))?;
+        tokio::try_join!(apply_awkward_settings(&fixture.source), apply_awkward_settings(&fixture.target))?;
     fixture.load_first();
 
     // MySQL 8 reserves two of the variables. The pre-check names both, and its advice removes the warnings.
     let warnings = async || -> Result<Vec<_>> {
-        let items = checked(&fixture).await?.items.into_iter();
+        let items = run_pre_check(&fixture).await?.items.into_iter();
         Ok(items.filter(|item| item.name == "target_session" && item.state != "success").collect())
     };
     let reserved = warnings().await?;
@@ -117,10 +119,10 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
     }
     assert_eq!(warnings().await?, []);
     let failures: Vec<_> =
-        checked(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+        run_pre_check(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
     assert_eq!(failures, []);
 
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     for sql in [
         "UPDATE shop.keyless SET v = 3 LIMIT 1",
         "DELETE FROM shop.keyless WHERE v = 2",
@@ -138,13 +140,16 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
         source.query_first(fixture.source.server().show_binlog_status()).await?.context("no binlog")?;
     let end = format!(", {})", status.get::<u64, _>(1).context("no position")?);
     leader
-        .until("the stream reaches the end", CAUGHT_UP, |report| {
+        .wait_for_subtask("the stream reaches the end", CATCH_UP_TIMEOUT, |report| {
             assert_eq!(report.errors, []);
             report.sync.as_ref().is_some_and(|sync| sync.reached_end && sync.applied_binlog.ends_with(&end))
         })
         .await?;
     for name in ["large", "keyless", "gipk", "later"] {
-        assert!(table(&mut source, name).await? == table(&mut target, name).await?, "{name} differs");
+        assert!(
+            table_rows(&mut source, name).await? == table_rows(&mut target, name).await?,
+            "{name} differs"
+        );
     }
     let engines = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
     assert_eq!(target.query::<String, _>(engines).await?, ["InnoDB"]);

@@ -5,7 +5,11 @@ use rand::{RngExt as _, rngs::StdRng};
 use tokio::sync::watch;
 
 /// Alters `e1` and `e2` after every few committed transactions, until the writers end.
-pub async fn alter(opts: Opts, mut random: StdRng, mut committed: watch::Receiver<u64>) -> Result<()> {
+pub async fn alter_periodically(
+    opts: Opts,
+    mut random: StdRng,
+    mut committed: watch::Receiver<u64>,
+) -> Result<()> {
     let mut conn = Conn::new(opts).await?;
     conn.query_drop("SET lock_wait_timeout = 2").await?;
     let mut columns = [Vec::new(), Vec::new()];

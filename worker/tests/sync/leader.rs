@@ -16,16 +16,16 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
-const CONNECT: Duration = Duration::from_secs(20);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
-struct State {
+struct LeaderState {
     authority: Authority,
     assignment: Assignment,
 }
 
 /// An open session to a worker. It commits requested meta stages automatically, as a real leader does.
 pub struct Leader {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<LeaderState>>,
     down: mpsc::Sender<Down>,
     pub reports: watch::Receiver<Report>,
     task: JoinHandle<()>,
@@ -33,8 +33,8 @@ pub struct Leader {
 }
 
 /// Connects to the worker, retrying until its port is open.
-async fn channel(address: &str) -> Result<Channel> {
-    wait_until_value(CONNECT, "the worker's port", || async {
+async fn connect_to_worker(address: &str) -> Result<Channel> {
+    wait_until_value(SESSION_TIMEOUT, "the worker's port", || async {
         Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await.ok())
     })
     .await
@@ -43,21 +43,22 @@ async fn channel(address: &str) -> Result<Channel> {
 impl Leader {
     /// Opens a session; the incarnation is learned from the worker's hello.
     pub async fn open(address: &str, worker: &str, cluster: &str, term: u64) -> Result<Self> {
-        let mut client = WorkerSessionClient::new(channel(address).await?);
+        let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
         let (down, stream) = mpsc::channel(64);
         let opening = async {
             let mut ups = client.session(ReceiverStream::new(stream)).await?.into_inner();
             let hello = ups.message().await?.context("no hello")?;
             anyhow::Ok((ups, hello))
         };
-        let (mut ups, hello) = tokio::time::timeout(CONNECT, opening).await.context("no session")??;
+        let (mut ups, hello) =
+            tokio::time::timeout(SESSION_TIMEOUT, opening).await.context("no session")??;
         let revision = match &hello.body {
             Some(up::Body::Hello(h)) => {
                 h.seen.as_ref().filter(|s| s.term == term).map_or(1, |s| s.revision + 1)
             }
             _ => 1,
         };
-        let state = Arc::new(Mutex::new(State {
+        let state = Arc::new(Mutex::new(LeaderState {
             authority: Authority { cluster_id: cluster.to_owned(), term, revision, ..Default::default() },
             assignment: Assignment {
                 worker: worker.to_owned(),
@@ -102,23 +103,23 @@ impl Leader {
         let message = {
             let mut state = self.state.lock();
             state.assignment.sources = sources;
-            state.message()
+            state.next_assignment_message()
         };
-        Ok(self.down.send_timeout(message, CONNECT).await?)
+        Ok(self.down.send_timeout(message, SESSION_TIMEOUT).await?)
     }
 
     /// Changes the only subtask's desired state.
-    pub async fn change(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
+    pub async fn update_subtask(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
         let message = {
             let mut state = self.state.lock();
             with(&mut state.assignment.sources[0].subtasks[0]);
-            state.message()
+            state.next_assignment_message()
         };
-        Ok(self.down.send_timeout(message, CONNECT).await?)
+        Ok(self.down.send_timeout(message, SESSION_TIMEOUT).await?)
     }
 
     /// Waits until the only subtask's report satisfies `wanted`.
-    pub async fn until(
+    pub async fn wait_for_subtask(
         &self,
         what: &str,
         timeout: Duration,
@@ -152,13 +153,13 @@ impl Leader {
     }
 
     /// Sends a table definition request to the worker with the current authority.
-    pub async fn definition(
+    pub async fn request_definition(
         &self,
         address: &str,
         mut request: DefinitionRequest,
     ) -> Result<DefinitionResponse> {
         request.authority = Some(self.state.lock().authority.clone());
-        let mut client = WorkerSessionClient::new(channel(address).await?);
+        let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
         let answer = tokio::time::timeout(Duration::from_secs(60), client.definition(request)).await;
         Ok(answer.context("the definition request timed out")??.into_inner())
     }
@@ -168,24 +169,24 @@ impl Leader {
         let authority = Some(self.state.lock().authority.clone());
         let order =
             PurgeRelayOrder { authority, source_id: "s1".into(), file: file.into(), ..Default::default() };
-        let mut client = WorkerSessionClient::new(channel(address).await?);
-        Ok(tokio::time::timeout(CONNECT, client.purge_relay(order)).await??.into_inner())
+        let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
+        Ok(tokio::time::timeout(SESSION_TIMEOUT, client.purge_relay(order)).await??.into_inner())
     }
 
     /// Sets the desired stage of the only source's relay log.
-    pub async fn change_relay(&self, stage: Stage) -> Result<()> {
+    pub async fn set_relay_stage(&self, stage: Stage) -> Result<()> {
         let message = {
             let mut state = self.state.lock();
             let source = &mut state.assignment.sources[0];
             let resume_serial = source.relay.unwrap_or_default().resume_serial + 1;
             source.relay = Some(DesiredRelay { desired: stage.into(), resume_serial });
-            state.message()
+            state.next_assignment_message()
         };
-        Ok(self.down.send_timeout(message, CONNECT).await?)
+        Ok(self.down.send_timeout(message, SESSION_TIMEOUT).await?)
     }
 
     /// Waits until the only source's relay report satisfies `wanted`.
-    pub async fn until_relay(
+    pub async fn wait_for_relay(
         &self,
         what: &str,
         wanted: impl Fn(Option<&RelayReport>) -> bool,
@@ -200,8 +201,8 @@ impl Leader {
         }
     }
 
-    pub async fn until_stage(&self, stage: Stage) -> Result<SubtaskReport> {
-        self.until(stage.as_str_name(), Duration::from_secs(60), |s| s.stage() == stage).await
+    pub async fn wait_for_stage(&self, stage: Stage) -> Result<SubtaskReport> {
+        self.wait_for_subtask(stage.as_str_name(), Duration::from_secs(60), |s| s.stage() == stage).await
     }
 
     /// Returns why the session has ended, or `None` while it lasts.
@@ -210,7 +211,7 @@ impl Leader {
     }
 
     /// Waits until the worker closes the session, and returns the reason.
-    pub async fn refusal(mut self) -> Result<String> {
+    pub async fn wait_for_rejection(mut self) -> Result<String> {
         let ended =
             tokio::time::timeout(Duration::from_secs(20), self.ended.wait_for(Option::is_some)).await??;
         Ok(ended.clone().unwrap_or_default())
@@ -223,9 +224,9 @@ impl Drop for Leader {
     }
 }
 
-impl State {
+impl LeaderState {
     /// Increments the revision and returns a message with the current assignment.
-    fn message(&mut self) -> Down {
+    fn next_assignment_message(&mut self) -> Down {
         self.authority.revision += 1;
         Down {
             authority: Some(self.authority.clone()),
@@ -235,7 +236,7 @@ impl State {
 }
 
 /// Commits the meta stages that the subtasks request, and resends the assignment if it has changed.
-async fn commit_meta(state: &Mutex<State>, report: &Report, down: &mpsc::Sender<Down>) {
+async fn commit_meta(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::Sender<Down>) {
     let message = {
         let mut state = state.lock();
         let mut changed = false;
@@ -261,7 +262,7 @@ async fn commit_meta(state: &Mutex<State>, report: &Report, down: &mpsc::Sender<
         if !changed {
             return;
         }
-        state.message()
+        state.next_assignment_message()
     };
     // The test may have killed the worker already.
     let _ = down.send(message).await;
@@ -269,23 +270,24 @@ async fn commit_meta(state: &Mutex<State>, report: &Report, down: &mpsc::Sender<
 
 /// Sends an assignment meant for a previous process at the same address. Returns the worker's reason for
 /// closing the session.
-pub async fn mistaken(address: &str, worker: &str, cluster: &str) -> Result<String> {
+pub async fn assign_to_wrong_incarnation(address: &str, worker: &str, cluster: &str) -> Result<String> {
     let assignment = Assignment { worker: worker.to_owned(), incarnation: 1, ..Default::default() };
     let authority = Authority { cluster_id: cluster.to_owned(), term: 9, revision: 9, ..Default::default() };
     let message = Down { authority: Some(authority), body: Some(down::Body::Assignment(assignment)) };
-    let mut client = WorkerSessionClient::new(channel(address).await?);
+    let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
     let ended = async {
         let mut ups = client.session(tokio_stream::once(message)).await?.into_inner();
         while ups.message().await?.is_some() {}
         Ok::<_, tonic::Status>(())
     };
-    let ended = tokio::time::timeout(CONNECT, ended).await.context("the worker did not close the session")?;
+    let ended =
+        tokio::time::timeout(SESSION_TIMEOUT, ended).await.context("the worker did not close the session")?;
     Ok(ended.err().map_or_else(String::new, |status| status.message().to_owned()))
 }
 
 /// Runs the pre-checks as a leader does.
-pub async fn check(address: &str, request: CheckRequest) -> Result<CheckResponse> {
-    let mut client = WorkerSessionClient::new(channel(address).await?);
+pub async fn request_pre_check(address: &str, request: CheckRequest) -> Result<CheckResponse> {
+    let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
     let answer = tokio::time::timeout(Duration::from_secs(60), client.check(request)).await;
     Ok(answer.context("the pre-check timed out")??.into_inner())
 }

@@ -6,17 +6,17 @@ use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::{Database, Flavor, Pair, pairs};
 
 use crate::{
-    fixture::{WorkerFixture, checked, same},
+    fixture::{WorkerFixture, assert_same_rows, run_pre_check},
     leader::Leader,
 };
 
-const DEADLINE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// How many times the rows of `shop.k` are doubled.
 const DOUBLINGS: u32 = 18;
 
 /// Creates a table with a primary key and a keyless table with many duplicate rows, about 360,000 rows in
 /// total.
-async fn fill(source: &Database) -> Result<()> {
+async fn fill_source(source: &Database) -> Result<()> {
     let mut statements = vec![
         "CREATE DATABASE shop".to_owned(),
         "CREATE TABLE shop.k (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(200) NOT NULL)".to_owned(),
@@ -34,24 +34,24 @@ async fn fill(source: &Database) -> Result<()> {
 }
 
 /// Starts the load and kills the worker in the middle of it.
-async fn cut(fixture: &mut WorkerFixture) -> Result<()> {
+async fn interrupt_load(fixture: &mut WorkerFixture) -> Result<()> {
     fixture.load_first();
     let leader: Leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     let half_done = |s: &SubtaskReport| {
         assert_ne!(s.unit, "Sync", "the load finished before it could be interrupted");
         s.load.as_ref().is_some_and(|l| l.rows_done > 0 && l.rows_done < l.rows_total)
     };
-    leader.until("rows are loaded", DEADLINE, half_done).await?;
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, half_done).await?;
     fixture.worker().kill9()?;
     drop(leader);
     Ok(())
 }
 
-async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
+async fn assert_interrupted_load_resumes((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
-    fill(&fixture.source).await?;
-    cut(&mut fixture).await?;
+    fill_source(&fixture.source).await?;
+    interrupt_load(&mut fixture).await?;
     // Update and delete rows that have already been loaded.
     fixture
         .source
@@ -62,17 +62,17 @@ async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
         ])
         .await?;
     fixture.start_worker()?;
-    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
     fixture
         .source
         .run(&["INSERT INTO shop.k (v) VALUES ('later')", "INSERT INTO shop.n VALUES ('é', 2)"])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     for sql in [
         "SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v))) FROM shop.k",
         "SELECT HEX(CONVERT(a USING utf8mb4)), b, COUNT(*) FROM shop.n GROUP BY 1, 2",
     ] {
-        same(&fixture, sql, sql).await?;
+        assert_same_rows(&fixture, sql, sql).await?;
     }
     drop(leader);
     Ok(())
@@ -80,12 +80,12 @@ async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_load_resumes_from_mariadb_to_mariadb() -> Result<()> {
-    cut_load_goes_on(pairs::MARIADB_TO_MARIADB).await
+    assert_interrupted_load_resumes(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
-    cut_load_goes_on(pairs::MYSQL_57_TO_84).await
+    assert_interrupted_load_resumes(pairs::MYSQL_57_TO_84).await
 }
 
 /// `task-mode: full` ends with the load. A worker that takes the source over later must not apply the binlog,
@@ -103,21 +103,21 @@ async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
         .await?;
     fixture.load_only();
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    leader.until_stage(Stage::Finished).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    leader.wait_for_stage(Stage::Finished).await?;
     fixture.worker().kill9()?;
     drop(leader);
     fixture.source.run(&["INSERT INTO shop.k VALUES (2)"]).await?;
     fixture.start_worker()?;
     let leader = fixture.leader(2).await?;
-    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
+    leader.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
     leader
-        .until("the task is finished", DEADLINE, |s| {
+        .wait_for_subtask("the task is finished", TIMEOUT, |s| {
             assert_ne!(s.unit, "Sync", "a full task follows the binlog");
             s.stage() == Stage::Finished
         })
         .await?;
-    let copied = crate::fixture::rows(&fixture.target, "SELECT id FROM shop.k").await?;
+    let copied = crate::fixture::query_rows(&fixture.target, "SELECT id FROM shop.k").await?;
     assert_eq!(copied.len(), 1, "{copied:?}");
     Ok(())
 }
@@ -137,12 +137,12 @@ async fn copied_without_replication_privileges((source, target): Pair) -> Result
     fixture.source_user = "reader";
     fixture.load_only();
     let refused: Vec<_> =
-        checked(&fixture).await?.items.into_iter().filter(|i| i.state == "failure").collect();
+        run_pre_check(&fixture).await?.items.into_iter().filter(|i| i.state == "failure").collect();
     assert!(refused.is_empty(), "{refused:?}");
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    leader.until_stage(Stage::Finished).await?;
-    assert_eq!(crate::fixture::rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), 1);
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    leader.wait_for_stage(Stage::Finished).await?;
+    assert_eq!(crate::fixture::query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), 1);
     Ok(())
 }
 
@@ -171,8 +171,8 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
         .await?;
     fixture.target.run(&["SET GLOBAL max_allowed_packet = 2097152"]).await?;
     fixture.load_first();
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    same(
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    assert_same_rows(
         &fixture,
         "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.k",
         "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.k",
@@ -192,8 +192,8 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
     fixture.target.run(&["SET GLOBAL max_allowed_packet = 2097152"]).await?;
     fixture.load_first();
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let seen = leader.until("the row is rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    let seen = leader.wait_for_subtask("the row is rejected", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.stage(), Stage::Paused);
     let message = &seen.errors[0].message;
     assert!(
@@ -218,12 +218,12 @@ async fn loaded_definitions_survive_a_crash_before_the_sync_starts() -> Result<(
         ])
         .await?;
     fixture.worker().kill9()?;
-    fixture.holds = true;
+    fixture.enable_failpoints = true;
     fixture.start_worker()?;
     fixture.load_first();
     fixture.hold("after_begin")?;
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     fixture.kill_at("after_begin").await?;
     drop(leader);
     fixture
@@ -236,7 +236,7 @@ async fn loaded_definitions_survive_a_crash_before_the_sync_starts() -> Result<(
             "INSERT INTO shop.t VALUES (3, 12, 22)",
         ])
         .await?;
-    let _leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT id, a, b FROM shop.t", "SELECT id, a, b FROM shop.t").await
+    let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT id, a, b FROM shop.t", "SELECT id, a, b FROM shop.t").await
 }

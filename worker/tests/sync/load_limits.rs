@@ -6,53 +6,53 @@ use dm_proto::worker::{LoadLimit, MetaStage, Stage, SubtaskReport};
 use dm_tests::{Flavor, wait_until};
 
 use crate::{
-    fixture::{WorkerFixture, same},
-    load_resume::{DEADLINE, KEYED, KEYLESS, assign, fixture, until_sync},
+    fixture::{WorkerFixture, assert_same_rows},
+    load_resume::{KEYED, KEYLESS, TIMEOUT, assign_task, load_fixture, wait_for_sync_unit},
 };
 
 const ROWS: u32 = 6000;
 
-fn bounded(fixture: &mut WorkerFixture, limits: &str) {
+fn set_load_limits(fixture: &mut WorkerFixture, limits: &str) {
     let section = format!("loaders:\n  slow: {{{limits}}}\n");
-    fixture.with_rules("    loader-config-name: slow\n", &section);
+    fixture.set_rules("    loader-config-name: slow\n", &section);
 }
 
 /// Sets `max-history-length` for a slow load, and grants the privilege that the manual requires for this key.
-async fn bound_history(fixture: &mut WorkerFixture) -> Result<()> {
-    bounded(fixture, "max-history-length: 300, max-rows-per-second: 1");
+async fn limit_history_length(fixture: &mut WorkerFixture) -> Result<()> {
+    set_load_limits(fixture, "max-history-length: 300, max-rows-per-second: 1");
     fixture.source.run(&["SET sql_log_bin = 0", "GRANT PROCESS ON *.* TO dm_source"]).await
 }
 
 /// At one row per second the load would take hours.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_is_changed_while_the_load_runs() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, ROWS, ROWS).await?;
-    bounded(&mut fixture, "max-rows-per-second: 1");
-    let leader = assign(&fixture, 1).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, ROWS).await?;
+    set_load_limits(&mut fixture, "max-rows-per-second: 1");
+    let leader = assign_task(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
-    let seen = leader.until("rows are loaded", DEADLINE, begun).await?;
+    let seen = leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
     assert_eq!(seen.unit, "Load");
     assert!(seen.load.is_some_and(|l| l.rows_done < u64::from(ROWS)));
-    leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
-    until_sync(&leader).await?;
-    let log = std::fs::read_to_string(fixture.log())?;
+    leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+    wait_for_sync_unit(&leader).await?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Open connections survive a password change, so a load that only throttled itself would never report the
 /// error.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, ROWS, 10).await?;
-    bounded(&mut fixture, "max-target-latency: 10s, max-rows-per-second: 1");
-    let leader = assign(&fixture, 1).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, 10).await?;
+    set_load_limits(&mut fixture, "max-target-latency: 10s, max-rows-per-second: 1");
+    let leader = assign_task(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
-    leader.until("rows are loaded", DEADLINE, begun).await?;
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
     fixture.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
     let refused = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    let seen = leader.until("the load stops", DEADLINE, refused).await?;
+    let seen = leader.wait_for_subtask("the load stops", TIMEOUT, refused).await?;
     assert!(seen.errors[0].raw_cause.contains("Access denied"), "{seen:?}");
     Ok(())
 }
@@ -61,29 +61,29 @@ async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
-        let mut fixture = fixture(source, true, ROWS, 10).await?;
-        bound_history(&mut fixture).await?;
-        let leader = assign(&fixture, 1).await?;
+        let mut fixture = load_fixture(source, true, ROWS, 10).await?;
+        limit_history_length(&mut fixture).await?;
+        let leader = assign_task(&fixture, 1).await?;
         let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
-        leader.until("rows are loaded", DEADLINE, begun).await?;
+        leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
         // Enough updates to exceed the limit once, but not twice on a slow source.
         let updates: Vec<String> =
             (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
         fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        wait_until(DEADLINE, "the snapshot to be closed", || async {
-            Ok(std::fs::read_to_string(fixture.log())?.contains("more than `max-history-length`"))
+        wait_until(TIMEOUT, "the snapshot to be closed", || async {
+            Ok(std::fs::read_to_string(fixture.log_path())?.contains("more than `max-history-length`"))
         })
         .await?;
-        leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
-        wait_until(DEADLINE, "another snapshot", || async {
+        leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+        wait_until(TIMEOUT, "another snapshot", || async {
             // The server purges its history only after further transactions.
             fixture.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
-            Ok(std::fs::read_to_string(fixture.log())?.matches("snapshot opened").count() > 1)
+            Ok(std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count() > 1)
         })
         .await?;
-        until_sync(&leader).await?;
-        fixture.caught_up().await?;
-        same(&fixture, KEYED, KEYED).await?;
+        wait_for_sync_unit(&leader).await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, KEYED, KEYED).await?;
         fixture.worker().kill9()?;
     }
     Ok(())
@@ -92,15 +92,15 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
 /// A keyless table restarts with each snapshot, so the load would never finish.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 10, ROWS).await?;
-    bound_history(&mut fixture).await?;
-    let leader = assign(&fixture, 1).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 10, ROWS).await?;
+    limit_history_length(&mut fixture).await?;
+    let leader = assign_task(&fixture, 1).await?;
     let updates: Vec<String> =
         (1..=200).map(|n| format!("UPDATE shop.k SET v = 'n {n}' WHERE id = 2")).collect();
     let updates: Vec<&str> = updates.iter().map(String::as_str).collect();
     let writing = async {
         loop {
-            let log = std::fs::read_to_string(fixture.log())?;
+            let log = std::fs::read_to_string(fixture.log_path())?;
             let open = log.rfind("snapshot opened") > log.rfind("more than `max-history-length`");
             // The server needs a few transactions to purge its history.
             fixture.source.run(if open { &updates } else { &updates[..1] }).await?;
@@ -112,13 +112,13 @@ async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
             && s.errors.iter().any(|e| e.workaround.contains("raise `max-history-length`"))
     };
     let asked = tokio::select! {
-        asked = leader.until("the load pauses with the advice", DEADLINE, asks) => asked,
+        asked = leader.wait_for_subtask("the load pauses with the advice", TIMEOUT, asks) => asked,
         failed = writing => failed,
     };
     asked?;
     // The first snapshot copies the small table, unless the machine is slow. Two snapshots without progress
     // follow.
-    let snapshots = std::fs::read_to_string(fixture.log())?.matches("snapshot opened").count();
+    let snapshots = std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count();
     assert!((2..=3).contains(&snapshots), "{snapshots} snapshots");
     Ok(())
 }
@@ -126,16 +126,16 @@ async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
 /// The load backs off because other clients use the target too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_target_throttles_the_load() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 2 * ROWS, ROWS).await?;
-    bounded(&mut fixture, "max-target-latency: 300ms, max-rows-per-second: 3000");
-    let leader = assign(&fixture, 1).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 2 * ROWS, ROWS).await?;
+    set_load_limits(&mut fixture, "max-target-latency: 300ms, max-rows-per-second: 3000");
+    let leader = assign_task(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
-    leader.until("rows are loaded", DEADLINE, begun).await?;
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
     fixture.target.freeze()?;
     let logged = |slow: &'static str| {
-        let log = fixture.log();
+        let log = fixture.log_path();
         async move {
-            wait_until(DEADLINE, "the load to react to the target's latency", || async {
+            wait_until(TIMEOUT, "the load to react to the target's latency", || async {
                 let text = std::fs::read_to_string(&log)?;
                 Ok(text.lines().any(|l| {
                     l.contains("the target's latency crossed `max-target-latency`") && l.contains(slow)
@@ -147,10 +147,10 @@ async fn a_slow_target_throttles_the_load() -> Result<()> {
     logged("[slow=true]").await?;
     fixture.target.thaw()?;
     logged("[slow=false]").await?;
-    leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
-    until_sync(&leader).await?;
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+    wait_for_sync_unit(&leader).await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// All table definitions are stored on the target as one value, which must fit into `max_allowed_packet`.
@@ -169,11 +169,11 @@ async fn definitions_of_many_tables_fit_into_a_small_packet() -> Result<()> {
     fixture.source.run(&["INSERT INTO shop.t7 (id) VALUES (1)"]).await?;
     fixture.target.run(&["SET GLOBAL max_allowed_packet = 1048576"]).await?;
     fixture.load_first();
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&["ALTER TABLE shop.t7 ADD v INT", "INSERT INTO shop.t7 (id, v) VALUES (2, 2)"])
         .await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT id, v FROM shop.t7", "SELECT id, v FROM shop.t7").await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT id, v FROM shop.t7", "SELECT id, v FROM shop.t7").await
 }

@@ -14,19 +14,20 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
-    fixture::{CLUSTER, WorkerFixture, rows, same},
+    fixture::{CLUSTER, WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
-    operators::operator,
+    operators::binlog_operator,
 };
 
-pub const DEADLINE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub const KEYED: &str = "SELECT id, u, v FROM shop.k";
 /// A query for the IDs of the worker's connections.
-const OTHERS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER IN ('dm_source', 'dm_target')";
+const WORKER_CONNECTIONS: &str =
+    "SELECT ID FROM information_schema.PROCESSLIST WHERE USER IN ('dm_source', 'dm_target')";
 pub const KEYLESS: &str = "SELECT a, v, COUNT(*) FROM shop.n GROUP BY 1, 2";
 
 /// Creates `shop.k`, with two unique keys, and the keyless `shop.n`, with the given numbers of 500-byte rows.
-async fn fill(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
+async fn fill_source(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
     // MySQL 5.7 has no recursive queries.
     let digits = (0..10).map(|digit| format!("SELECT {digit} AS d")).collect::<Vec<_>>().join(" UNION ALL ");
     let numbers = |rows: u32| {
@@ -98,49 +99,51 @@ impl Writer {
     async fn stop(self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let written =
-            tokio::time::timeout(DEADLINE, self.task).await.context("the writer does not end")???;
+            tokio::time::timeout(TIMEOUT, self.task).await.context("the writer does not end")???;
         assert!(written > 0);
         Ok(())
     }
 }
 
 /// Creates a fixture for a load, with filled source tables and failpoints enabled.
-pub async fn fixture(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<WorkerFixture> {
-    fixture_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
+pub async fn load_fixture(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<WorkerFixture> {
+    load_fixture_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
 }
 
-async fn fixture_between(
+async fn load_fixture_between(
     (source, target): Pair,
     gtid: bool,
     keyed: u32,
     keyless: u32,
 ) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(source, target, gtid).await?;
-    fill(&fixture, keyed, keyless).await?;
+    fill_source(&fixture, keyed, keyless).await?;
     fixture.load_first();
     fixture.worker().kill9()?;
-    fixture.holds = true;
+    fixture.enable_failpoints = true;
     fixture.start_worker()?;
     Ok(fixture)
 }
 
 /// Opens a session and assigns the task. Epoch 1 is the task's first start.
-pub async fn assign(fixture: &WorkerFixture, epoch: u64) -> Result<Leader> {
+pub async fn assign_task(fixture: &WorkerFixture, epoch: u64) -> Result<Leader> {
     let leader = fixture.leader(epoch).await?;
     let meta = if epoch == 1 { MetaStage::MetaNone } else { MetaStage::MetaCreated };
-    leader.assign(fixture.bound(epoch, meta)).await?;
+    leader.assign(fixture.bound_sources(epoch, meta)).await?;
     Ok(leader)
 }
 
-pub async fn until_sync(leader: &Leader) -> Result<()> {
-    leader.until("the sync unit runs", DEADLINE, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
+pub async fn wait_for_sync_unit(leader: &Leader) -> Result<()> {
+    leader
+        .wait_for_subtask("the sync unit runs", TIMEOUT, |s| s.unit == "Sync" && s.stage() == Stage::Running)
+        .await?;
     Ok(())
 }
 
 /// Kills the worker at every durable step of the load, under concurrent writes.
 async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
     // Several batches of `shop.k` lie beyond the writer's keys, so part of its chunk remains at every step.
-    let mut fixture = fixture_between(pair, gtid, 9000, 2000).await?;
+    let mut fixture = load_fixture_between(pair, gtid, 9000, 2000).await?;
     let writer = Writer::start(&fixture);
     let steps = [
         "before_plan",
@@ -155,17 +158,17 @@ async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
         "after_begin",
     ];
     for (epoch, step) in (1..).zip(steps) {
-        fixture.hold_everybody(step)?;
-        let leader = assign(&fixture, epoch).await?;
+        fixture.hold_all(step)?;
+        let leader = assign_task(&fixture, epoch).await?;
         fixture.kill_at(step).await?;
         drop(leader);
     }
-    let leader = assign(&fixture, 20).await?;
-    until_sync(&leader).await?;
+    let leader = assign_task(&fixture, 20).await?;
+    wait_for_sync_unit(&leader).await?;
     writer.stop().await?;
-    fixture.caught_up().await?;
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,7 +192,7 @@ async fn mysql_57_to_80_position_killed_at_every_step() -> Result<()> {
 }
 
 /// A load in which the first chunk of `shop.k` is blocked and another chunk has finished.
-pub struct HalfWay {
+pub struct BlockedLoad {
     leader: Leader,
     /// Holds a lock on the first chunk's record.
     pub lock: mysql_async::Conn,
@@ -198,16 +201,16 @@ pub struct HalfWay {
 }
 
 /// Starts a load, blocks the first chunk of `shop.k`, and waits until another chunk has finished.
-pub async fn half_way(fixture: &WorkerFixture) -> Result<HalfWay> {
-    half_way_without(fixture, "").await
+pub async fn start_blocked_load(fixture: &WorkerFixture) -> Result<BlockedLoad> {
+    start_load_blocking_table(fixture, "").await
 }
 
 /// Starts a load, blocks the first chunk of `shop.k` and all chunks of `table`, and waits until another chunk
 /// has finished.
-async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWay> {
+async fn start_load_blocking_table(fixture: &WorkerFixture, table: &str) -> Result<BlockedLoad> {
     fixture.hold("after_plan")?;
-    let leader = assign(fixture, 1).await?;
-    fixture.held("after_plan").await?;
+    let leader = assign_task(fixture, 1).await?;
+    fixture.wait_until_held("after_plan").await?;
     let mut lock = fixture.target.conn().await?;
     lock.query_drop("BEGIN").await?;
     let first: Option<u64> =
@@ -224,7 +227,7 @@ async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWa
         .await?;
     }
     fixture.release("after_plan")?;
-    let condition = wait_until_value(DEADLINE, "a chunk that is done", || async {
+    let condition = wait_until_value(TIMEOUT, "a chunk that is done", || async {
         let mut conn = fixture.target.conn().await?;
         let sql = "SELECT CONVERT(bounds USING utf8mb4) FROM dm_meta.t1_load WHERE table_name = 'k' AND state = 'done'";
         let found: Option<String> = conn.query_first(sql).await?;
@@ -232,42 +235,42 @@ async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWa
         Ok(found)
     })
     .await?;
-    Ok(HalfWay { leader, lock, condition })
+    Ok(BlockedLoad { leader, lock, condition })
 }
 
 /// Starts a load and kills the worker when `shop.k` is partially copied.
-pub async fn cut(fixture: &mut WorkerFixture) -> Result<()> {
-    cut_without(fixture, "").await
+pub async fn interrupt_load(fixture: &mut WorkerFixture) -> Result<()> {
+    interrupt_load_before_table(fixture, "").await
 }
 
 /// Starts a load and kills the worker when `shop.k` is partially copied and `table` has no rows on the
 /// target.
-pub async fn cut_without(fixture: &mut WorkerFixture, table: &str) -> Result<()> {
-    let mut half = half_way_without(fixture, table).await?;
+pub async fn interrupt_load_before_table(fixture: &mut WorkerFixture, table: &str) -> Result<()> {
+    let mut half = start_load_blocking_table(fixture, table).await?;
     fixture.worker().kill9()?;
     if !table.is_empty() {
         // Transactions that wait for the lock would commit as soon as it is released.
-        for id in half.lock.query::<u64, _>(OTHERS).await? {
+        for id in half.lock.query::<u64, _>(WORKER_CONNECTIONS).await? {
             // The connection may have closed already.
             drop(half.lock.query_drop(format!("KILL {id}")).await);
         }
         let lock = tokio::sync::Mutex::new(&mut half.lock);
-        wait_until(DEADLINE, "the dead worker's transactions to be rolled back", || async {
-            Ok(lock.lock().await.query::<u64, _>(OTHERS).await?.is_empty())
+        wait_until(TIMEOUT, "the dead worker's transactions to be rolled back", || async {
+            Ok(lock.lock().await.query::<u64, _>(WORKER_CONNECTIONS).await?.is_empty())
         })
         .await?;
     }
     half.lock.disconnect().await?;
     // The server may still be executing the last commit that it received.
-    wait_until(DEADLINE, "the target to close the killed worker's connections", || async {
-        Ok(rows(&fixture.target, OTHERS).await?.is_empty())
+    wait_until(TIMEOUT, "the target to close the killed worker's connections", || async {
+        Ok(query_rows(&fixture.target, WORKER_CONNECTIONS).await?.is_empty())
     })
     .await
 }
 
 /// Deletes a row of a finished chunk from the target and returns a query for it. The source never changes
 /// this row, so it only reappears if the chunk is copied again.
-async fn take_one(fixture: &WorkerFixture, condition: &str) -> Result<String> {
+async fn delete_sentinel_row(fixture: &WorkerFixture, condition: &str) -> Result<String> {
     let mut conn = fixture.target.conn().await?;
     let sentinel: Option<i32> =
         conn.query_first(format!("SELECT MAX(id) FROM shop.k{condition} AND id % 100 = 0")).await?;
@@ -277,58 +280,61 @@ async fn take_one(fixture: &WorkerFixture, condition: &str) -> Result<String> {
     Ok(format!("SELECT id, u, v FROM shop.k WHERE id = {sentinel}"))
 }
 
-async fn finished_chunks_stay(fixture: &WorkerFixture, sentinel: &str) -> Result<()> {
-    fixture.caught_up().await?;
-    assert_eq!(rows(&fixture.target, sentinel).await?.len(), 0, "a finished chunk was copied again");
-    let row = rows(&fixture.source, sentinel).await?;
+async fn assert_finished_chunk_not_recopied(fixture: &WorkerFixture, sentinel: &str) -> Result<()> {
+    fixture.wait_caught_up().await?;
+    assert_eq!(query_rows(&fixture.target, sentinel).await?.len(), 0, "a finished chunk was copied again");
+    let row = query_rows(&fixture.source, sentinel).await?;
     assert_eq!(row.len(), 1);
     let source: Vec<String> =
-        rows(&fixture.source, KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
-    assert!(source == rows(&fixture.target, KEYED).await?, "the tables differ in more than the sentinel row");
-    same(fixture, KEYLESS, KEYLESS).await
+        query_rows(&fixture.source, KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
+    assert!(
+        source == query_rows(&fixture.target, KEYED).await?,
+        "the tables differ in more than the sentinel row"
+    );
+    assert_same_rows(fixture, KEYLESS, KEYLESS).await
 }
 
 /// A second worker takes over while the first worker is still loading.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_worker_resumes_and_skips_the_finished_chunks() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     let writer = Writer::start(&fixture);
-    let half = half_way(&fixture).await?;
-    let sentinel = take_one(&fixture, &half.condition).await?;
+    let half = start_blocked_load(&fixture).await?;
+    let sentinel = delete_sentinel_row(&fixture, &half.condition).await?;
     let address = fixture.start_second()?;
     let leader = Leader::open(&address, "w2", CLUSTER, 2).await?;
-    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
-    leader.until("the second worker has taken over", DEADLINE, |s| s.unit == "Load").await?;
+    leader.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
+    leader.wait_for_subtask("the second worker has taken over", TIMEOUT, |s| s.unit == "Load").await?;
     half.lock.disconnect().await?;
-    until_sync(&leader).await?;
+    wait_for_sync_unit(&leader).await?;
     drop(half.leader);
     writer.stop().await?;
-    finished_chunks_stay(&fixture, &sentinel).await
+    assert_finished_chunk_not_recopied(&fixture, &sentinel).await
 }
 
 /// The source connections are killed while most of the keyless table's only chunk is unread: a failpoint
 /// blocks the writes, and the queue to the target is bounded.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_snapshot_does_not_end_the_load() -> Result<()> {
-    connections_are_lost(false).await
+    assert_load_survives_lost_connections(false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_target_does_not_end_the_load() -> Result<()> {
-    connections_are_lost(true).await
+    assert_load_survives_lost_connections(true).await
 }
 
 /// Kills the worker's connections to the target or to the source during a load, and asserts that the load
 /// resumes.
-async fn connections_are_lost(of_target: bool) -> Result<()> {
+async fn assert_load_survives_lost_connections(of_target: bool) -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
-        let mut fixture = fixture(source, true, 100, 70000).await?;
+        let mut fixture = load_fixture(source, true, 100, 70000).await?;
         fixture.source.run(&["RENAME TABLE shop.n TO shop.b"]).await?;
         fixture.hold("before_chunk")?;
-        let leader = assign(&fixture, 1).await?;
-        fixture.held("before_chunk").await?;
+        let leader = assign_task(&fixture, 1).await?;
+        fixture.wait_until_held("before_chunk").await?;
         let mut conn = if of_target { &fixture.target } else { &fixture.source }.conn().await?;
-        let ids: Vec<u64> = conn.query(OTHERS).await?;
+        let ids: Vec<u64> = conn.query(WORKER_CONNECTIONS).await?;
         assert!(!ids.is_empty(), "the load has no connection");
         for id in ids {
             match conn.query_drop(format!("KILL {id}")).await {
@@ -339,12 +345,12 @@ async fn connections_are_lost(of_target: bool) -> Result<()> {
         }
         conn.disconnect().await?;
         fixture.release("before_chunk")?;
-        until_sync(&leader).await?;
-        fixture.caught_up().await?;
-        same(&fixture, KEYED, KEYED).await?;
+        wait_for_sync_unit(&leader).await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, KEYED, KEYED).await?;
         let keyless = "SELECT a, v, COUNT(*) FROM shop.b GROUP BY 1, 2";
-        same(&fixture, keyless, keyless).await?;
-        let log = std::fs::read_to_string(fixture.log())?;
+        assert_same_rows(&fixture, keyless, keyless).await?;
+        let log = std::fs::read_to_string(fixture.log_path())?;
         assert!(log.matches("snapshot opened").count() > 1, "the load did not open a second snapshot");
         fixture.worker().kill9()?;
     }
@@ -355,7 +361,7 @@ async fn connections_are_lost(of_target: bool) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_change_between_two_snapshots() -> Result<()> {
     for source in [Flavor::MySql, Flavor::MariaDb] {
-        let mut fixture = fixture(source, true, 33000, 2000).await?;
+        let mut fixture = load_fixture(source, true, 33000, 2000).await?;
         fixture
             .source
             .run(&[
@@ -365,7 +371,7 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
                 "INSERT INTO shop.z VALUES (1, 1), (2, 2)",
             ])
             .await?;
-        cut(&mut fixture).await?;
+        interrupt_load(&mut fixture).await?;
         fixture
             .source
             .run(&[
@@ -385,19 +391,19 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
             ])
             .await?;
         fixture.start_worker()?;
-        let leader = assign(&fixture, 2).await?;
-        until_sync(&leader).await?;
+        let leader = assign_task(&fixture, 2).await?;
+        wait_for_sync_unit(&leader).await?;
         fixture.source.run(&["UPDATE shop.k SET more = 1 WHERE id > 60000"]).await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         for sql in ["SELECT * FROM shop.k", KEYLESS, "SELECT * FROM shop.z", "SELECT * FROM shop.made"] {
-            same(&fixture, sql, sql).await?;
+            assert_same_rows(&fixture, sql, sql).await?;
         }
         let names = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
-        same(&fixture, names, names).await?;
+        assert_same_rows(&fixture, names, names).await?;
         // The skipped online schema change leaves no state behind.
         fixture.source.run(&["DROP TABLE shop.k"]).await?;
-        fixture.caught_up().await?;
-        same(&fixture, names, names).await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, names, names).await?;
         fixture.worker().kill9()?;
     }
     Ok(())
@@ -407,59 +413,59 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
 /// again.
 #[tokio::test(flavor = "multi_thread")]
 async fn injecting_before_a_copied_ddl_executes_only_the_injected_statement() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
-    cut_without(&mut fixture, "n").await?;
-    let (file, pos) = fixture.end().await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 2000).await?;
+    interrupt_load_before_table(&mut fixture, "n").await?;
+    let (file, pos) = fixture.binlog_end().await?;
     fixture.source.run(&["TRUNCATE TABLE shop.n", "INSERT INTO shop.n VALUES (1, 'kept')"]).await?;
     fixture.start_worker()?;
     let leader = fixture.leader(2).await?;
-    let mut sources = fixture.bound(2, MetaStage::MetaCreated);
+    let mut sources = fixture.bound_sources(2, MetaStage::MetaCreated);
     let at = StopPoint { file, pos, ..StopPoint::default() };
     let injected = ["CREATE TABLE shop.injected (v INT)"];
-    sources[0].subtasks[0].operators = vec![operator(1, OperatorKind::OperatorInject, &at, &injected)];
+    sources[0].subtasks[0].operators = vec![binlog_operator(1, OperatorKind::OperatorInject, &at, &injected)];
     leader.assign(sources).await?;
-    until_sync(&leader).await?;
-    fixture.caught_up().await?;
-    same(&fixture, KEYLESS, KEYLESS).await?;
-    assert!(rows(&fixture.target, "SELECT * FROM shop.injected").await?.is_empty());
-    same(&fixture, KEYED, KEYED).await
+    wait_for_sync_unit(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await?;
+    assert!(query_rows(&fixture.target, "SELECT * FROM shop.injected").await?.is_empty());
+    assert_same_rows(&fixture, KEYED, KEYED).await
 }
 
 /// Changes with partial row images cannot be replayed, so the table is copied from scratch at the second
 /// snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_table_is_recopied_without_full_row_images() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     fixture.source.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
     let writer = Writer::start(&fixture);
-    cut(&mut fixture).await?;
+    interrupt_load(&mut fixture).await?;
     fixture.start_worker()?;
-    let leader = assign(&fixture, 2).await?;
-    until_sync(&leader).await?;
+    let leader = assign_task(&fixture, 2).await?;
+    wait_for_sync_unit(&leader).await?;
     writer.stop().await?;
-    fixture.caught_up().await?;
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Two keyless tables are merged. Their rows are indistinguishable, so the load must not delete any.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_table_is_never_emptied() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 10, 3000).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 10, 3000).await?;
     fixture.source.run(&["DROP TABLE shop.k", "CREATE TABLE shop.o AS SELECT * FROM shop.n"]).await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    route-rules: [r]\n",
         "routes:\n  r:\n    schema-pattern: shop\n    table-pattern: '?'\n    target-schema: shop\n    target-table: both\n",
     );
-    fixture.hold_everybody("after_chunk")?;
-    let leader = assign(&fixture, 1).await?;
+    fixture.hold_all("after_chunk")?;
+    let leader = assign_task(&fixture, 1).await?;
     fixture.kill_at("after_chunk").await?;
     drop(leader);
-    let leader = assign(&fixture, 2).await?;
-    let seen = leader.until("the load is rejected", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let leader = assign_task(&fixture, 2).await?;
+    let seen = leader.wait_for_subtask("the load is rejected", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 51007, "{seen:?}");
     assert!(seen.errors[0].message.contains("`shop`.`both`"), "{seen:?}");
-    leader.until_stage(Stage::Paused).await?;
-    assert!(!rows(&fixture.target, "SELECT 1 FROM shop.both").await?.is_empty());
+    leader.wait_for_stage(Stage::Paused).await?;
+    assert!(!query_rows(&fixture.target, "SELECT 1 FROM shop.both").await?.is_empty());
     Ok(())
 }

@@ -11,14 +11,14 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use tokio::task::JoinSet;
 
 use crate::{
-    fixture::{WorkerFixture, checked, rows, same},
-    load_resume::{DEADLINE, KEYED, KEYLESS, assign, fixture, until_sync},
+    fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    load_resume::{KEYED, KEYLESS, TIMEOUT, assign_task, load_fixture, wait_for_sync_unit},
 };
 
 const WRITERS: u32 = 4;
 
 /// Switches to a source account that can read and replicate, but cannot take locks.
-async fn without_reload(fixture: &mut WorkerFixture) -> Result<()> {
+async fn use_account_without_reload(fixture: &mut WorkerFixture) -> Result<()> {
     let user = format!("CREATE USER few IDENTIFIED BY '{}'", fixture.source.password());
     fixture.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
     fixture.source_user = "few";
@@ -26,7 +26,7 @@ async fn without_reload(fixture: &mut WorkerFixture) -> Result<()> {
 }
 
 /// Changes rows of `shop.k` until `stop` is set, and returns the number of rounds.
-async fn write(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> Result<u32> {
+async fn write_until_stopped(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> Result<u32> {
     let mut conn = Conn::new(opts).await?;
     let mut n = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -47,31 +47,31 @@ async fn write(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> Result<u32> {
 /// The sync replays the transactions that commit while the snapshot is being opened.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
-    let mut fixture = fixture(Flavor::MySql, true, 20_000, 1).await?;
+    let mut fixture = load_fixture(Flavor::MySql, true, 20_000, 1).await?;
     fixture.source.run(&["DROP TABLE shop.n"]).await?;
-    without_reload(&mut fixture).await?;
+    use_account_without_reload(&mut fixture).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        writers.spawn(write(fixture.source.opts(), writer, Arc::clone(&stop)));
+        writers.spawn(write_until_stopped(fixture.source.opts(), writer, Arc::clone(&stop)));
     }
-    let leader = assign(&fixture, 1).await?;
-    until_sync(&leader).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    wait_for_sync_unit(&leader).await?;
     stop.store(true, Ordering::Relaxed);
-    while let Some(written) = tokio::time::timeout(DEADLINE, writers.join_next()).await? {
+    while let Some(written) = tokio::time::timeout(TIMEOUT, writers.join_next()).await? {
         assert!(written?? > 0);
     }
-    let log = std::fs::read_to_string(fixture.log())?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(log.contains("no lock, "), "the account could lock the source");
-    fixture.caught_up().await?;
-    same(&fixture, KEYED, KEYED).await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await
 }
 
 /// Without GTIDs and RELOAD, the load briefly locks the migrated tables. Clients keep writing to these and to
 /// other tables.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
-    let mut fixture = fixture(Flavor::MySql, false, 20_000, 1000).await?;
+    let mut fixture = load_fixture(Flavor::MySql, false, 20_000, 1000).await?;
     fixture
         .source
         .run(&[
@@ -80,14 +80,11 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
             "CREATE TABLE other.beat (id INT PRIMARY KEY AUTO_INCREMENT)",
         ])
         .await?;
-    without_reload(&mut fixture).await?;
-    fixture.with_more_rules(
-        "    block-allow-list: own\n",
-        "block-allow-list: {own: {do-dbs: [shop, marker]}}\n",
-    );
+    use_account_without_reload(&mut fixture).await?;
+    fixture.add_rules("    block-allow-list: own\n", "block-allow-list: {own: {do-dbs: [shop, marker]}}\n");
     // The statement that the pre-check advises must fix the failure.
     let lock = async || -> Result<_> {
-        let items = checked(&fixture).await?.items;
+        let items = run_pre_check(&fixture).await?.items;
         items.into_iter().find(|i| i.name == "dump_lock").context("the pre-check has no dump_lock item")
     };
     let refused = lock().await?;
@@ -102,7 +99,7 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        writers.spawn(write(fixture.source.opts(), writer, Arc::clone(&stop)));
+        writers.spawn(write_until_stopped(fixture.source.opts(), writer, Arc::clone(&stop)));
     }
     let (opts, ends) = (fixture.source.opts(), Arc::clone(&stop));
     writers.spawn(async move {
@@ -124,48 +121,48 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         conn.disconnect().await?;
         Ok(n)
     });
-    let leader = assign(&fixture, 1).await?;
-    until_sync(&leader).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    wait_for_sync_unit(&leader).await?;
     stop.store(true, Ordering::Relaxed);
-    while let Some(written) = tokio::time::timeout(DEADLINE, writers.join_next()).await? {
+    while let Some(written) = tokio::time::timeout(TIMEOUT, writers.join_next()).await? {
         assert!(written?? > 0);
     }
-    let log = std::fs::read_to_string(fixture.log())?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(
         log.contains("LOCK TABLES ... READ while the snapshot was opened"),
         "the load used another locking method"
     );
-    fixture.caught_up().await?;
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Without concurrent commits the snapshot has an exact position, so a keyless table can be copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_mysql_needs_no_lock() -> Result<()> {
-    let mut fixture = fixture(Flavor::MySql, true, 1000, 1000).await?;
-    without_reload(&mut fixture).await?;
-    let leader = assign(&fixture, 1).await?;
-    until_sync(&leader).await?;
+    let mut fixture = load_fixture(Flavor::MySql, true, 1000, 1000).await?;
+    use_account_without_reload(&mut fixture).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    wait_for_sync_unit(&leader).await?;
     fixture.source.run(&["INSERT INTO shop.n SELECT * FROM shop.n LIMIT 10"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Asserts that the binlog in which the sync will start cannot be purged during the load.
 async fn binlogs_are_kept(source: Flavor) -> Result<()> {
-    let fixture = fixture(source, true, 40_000, 10).await?;
+    let fixture = load_fixture(source, true, 40_000, 10).await?;
     fixture.hold("before_chunk")?;
-    let leader = assign(&fixture, 1).await?;
-    fixture.held("before_chunk").await?;
+    let leader = assign_task(&fixture, 1).await?;
+    fixture.wait_until_held("before_chunk").await?;
     fixture.source.run(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-    let binlog_count = || async { anyhow::Ok(rows(&fixture.source, "SHOW BINARY LOGS").await?.len()) };
+    let binlog_count = || async { anyhow::Ok(query_rows(&fixture.source, "SHOW BINARY LOGS").await?.len()) };
     assert_eq!(binlog_count().await?, 2, "the source has purged what the stream needs");
     fixture.release("before_chunk")?;
-    until_sync(&leader).await?;
-    fixture.caught_up().await?;
-    wait_until(DEADLINE, "the binlog to be released", || async {
+    wait_for_sync_unit(&leader).await?;
+    fixture.wait_caught_up().await?;
+    wait_until(TIMEOUT, "the binlog to be released", || async {
         fixture.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
         Ok(binlog_count().await? == 1)
     })
@@ -186,10 +183,10 @@ async fn mysql_keeps_its_binlogs_while_a_load_runs() -> Result<()> {
 /// must not block the readers.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instant_alter_waits_for_the_load() -> Result<()> {
-    let fixture = fixture(Flavor::MariaDb, true, 20_000, 5000).await?;
+    let fixture = load_fixture(Flavor::MariaDb, true, 20_000, 5000).await?;
     fixture.hold("before_chunk")?;
-    let leader = assign(&fixture, 1).await?;
-    fixture.held("before_chunk").await?;
+    let leader = assign_task(&fixture, 1).await?;
+    fixture.wait_until_held("before_chunk").await?;
     let alter = "ALTER TABLE shop.k ADD COLUMN more INT DEFAULT 7 AFTER id, ALGORITHM=INSTANT";
     let mut conn = fixture.source.conn().await?;
     conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
@@ -197,26 +194,26 @@ async fn an_instant_alter_waits_for_the_load() -> Result<()> {
     assert!(matches!(&refused, Err(mysql_async::Error::Server(e)) if e.code == 1205), "{refused:?}");
     conn.query_drop("SET SESSION lock_wait_timeout = 120").await?;
     let waiting = tokio::spawn(async move { conn.query_drop(alter).await });
-    wait_until(DEADLINE, "the ALTER to wait", || async {
+    wait_until(TIMEOUT, "the ALTER to wait", || async {
         let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata lock%'";
-        Ok(!rows(&fixture.source, waits).await?.is_empty())
+        Ok(!query_rows(&fixture.source, waits).await?.is_empty())
     })
     .await?;
     fixture.release("before_chunk")?;
-    until_sync(&leader).await?;
-    tokio::time::timeout(DEADLINE, waiting).await???;
-    fixture.caught_up().await?;
-    let log = std::fs::read_to_string(fixture.log())?;
+    wait_for_sync_unit(&leader).await?;
+    tokio::time::timeout(TIMEOUT, waiting).await???;
+    fixture.wait_caught_up().await?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
     let altered = "SELECT id, more, u, v FROM shop.k";
-    same(&fixture, altered, altered).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    assert_same_rows(&fixture, altered, altered).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// `LOAD DATA` alone does not identify the row.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_row_is_named() -> Result<()> {
-    let fixture = fixture(Flavor::MariaDb, true, 10, 1).await?;
+    let fixture = load_fixture(Flavor::MariaDb, true, 10, 1).await?;
     fixture
         .target
         .run(&[
@@ -225,16 +222,16 @@ async fn a_rejected_row_is_named() -> Result<()> {
             "INSERT INTO shop.k VALUES (4, NULL, 'of somebody else')",
         ])
         .await?;
-    let leader = assign(&fixture, 1).await?;
+    let leader = assign_task(&fixture, 1).await?;
     let stopped = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    let seen = leader.until("the row is rejected", DEADLINE, stopped).await?;
+    let seen = leader.wait_for_subtask("the row is rejected", TIMEOUT, stopped).await?;
     assert!(seen.errors[0].raw_cause.contains("Duplicate entry '4'"), "{:?}", seen.errors);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn target_rows_are_replaced_if_configured() -> Result<()> {
-    let mut fixture = fixture(Flavor::MariaDb, true, 10, 1).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 10, 1).await?;
     fixture
         .target
         .run(&[
@@ -243,11 +240,11 @@ async fn target_rows_are_replaced_if_configured() -> Result<()> {
             "INSERT INTO shop.k VALUES (4, NULL, 'of an earlier load')",
         ])
         .await?;
-    fixture.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
-    let leader = assign(&fixture, 1).await?;
-    until_sync(&leader).await?;
-    same(&fixture, KEYED, KEYED).await?;
-    same(&fixture, KEYLESS, KEYLESS).await
+    fixture.add_rules("    loader: {on-duplicate-logical: replace}\n", "");
+    let leader = assign_task(&fixture, 1).await?;
+    wait_for_sync_unit(&leader).await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Definitions are read after the snapshot is opened. A DDL in between would not match the snapshot's rows,
@@ -268,11 +265,11 @@ async fn ddl_between_the_snapshot_and_the_definitions_forces_another_snapshot() 
     fixture.load_first();
     let mut lock = fixture.source.conn().await?;
     lock.query_drop("LOCK TABLES shop.a WRITE").await?;
-    let leader = assign(&fixture, 1).await?;
-    wait_until(DEADLINE, "the load at the first table", || async {
+    let leader = assign_task(&fixture, 1).await?;
+    wait_until(TIMEOUT, "the load at the first table", || async {
         let waiting =
             "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT % 1 FROM `shop`.`a`%'";
-        Ok(!rows(&fixture.source, waiting).await?.is_empty())
+        Ok(!query_rows(&fixture.source, waiting).await?.is_empty())
     })
     .await?;
     fixture
@@ -286,11 +283,11 @@ async fn ddl_between_the_snapshot_and_the_definitions_forces_another_snapshot() 
         .await?;
     lock.query_drop("UNLOCK TABLES").await?;
     lock.disconnect().await?;
-    until_sync(&leader).await?;
-    fixture.caught_up().await?;
+    wait_for_sync_unit(&leader).await?;
+    fixture.wait_caught_up().await?;
     let tables = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
     for sql in [tables, "SELECT * FROM shop.b", "SELECT * FROM shop.d"] {
-        same(&fixture, sql, sql).await?;
+        assert_same_rows(&fixture, sql, sql).await?;
     }
     Ok(())
 }

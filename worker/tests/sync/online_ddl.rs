@@ -13,30 +13,33 @@ use dm_tests::{Database, Flavor};
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
-use crate::fixture::{WorkerFixture, rows};
+use crate::fixture::{WorkerFixture, query_rows};
 
 /// Tables of the schema `shop`.
 const TABLES: &str = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
 
 /// The column and key attributes that MySQL and MariaDB report identically.
-const SHAPE: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_TYPE, IS_NULLABLE, COLUMN_KEY FROM \
+const COLUMN_DEFINITIONS: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_TYPE, IS_NULLABLE, COLUMN_KEY FROM \
      information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME = 't'";
 
 /// Waits for the target to catch up, and asserts that it equals the source but has none of the tools' tables.
-pub async fn all_same(fixture: &WorkerFixture) -> Result<()> {
-    fixture.caught_up().await?;
+pub async fn assert_equal_without_shadow_tables(fixture: &WorkerFixture) -> Result<()> {
+    fixture.wait_caught_up().await?;
     let diff = fixture.compare(&["shop"]).await?;
     assert!(diff.only_in_target.is_empty() && diff.tables.is_empty(), "{diff}");
     assert!(diff.only_in_source.iter().all(|t| t.starts_with("shop._")), "{diff}");
-    for table in rows(&fixture.target, TABLES).await? {
+    for table in query_rows(&fixture.target, TABLES).await? {
         assert!(!table.starts_with("'_"), "{table}");
     }
-    assert_eq!(rows(&fixture.source, SHAPE).await?, rows(&fixture.target, SHAPE).await?);
+    assert_eq!(
+        query_rows(&fixture.source, COLUMN_DEFINITIONS).await?,
+        query_rows(&fixture.target, COLUMN_DEFINITIONS).await?
+    );
     Ok(())
 }
 
 /// Statements that create and fill the table to be altered.
-pub const MAKE: [&str; 3] = [
+pub const SETUP: [&str; 3] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(20), w INT)",
     "INSERT INTO shop.t (v, w) VALUES ('one', 1), ('two', 2), ('three', 3), ('four', 4)",
@@ -44,7 +47,7 @@ pub const MAKE: [&str; 3] = [
 
 /// Runs gh-ost's statements up to the cut-over. gh-ost applies binlog changes as ordinary statements on the
 /// ghost table.
-pub async fn ghost_copies(source: &Database, alter: &[&str], columns: &str) -> Result<()> {
+pub async fn run_ghost_copy(source: &Database, alter: &[&str], columns: &str) -> Result<()> {
     source
         .run(&[
             "drop /* gh-ost */ table if exists `shop`.`_t_gho`",
@@ -83,24 +86,24 @@ pub const GHOST_SENTRY: [&str; 2] = [
 pub const GHOST_SWAP: &str =
     "rename /* gh-ost */ table `shop`.`t` to `shop`.`_t_del`, `shop`.`_t_gho` to `shop`.`t`";
 
-pub async fn ghost_swaps(source: &Database) -> Result<()> {
+pub async fn run_ghost_cut_over(source: &Database) -> Result<()> {
     source.run(&GHOST_SENTRY).await?;
     source.run(&[GHOST_SWAP, "drop /* gh-ost */ table if exists `shop`.`_t_ghc`"]).await
 }
 
-async fn ghost(flavor: Flavor, gtid: bool) -> Result<()> {
+async fn assert_ghost_changes_replicate(flavor: Flavor, gtid: bool) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, flavor, gtid).await?;
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.source.run(&MAKE).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&SETUP).await?;
     let alter = [
         "alter /* gh-ost */ table `shop`.`_t_gho` ADD COLUMN added INT NOT NULL DEFAULT 7 AFTER id, ADD INDEX (v), MODIFY w BIGINT",
         "alter /* gh-ost */ table `shop`.`_t_gho` AUTO_INCREMENT=5",
     ];
-    ghost_copies(&fixture.source, &alter, "id, v, w").await?;
-    fixture.caught_up().await?;
+    run_ghost_copy(&fixture.source, &alter, "id, v, w").await?;
+    fixture.wait_caught_up().await?;
     // The target table is not altered before the cut-over.
-    assert_eq!(rows(&fixture.target, SHAPE).await?.len(), 3);
-    ghost_swaps(&fixture.source).await?;
+    assert_eq!(query_rows(&fixture.target, COLUMN_DEFINITIONS).await?.len(), 3);
+    run_ghost_cut_over(&fixture.source).await?;
     fixture
         .source
         .run(&[
@@ -108,46 +111,46 @@ async fn ghost(flavor: Flavor, gtid: bool) -> Result<()> {
             "UPDATE shop.t SET added = id",
         ])
         .await?;
-    all_same(&fixture).await?;
+    assert_equal_without_shadow_tables(&fixture).await?;
     // Clean up after the first change, abandon a second change, and complete a third.
     fixture.source.run(&["drop /* gh-ost */ table if exists `shop`.`_t_del`"]).await?;
-    ghost_copies(
+    run_ghost_copy(
         &fixture.source,
         &["alter /* gh-ost */ table `shop`.`_t_gho` ADD COLUMN wrong INT"],
         "id, v, w",
     )
     .await?;
-    ghost_copies(
+    run_ghost_copy(
         &fixture.source,
         &["alter /* gh-ost */ table `shop`.`_t_gho` DROP COLUMN added"],
         "id, v, w",
     )
     .await?;
-    ghost_swaps(&fixture.source).await?;
+    run_ghost_cut_over(&fixture.source).await?;
     fixture
         .source
         .run(&["DELETE FROM shop.t WHERE id = 2", "INSERT INTO shop.t (v) VALUES ('last')"])
         .await?;
-    all_same(&fixture).await
+    assert_equal_without_shadow_tables(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ghost_on_mysql() -> Result<()> {
-    ghost(Flavor::MySql, true).await
+    assert_ghost_changes_replicate(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ghost_on_mariadb() -> Result<()> {
-    ghost(Flavor::MariaDb, true).await
+    assert_ghost_changes_replicate(Flavor::MariaDb, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ghost_by_position() -> Result<()> {
-    ghost(Flavor::MySql, false).await
+    assert_ghost_changes_replicate(Flavor::MySql, false).await
 }
 
 /// Starts a workload that writes to `shop.t` until `stop` is set and tolerates new columns.
-pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
+pub fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
     let (stop, opts) = (Arc::clone(stop), source.opts());
     tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;
@@ -174,12 +177,12 @@ pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u
 }
 
 /// Imitates pt-online-schema-change, including its triggers, under concurrent writes.
-async fn percona(flavor: Flavor) -> Result<()> {
+async fn assert_percona_change_replicates(flavor: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, flavor, true).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.source.run(&MAKE).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&SETUP).await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let writer = writing(&fixture.source, &stop);
+    let writer = spawn_writer(&fixture.source, &stop);
     let source = &fixture.source;
     source
         .run(&[
@@ -200,7 +203,9 @@ async fn percona(flavor: Flavor) -> Result<()> {
         ])
         .await?;
     leader
-        .until("rows flow", Duration::from_secs(60), |s| s.sync.as_ref().is_some_and(|p| p.transactions > 20))
+        .wait_for_subtask("rows flow", Duration::from_secs(60), |s| {
+            s.sync.as_ref().is_some_and(|p| p.transactions > 20)
+        })
         .await?;
     source
         .run(&[
@@ -213,29 +218,29 @@ async fn percona(flavor: Flavor) -> Result<()> {
         .await?;
     stop.store(true, Ordering::Relaxed);
     assert!(tokio::time::timeout(Duration::from_secs(60), writer).await??? > 0);
-    all_same(&fixture).await
+    assert_equal_without_shadow_tables(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn percona_on_mysql() -> Result<()> {
-    percona(Flavor::MySql).await
+    assert_percona_change_replicates(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn percona_on_mariadb() -> Result<()> {
-    percona(Flavor::MariaDb).await
+    assert_percona_change_replicates(Flavor::MariaDb).await
 }
 
 /// Kills the worker at every step of an online schema change: while the change is recorded, and around each
 /// of its statements.
-async fn killed(flavor: Flavor, gtid: bool) -> Result<()> {
+async fn kill_at_every_step(flavor: Flavor, gtid: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(flavor, flavor, gtid).await?;
     fixture.worker().kill9()?;
-    fixture.holds = true;
+    fixture.enable_failpoints = true;
     fixture.start_worker()?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.source.run(&MAKE).await?;
-    fixture.caught_up().await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&SETUP).await?;
+    fixture.wait_caught_up().await?;
     drop(leader);
     let points = [
         "before_checkpoint",
@@ -258,41 +263,41 @@ async fn killed(flavor: Flavor, gtid: bool) -> Result<()> {
         ];
         let epoch = 10 * (round + 1);
         let early = point.ends_with("checkpoint");
-        let leader = fixture.sync(epoch, epoch, MetaStage::MetaCreated).await?;
+        let leader = fixture.start_sync(epoch, epoch, MetaStage::MetaCreated).await?;
         if early {
             fixture.hold(point)?;
         }
-        ghost_copies(&fixture.source, &[&alters[0], &alters[1]], &columns).await?;
+        run_ghost_copy(&fixture.source, &[&alters[0], &alters[1]], &columns).await?;
         if !early {
-            fixture.caught_up().await?;
+            fixture.wait_caught_up().await?;
             fixture.hold(point)?;
         }
-        ghost_swaps(&fixture.source).await?;
+        run_ghost_cut_over(&fixture.source).await?;
         fixture.kill_at(point).await?;
         drop(leader);
         fixture
             .source
             .run(&[&format!("INSERT INTO shop.t (v, w, b{round}) VALUES ('{point}', {round}, 1)")])
             .await?;
-        let _leader = fixture.sync(epoch + 1, epoch + 1, MetaStage::MetaCreated).await?;
-        all_same(&fixture).await.with_context(|| point)?;
+        let _leader = fixture.start_sync(epoch + 1, epoch + 1, MetaStage::MetaCreated).await?;
+        assert_equal_without_shadow_tables(&fixture).await.with_context(|| point)?;
         columns.push_str(&format!(", a{round}, b{round}"));
     }
-    assert_eq!(rows(&fixture.target, SHAPE).await?.len(), 3 + 2 * points.len());
+    assert_eq!(query_rows(&fixture.target, COLUMN_DEFINITIONS).await?.len(), 3 + 2 * points.len());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_killed_at_every_step() -> Result<()> {
-    killed(Flavor::MySql, true).await
+    kill_at_every_step(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_killed_at_every_step() -> Result<()> {
-    killed(Flavor::MariaDb, true).await
+    kill_at_every_step(Flavor::MariaDb, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_every_step_by_position() -> Result<()> {
-    killed(Flavor::MariaDb, false).await
+    kill_at_every_step(Flavor::MariaDb, false).await
 }

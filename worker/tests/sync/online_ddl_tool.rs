@@ -14,19 +14,19 @@ use dm_tests::{Database, DatabaseOptions, Flavor};
 use tokio::process::Command;
 
 use crate::{
-    fixture::{WorkerFixture, rows},
-    online_ddl::{MAKE, all_same, writing},
+    fixture::{WorkerFixture, query_rows},
+    online_ddl::{SETUP, assert_equal_without_shadow_tables, spawn_writer},
 };
 
 const TOOL: &str = "pt-online-schema-change";
-const LONG: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Rows that the tool has to copy in many chunks.
-const MANY: &str = "INSERT INTO shop.t (v, w) WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 900) \
+const INSERT_MANY_ROWS: &str = "INSERT INTO shop.t (v, w) WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 900) \
      SELECT CONCAT('row ', a.i), a.i % 20 FROM n AS a CROSS JOIN (SELECT i FROM n WHERE i <= 10) AS b";
 
 /// Alters `shop.t` with pt-online-schema-change and waits for the tool to succeed.
-async fn change(source: &Database, alter: &str) -> Result<()> {
+async fn alter_with_tool(source: &Database, alter: &str) -> Result<()> {
     let dsn = format!("h=127.0.0.1,P={},u=root,p={},D=shop,t=t", source.port(), source.password());
     let mut command = Command::new(TOOL);
     command
@@ -35,7 +35,7 @@ async fn change(source: &Database, alter: &str) -> Result<()> {
         .args(["--alter", alter, &dsn])
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let run = tokio::time::timeout(LONG, command.output()).await.context("the tool timed out")?;
+    let run = tokio::time::timeout(TIMEOUT, command.output()).await.context("the tool timed out")?;
     let output = run.with_context(|| format!("{TOOL} is not installed: run ./deploy/install-deps.sh"))?;
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "{TOOL} --alter {alter:?} has failed:\n{stdout}\n{stderr}");
@@ -45,50 +45,54 @@ async fn change(source: &Database, alter: &str) -> Result<()> {
 }
 
 /// Runs two consecutive schema changes under concurrent writes, and asserts that each is applied once.
-async fn changed_while_written(flavor: Flavor, gtid: bool) -> Result<()> {
+async fn alter_twice_under_writes(flavor: Flavor, gtid: bool) -> Result<()> {
     let logs = |options: DatabaseOptions| options.line("general-log=1").line("log-output=TABLE");
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
     let fixture =
         WorkerFixture::start_between((flavor, options), (flavor, logs(DatabaseOptions::default()))).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.source.run(&MAKE).await?;
-    fixture.source.run(&[MANY]).await?;
-    fixture.caught_up().await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&SETUP).await?;
+    fixture.source.run(&[INSERT_MANY_ROWS]).await?;
+    fixture.wait_caught_up().await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let writer = writing(&fixture.source, &stop);
+    let writer = spawn_writer(&fixture.source, &stop);
     let changes = async {
-        change(&fixture.source, "ADD COLUMN added INT NOT NULL DEFAULT 7 AFTER id, ADD KEY by_w (w)").await?;
+        alter_with_tool(
+            &fixture.source,
+            "ADD COLUMN added INT NOT NULL DEFAULT 7 AFTER id, ADD KEY by_w (w)",
+        )
+        .await?;
         fixture.source.run(&["UPDATE shop.t SET added = id WHERE id % 7 = 0"]).await?;
-        change(&fixture.source, "MODIFY v VARCHAR(40), DROP KEY by_w, ADD KEY by_v (v)").await
+        alter_with_tool(&fixture.source, "MODIFY v VARCHAR(40), DROP KEY by_w, ADD KEY by_v (v)").await
     };
     let changed = changes.await;
     stop.store(true, Ordering::Relaxed);
-    let written = tokio::time::timeout(LONG, writer).await???;
+    let written = tokio::time::timeout(TIMEOUT, writer).await???;
     changed?;
     assert!(written > 0, "there were no concurrent writes");
-    all_same(&fixture).await?;
-    let altered = rows(
+    assert_equal_without_shadow_tables(&fixture).await?;
+    let altered = query_rows(
         &fixture.target,
         "SELECT argument FROM mysql.general_log WHERE command_type = 'Query' AND argument LIKE 'ALTER TABLE%'",
     )
     .await?;
     assert_eq!(altered.len(), 2, "each change must be applied once: {altered:#?}");
-    let report = leader.until("the sync unit runs", LONG, |s| s.sync.is_some()).await?;
+    let report = leader.wait_for_subtask("the sync unit runs", TIMEOUT, |s| s.sync.is_some()).await?;
     assert_eq!(report.sync.unwrap_or_default().rows_missed, 0);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn percona_toolkit_on_mariadb() -> Result<()> {
-    changed_while_written(Flavor::MariaDb, true).await
+    alter_twice_under_writes(Flavor::MariaDb, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn percona_toolkit_on_mariadb_by_position() -> Result<()> {
-    changed_while_written(Flavor::MariaDb, false).await
+    alter_twice_under_writes(Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn percona_toolkit_on_mysql() -> Result<()> {
-    changed_while_written(Flavor::MySql, true).await
+    alter_twice_under_writes(Flavor::MySql, true).await
 }

@@ -10,17 +10,17 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{TASK, WorkerFixture, rows, same},
+    fixture::{TASK, WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
 };
 
-const LONG: Duration = Duration::from_secs(60);
-const T: &str = "SELECT * FROM shop.t";
+const TIMEOUT: Duration = Duration::from_secs(60);
+const ALL_ROWS: &str = "SELECT * FROM shop.t";
 
 /// Starts a task and replicates the tables `shop.t` and `shop.u`.
-async fn fixture(source: Flavor, target: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
+async fn start_with_tables(source: Flavor, target: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
     let fixture = WorkerFixture::start(source, target, gtid).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -31,15 +31,17 @@ async fn fixture(source: Flavor, target: Flavor, gtid: bool) -> Result<(WorkerFi
             "INSERT INTO shop.u VALUES (1)",
         ])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     Ok((fixture, leader))
 }
 
 /// Waits until the task pauses at an event with error `code`, and returns the event's position. Asserts that
 /// the workaround offers `binlog skip` and `binlog replace`.
-pub async fn stopped(leader: &Leader, code: i32) -> Result<StopPoint> {
+pub async fn wait_for_stop_point(leader: &Leader, code: i32) -> Result<StopPoint> {
     let report = leader
-        .until("a stop at an event", LONG, |s| s.stage() == Stage::Paused && s.stopped_at.is_some())
+        .wait_for_subtask("a stop at an event", TIMEOUT, |s| {
+            s.stage() == Stage::Paused && s.stopped_at.is_some()
+        })
         .await?;
     let error = report.errors.first().context("no error")?;
     assert_eq!(error.code, code, "{error:?}");
@@ -51,7 +53,7 @@ pub async fn stopped(leader: &Leader, code: i32) -> Result<StopPoint> {
     Ok(at)
 }
 
-pub fn operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str]) -> ErrorOperator {
+pub fn binlog_operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str]) -> ErrorOperator {
     ErrorOperator {
         id,
         kind: kind.into(),
@@ -63,66 +65,66 @@ pub fn operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str]) -> E
 }
 
 /// Makes `operator` the task's only binlog operator and resumes the task.
-pub async fn set(leader: &Leader, operator: ErrorOperator) -> Result<()> {
+pub async fn set_operator(leader: &Leader, operator: ErrorOperator) -> Result<()> {
     leader
-        .change(|s| {
+        .update_subtask(|s| {
             s.operators = vec![operator];
             s.resume_serial += 1;
         })
         .await
 }
 
-pub async fn consumed(leader: &Leader, id: u64) -> Result<SubtaskReport> {
-    leader.until("the operator is consumed", LONG, |s| s.operators_done.contains(&id)).await
+pub async fn wait_for_operator_consumed(leader: &Leader, id: u64) -> Result<SubtaskReport> {
+    leader.wait_for_subtask("the operator is consumed", TIMEOUT, |s| s.operators_done.contains(&id)).await
 }
 
 /// Removes the binlog operators, as the leader does once they are consumed, and waits until the worker stops
 /// reporting them.
-pub async fn forget(leader: &Leader) -> Result<()> {
-    leader.change(|s| s.operators.clear()).await?;
-    leader.until("no operator is reported", LONG, |s| s.operators_done.is_empty()).await?;
+pub async fn clear_operators(leader: &Leader) -> Result<()> {
+    leader.update_subtask(|s| s.operators.clear()).await?;
+    leader.wait_for_subtask("no operator is reported", TIMEOUT, |s| s.operators_done.is_empty()).await?;
     Ok(())
 }
 
 /// Skips a statement-format change and asserts that the next row arrives. Then restarts the worker as if the
 /// leader had not learned that the operator was consumed.
 async fn skip_statement(source: Flavor, gtid: bool, by_gtid: bool) -> Result<()> {
-    let (mut fixture, leader) = fixture(source, Flavor::MariaDb, gtid).await?;
+    let (mut fixture, leader) = start_with_tables(source, Flavor::MariaDb, gtid).await?;
     fixture
         .source
         .run(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO shop.t VALUES (100, 'statement')"])
         .await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
-    let mut at = stopped(&leader, 36014).await?;
+    let mut at = wait_for_stop_point(&leader, 36014).await?;
     assert_eq!(at.gtid.is_empty(), !gtid && source == Flavor::MySql, "{at:?}");
     if !by_gtid {
         at.gtid.clear();
     }
-    let skip = operator(7, OperatorKind::OperatorSkip, &at, &[]);
-    set(&leader, skip.clone()).await?;
-    consumed(&leader, 7).await?;
-    fixture.caught_up().await?;
+    let skip = binlog_operator(7, OperatorKind::OperatorSkip, &at, &[]);
+    set_operator(&leader, skip.clone()).await?;
+    wait_for_operator_consumed(&leader, 7).await?;
+    fixture.wait_caught_up().await?;
     let want = "SELECT * FROM shop.t WHERE id <> 100";
-    same(&fixture, want, T).await?;
+    assert_same_rows(&fixture, want, ALL_ROWS).await?;
     fixture.worker().kill9()?;
     drop(leader);
     fixture.start_worker()?;
     let leader = fixture.leader(2).await?;
-    let mut again: Vec<BoundSource> = fixture.bound(2, MetaStage::MetaCreated);
+    let mut again: Vec<BoundSource> = fixture.bound_sources(2, MetaStage::MetaCreated);
     again[0].subtasks[0].operators = vec![skip];
     leader.assign(again).await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (3, 'later')"]).await?;
-    fixture.caught_up().await?;
-    consumed(&leader, 7).await?;
-    forget(&leader).await?;
-    same(&fixture, want, T).await
+    fixture.wait_caught_up().await?;
+    wait_for_operator_consumed(&leader, 7).await?;
+    clear_operators(&leader).await?;
+    assert_same_rows(&fixture, want, ALL_ROWS).await
 }
 
 /// Kills the worker when only the executed set records the skip. The leader removes the consumed operator
 /// before the source resends the transaction, which must still be skipped.
 #[cfg(feature = "test-switches")]
-async fn passed_over_without_its_operator(source: Flavor, gtid: bool) -> Result<()> {
-    let (mut fixture, leader) = fixture(source, Flavor::MariaDb, gtid).await?;
+async fn assert_skip_outlives_operator(source: Flavor, gtid: bool) -> Result<()> {
+    let (mut fixture, leader) = start_with_tables(source, Flavor::MariaDb, gtid).await?;
     fixture
         .source
         .run(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO shop.t VALUES (100, 'statement')"])
@@ -130,37 +132,37 @@ async fn passed_over_without_its_operator(source: Flavor, gtid: bool) -> Result<
     fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
     fixture.worker().kill9()?;
     drop(leader);
-    fixture.holds = true;
+    fixture.enable_failpoints = true;
     fixture.start_worker()?;
     let leader = fixture.leader(2).await?;
-    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
-    let at = stopped(&leader, 36014).await?;
+    leader.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
+    let at = wait_for_stop_point(&leader, 36014).await?;
     fixture.hold("after_skip")?;
-    set(&leader, operator(7, OperatorKind::OperatorSkip, &at, &[])).await?;
+    set_operator(&leader, binlog_operator(7, OperatorKind::OperatorSkip, &at, &[])).await?;
     fixture.kill_at("after_skip").await?;
     drop(leader);
     let leader = fixture.leader(3).await?;
-    leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.t WHERE id <> 100", T).await
+    leader.assign(fixture.bound_sources(3, MetaStage::MetaCreated)).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.t WHERE id <> 100", ALL_ROWS).await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_a_skip_outlives_its_operator() -> Result<()> {
-    passed_over_without_its_operator(Flavor::MariaDb, true).await
+    assert_skip_outlives_operator(Flavor::MariaDb, true).await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_a_skip_outlives_its_operator() -> Result<()> {
-    passed_over_without_its_operator(Flavor::MariaDb, false).await
+    assert_skip_outlives_operator(Flavor::MariaDb, false).await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_position_a_skip_outlives_its_operator() -> Result<()> {
-    passed_over_without_its_operator(Flavor::MySql, false).await
+    assert_skip_outlives_operator(Flavor::MySql, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,24 +184,24 @@ async fn mysql_position_a_statement_is_skipped() -> Result<()> {
 /// arrive.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_that_fails_on_the_target_is_skipped_and_the_first_row_after_it_arrives() -> Result<()> {
-    let (fixture, leader) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
+    let (fixture, leader) = start_with_tables(Flavor::MySql, Flavor::MySql, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN n BIGINT"]).await?;
     fixture
         .source
         .run(&["ALTER TABLE shop.t ADD COLUMN n INT", "INSERT INTO shop.t VALUES (2, 'after', 7)"])
         .await?;
-    let at = stopped(&leader, 10006).await?;
-    set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
-    consumed(&leader, 1).await?;
-    forget(&leader).await?;
-    fixture.caught_up().await?;
-    same(&fixture, T, T).await
+    let at = wait_for_stop_point(&leader, 10006).await?;
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
+    wait_for_operator_consumed(&leader, 1).await?;
+    clear_operators(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await
 }
 
 /// The replacement's second statement waits for a lock when the worker dies: the first one is not run again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_resumes_after_a_crash() -> Result<()> {
-    let (mut fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let (mut fixture, leader) = start_with_tables(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     fixture
         .source
@@ -208,16 +210,16 @@ async fn a_replacement_resumes_after_a_crash() -> Result<()> {
             "INSERT INTO shop.t VALUES (2, 'after', 7, 8)",
         ])
         .await?;
-    let at = stopped(&leader, 10006).await?;
+    let at = wait_for_stop_point(&leader, 10006).await?;
     let mut lock = fixture.target.conn().await?;
     lock.query_drop("BEGIN").await?;
     lock.query_drop("SELECT * FROM shop.u").await?;
     let sqls = ["ALTER TABLE shop.t ADD COLUMN b INT", "ALTER TABLE shop.u ADD COLUMN c INT"];
-    let replace = operator(5, OperatorKind::OperatorReplace, &at, &sqls);
-    set(&leader, replace.clone()).await?;
+    let replace = binlog_operator(5, OperatorKind::OperatorReplace, &at, &sqls);
+    set_operator(&leader, replace.clone()).await?;
     let waits =
         "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE `shop`.`u`%'";
-    wait_until(LONG, "the second statement waits", || async {
+    wait_until(TIMEOUT, "the second statement waits", || async {
         let mut conn = fixture.target.conn().await?;
         let n: Option<u64> = conn.query_first(waits).await?;
         conn.disconnect().await?;
@@ -229,31 +231,31 @@ async fn a_replacement_resumes_after_a_crash() -> Result<()> {
     lock.query_drop("ROLLBACK").await?;
     fixture.start_worker()?;
     let leader = fixture.leader(2).await?;
-    let mut again = fixture.bound(2, MetaStage::MetaCreated);
+    let mut again = fixture.bound_sources(2, MetaStage::MetaCreated);
     again[0].subtasks[0].operators = vec![replace];
     leader.assign(again).await?;
-    consumed(&leader, 5).await?;
-    forget(&leader).await?;
-    fixture.caught_up().await?;
-    same(&fixture, T, T).await?;
-    assert_eq!(rows(&fixture.target, "SHOW COLUMNS FROM shop.u").await?.len(), 2);
+    wait_for_operator_consumed(&leader, 5).await?;
+    clear_operators(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await?;
+    assert_eq!(query_rows(&fixture.target, "SHOW COLUMNS FROM shop.u").await?.len(), 2);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_replacement_pauses_again_until_it_is_corrected() -> Result<()> {
-    let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let (fixture, leader) = start_with_tables(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     fixture
         .source
         .run(&["ALTER TABLE shop.t ADD COLUMN a INT", "INSERT INTO shop.t VALUES (2, 'after', 7)"])
         .await?;
-    let at = stopped(&leader, 10006).await?;
+    let at = wait_for_stop_point(&leader, 10006).await?;
     for (id, wrong) in [(1, "ALTER TABLE t ADD COLUMN b INT"), (2, "UPDATE shop.t SET v = ''")] {
-        set(&leader, operator(id, OperatorKind::OperatorReplace, &at, &[wrong])).await?;
+        set_operator(&leader, binlog_operator(id, OperatorKind::OperatorReplace, &at, &[wrong])).await?;
         let serial = id;
         leader
-            .until("the task stops again", LONG, |s| {
+            .wait_for_subtask("the task stops again", TIMEOUT, |s| {
                 s.resume_serial == serial
                     && s.stage() == Stage::Paused
                     && s.errors.iter().any(|e| e.code == 36067)
@@ -261,16 +263,16 @@ async fn an_invalid_replacement_pauses_again_until_it_is_corrected() -> Result<(
             .await?;
     }
     let inject = ["ALTER TABLE shop.t DROP COLUMN a"];
-    set(&leader, operator(3, OperatorKind::OperatorInject, &at, &inject)).await?;
-    consumed(&leader, 3).await?;
-    fixture.caught_up().await?;
-    same(&fixture, T, T).await
+    set_operator(&leader, binlog_operator(3, OperatorKind::OperatorInject, &at, &inject)).await?;
+    wait_for_operator_consumed(&leader, 3).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await
 }
 
 /// MERGE tables are not replicated. The statement is skipped, and later changes arrive.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unsupported_ddl_is_skipped() -> Result<()> {
-    let (fixture, leader) = fixture(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let (fixture, leader) = start_with_tables(Flavor::MySql, Flavor::MariaDb, true).await?;
     fixture
         .source
         .run(&[
@@ -279,17 +281,17 @@ async fn an_unsupported_ddl_is_skipped() -> Result<()> {
             "INSERT INTO shop.t VALUES (2, 'after')",
         ])
         .await?;
-    let at = stopped(&leader, 36067).await?;
-    set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
-    consumed(&leader, 1).await?;
-    fixture.caught_up().await?;
-    same(&fixture, T, T).await
+    let at = wait_for_stop_point(&leader, 36067).await?;
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
+    wait_for_operator_consumed(&leader, 1).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await
 }
 
 /// The target rejects one transaction among many. Only that transaction is skipped, with all of its rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_transaction_is_skipped_completely() -> Result<()> {
-    let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let (fixture, leader) = start_with_tables(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture.target.run(&["INSERT INTO shop.t VALUES (50, 'of the target')"]).await?;
     let mut conn = fixture.source.conn().await?;
     for id in 40..60 {
@@ -299,21 +301,22 @@ async fn a_rejected_transaction_is_skipped_completely() -> Result<()> {
         conn.query_drop("COMMIT").await?;
     }
     conn.disconnect().await?;
-    let at = stopped(&leader, 10006).await?;
-    set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
-    consumed(&leader, 1).await?;
-    forget(&leader).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.t WHERE id <> 50", "SELECT * FROM shop.t WHERE id <> 50").await?;
-    same(&fixture, "SELECT * FROM shop.u WHERE id <> 50", "SELECT * FROM shop.u").await?;
-    let log = std::fs::read_to_string(fixture.log())?;
+    let at = wait_for_stop_point(&leader, 10006).await?;
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
+    wait_for_operator_consumed(&leader, 1).await?;
+    clear_operators(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.t WHERE id <> 50", "SELECT * FROM shop.t WHERE id <> 50")
+        .await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.u WHERE id <> 50", "SELECT * FROM shop.u").await?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(log.contains("binlog operator: skipping a transaction") && log.contains(&at.gtid), "no audit");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Result<()> {
-    let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let (fixture, leader) = start_with_tables(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let request = |op: DefinitionOp, create: &str| DefinitionRequest {
         source_id: "s1".to_owned(),
         task: TASK.to_owned(),
@@ -325,46 +328,48 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         ..DefinitionRequest::default()
     };
     let show = request(DefinitionOp::DefinitionShow, "");
-    let refused = leader.definition(&fixture.address, show.clone()).await?;
+    let refused = leader.request_definition(&fixture.address, show.clone()).await?;
     assert_eq!(refused.error.context("a running task accepted the request")?.code, 40050);
-    leader.change(|s| s.set_desired(Stage::Paused)).await?;
-    leader.until_stage(Stage::Paused).await?;
-    let shown = leader.definition(&fixture.address, show.clone()).await?;
+    leader.update_subtask(|s| s.set_desired(Stage::Paused)).await?;
+    leader.wait_for_stage(Stage::Paused).await?;
+    let shown = leader.request_definition(&fixture.address, show.clone()).await?;
     assert!(shown.error.is_none() && shown.text.contains("VARCHAR(20)"), "{shown:?}");
     let bad = leader
-        .definition(&fixture.address, request(DefinitionOp::DefinitionSet, "CREATE TABLE t (id INT"))
+        .request_definition(&fixture.address, request(DefinitionOp::DefinitionSet, "CREATE TABLE t (id INT"))
         .await?;
     assert_eq!(bad.error.context("an invalid definition was accepted")?.code, 36067);
-    assert_eq!(leader.definition(&fixture.address, show.clone()).await?.text, shown.text);
+    assert_eq!(leader.request_definition(&fixture.address, show.clone()).await?.text, shown.text);
     let given = "CREATE TABLE `t` (`id` int NOT NULL, `v` varchar(21) DEFAULT NULL, PRIMARY KEY (`id`))";
-    let set = leader.definition(&fixture.address, request(DefinitionOp::DefinitionSet, given)).await?;
+    let set =
+        leader.request_definition(&fixture.address, request(DefinitionOp::DefinitionSet, given)).await?;
     assert!(set.error.is_none() && set.text.contains("varchar(21)"), "{set:?}");
-    assert_eq!(leader.definition(&fixture.address, show.clone()).await?.text, given);
+    assert_eq!(leader.request_definition(&fixture.address, show.clone()).await?.text, given);
     let mut source = request(DefinitionOp::DefinitionSet, "");
     source.from_source = true;
-    let from_source = leader.definition(&fixture.address, source).await?;
+    let from_source = leader.request_definition(&fixture.address, source).await?;
     assert!(from_source.text.contains("varchar(20)"), "{from_source:?}");
-    let removed = leader.definition(&fixture.address, request(DefinitionOp::DefinitionRemove, "")).await?;
+    let removed =
+        leader.request_definition(&fixture.address, request(DefinitionOp::DefinitionRemove, "")).await?;
     assert!(removed.error.is_none(), "{removed:?}");
-    assert!(leader.definition(&fixture.address, show).await?.error.is_some());
+    assert!(leader.request_definition(&fixture.address, show).await?.error.is_some());
     leader
-        .change(|s| {
+        .update_subtask(|s| {
             s.set_desired(Stage::Running);
             s.resume_serial += 1;
         })
         .await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, T, T).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await?;
 
     // After an ALTER, the output is a complete CREATE TABLE that is valid as input. No part of an input is
     // ignored silently.
     let change = "ALTER TABLE shop.t ADD e ENUM('a','b') DEFAULT 'b' AFTER id, ADD g INT AS (id * 2) STORED, ADD KEY (v(3))";
     fixture.source.run(&[change]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     fixture.pause(&leader).await?;
     let show = request(DefinitionOp::DefinitionShow, "");
-    let shown = leader.definition(&fixture.address, show).await?.text;
+    let shown = leader.request_definition(&fixture.address, show).await?.text;
     assert!(shown.starts_with("CREATE TABLE ") && !shown.contains("ALTER"), "{shown}");
     assert!(shown.contains("`e` ENUM('a','b')") && shown.contains("(id * 2) STORED"), "{shown}");
     for (given, reason) in [
@@ -373,12 +378,12 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         ("ALTER TABLE shop.t ADD x INT".to_owned(), "not a CREATE TABLE"),
     ] {
         let refused =
-            leader.definition(&fixture.address, request(DefinitionOp::DefinitionSet, &given)).await?;
+            leader.request_definition(&fixture.address, request(DefinitionOp::DefinitionSet, &given)).await?;
         let error = refused.error.with_context(|| given.clone())?;
         assert!(error.code == 36067 && format!("{error:?}").contains(reason), "{error:?}");
     }
     let set = leader
-        .definition(&fixture.address, request(DefinitionOp::DefinitionSet, &format!("{shown};\n")))
+        .request_definition(&fixture.address, request(DefinitionOp::DefinitionSet, &format!("{shown};\n")))
         .await?;
     assert!(set.error.is_none() && set.text == shown, "{set:?}");
     fixture.resume(&leader).await?;
@@ -386,6 +391,6 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         .source
         .run(&["INSERT INTO shop.t (id, v) VALUES (3, 'more')", "UPDATE shop.t SET e = 'a'"])
         .await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }

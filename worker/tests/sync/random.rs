@@ -11,11 +11,11 @@ use dm_tests::{DatabaseOptions, Flavor, Flush};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::{
-    fixture::{WorkerFixture, rows},
+    atomicity_checker::AtomicityChecker,
+    fixture::{WorkerFixture, query_rows},
     history::History,
-    history_tables::{SAME, create},
-    troubles::{Owners, set_lanes, trouble},
-    witness::Witness,
+    history_tables::{UNMERGED_TABLES, create_tables},
+    random_faults::{Owners, inject_random_fault, set_lanes},
 };
 
 const FAULTS: u64 = 8;
@@ -34,34 +34,36 @@ struct Case {
 }
 
 impl Case {
-    fn merges(&self) -> bool {
+    fn merges_shards(&self) -> bool {
         self.image == "FULL"
     }
 }
 
-fn number(name: &str) -> Result<Option<u64>> {
+fn env_number(name: &str) -> Result<Option<u64>> {
     std::env::var(name).ok().map(|text| text.parse()).transpose().context(name.to_owned())
 }
 
-async fn fixture(case: &Case) -> Result<WorkerFixture> {
+async fn start_fixture(case: &Case) -> Result<WorkerFixture> {
     let source = DatabaseOptions { gtid: case.gtid, ..DatabaseOptions::default() };
     let source = source.line(format!("binlog-row-image={}", case.image));
     let target = DatabaseOptions { flush: Flush::Lossy, ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_between((case.source, source), (case.target, target)).await?;
-    create(&fixture.source, case.collations.0, false).await?;
-    create(&fixture.target, case.collations.1, case.merges()).await?;
+    create_tables(&fixture.source, case.collations.0, false).await?;
+    create_tables(&fixture.target, case.collations.1, case.merges_shards()).await?;
     fixture.mark_start().await?;
     Ok(fixture)
 }
 
 /// Compares the source and target tables, and returns the first difference as an error.
-async fn compare(fixture: &WorkerFixture, merges: bool) -> Result<()> {
+async fn compare_tables(fixture: &WorkerFixture, merges: bool) -> Result<()> {
     let select_all = |table: &str| format!("SELECT * FROM d.{table}");
-    let mut pairs: Vec<_> = SAME.iter().map(|table| (select_all(table), select_all(table))).collect();
+    let mut pairs: Vec<_> =
+        UNMERGED_TABLES.iter().map(|table| (select_all(table), select_all(table))).collect();
     let both = format!("{} UNION ALL {}", select_all("s1"), select_all("s2"));
     pairs.push((both.clone(), if merges { select_all("m") } else { both }));
     for (source, target) in pairs {
-        let (left, right) = (rows(&fixture.source, &source).await?, rows(&fixture.target, &target).await?);
+        let (left, right) =
+            (query_rows(&fixture.source, &source).await?, query_rows(&fixture.target, &target).await?);
         if left != right {
             let missing = left.iter().find(|row| !right.contains(row));
             let extra = right.iter().find(|row| !left.contains(row));
@@ -75,37 +77,38 @@ async fn compare(fixture: &WorkerFixture, merges: bool) -> Result<()> {
     Ok(())
 }
 
-async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
-    let seed = number("RAFT_DM_RANDOM_SEED")?.unwrap_or(seed);
-    let faults = number("RAFT_DM_RANDOM_FAULTS")?.unwrap_or(FAULTS);
+async fn run_history_with_faults(seed: u64, case: Case) -> Result<()> {
+    let seed = env_number("RAFT_DM_RANDOM_SEED")?.unwrap_or(seed);
+    let faults = env_number("RAFT_DM_RANDOM_FAULTS")?.unwrap_or(FAULTS);
     println!(
         "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo nextest run --features dm-worker/test-switches -p dm-worker random::"
     );
     let mut random = StdRng::seed_from_u64(seed);
-    let mut fixture = fixture(&case).await?;
+    let mut fixture = start_fixture(&case).await?;
     let lanes = random.random_range(1..=8);
-    set_lanes(&mut fixture, case.merges(), lanes);
-    let first = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    set_lanes(&mut fixture, case.merges_shards(), lanes);
+    let first = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     // Restart the target cleanly, so that a later crash cannot lose the tables themselves.
     drop(first);
     fixture.target.stop().await?;
     fixture.target.restart().await?;
     let mut owners = Owners { term: 1, leader: None };
     owners.bind(&fixture).await?;
-    let checker = Witness::start(fixture.target.opts());
+    let checker = AtomicityChecker::start(fixture.target.opts());
     let mut history = History::start(&fixture.source, seed);
     let mut injected = Vec::new();
     for _ in 0..faults {
         history.write(random.random_range(20..200)).await?;
-        injected.push(trouble(&mut fixture, case.merges(), &mut owners, &mut random).await?);
+        injected
+            .push(inject_random_fault(&mut fixture, case.merges_shards(), &mut owners, &mut random).await?);
     }
-    let count = history.end().await?;
-    fixture.caught_up().await?;
-    let states = checker.end().await?;
+    let count = history.finish().await?;
+    fixture.wait_caught_up().await?;
+    let states = checker.finish().await?;
     println!("seed {seed}: {lanes} lanes, {count} transactions, {states} states seen, {injected:?}");
-    compare(&fixture, case.merges())
+    compare_tables(&fixture, case.merges_shards())
         .await
-        .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())?;
+        .with_context(|| std::fs::read_to_string(fixture.log_path()).unwrap_or_default())?;
     assert!(count > 50 && states > 5, "{count} transactions, {states} states seen");
     Ok(())
 }
@@ -113,7 +116,7 @@ async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_to_mysql() -> Result<()> {
     let collations = ("utf8mb4_0900_ai_ci", "utf8mb4_0900_ai_ci");
-    equals_the_serial_result(
+    run_history_with_faults(
         1,
         Case { source: Flavor::MySql, target: Flavor::MySql, gtid: true, collations, image: "FULL" },
     )
@@ -124,20 +127,20 @@ async fn mysql_gtid_to_mysql() -> Result<()> {
 async fn mariadb_position_to_mariadb() -> Result<()> {
     let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
     let (source, target) = (Flavor::MariaDb, Flavor::MariaDb);
-    equals_the_serial_result(2, Case { source, target, gtid: false, collations, image: "FULL" }).await
+    run_history_with_faults(2, Case { source, target, gtid: false, collations, image: "FULL" }).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_with_minimal_images() -> Result<()> {
     let collations = ("utf8mb4_general_ci", "utf8mb4_general_ci");
     let (source, target) = (Flavor::MySql, Flavor::MariaDb);
-    equals_the_serial_result(3, Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
+    run_history_with_faults(3, Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_to_mariadb() -> Result<()> {
     let collations = ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci");
-    equals_the_serial_result(
+    run_history_with_faults(
         4,
         Case { source: Flavor::MySql, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" },
     )
@@ -146,9 +149,9 @@ async fn mysql_gtid_to_mariadb() -> Result<()> {
 
 /// Applies backlogs with the test switch `broken` until one of them reveals the defect.
 #[cfg(feature = "test-switches")]
-async fn noticed(broken: &'static str) -> Result<()> {
+async fn assert_defect_detected(broken: &'static str) -> Result<()> {
     for seed in 1..=HISTORIES {
-        if let Some(what) = result_of(broken, seed).await? {
+        if let Some(what) = apply_backlog(broken, seed).await? {
             println!("history {seed}: {what}");
             // The defect causes a duplicate key or a difference.
             assert!(what.contains("Error 1062") || what.contains("rows instead of"), "{what}");
@@ -160,20 +163,20 @@ async fn noticed(broken: &'static str) -> Result<()> {
 
 /// Applies a random backlog with the test switch `broken`, which may be empty. Returns the task's error or
 /// the difference between the servers, if any.
-async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
+async fn apply_backlog(broken: &'static str, seed: u64) -> Result<Option<String>> {
     let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
     let case =
         Case { source: Flavor::MariaDb, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" };
-    let mut fixture = fixture(&case).await?;
-    set_lanes(&mut fixture, case.merges(), 8);
+    let mut fixture = start_fixture(&case).await?;
+    set_lanes(&mut fixture, case.merges_shards(), 8);
     let mut history = History::start(&fixture.source, seed);
     history.write(BACKLOG).await?;
-    history.end().await?;
+    history.finish().await?;
     fixture.worker().kill9()?;
     fixture.broken = broken;
     fixture.start_worker()?;
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     let mut reports = leader.reports.clone();
     let failed =
         reports.wait_for(|r| r.sources.iter().flat_map(|s| &s.subtasks).any(|s| !s.errors.is_empty()));
@@ -184,27 +187,27 @@ async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
             let text: Vec<String> = errors.map(|e| format!("{}: {}", e.message, e.raw_cause)).collect();
             return Ok(Some(text.join("\n")));
         }
-        done = fixture.caught_up() => done?,
+        done = fixture.wait_caught_up() => done?,
     }
     let running = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Running;
-    leader.until("the task runs", Duration::from_secs(10), running).await?;
-    Ok(compare(&fixture, case.merges()).await.err().map(|e| e.to_string()))
+    leader.wait_for_subtask("the task runs", Duration::from_secs(10), running).await?;
+    Ok(compare_tables(&fixture, case.merges_shards()).await.err().map(|e| e.to_string()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_backlog_is_applied_with_correct_conflict_tokens() -> Result<()> {
-    assert_eq!(result_of("", 1).await?, None);
+    assert_eq!(apply_backlog("", 1).await?, None);
     Ok(())
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_that_ignore_secondary_keys_are_detected() -> Result<()> {
-    noticed("tokens_primary_only").await
+    assert_defect_detected("tokens_primary_only").await
 }
 
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_that_ignore_collations_are_detected() -> Result<()> {
-    noticed("tokens_bytes").await
+    assert_defect_detected("tokens_bytes").await
 }

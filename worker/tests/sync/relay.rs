@@ -11,40 +11,43 @@ use mysql_async::prelude::Queryable;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{
-    crash::writing_and_killed,
-    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
+    crash::kill_repeatedly_during_writes,
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
-    source::purge,
+    source_changes::rotate_and_purge,
 };
 
 const RELAY: &str = "enable-relay: true\n";
 /// The log line of a stream that starts in the relay log.
-const COMES: &str = "reading the binlog from the relay log";
+const STARTED_IN_RELAY: &str = "reading the binlog from the relay log";
 /// The log line of a stream that switches from the source to the relay log.
-const GOES_ON: &str = "switching from the source to the relay log";
+const SWITCHED_TO_RELAY: &str = "switching from the source to the relay log";
 
-async fn with_relay(source: Flavor, gtid: bool) -> Result<WorkerFixture> {
+async fn relay_fixture(source: Flavor, gtid: bool) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;
     fixture.source_lines = RELAY;
     Ok(fixture)
 }
 
-fn times(log: &Path, text: &str) -> usize {
+fn count_in_log(log: &Path, text: &str) -> usize {
     std::fs::read_to_string(log).unwrap_or_default().matches(text).count()
 }
 
 /// Waits until `wanted` streams have started in the relay log or switched to it.
-async fn until_relayed(log: &Path, wanted: usize) -> Result<()> {
-    wait_until(CAUGHT_UP, "a relayed stream", || async {
-        Ok(times(log, COMES) + times(log, GOES_ON) >= wanted)
+async fn wait_for_relayed_streams(log: &Path, wanted: usize) -> Result<()> {
+    wait_until(CATCH_UP_TIMEOUT, "a relayed stream", || async {
+        Ok(count_in_log(log, STARTED_IN_RELAY) + count_in_log(log, SWITCHED_TO_RELAY) >= wanted)
     })
     .await
     .with_context(|| std::fs::read_to_string(log).unwrap_or_default())
 }
 
 /// Asserts that the stream's log lines name their subtask, even when a spawned Tokio task writes them.
-fn lines_name_their_subtask(log: &Path) -> Result<()> {
-    for line in std::fs::read_to_string(log)?.lines().filter(|l| l.contains(COMES) || l.contains(GOES_ON)) {
+fn assert_lines_name_subtask(log: &Path) -> Result<()> {
+    for line in std::fs::read_to_string(log)?
+        .lines()
+        .filter(|l| l.contains(STARTED_IN_RELAY) || l.contains(SWITCHED_TO_RELAY))
+    {
         ensure!(line.contains(" [task=t1] [source=s1]"), "{line}");
     }
     Ok(())
@@ -52,29 +55,33 @@ fn lines_name_their_subtask(log: &Path) -> Result<()> {
 
 /// Waits until the relay log reaches the end of the source's binlog. The end is polled, because a server
 /// writes further events after a flush.
-async fn whole(fixture: &WorkerFixture, leader: &Leader) -> Result<RelayReport> {
+async fn wait_for_relay_caught_up(fixture: &WorkerFixture, leader: &Leader) -> Result<RelayReport> {
     let reports = leader.reports.clone();
-    wait_until_value(CAUGHT_UP, "the relay log at the source's end", || async {
-        let (file, pos) = fixture.end().await?;
+    wait_until_value(CATCH_UP_TIMEOUT, "the relay log at the source's end", || async {
+        let (file, pos) = fixture.binlog_end().await?;
         let relay = reports.borrow().sources.first().and_then(|s| s.relay.clone());
         Ok(relay.filter(|r| r.relay_binlog == format!("({file}, {pos})") && r.stage() == Stage::Running))
     })
     .await
     .with_context(|| {
-        format!("{:?}\n{}", *reports.borrow(), std::fs::read_to_string(fixture.log()).unwrap_or_default())
+        format!(
+            "{:?}\n{}",
+            *reports.borrow(),
+            std::fs::read_to_string(fixture.log_path()).unwrap_or_default()
+        )
     })
 }
 
-fn folder(fixture: &WorkerFixture, relay: &RelayReport) -> PathBuf {
+fn relay_dir(fixture: &WorkerFixture, relay: &RelayReport) -> PathBuf {
     fixture.scratch.path().join("data-w1/relay/s1").join(&relay.folder)
 }
 
 /// Rotates the binlog and asserts that every closed relay file is identical to the source's file.
-async fn same_files(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
+async fn assert_relay_files_identical(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
-    let relay = whole(fixture, leader).await?;
+    let relay = wait_for_relay_caught_up(fixture, leader).await?;
     let mut compared = 0;
-    for entry in std::fs::read_dir(folder(fixture, &relay))? {
+    for entry in std::fs::read_dir(relay_dir(fixture, &relay))? {
         let entry = entry?;
         let name = entry.file_name().into_string().unwrap();
         if name.starts_with("binlog.") && !relay.relay_binlog.contains(&name) {
@@ -88,78 +95,82 @@ async fn same_files(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
 }
 
 /// Waits until the source has one dump thread. The source detects a closed connection at its next heartbeat.
-async fn one_stream(fixture: &WorkerFixture) -> Result<()> {
+async fn wait_for_single_dump_thread(fixture: &WorkerFixture) -> Result<()> {
     let sql = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
-    let one = || async { Ok(rows(&fixture.source, sql).await?.len() == 1) };
-    wait_until(CAUGHT_UP, "one stream of the source", one).await
+    let one = || async { Ok(query_rows(&fixture.source, sql).await?.len() == 1) };
+    wait_until(CATCH_UP_TIMEOUT, "one stream of the source", one).await
 }
 
 /// Waits until the task reports that it reads the relay log or, if `relay` is false, the source.
-async fn reads_relay(leader: &Leader, relay: bool) -> Result<()> {
+async fn wait_for_stream_origin(leader: &Leader, relay: bool) -> Result<()> {
     let reported = |report: &SubtaskReport| report.sync.as_ref().is_some_and(|sync| sync.from_relay == relay);
-    leader.until("where the stream comes from", CAUGHT_UP, reported).await.map(drop)
+    leader.wait_for_subtask("where the stream comes from", CATCH_UP_TIMEOUT, reported).await.map(drop)
 }
 
-async fn feeds_its_tasks(source: Flavor, gtid: bool) -> Result<()> {
-    let fixture = with_relay(source, gtid).await?;
-    let leader = fixture.followed().await?;
+async fn assert_relay_feeds_task(source: Flavor, gtid: bool) -> Result<()> {
+    let fixture = relay_fixture(source, gtid).await?;
+    let leader = fixture.replicate_keyless_table().await?;
     // The task starts without waiting for the relay log.
-    until_relayed(&fixture.log(), 1).await?;
-    one_stream(&fixture).await?;
-    reads_relay(&leader, true).await?;
+    wait_for_relayed_streams(&fixture.log_path(), 1).await?;
+    wait_for_single_dump_thread(&fixture).await?;
+    wait_for_stream_origin(&leader, true).await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)", "FLUSH BINARY LOGS"]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     fixture.pause(&leader).await?;
     fixture
         .source
         .run(&["INSERT INTO shop.n VALUES (3), (3)", "DELETE FROM shop.n WHERE v = 1 LIMIT 1"])
         .await?;
-    let before = times(&fixture.log(), COMES);
+    let before = count_in_log(&fixture.log_path(), STARTED_IN_RELAY);
     fixture.resume(&leader).await?;
-    fixture.caught_up().await?;
-    assert_eq!(times(&fixture.log(), COMES), before + 1);
-    one_stream(&fixture).await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    same_files(&fixture, &leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_eq!(count_in_log(&fixture.log_path(), STARTED_IN_RELAY), before + 1);
+    wait_for_single_dump_thread(&fixture).await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    assert_relay_files_identical(&fixture, &leader).await?;
 
-    leader.change_relay(Stage::Stopped).await?;
-    leader.until_relay("no relay log", |relay| relay.is_none()).await?;
+    leader.set_relay_stage(Stage::Stopped).await?;
+    leader.wait_for_relay("no relay log", |relay| relay.is_none()).await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
-    fixture.caught_up().await?;
-    reads_relay(&leader, false).await?;
-    leader.change_relay(Stage::Running).await?;
-    until_relayed(&fixture.log(), 3).await?;
-    lines_name_their_subtask(&fixture.log())?;
+    fixture.wait_caught_up().await?;
+    wait_for_stream_origin(&leader, false).await?;
+    leader.set_relay_stage(Stage::Running).await?;
+    wait_for_relayed_streams(&fixture.log_path(), 3).await?;
+    assert_lines_name_subtask(&fixture.log_path())?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    same_files(&fixture, &leader).await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    assert_relay_files_identical(&fixture, &leader).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_relay_feeds_its_tasks() -> Result<()> {
-    feeds_its_tasks(Flavor::MariaDb, true).await
+    assert_relay_feeds_task(Flavor::MariaDb, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_relay_feeds_its_tasks() -> Result<()> {
-    feeds_its_tasks(Flavor::MariaDb, false).await
+    assert_relay_feeds_task(Flavor::MariaDb, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_relay_feeds_its_tasks() -> Result<()> {
-    feeds_its_tasks(Flavor::MySql, true).await
+    assert_relay_feeds_task(Flavor::MySql, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_position_relay_feeds_its_tasks() -> Result<()> {
-    feeds_its_tasks(Flavor::MySql, false).await
+    assert_relay_feeds_task(Flavor::MySql, false).await
 }
 
 async fn killed_while_writing(source: Flavor, gtid: bool) -> Result<()> {
-    let (fixture, leader) = writing_and_killed(with_relay(source, gtid).await?).await?;
-    assert!(times(&fixture.log(), COMES) + times(&fixture.log(), GOES_ON) > 0);
-    same_files(&fixture, &leader).await
+    let (fixture, leader) = kill_repeatedly_during_writes(relay_fixture(source, gtid).await?).await?;
+    assert!(
+        count_in_log(&fixture.log_path(), STARTED_IN_RELAY)
+            + count_in_log(&fixture.log_path(), SWITCHED_TO_RELAY)
+            > 0
+    );
+    assert_relay_files_identical(&fixture, &leader).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,54 +186,54 @@ async fn mysql_position_relay_killed_while_writing() -> Result<()> {
 /// Kills the worker before, during and after a write to the relay log.
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_each_step_of_a_write() -> Result<()> {
-    let mut fixture = with_relay(Flavor::MariaDb, true).await?;
-    fixture.holds = true;
+    let mut fixture = relay_fixture(Flavor::MariaDb, true).await?;
+    fixture.enable_failpoints = true;
     fixture.worker().kill9()?;
     fixture.start_worker()?;
-    let mut leader = fixture.followed().await?;
+    let mut leader = fixture.replicate_keyless_table().await?;
     for (epoch, at) in (2..).zip(["before_relay", "half_relay", "after_relay"]) {
-        whole(&fixture, &leader).await?;
+        wait_for_relay_caught_up(&fixture, &leader).await?;
         fixture.hold(at)?;
         fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
         fixture.kill_at(at).await?;
         fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
         drop(leader);
-        leader = fixture.sync(epoch, epoch, MetaStage::MetaCreated).await?;
-        fixture.caught_up().await?;
-        same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+        leader = fixture.start_sync(epoch, epoch, MetaStage::MetaCreated).await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     }
-    let relay = whole(&fixture, &leader).await?;
+    let relay = wait_for_relay_caught_up(&fixture, &leader).await?;
     assert!(relay.folder.ends_with(".000001"), "{relay:?}");
-    same_files(&fixture, &leader).await
+    assert_relay_files_identical(&fixture, &leader).await
 }
 
 /// Asserts that the relay log keeps the files that a paused task needs after the source has purged them.
 async fn outlives_the_sources_binlog(source: Flavor, gtid: bool) -> Result<()> {
-    let fixture = with_relay(source, gtid).await?;
-    let leader = fixture.followed().await?;
-    whole(&fixture, &leader).await?;
+    let fixture = relay_fixture(source, gtid).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
     fixture.pause(&leader).await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
     fixture.source.run(&["FLUSH BINARY LOGS", "INSERT INTO shop.n VALUES (3), (3)"]).await?;
-    whole(&fixture, &leader).await?;
-    purge(&fixture, "binlog.000003").await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
+    rotate_and_purge(&fixture, "binlog.000003").await?;
     let refused = leader.purge_relay(&fixture.address, "binlog.000003").await?;
     assert_eq!((refused.files, &refused.error), (0, &None), "the task needs the first file");
     fixture.resume(&leader).await?;
-    leader.until_stage(Stage::Running).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    leader.wait_for_stage(Stage::Running).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
 
     let absent = leader.purge_relay(&fixture.address, "binlog.000099").await?;
     assert_eq!(absent.error.map(|e| e.code), Some(51062));
     // The task reports its progress within a second.
-    wait_until(CAUGHT_UP, "the purge", || async {
+    wait_until(CATCH_UP_TIMEOUT, "the purge", || async {
         Ok(leader.purge_relay(&fixture.address, "binlog.000003").await?.files > 0)
     })
     .await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -238,51 +249,51 @@ async fn mysql_position_relay_outlives_the_sources_binlog() -> Result<()> {
 /// A lagging task continues with the events in the relay log.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_down_is_read_to_its_end() -> Result<()> {
-    let mut fixture = with_relay(Flavor::MariaDb, true).await?;
-    let leader = fixture.followed().await?;
-    until_relayed(&fixture.log(), 1).await?;
+    let mut fixture = relay_fixture(Flavor::MariaDb, true).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relayed_streams(&fixture.log_path(), 1).await?;
     let mut holder = fixture.target.conn().await?;
     holder.query_drop("LOCK TABLES shop.n WRITE").await?;
     let insert: Vec<String> = (0..200).map(|n| format!("INSERT INTO shop.n VALUES ({n}), ({n})")).collect();
     fixture.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let wanted = rows(&fixture.source, "SELECT * FROM shop.n").await?;
-    whole(&fixture, &leader).await?;
+    let wanted = query_rows(&fixture.source, "SELECT * FROM shop.n").await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
     fixture.source.stop().await?;
     holder.query_drop("UNLOCK TABLES").await?;
     holder.disconnect().await?;
-    wait_until(CAUGHT_UP, "all rows, without the source", || async {
-        Ok(rows(&fixture.target, "SELECT * FROM shop.n").await? == wanted)
+    wait_until(CATCH_UP_TIMEOUT, "all rows, without the source", || async {
+        Ok(query_rows(&fixture.target, "SELECT * FROM shop.n").await? == wanted)
     })
     .await
-    .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())?;
+    .with_context(|| std::fs::read_to_string(fixture.log_path()).unwrap_or_default())?;
     fixture.source.restart().await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (7), (7)"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    let relay = whole(&fixture, &leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    let relay = wait_for_relay_caught_up(&fixture, &leader).await?;
     assert!(relay.folder.ends_with(".000001"), "{relay:?}");
-    same_files(&fixture, &leader).await
+    assert_relay_files_identical(&fixture, &leader).await
 }
 
 /// A failover does not wait for the relay log of the new owner.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_owner_starts_its_relay_log_at_its_tasks_checkpoint() -> Result<()> {
-    let mut fixture = with_relay(Flavor::MySql, true).await?;
-    let leader = fixture.followed().await?;
-    whole(&fixture, &leader).await?;
+    let mut fixture = relay_fixture(Flavor::MySql, true).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
     fixture.worker().kill9()?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)", "FLUSH BINARY LOGS"]).await?;
     let address = fixture.start_second()?;
     let second = Leader::open(&address, "w2", crate::fixture::CLUSTER, 2).await?;
-    second.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
-    fixture.caught_up().await?;
-    until_relayed(&fixture.scratch.path().join("second.log"), 1).await?;
-    let relay = second.until_relay("its relay log", |r| r.is_some_and(|r| r.caught_up)).await?.unwrap();
+    second.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
+    fixture.wait_caught_up().await?;
+    wait_for_relayed_streams(&fixture.scratch.path().join("second.log"), 1).await?;
+    let relay = second.wait_for_relay("its relay log", |r| r.is_some_and(|r| r.caught_up)).await?.unwrap();
     let first = fixture.scratch.path().join("data-w2/relay/s1").join(&relay.folder).join("binlog.000001");
     assert!(first.exists(), "{relay:?}");
     fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 /// Tasks continue from the source, and the relay log resumes when space is available.
@@ -298,8 +309,8 @@ async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
         }
     };
     fixture.source_lines = format!("{RELAY}relay-dir: {}\n", dir.display()).leak();
-    let leader = fixture.followed().await?;
-    until_relayed(&fixture.log(), 1).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relayed_streams(&fixture.log_path(), 1).await?;
     disk.fill()?;
     let insert: Vec<String> = (0..300)
         .map(|n| format!("INSERT INTO shop.n SELECT {n} FROM information_schema.COLUMNS LIMIT 900"))
@@ -308,44 +319,44 @@ async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
     let full = |r: Option<&RelayReport>| {
         r.is_some_and(|r| r.stage() == Stage::Paused && r.errors.iter().any(|e| e.message.contains("full")))
     };
-    leader.until_relay("an error about the disk", full).await?;
-    fixture.caught_up().await?;
+    leader.wait_for_relay("an error about the disk", full).await?;
+    fixture.wait_caught_up().await?;
     disk.free()?;
-    whole(&fixture, &leader).await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 /// A different binlog history gets a new relay directory. The task detects the reset independently.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reset_source_starts_a_new_relay_directory() -> Result<()> {
-    let fixture = with_relay(Flavor::MariaDb, true).await?;
-    let leader = fixture.followed().await?;
-    until_relayed(&fixture.log(), 1).await?;
+    let fixture = relay_fixture(Flavor::MariaDb, true).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relayed_streams(&fixture.log_path(), 1).await?;
     fixture.source.run(&["RESET MASTER"]).await?;
     let insert = ["INSERT INTO shop.n VALUES (2), (2)"; 30];
     fixture.source.run(&insert).await?;
-    crate::source::stops(&leader, 51008).await?;
+    crate::source_changes::wait_for_error_text(&leader, 51008).await?;
     let next = |r: Option<&RelayReport>| r.is_some_and(|r| r.folder.ends_with(".000002") && r.caught_up);
-    leader.until_relay("the next relay directory", next).await?;
-    same_files(&fixture, &leader).await
+    leader.wait_for_relay("the next relay directory", next).await?;
+    assert_relay_files_identical(&fixture, &leader).await
 }
 
 /// A MariaDB source may be replaced by a MySQL server.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_of_another_flavor_starts_a_new_relay_directory() -> Result<()> {
-    let mut fixture = with_relay(Flavor::MariaDb, true).await?;
-    let leader = fixture.followed().await?;
-    until_relayed(&fixture.log(), 1).await?;
+    let mut fixture = relay_fixture(Flavor::MariaDb, true).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relayed_streams(&fixture.log_path(), 1).await?;
     fixture.source = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaCreated)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaCreated)).await?;
     let next = |r: Option<&RelayReport>| r.is_some_and(|r| r.folder.ends_with(".000002") && r.caught_up);
-    leader.until_relay("the next relay directory", next).await?;
-    same_files(&fixture, &leader).await
+    leader.wait_for_relay("the next relay directory", next).await?;
+    assert_relay_files_identical(&fixture, &leader).await
 }
 
-async fn metrics(address: &str) -> Result<String> {
+async fn fetch_metrics(address: &str) -> Result<String> {
     let mut stream = tokio::net::TcpStream::connect(address).await?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
     let mut text = String::new();
@@ -356,11 +367,11 @@ async fn metrics(address: &str) -> Result<String> {
 /// The metrics that DM's dashboards and alerts read.
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_have_dms_names() -> Result<()> {
-    let fixture = with_relay(Flavor::MariaDb, true).await?;
-    let leader = fixture.followed().await?;
-    whole(&fixture, &leader).await?;
+    let fixture = relay_fixture(Flavor::MariaDb, true).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
     let text = wait_until_value(Duration::from_secs(60), "metrics of the relay log", || async {
-        let text = metrics(&fixture.address).await?;
+        let text = fetch_metrics(&fixture.address).await?;
         Ok(Some(text).filter(|t| {
             t.contains("dm_relay_space{type=\"available\"}")
                 && t.contains("dm_relay_binlog_pos{node=\"relay\"")
@@ -386,12 +397,12 @@ async fn metrics_have_dms_names() -> Result<()> {
 /// that it exists.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_relay_log_starts_at_the_configured_file() -> Result<()> {
-    let mut fixture = with_relay(Flavor::MariaDb, false).await?;
+    let mut fixture = relay_fixture(Flavor::MariaDb, false).await?;
     fixture.source.run(&["FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
     let check = async |lines: &'static str, fixture: &mut WorkerFixture| {
         fixture.source_lines = lines;
         let request = CheckRequest { source_config: fixture.source_config(), ..CheckRequest::default() };
-        let items = crate::leader::check(&fixture.address, request).await?.items;
+        let items = crate::leader::request_pre_check(&fixture.address, request).await?.items;
         let item = items.into_iter().find(|item| item.name == "relay_position");
         anyhow::Ok(item.context("no such item")?.state)
     };
@@ -400,10 +411,10 @@ async fn the_relay_log_starts_at_the_configured_file() -> Result<()> {
     let second = "enable-relay: true\nrelay-binlog-name: binlog.000002\n";
     assert_eq!(check(second, &mut fixture).await?, "success");
     let leader = fixture.leader(1).await?;
-    let mut sources = fixture.bound(1, MetaStage::MetaNone);
+    let mut sources = fixture.bound_sources(1, MetaStage::MetaNone);
     sources[0].subtasks.clear();
     leader.assign(sources).await?;
-    let folder = folder(&fixture, &whole(&fixture, &leader).await?);
+    let folder = relay_dir(&fixture, &wait_for_relay_caught_up(&fixture, &leader).await?);
     assert!(folder.join("binlog.000002").exists() && !folder.join("binlog.000001").exists());
     Ok(())
 }

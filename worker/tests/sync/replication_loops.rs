@@ -9,11 +9,11 @@ use dm_tests::{
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::{
-    fixture::{CAUGHT_UP, WorkerFixture, rows},
-    leader::{Leader, check},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    leader::{Leader, request_pre_check},
 };
 
-const LOOP: i32 = 51100;
+const LOOP_ERROR_CODE: i32 = 51100;
 const SCHEMA: [&str; 4] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.k (id INT PRIMARY KEY, v INT)",
@@ -77,7 +77,7 @@ impl Task {
         self
     }
 
-    fn bound(&self, epoch: u64) -> BoundSource {
+    fn bound_source(&self, epoch: u64) -> BoundSource {
         let subtask = Subtask {
             task: self.name.to_owned(),
             config: self.config.clone(),
@@ -95,7 +95,7 @@ impl Task {
     }
 
     /// Returns the result of the replication loop pre-check, given that `others` are running.
-    async fn checked(&self, fixture: &WorkerFixture, others: &[&Self]) -> Result<CheckItem> {
+    async fn check_for_loop(&self, fixture: &WorkerFixture, others: &[&Self]) -> Result<CheckItem> {
         let running = others.iter().map(|task| RunningSubtask {
             source_id: task.name.to_owned(),
             source_config: task.source.clone(),
@@ -108,7 +108,7 @@ impl Task {
             running: running.collect(),
             ..CheckRequest::default()
         };
-        let items = check(&fixture.address, request).await?.items;
+        let items = request_pre_check(&fixture.address, request).await?.items;
         items.iter().find(|item| item.name == "replication_loop").cloned().context(format!("{items:?}"))
     }
 }
@@ -124,25 +124,28 @@ async fn two_servers((a, b): Pair) -> Result<(WorkerFixture, Leader)> {
 }
 
 /// Runs tasks without a pre-check, as if they belonged to different clusters.
-async fn run(leader: &Leader, epoch: u64, tasks: &[&Task]) -> Result<()> {
-    leader.assign(tasks.iter().map(|task| task.bound(epoch)).collect()).await
+async fn assign_tasks(leader: &Leader, epoch: u64, tasks: &[&Task]) -> Result<()> {
+    leader.assign(tasks.iter().map(|task| task.bound_source(epoch)).collect()).await
 }
 
-async fn stopped_by_loop(leader: &Leader, task: &Task) -> Result<SubtaskReport> {
-    let report =
-        leader.until(task.name, CAUGHT_UP, |s| s.task == task.name && s.stage() == Stage::Paused).await?;
-    ensure!(report.errors.iter().any(|error| error.code == LOOP), "{:?}", report.errors);
+async fn wait_for_loop_error(leader: &Leader, task: &Task) -> Result<SubtaskReport> {
+    let report = leader
+        .wait_for_subtask(task.name, CATCH_UP_TIMEOUT, |s| s.task == task.name && s.stage() == Stage::Paused)
+        .await?;
+    ensure!(report.errors.iter().any(|error| error.code == LOOP_ERROR_CODE), "{:?}", report.errors);
     Ok(report)
 }
 
-async fn arrives(server: &Database, sql: &str, expected: &[&str]) -> Result<()> {
+async fn wait_for_rows(server: &Database, sql: &str, expected: &[&str]) -> Result<()> {
     // The table may not exist yet.
-    wait_until(CAUGHT_UP, sql, || async { Ok(rows(server, sql).await.is_ok_and(|found| found == expected)) })
-        .await
+    wait_until(CATCH_UP_TIMEOUT, sql, || async {
+        Ok(query_rows(server, sql).await.is_ok_and(|found| found == expected))
+    })
+    .await
 }
 
-fn refusal(item: &CheckItem) -> &str {
-    assert_eq!(item.error.as_ref().map(|error| error.code), Some(LOOP), "{item:?}");
+fn loop_error_message(item: &CheckItem) -> &str {
+    assert_eq!(item.error.as_ref().map(|error| error.code), Some(LOOP_ERROR_CODE), "{item:?}");
     &item.message
 }
 
@@ -151,17 +154,17 @@ async fn a_task_that_maps_a_table_to_itself_is_rejected_and_writes_nothing() -> 
     let (fixture, leader) = two_servers(MARIADB_TO_MARIADB).await?;
     let a = &fixture.source;
     let task = Task::new("same", a, a, SHOP).await?;
-    assert!(refusal(&task.checked(&fixture, &[]).await?).contains("into itself"));
+    assert!(loop_error_message(&task.check_for_loop(&fixture, &[]).await?).contains("into itself"));
     let before_any_table = Task::new("same", a, a, ("later", "later")).await?;
-    refusal(&before_any_table.checked(&fixture, &[]).await?);
+    loop_error_message(&before_any_table.check_for_loop(&fixture, &[]).await?);
 
     a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
     let mut loading = Task::new("loading", a, a, ("shop.n", "shop.n")).await?.loading_first();
     loading.source += "server-id: 77\n";
-    run(&leader, 1, &[&task, &loading]).await?;
-    stopped_by_loop(&leader, &task).await?;
-    stopped_by_loop(&leader, &loading).await?;
-    assert_eq!(rows(a, "SELECT v FROM shop.n").await?, ["'1'"]);
+    assign_tasks(&leader, 1, &[&task, &loading]).await?;
+    wait_for_loop_error(&leader, &task).await?;
+    wait_for_loop_error(&leader, &loading).await?;
+    assert_eq!(query_rows(a, "SELECT v FROM shop.n").await?, ["'1'"]);
     Ok(())
 }
 
@@ -173,16 +176,16 @@ async fn opposite_tasks_are_rejected_and_stop_before_a_write_returns() -> Result
     b.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
     let (forward, reverse) =
         (Task::new("forward", a, b, SHOP).await?, Task::new("reverse", b, a, SHOP).await?);
-    let item = reverse.checked(&fixture, &[&forward]).await?;
-    assert!(refusal(&item).contains("through task forward"));
+    let item = reverse.check_for_loop(&fixture, &[&forward]).await?;
+    assert!(loop_error_message(&item).contains("through task forward"));
     assert!(item.instruction.contains("`dmctl stop-task forward`"), "{item:?}");
 
-    run(&leader, 1, &[&forward, &reverse]).await?;
+    assign_tasks(&leader, 1, &[&forward, &reverse]).await?;
     a.run(&["UPDATE shop.k SET v = v + 1"; 200]).await?;
-    let report = stopped_by_loop(&leader, &reverse).await?;
+    let report = wait_for_loop_error(&leader, &reverse).await?;
     assert!(!report.errors[0].workaround.contains("binlog skip"), "{:?}", report.errors);
-    arrives(b, "SELECT v FROM shop.k", &["'200'"]).await?;
-    assert_eq!(rows(a, "SELECT v FROM shop.k").await?, ["'200'"]);
+    wait_for_rows(b, "SELECT v FROM shop.k", &["'200'"]).await?;
+    assert_eq!(query_rows(a, "SELECT v FROM shop.k").await?, ["'200'"]);
     Ok(())
 }
 
@@ -191,20 +194,20 @@ async fn a_restarted_forward_task_does_not_replay_the_reverse_tasks_writes() -> 
     let (fixture, leader) = two_servers(MYSQL_80_TO_84).await?;
     let (a, b) = (&fixture.source, &fixture.target);
     let forward = Task::new("forward", a, b, SHOP).await?;
-    run(&leader, 1, &[&forward]).await?;
+    assign_tasks(&leader, 1, &[&forward]).await?;
     a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
-    arrives(b, "SELECT v FROM shop.n", &["'1'"]).await?;
+    wait_for_rows(b, "SELECT v FROM shop.n", &["'1'"]).await?;
     fixture.pause(&leader).await?;
 
     let reverse = Task::new("reverse", b, a, SHOP).await?;
-    assert_eq!(reverse.checked(&fixture, &[]).await?.state, "success");
-    run(&leader, 2, &[&reverse]).await?;
+    assert_eq!(reverse.check_for_loop(&fixture, &[]).await?.state, "success");
+    assign_tasks(&leader, 2, &[&reverse]).await?;
     b.run(&["INSERT INTO shop.n VALUES (2)"]).await?;
-    arrives(a, "SELECT v FROM shop.n", &["'1'", "'2'"]).await?;
+    wait_for_rows(a, "SELECT v FROM shop.n", &["'1'", "'2'"]).await?;
 
-    run(&leader, 3, &[&forward]).await?;
-    stopped_by_loop(&leader, &forward).await?;
-    assert_eq!(rows(b, "SELECT v FROM shop.n").await?, ["'1'", "'2'"]);
+    assign_tasks(&leader, 3, &[&forward]).await?;
+    wait_for_loop_error(&leader, &forward).await?;
+    assert_eq!(query_rows(b, "SELECT v FROM shop.n").await?, ["'1'", "'2'"]);
     Ok(())
 }
 
@@ -214,17 +217,19 @@ async fn ddl_does_not_return_even_after_a_restart() -> Result<()> {
     let (a, b) = (&fixture.source, &fixture.target);
     let (forward, reverse) =
         (Task::new("forward", a, b, SHOP).await?, Task::new("reverse", b, a, SHOP).await?);
-    run(&leader, 1, &[&forward]).await?;
+    assign_tasks(&leader, 1, &[&forward]).await?;
     a.run(&["TRUNCATE TABLE shop.k", "INSERT INTO shop.k VALUES (2, 2)"]).await?;
-    arrives(b, "SELECT id FROM shop.k", &["'2'"]).await?;
+    wait_for_rows(b, "SELECT id FROM shop.k", &["'2'"]).await?;
 
-    run(&leader, 2, &[&reverse]).await?;
-    stopped_by_loop(&leader, &reverse).await?;
+    assign_tasks(&leader, 2, &[&reverse]).await?;
+    wait_for_loop_error(&leader, &reverse).await?;
     fixture.resume(&leader).await?;
     leader
-        .until("the second stop", CAUGHT_UP, |s| s.resume_serial == 1 && s.stage() == Stage::Paused)
+        .wait_for_subtask("the second stop", CATCH_UP_TIMEOUT, |s| {
+            s.resume_serial == 1 && s.stage() == Stage::Paused
+        })
         .await?;
-    assert_eq!(rows(a, "SELECT id FROM shop.k").await?, ["'2'"]);
+    assert_eq!(query_rows(a, "SELECT id FROM shop.k").await?, ["'2'"]);
     Ok(())
 }
 
@@ -237,16 +242,17 @@ async fn a_chain_runs_until_a_third_task_closes_it() -> Result<()> {
     let first = Task::new("first", a, b, SHOP).await?;
     let second = Task::new("second", b, c, ("shop", "store")).await?;
     let third = Task::new("third", c, a, ("store", "shop")).await?;
-    assert_eq!(second.checked(&fixture, &[&first]).await?.state, "success");
+    assert_eq!(second.check_for_loop(&fixture, &[&first]).await?.state, "success");
     assert!(
-        refusal(&third.checked(&fixture, &[&first, &second]).await?).contains("task first, then task second")
+        loop_error_message(&third.check_for_loop(&fixture, &[&first, &second]).await?)
+            .contains("task first, then task second")
     );
 
-    run(&leader, 1, &[&first, &second, &third]).await?;
+    assign_tasks(&leader, 1, &[&first, &second, &third]).await?;
     a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
-    stopped_by_loop(&leader, &third).await?;
+    wait_for_loop_error(&leader, &third).await?;
     for (server, sql) in [(a, "SELECT v FROM shop.n"), (c, "SELECT v FROM store.n")] {
-        assert_eq!(rows(server, sql).await?, ["'1'"]);
+        assert_eq!(query_rows(server, sql).await?, ["'1'"]);
     }
     Ok(())
 }
@@ -268,13 +274,13 @@ async fn copies_that_form_no_cycle_keep_running() -> Result<()> {
     }
     for task in &tasks {
         let others: Vec<&Task> = tasks.iter().filter(|other| other.name != task.name).collect();
-        assert_eq!(task.checked(&fixture, &others).await?.state, "success", "{}", task.name);
+        assert_eq!(task.check_for_loop(&fixture, &others).await?.state, "success", "{}", task.name);
     }
-    run(&leader, 1, &tasks.each_ref()).await?;
+    assign_tasks(&leader, 1, &tasks.each_ref()).await?;
     a.run(&["UPDATE shop.k SET v = 5"]).await?;
     b.run(&["INSERT INTO shop.n VALUES (7)"]).await?;
-    arrives(b, "SELECT v FROM shop.k", &["'5'"]).await?;
-    arrives(a, "SELECT k.v, n.v FROM archive.k, archive.n", &["'5', '7'"]).await
+    wait_for_rows(b, "SELECT v FROM shop.k", &["'5'"]).await?;
+    wait_for_rows(a, "SELECT k.v, n.v FROM archive.k, archive.n", &["'5', '7'"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -289,10 +295,10 @@ async fn a_source_that_is_a_replica_of_the_target_is_rejected() -> Result<()> {
     );
     replica.run(&[&follow, "START REPLICA"]).await?;
     primary.run(&SCHEMA).await?;
-    arrives(replica, "SELECT id FROM shop.k", &["'1'"]).await?;
+    wait_for_rows(replica, "SELECT id FROM shop.k", &["'1'"]).await?;
     let task = Task::new("back", replica, primary, SHOP).await?;
-    assert!(refusal(&task.checked(&fixture, &[]).await?).contains("native replication"));
+    assert!(loop_error_message(&task.check_for_loop(&fixture, &[]).await?).contains("native replication"));
     let elsewhere = Task::new("back", replica, primary, ("shop", "copy")).await?;
-    assert_eq!(elsewhere.checked(&fixture, &[]).await?.state, "success");
+    assert_eq!(elsewhere.check_for_loop(&fixture, &[]).await?.state, "success");
     Ok(())
 }

@@ -5,9 +5,9 @@ use anyhow::Result;
 use dm_proto::worker::{CheckResponse, MetaStage, Stage};
 use dm_tests::Flavor;
 
-use crate::fixture::{WorkerFixture, checked, rows, same};
+use crate::fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Deletes, a DROP COLUMN and a TRUNCATE are skipped. Later rows are decoded with the source's new
 /// definition.
@@ -15,13 +15,13 @@ const DEADLINE: Duration = Duration::from_secs(60);
 async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
         let mut fixture = WorkerFixture::start(flavor, Flavor::MySql, true).await?;
-        fixture.with_rules(
+        fixture.set_rules(
             "    filter-rules: [deletes, texts, forbidden]\n",
             "filters:\n  deletes: {schema-pattern: d, table-pattern: 't*', events: [delete, drop column, drop table], \
              action: Ignore}\n  texts: {schema-pattern: 'd*', sql-pattern: ['^truncate', 'modify\\s+b'], action: \
              Ignore}\n  forbidden: {schema-pattern: d, table-pattern: stop, events: [update], action: Error}\n",
         );
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         fixture
             .source
             .run(&[
@@ -40,12 +40,12 @@ async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> 
                 "ALTER TABLE d.t1 MODIFY b VARCHAR(10)",
             ])
             .await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         // The definitions tracked from the binlog survive a restart.
         fixture.worker().kill9()?;
         drop(leader);
         fixture.start_worker()?;
-        let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+        let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
         fixture
             .source
             .run(&[
@@ -58,9 +58,9 @@ async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> 
                 "DROP TABLE d.t2",
             ])
             .await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         assert_eq!(
-            rows(&fixture.target, "SELECT id, a, b, c FROM d.t1").await?,
+            query_rows(&fixture.target, "SELECT id, a, b, c FROM d.t1").await?,
             [
                 "'1', '1', 'x', '1'",
                 "'2', '2', 'y', '2'",
@@ -69,18 +69,18 @@ async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> 
                 "'5', Null, 'five', '5'"
             ]
         );
-        assert_eq!(rows(&fixture.target, "SELECT id FROM d.other").await?, ["'2'", "'9'"]);
-        assert_eq!(rows(&fixture.target, "SELECT id FROM d.t2").await?, ["'1'"]);
+        assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.other").await?, ["'2'", "'9'"]);
+        assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t2").await?, ["'1'"]);
         let length = "SELECT CHARACTER_MAXIMUM_LENGTH FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'd' AND \
                       TABLE_NAME = 't1' AND COLUMN_NAME = 'b'";
-        assert_eq!(rows(&fixture.target, length).await?, ["'20'"]);
+        assert_eq!(query_rows(&fixture.target, length).await?, ["'20'"]);
         leader
-            .until("skipped rows are counted", DEADLINE, |s| {
+            .wait_for_subtask("skipped rows are counted", TIMEOUT, |s| {
                 s.sync.as_ref().is_some_and(|s| s.rows_filtered == 1 && s.rows_missed == 0)
             })
             .await?;
         fixture.source.run(&["INSERT INTO d.stop VALUES (1, 1)", "UPDATE d.stop SET a = 2"]).await?;
-        let seen = leader.until_stage(Stage::Paused).await?;
+        let seen = leader.wait_for_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51033, "{seen:?}");
         assert!(seen.errors[0].message.contains("`forbidden`"), "{seen:?}");
     }
@@ -95,11 +95,11 @@ async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
     fixture.source_lines = "case-sensitive: true\nfilters:\n- {schema-pattern: d, events: [delete], action: Ignore}\n\
                           - {schema-pattern: d, table-pattern: 't*', events: [all dml], action: Ignore}\n\
                           - {schema-pattern: D, events: [all dml], action: Error}\n";
-    fixture.with_rules(
+    fixture.set_rules(
         "    filter-rules: [f]\n",
         "filters:\n  f: {schema-pattern: d, table-pattern: 't*', events: [update], action: Ignore}\n",
     );
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -114,14 +114,16 @@ async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
             "DELETE FROM d.other WHERE id = 1",
         ])
         .await?;
-    fixture.caught_up().await?;
-    assert_eq!(rows(&fixture.target, "SELECT id, a FROM d.t1").await?, ["'1', '1'", "'2', '2'"]);
-    assert_eq!(rows(&fixture.target, "SELECT id, a FROM d.other").await?, ["'1', '9'", "'2', '9'"]);
+    fixture.wait_caught_up().await?;
+    assert_eq!(query_rows(&fixture.target, "SELECT id, a FROM d.t1").await?, ["'1', '1'", "'2', '2'"]);
+    assert_eq!(query_rows(&fixture.target, "SELECT id, a FROM d.other").await?, ["'1', '9'", "'2', '9'"]);
     leader
-        .until("four rows are filtered", DEADLINE, |s| s.sync.as_ref().is_some_and(|s| s.rows_filtered == 4))
+        .wait_for_subtask("four rows are filtered", TIMEOUT, |s| {
+            s.sync.as_ref().is_some_and(|s| s.rows_filtered == 4)
+        })
         .await?;
     // The pre-check names each filter, even if it matches no table.
-    let map = checked(&fixture).await?;
+    let map = run_pre_check(&fixture).await?;
     let text: Vec<&str> = map.items.iter().map(|i| i.message.as_str()).collect();
     assert!(text.iter().any(|t| t.contains("filters `f`, `s1.filters[0]`")), "{text:?}");
     assert!(
@@ -135,7 +137,7 @@ async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
         source_config: fixture.source_config(),
         ..dm_proto::worker::CheckRequest::default()
     };
-    let answer = crate::leader::check(&fixture.address, request).await?;
+    let answer = crate::leader::request_pre_check(&fixture.address, request).await?;
     let failed = answer.items.iter().find(|i| i.state == "failure").unwrap();
     assert_eq!(failed.error.as_ref().unwrap().code, 20037, "{failed:?}");
     assert!(failed.message.contains("unknown event `delet`"), "{failed:?}");
@@ -146,11 +148,11 @@ async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statement_that_is_skipped_in_part_stops_the_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    filter-rules: [f]\n",
         "filters:\n  f: {schema-pattern: d, events: [drop column, all dml], action: Ignore}\n",
     );
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -160,21 +162,22 @@ async fn a_statement_that_is_skipped_in_part_stops_the_task() -> Result<()> {
             "ALTER TABLE d.t DROP COLUMN a, ADD COLUMN b INT",
         ])
         .await?;
-    let seen = leader.until_stage(Stage::Paused).await?;
+    let seen = leader.wait_for_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51033, "{seen:?}");
     assert!(seen.errors[0].message.contains("only some clauses of the statement"), "{seen:?}");
-    same(&fixture, "SELECT id, a FROM (SELECT 1 id, 1 a) x WHERE false", "SELECT id, a FROM d.t").await
+    assert_same_rows(&fixture, "SELECT id, a FROM (SELECT 1 id, 1 a) x WHERE false", "SELECT id, a FROM d.t")
+        .await
 }
 
 /// The error lists the valid event names. DM ignores such a rule silently.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_event_is_rejected_at_start() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    filter-rules: [f]\n",
         "filters:\n  f: {schema-pattern: d, events: [truncat table], action: Ignore}\n",
     );
-    let answer = checked(&fixture).await?;
+    let answer = run_pre_check(&fixture).await?;
     let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
     assert_eq!(failed.len(), 1, "{failed:?}");
     assert_eq!(failed[0].error.as_ref().unwrap().code, 20037);
@@ -198,7 +201,7 @@ async fn the_pre_check_maps_tables_and_warns_of_unused_rules() -> Result<()> {
             "CREATE TABLE other.t (id INT PRIMARY KEY)",
         ])
         .await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    block-allow-list: b\n    route-rules: [merge, idle]\n    filter-rules: [deletes, nowhere]\n",
         "block-allow-list:\n  b: {do-dbs: [d, nope], ignore-dbs: [other], ignore-tables: [{db-name: d, tbl-name: 'lo*'}, \
          {db-name: d, tbl-name: ghost}]}\n\
@@ -207,7 +210,7 @@ async fn the_pre_check_maps_tables_and_warns_of_unused_rules() -> Result<()> {
          filters:\n  deletes: {schema-pattern: d, table-pattern: 't*', events: [delete], action: Ignore}\n  \
          nowhere: {schema-pattern: d, table-pattern: zz, events: [delete, drop view], action: Ignore}\n",
     );
-    let answer = checked(&fixture).await?;
+    let answer = run_pre_check(&fixture).await?;
     let of = |name: &str| answer.items.iter().find(|i| i.name == name).unwrap();
     assert!(answer.items.iter().all(|i| i.state != "failure"), "{answer:?}");
     let map = of("table_map");
@@ -263,24 +266,24 @@ async fn conflicts_are_rejected_and_ignored_checks_are_reported() -> Result<()> 
     };
     // Routed tables require full row images.
     let route = "routes:\n  one: {schema-pattern: d, target-schema: x}\n";
-    fixture.with_rules("    route-rules: [one]\n", route);
-    let twins = failed(&checked(&fixture).await?);
+    fixture.set_rules("    route-rules: [one]\n", route);
+    let twins = failed(&run_pre_check(&fixture).await?);
     assert!(twins.contains(&("rules".to_owned(), 26001)), "{twins:?}");
     assert!(twins.iter().any(|(name, _)| name == "binlog_row_image"), "{twins:?}");
     let ignored = format!("case-sensitive: true\nignore-checking-items: [binlog_row_image]\n{route}");
-    fixture.with_rules("    route-rules: [one]\n", &ignored);
-    let answer = checked(&fixture).await?;
+    fixture.set_rules("    route-rules: [one]\n", &ignored);
+    let answer = run_pre_check(&fixture).await?;
     // On a case-insensitive target, the two tables would be the same table.
     let item = answer.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
     assert_eq!(item.state, "warning");
     assert!(item.message.starts_with("ignored through `ignore-checking-items`"), "{item:?}");
     fixture.source.run(&["DROP TABLE d.T"]).await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    route-rules: [one, two]\n",
         "routes:\n  one: {schema-pattern: d, table-pattern: t, target-schema: x}\n  two: {schema-pattern: 'd*', \
          table-pattern: 't*', target-schema: y}\n",
     );
-    let both = failed(&checked(&fixture).await?);
+    let both = failed(&run_pre_check(&fixture).await?);
     assert!(both.contains(&("table_schema".to_owned(), 40080)), "{both:?}");
     Ok(())
 }

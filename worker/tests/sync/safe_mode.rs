@@ -6,11 +6,11 @@ use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{WorkerFixture, same},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const TABLES: &[&str] = &[
     "CREATE DATABASE shop",
@@ -33,14 +33,14 @@ const CHANGES: &[&str] = &[
 
 /// Applies `CHANGES` to both servers, and configures a task that starts before them with the given syncer
 /// settings.
-async fn overlap(flavor: Flavor, target: Flavor, syncer: &str) -> Result<WorkerFixture> {
+async fn overlapping_fixture(flavor: Flavor, target: Flavor, syncer: &str) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(flavor, target, true).await?;
     fixture.source.run(TABLES).await?;
     fixture.target.run(TABLES).await?;
     fixture.mark_start().await?;
     fixture.source.run(CHANGES).await?;
     fixture.target.run(CHANGES).await?;
-    fixture.with_rules("    syncer-config-name: s\n", &format!("syncers:\n  s:\n    {syncer}\n"));
+    fixture.set_rules("    syncer-config-name: s\n", &format!("syncers:\n  s:\n    {syncer}\n"));
     Ok(fixture)
 }
 
@@ -48,11 +48,11 @@ async fn overlap(flavor: Flavor, target: Flavor, syncer: &str) -> Result<WorkerF
 async fn changes_that_the_target_has_already_end_in_the_same_rows() -> Result<()> {
     for (source, target) in [(Flavor::MySql, Flavor::MariaDb), (Flavor::MariaDb, Flavor::MySql)] {
         // A missing row must not pause the task either, even with `strict`.
-        let fixture = overlap(source, target, "safe-mode: true\n    strict: true").await?;
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.caught_up().await?;
-        same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-        assert!(std::fs::read_to_string(fixture.log())?.contains("[\"safe mode\"]"));
+        let fixture = overlapping_fixture(source, target, "safe-mode: true\n    strict: true").await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+        assert!(std::fs::read_to_string(fixture.log_path())?.contains("[\"safe mode\"]"));
     }
     Ok(())
 }
@@ -101,12 +101,12 @@ async fn rows_are_found_by_binary_keys() -> Result<()> {
             fixture.target.run(&["TRUNCATE TABLE shop.begins"]).await?;
         }
         let syncer = format!("syncers:\n  s:\n    safe-mode: {safe}\n    strict: true\n");
-        fixture.with_rules("    syncer-config-name: s\n", &syncer);
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.caught_up().await?;
+        fixture.set_rules("    syncer-config-name: s\n", &syncer);
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.wait_caught_up().await?;
         for (table, ..) in keys {
             let sql = format!("SELECT HEX(k), v FROM shop.{table}");
-            same(&fixture, &sql, &sql).await?;
+            assert_same_rows(&fixture, &sql, &sql).await?;
         }
     }
     Ok(())
@@ -115,10 +115,10 @@ async fn rows_are_found_by_binary_keys() -> Result<()> {
 /// Negative control: the same changes fail without safe mode.
 #[tokio::test(flavor = "multi_thread")]
 async fn replayed_changes_stop_the_task_without_safe_mode() -> Result<()> {
-    let fixture = overlap(Flavor::MariaDb, Flavor::MariaDb, "safe-mode: false").await?;
+    let fixture = overlapping_fixture(Flavor::MariaDb, Flavor::MariaDb, "safe-mode: false").await?;
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
-    let seen = leader.until("a duplicate key", DEADLINE, |s| !s.errors.is_empty()).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    let seen = leader.wait_for_subtask("a duplicate key", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("1062"), "{seen:?}");
     Ok(())
 }
@@ -127,13 +127,14 @@ async fn replayed_changes_stop_the_task_without_safe_mode() -> Result<()> {
 /// logged.
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_mode_does_not_apply_to_a_keyless_table() -> Result<()> {
-    let fixture = overlap(Flavor::MySql, Flavor::MariaDb, "safe-mode: true").await?;
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = overlapping_fixture(Flavor::MySql, Flavor::MariaDb, "safe-mode: true").await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)", "DELETE FROM shop.nokey LIMIT 1"]).await?;
-    fixture.caught_up().await?;
-    same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
     assert!(
-        std::fs::read_to_string(fixture.log())?.contains("safe mode has no effect on a table without a key")
+        std::fs::read_to_string(fixture.log_path())?
+            .contains("safe mode has no effect on a table without a key")
     );
     Ok(())
 }
@@ -160,14 +161,15 @@ async fn a_parent_is_replaced_without_its_children() -> Result<()> {
     ];
     fixture.source.run(changes).await?;
     fixture.target.run(changes).await?;
-    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.caught_up().await?;
+    fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.wait_caught_up().await?;
     for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c"] {
-        same(&fixture, table, table).await?;
+        assert_same_rows(&fixture, table, table).await?;
     }
     fixture.source.run(&["UPDATE shop.p SET id = 9 WHERE id = 1"]).await?;
-    let seen = leader.until("the key change stops the task", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen =
+        leader.wait_for_subtask("the key change stops the task", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 51023, "{seen:?}");
     Ok(())
 }
@@ -187,7 +189,7 @@ async fn safe_mode_works_with_foreign_key_checks() -> Result<()> {
         fixture.target.run(tables).await?;
         fixture.mark_start().await?;
         fixture.target_lines = "  session: {foreign_key_checks: 1}\n";
-        fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+        fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
         let changes = &[
             "INSERT INTO shop.p VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)",
             "INSERT INTO shop.c VALUES (1, 1), (2, 2), (3, 3)",
@@ -199,8 +201,8 @@ async fn safe_mode_works_with_foreign_key_checks() -> Result<()> {
         ];
         fixture.source.run(changes).await?;
         fixture.target.run(changes).await?;
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.caught_up().await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.wait_caught_up().await?;
         fixture
             .source
             .run(&[
@@ -209,16 +211,16 @@ async fn safe_mode_works_with_foreign_key_checks() -> Result<()> {
                 "DELETE FROM shop.p WHERE id = 3",
             ])
             .await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.r"] {
-            same(&fixture, table, table).await?;
+            assert_same_rows(&fixture, table, table).await?;
         }
     }
     Ok(())
 }
 
 /// Starts a safe mode task that replays a change whose row image omits a column.
-async fn partial_image(broken: &'static str) -> Result<(WorkerFixture, Leader)> {
+async fn replay_partial_image(broken: &'static str) -> Result<(WorkerFixture, Leader)> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     if !broken.is_empty() {
         fixture.worker().kill9()?;
@@ -236,30 +238,30 @@ async fn partial_image(broken: &'static str) -> Result<(WorkerFixture, Leader)> 
     fixture.mark_start().await?;
     fixture.source.run(&change).await?;
     fixture.target.run(&change).await?;
-    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     Ok((fixture, leader))
 }
 
-const B: &str = "SELECT * FROM shop.b";
+const BLOB_ROWS: &str = "SELECT * FROM shop.b";
 
 /// A REPLACE would lose the value of the omitted column.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partial_row_image_stops_the_task() -> Result<()> {
-    let (fixture, leader) = partial_image("").await?;
-    let seen = leader.until("the task stops", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let (fixture, leader) = replay_partial_image("").await?;
+    let seen = leader.wait_for_subtask("the task stops", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 11126, "{seen:?}");
-    same(&fixture, B, B).await
+    assert_same_rows(&fixture, BLOB_ROWS, BLOB_ROWS).await
 }
 
 /// Negative control for `a_partial_row_image_stops_the_task`.
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn replaying_a_partial_row_image_as_full_is_detected() -> Result<()> {
-    let (fixture, _leader) = partial_image("partial_replayed").await?;
-    fixture.caught_up().await?;
-    let rows = async |database| crate::fixture::rows(database, B).await;
+    let (fixture, _leader) = replay_partial_image("partial_replayed").await?;
+    fixture.wait_caught_up().await?;
+    let rows = async |database| crate::fixture::query_rows(database, BLOB_ROWS).await;
     let (source, target) = (rows(&fixture.source).await?, rows(&fixture.target).await?);
     assert_ne!(source, target, "the column should be lost");
     Ok(())

@@ -7,19 +7,19 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{WorkerFixture, rows},
-    idle::purge_to,
+    fixture::{WorkerFixture, query_rows},
+    idle_source::purge_to,
 };
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the source's clock reaches the next second, then returns the result of `sql`. All previous
 /// transactions have an earlier timestamp.
-pub async fn next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
+pub async fn query_at_next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
     let mut conn = fixture.source.conn().await?;
     let begun: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
     conn.disconnect().await?;
-    wait_until(DEADLINE, "the next second", || async {
+    wait_until(TIMEOUT, "the next second", || async {
         let mut conn = fixture.source.conn().await?;
         let now: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
         conn.disconnect().await?;
@@ -55,7 +55,7 @@ async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Res
         ];
         let mut moments = Vec::new();
         for statements in sequence {
-            moments.push(next_second(&fixture, sql).await?);
+            moments.push(query_at_next_second(&fixture, sql).await?);
             fixture.source.run(statements).await?;
         }
         let leader = fixture.leader(1).await?;
@@ -64,12 +64,14 @@ async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Res
         for (epoch, from) in [(1, 3), (2, 2), (3, 4)] {
             fixture.target.run(&["DELETE FROM shop.t WHERE id > 0", "INSERT INTO shop.t VALUES (4)"]).await?;
             let moment = moments[from - 1].clone();
-            fixture.start_anew(&leader, epoch, |s| s.start_time = moment).await?;
+            fixture.recreate_task(&leader, epoch, |s| s.start_time = moment).await?;
             leader
-                .until("the task runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync")
+                .wait_for_subtask("the task runs", TIMEOUT, |s| {
+                    s.stage() == Stage::Running && s.unit == "Sync"
+                })
                 .await?;
-            fixture.caught_up().await?;
-            let actual = rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
+            fixture.wait_caught_up().await?;
+            let actual = query_rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
             let expected: Vec<String> = (from..=4).map(|id| format!("'{id}'")).collect();
             assert_eq!(actual, expected, "{flavor:?} from {from}");
         }
@@ -77,11 +79,13 @@ async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Res
         fixture.target.run(&["DELETE FROM shop.t"]).await?;
         fixture.pause(&leader).await?;
         fixture.resume(&leader).await?;
-        fixture.caught_up().await?;
-        assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
+        fixture.wait_caught_up().await?;
+        assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
         for (epoch, text, code) in [(4, "2037-01-01 00:00:00", 20057), (5, "yesterday", 51025)] {
-            fixture.start_anew(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
-            let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
+            fixture.recreate_task(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
+            let seen = leader
+                .wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty())
+                .await?;
             assert_eq!(seen.errors[0].code, code, "{seen:?}");
         }
     }
@@ -90,20 +94,21 @@ async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Res
 
 /// Asserts that a start time before the oldest binlog is rejected. The target would otherwise silently lack
 /// the purged changes.
-async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
+async fn assert_purged_start_time_rejected(flavor: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    let before = next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
+    let before = query_at_next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
-    next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
+    query_at_next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
-    let (file, _) = fixture.end().await?;
+    let (file, _) = fixture.binlog_end().await?;
     purge_to(&fixture, &file).await?;
     let leader = fixture.leader(1).await?;
-    let mut sources = fixture.bound(1, MetaStage::MetaNone);
+    let mut sources = fixture.bound_sources(1, MetaStage::MetaNone);
     sources[0].subtasks[0].start_time.clone_from(&before);
     leader.assign(sources).await?;
-    let seen = leader.until("the task reports an error", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let seen =
+        leader.wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty()).await?;
     let (message, remedy) = (&seen.errors[0].message, &seen.errors[0].workaround);
     assert!(seen.errors[0].code == 51009 && message.contains(&file), "{seen:?}");
 
@@ -111,18 +116,20 @@ async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
     let oldest = message.rsplit_once("begins at ").context("no time")?.1.to_owned();
     assert!(remedy.contains(&format!("`--start-time {oldest}`")), "{seen:?}");
     fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
-    fixture.start_anew(&leader, 2, |s| s.start_time = oldest).await?;
-    leader.until("the task runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
+    query_at_next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
+    fixture.recreate_task(&leader, 2, |s| s.start_time = oldest).await?;
+    leader
+        .wait_for_subtask("the task runs", TIMEOUT, |s| s.stage() == Stage::Running && s.unit == "Sync")
+        .await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
-    fixture.caught_up().await?;
-    assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?, ["'2'"]);
+    fixture.wait_caught_up().await?;
+    assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.t").await?, ["'2'"]);
     // Validation rejects the purged start time too.
     let validation =
         Validation { stage: Stage::Running.into(), start_time: before, revision: 7, ..Validation::default() };
-    leader.change(|s| s.validation = Some(validation)).await?;
+    leader.update_subtask(|s| s.validation = Some(validation)).await?;
     let failed = |s: &SubtaskReport| s.validation.as_ref().is_some_and(|v| v.error.is_some());
-    let seen = leader.until("the validation reports an error", DEADLINE, failed).await?;
+    let seen = leader.wait_for_subtask("the validation reports an error", TIMEOUT, failed).await?;
     let error = seen.validation.and_then(|v| v.error).context("no error")?;
     assert!(error.code == 51009 && error.message.contains(&file), "{error:?}");
     Ok(())
@@ -130,10 +137,10 @@ async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_time_before_all_binlogs_of_a_mariadb_source() -> Result<()> {
-    before_all_binlogs(Flavor::MariaDb).await
+    assert_purged_start_time_rejected(Flavor::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_time_before_all_binlogs_of_a_mysql_source() -> Result<()> {
-    before_all_binlogs(Flavor::MySql).await
+    assert_purged_start_time_rejected(Flavor::MySql).await
 }

@@ -13,17 +13,18 @@ use dm_tests::{
 };
 
 use crate::{
-    fixture::{CAUGHT_UP, TASK, WorkerFixture, checked, rows, same},
+    fixture::{CATCH_UP_TIMEOUT, TASK, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
     leader::Leader,
 };
 
-const DOUBLING: &str = "CREATE TRIGGER shop.twice BEFORE INSERT ON shop.t FOR EACH ROW SET NEW.v = NEW.v * 2";
+const DOUBLING_TRIGGER: &str =
+    "CREATE TRIGGER shop.twice BEFORE INSERT ON shop.t FOR EACH ROW SET NEW.v = NEW.v * 2";
 const TABLE: [&str; 2] = ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)"];
 const PARENT: &str = "CREATE TABLE shop.p (id INT PRIMARY KEY, v INT)";
 const CHILD: &str = "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE)";
 const KEYLESS_CHILD: &str = "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT)";
 const ADD_KEY: &str = "ALTER TABLE shop.c ADD FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE";
-const FAMILY_ROWS: [&str; 2] =
+const PARENT_AND_CHILD_ROWS: [&str; 2] =
     ["INSERT INTO shop.p VALUES (1, 0), (2, 0)", "INSERT INTO shop.c VALUES (10, 1), (20, 2)"];
 const WITHOUT_PARENT: (&str, &str) = (
     "    block-allow-list: b\n",
@@ -35,8 +36,8 @@ const WITHOUT_PARENT_DELETES: (&str, &str) = (
 );
 
 /// Returns the warnings and failures of one pre-check item.
-pub async fn complaints(fixture: &WorkerFixture, name: &str) -> Result<Vec<CheckItem>> {
-    let items = checked(fixture).await?.items;
+pub async fn warnings_and_failures(fixture: &WorkerFixture, name: &str) -> Result<Vec<CheckItem>> {
+    let items = run_pre_check(fixture).await?.items;
     assert!(items.iter().any(|item| item.name == name), "no item {name}: {items:?}");
     Ok(items.into_iter().filter(|item| item.name == name && item.state != "success").collect())
 }
@@ -49,29 +50,30 @@ pub async fn assert_item(
     state: &str,
     words: &[&str],
 ) -> Result<CheckItem> {
-    let items = complaints(fixture, name).await?;
+    let items = warnings_and_failures(fixture, name).await?;
     let found =
         items.iter().find(|item| item.state == state && words.iter().all(|word| item.message.contains(word)));
     found.cloned().with_context(|| format!("no {state} with {words:?}: {items:?}"))
 }
 
 pub async fn assert_passes(fixture: &WorkerFixture, name: &str) -> Result<()> {
-    assert_eq!(complaints(fixture, name).await?, []);
+    assert_eq!(warnings_and_failures(fixture, name).await?, []);
     Ok(())
 }
 
 /// Waits until the task has stopped, and returns its error.
 pub async fn stop_error(leader: &Leader, code: i32) -> Result<ProcessError> {
-    let stopped =
-        leader.until("the task stops", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty());
+    let stopped = leader.wait_for_subtask("the task stops", CATCH_UP_TIMEOUT, |s| {
+        s.stage() == Stage::Paused && !s.errors.is_empty()
+    });
     let error = stopped.await?.errors.remove(0);
     assert_eq!(error.code, code, "{error:?}");
     Ok(error)
 }
 
 /// Waits until the task runs and has a finding with these words.
-pub async fn runs_with_finding(leader: &Leader, words: &str) -> Result<()> {
-    let reported = leader.until(words, CAUGHT_UP, |s| {
+pub async fn wait_for_finding(leader: &Leader, words: &str) -> Result<()> {
+    let reported = leader.wait_for_subtask(words, CATCH_UP_TIMEOUT, |s| {
         s.stage() == Stage::Running && s.findings.iter().any(|finding| finding.message.contains(words))
     });
     reported.await.map(drop)
@@ -84,8 +86,8 @@ pub async fn is_synced(fixture: &WorkerFixture) -> Result<bool> {
     Ok(status.sub_task_status.iter().any(|s| matches!(&s.status, Some(Status::Sync(sync)) if sync.synced)))
 }
 
-pub async fn until_synced(fixture: &WorkerFixture) -> Result<()> {
-    wait_until(CAUGHT_UP, "synced", async || is_synced(fixture).await).await
+pub async fn wait_for_synced(fixture: &WorkerFixture) -> Result<()> {
+    wait_until(CATCH_UP_TIMEOUT, "synced", async || is_synced(fixture).await).await
 }
 
 /// Polls `query-status` until the task stops, and fails if it ever reports `synced`.
@@ -94,7 +96,7 @@ pub async fn stops_without_synced(
     leader: &Leader,
     code: i32,
 ) -> Result<ProcessError> {
-    wait_until(CAUGHT_UP, "the task stops", async || {
+    wait_until(CATCH_UP_TIMEOUT, "the task stops", async || {
         assert!(!is_synced(fixture).await?, "the task reports synced");
         Ok(leader.reports.borrow().sources[0].subtasks[0].stage() == Stage::Paused)
     })
@@ -116,12 +118,12 @@ pub async fn doctor(fixture: &WorkerFixture) -> Result<Vec<Finding>> {
 
 /// Restarts the worker with the task marked as created by an earlier release. `change` runs on the target in
 /// between.
-pub async fn upgrade(fixture: &mut WorkerFixture, change: &[&str]) -> Result<Leader> {
+pub async fn simulate_upgrade(fixture: &mut WorkerFixture, change: &[&str]) -> Result<Leader> {
     fixture.worker().kill9()?;
     fixture.target.run(&[&format!("ALTER TABLE dm_meta.{TASK}_lane COMMENT ''")]).await?;
     fixture.target.run(change).await?;
     fixture.start_worker()?;
-    fixture.sync(2, 2, MetaStage::MetaCreated).await
+    fixture.start_sync(2, 2, MetaStage::MetaCreated).await
 }
 
 /// Returns a fixture whose task loads first, with the same tables on both servers.
@@ -157,7 +159,7 @@ async fn the_pre_check_names_triggers_and_enabled_events() -> Result<()> {
         fixture
             .target
             .run(&[
-                DOUBLING,
+                DOUBLING_TRIGGER,
                 &event("shop.inside", "ENABLE", "t"),
                 &event("jobs.outside", "ENABLE", "shop.t"),
             ])
@@ -167,10 +169,10 @@ async fn the_pre_check_names_triggers_and_enabled_events() -> Result<()> {
         assert_eq!(item.error.context("no error")?.code, 51102);
         assert_item(&fixture, "target_events", "failure", &["`jobs`.`outside`, `shop`.`inside`"]).await?;
 
-        fixture.with_rules("", "ignore-checking-items: [target_triggers, target_events]\n");
+        fixture.set_rules("", "ignore-checking-items: [target_triggers, target_events]\n");
         assert_item(&fixture, "target_triggers", "warning", &["twice"]).await?;
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        until_synced(&fixture).await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        wait_for_synced(&fixture).await?;
     }
     Ok(())
 }
@@ -182,47 +184,47 @@ async fn a_load_writes_no_row_into_a_routed_table_with_a_trigger() -> Result<()>
         .source
         .run(&["RENAME TABLE shop.t TO shop.shard", "INSERT INTO shop.shard VALUES (1, 1)"])
         .await?;
-    fixture.target.run(&[DOUBLING]).await?;
-    fixture.with_rules(
+    fixture.target.run(&[DOUBLING_TRIGGER]).await?;
+    fixture.set_rules(
         "    route-rules: [r]\n",
         "routes:\n  r: {schema-pattern: shop, table-pattern: shard, target-schema: shop, target-table: t}\n",
     );
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     stop_error(&leader, 51102).await?;
-    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.t").await?, [""; 0]);
+    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?, [""; 0]);
 
     // No row was harmed, so the task is synced once the trigger is gone.
     fixture.target.run(&["DROP TRIGGER shop.twice"]).await?;
     fixture.resume(&leader).await?;
-    until_synced(&fixture).await?;
-    same(&fixture, "SELECT * FROM shop.shard", "SELECT * FROM shop.t").await
+    wait_for_synced(&fixture).await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.shard", "SELECT * FROM shop.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_trigger_stops_the_task_which_is_never_synced_with_its_rows() -> Result<()> {
     for pair in [MARIADB_TO_MARIADB, MYSQL_57_TO_80, MYSQL_80_TO_57] {
         let fixture = fixture_with(pair, &TABLE).await?;
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        until_synced(&fixture).await?;
-        fixture.target.run(&[DOUBLING]).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        wait_for_synced(&fixture).await?;
+        fixture.target.run(&[DOUBLING_TRIGGER]).await?;
         fixture.source.run(&["INSERT INTO shop.t VALUES (1, 1)"]).await?;
         let error = stops_without_synced(&fixture, &leader, 51102).await?;
         assert!(error.message.contains("`shop`.`twice`"), "{error:?}");
 
         fixture.target.run(&["DROP TRIGGER shop.twice"]).await?;
         // A periodic check may have found the trigger before the row arrived.
-        let harmed = !rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty();
+        let harmed = !query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty();
         fixture.resume(&leader).await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         if harmed {
-            runs_with_finding(&leader, "may be wrong").await?;
+            wait_for_finding(&leader, "may be wrong").await?;
             assert!(!is_synced(&fixture).await?);
             fixture.target.run(&["UPDATE shop.t SET v = 1"]).await?;
-            fixture.start_anew(&leader, 2, |_| {}).await?;
+            fixture.recreate_task(&leader, 2, |_| {}).await?;
         }
-        until_synced(&fixture).await?;
-        same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+        wait_for_synced(&fixture).await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
     }
     Ok(())
 }
@@ -231,7 +233,7 @@ async fn a_new_trigger_stops_the_task_which_is_never_synced_with_its_rows() -> R
 async fn rows_that_an_event_changed_withhold_synced_after_a_worker_restart() -> Result<()> {
     let mut fixture = fixture_with(MARIADB_TO_MARIADB, &TABLE).await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (1, 1)"]).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     // The guard does not see through the view, so it finds the event only after that has run.
     let job = [
         "CREATE DATABASE jobs",
@@ -240,8 +242,8 @@ async fn rows_that_an_event_changed_withhold_synced_after_a_worker_restart() -> 
         "CREATE EVENT jobs.sweep ON SCHEDULE EVERY 1 DAY DO DELETE FROM v",
     ];
     fixture.target.run(&job).await?;
-    wait_until(CAUGHT_UP, "the event", async || {
-        Ok(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty())
+    wait_until(CATCH_UP_TIMEOUT, "the event", async || {
+        Ok(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty())
     })
     .await?;
     fixture.target.run(&["ALTER EVENT jobs.sweep DO DELETE FROM shop.t"]).await?;
@@ -250,25 +252,25 @@ async fn rows_that_an_event_changed_withhold_synced_after_a_worker_restart() -> 
     fixture.worker().kill9()?;
     fixture.target.run(&["DROP DATABASE jobs"]).await?;
     fixture.start_worker()?;
-    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
-    fixture.caught_up().await?;
-    runs_with_finding(&leader, "may be wrong").await?;
+    let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.wait_caught_up().await?;
+    wait_for_finding(&leader, "may be wrong").await?;
     assert!(!is_synced(&fixture).await?);
 
     fixture.target.run(&["INSERT INTO shop.t VALUES (1, 1)"]).await?;
-    fixture.start_anew(&leader, 3, |_| {}).await?;
-    until_synced(&fixture).await
+    fixture.recreate_task(&leader, 3, |_| {}).await?;
+    wait_for_synced(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_table_with_unverified_generated_columns_is_a_finding() -> Result<()> {
     let fixture = fixture_with(MARIADB_TO_MARIADB, &TABLE).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&["CREATE TABLE shop.g (a INT, b INT AS (a) STORED)", "INSERT INTO shop.g (a) VALUES (1)"])
         .await?;
-    runs_with_finding(&leader, "cannot compare the values with the source's: `shop`.`g`").await
+    wait_for_finding(&leader, "cannot compare the values with the source's: `shop`.`g`").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -278,7 +280,7 @@ async fn an_event_that_is_enabled_later_stops_the_task() -> Result<()> {
         .target
         .run(&["CREATE EVENT shop.sweep ON SCHEDULE EVERY 1 DAY DISABLE DO DELETE FROM shop.t"])
         .await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.target.run(&["ALTER EVENT shop.sweep ENABLE"]).await?;
     assert!(stop_error(&leader, 51102).await?.message.contains("`shop`.`sweep`"));
     Ok(())
@@ -287,20 +289,20 @@ async fn an_event_that_is_enabled_later_stops_the_task() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_task_reports_its_old_trigger_and_stops_for_a_new_one() -> Result<()> {
     let mut fixture = fixture_with(MARIADB_TO_MARIADB, &TABLE).await?;
-    drop(fixture.sync(1, 1, MetaStage::MetaNone).await?);
+    drop(fixture.start_sync(1, 1, MetaStage::MetaNone).await?);
     let audit = [
         "CREATE TABLE shop.log (id INT)",
         "CREATE TRIGGER shop.audit AFTER INSERT ON shop.t FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)",
     ];
-    let leader = upgrade(&mut fixture, &audit).await?;
-    runs_with_finding(&leader, "`shop`.`audit`").await?;
+    let leader = simulate_upgrade(&mut fixture, &audit).await?;
+    wait_for_finding(&leader, "`shop`.`audit`").await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (1, 1)"]).await?;
-    until_synced(&fixture).await?;
+    wait_for_synced(&fixture).await?;
     assert_item(&fixture, "target_triggers", "warning", &["audit"]).await?;
     let found = doctor(&fixture).await?;
     assert!(found.iter().any(|f| f.kind == "target-triggers" && f.summary.contains("audit")), "{found:?}");
 
-    fixture.target.run(&[DOUBLING]).await?;
+    fixture.target.run(&[DOUBLING_TRIGGER]).await?;
     let error = stop_error(&leader, 51102).await?;
     assert!(error.message.contains("twice") && !error.message.contains("audit"), "{error:?}");
     Ok(())
@@ -331,7 +333,7 @@ async fn the_pre_check_finds_a_parent_that_any_filter_excludes() -> Result<()> {
             ((with_expression, &expression("insert-value-expr")), "expression filter"),
             (("    mydumper-config-name: m\n", "mydumpers:\n  m: {where: id > 1}\n"), "does not copy"),
         ] {
-            fixture.with_rules(instance, sections);
+            fixture.set_rules(instance, sections);
             let words = ["`shop`.`c` references `shop`.`p` ON DELETE", reason];
             assert_item(&fixture, "foreign_key_cascades", "failure", &words).await?;
         }
@@ -343,10 +345,10 @@ async fn the_pre_check_finds_a_parent_that_any_filter_excludes() -> Result<()> {
                 "filters:\n  f: {schema-pattern: shop, events: [delete], action: Ignore}\n",
             ),
         ] {
-            fixture.with_rules(instance, sections);
+            fixture.set_rules(instance, sections);
             assert_passes(&fixture, "foreign_key_cascades").await?;
         }
-        fixture.with_rules("", "");
+        fixture.set_rules("", "");
         for change in ["ALTER TABLE shop.c DROP FOREIGN KEY f", &ADD_KEY.replace("CASCADE", "SET NULL")] {
             fixture.target.run(&[change]).await?;
             assert_item(&fixture, "foreign_key_cascades", "failure", &["the target has no foreign key"])
@@ -362,9 +364,12 @@ async fn a_key_that_is_added_later_stops_the_task_before_its_cascade_is_lost() -
         [(MARIADB_TO_80, WITHOUT_PARENT), (MYSQL_57_TO_80, WITHOUT_PARENT_DELETES)]
     {
         let mut fixture = WorkerFixture::start(pair.0, pair.1, true).await?;
-        fixture.with_rules(instance, sections);
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.source.run(&[TABLE[0], PARENT, KEYLESS_CHILD, FAMILY_ROWS[0], FAMILY_ROWS[1]]).await?;
+        fixture.set_rules(instance, sections);
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
+            .source
+            .run(&[TABLE[0], PARENT, KEYLESS_CHILD, PARENT_AND_CHILD_ROWS[0], PARENT_AND_CHILD_ROWS[1]])
+            .await?;
         // The stream reads this DELETE when the source already has the key.
         fixture.pause(&leader).await?;
         let harmless = [
@@ -375,8 +380,8 @@ async fn a_key_that_is_added_later_stops_the_task_before_its_cascade_is_lost() -
         ];
         fixture.source.run(&harmless).await?;
         fixture.resume(&leader).await?;
-        fixture.caught_up().await?;
-        runs_with_finding(&leader, "`shop`.`c` references `shop`.`p`").await?;
+        fixture.wait_caught_up().await?;
+        wait_for_finding(&leader, "`shop`.`c` references `shop`.`p`").await?;
         fixture.source.run(&["DELETE FROM shop.p WHERE id = 1"]).await?;
         let error = stops_without_synced(&fixture, &leader, 51103).await?;
         assert!(
@@ -390,11 +395,11 @@ async fn a_key_that_is_added_later_stops_the_task_before_its_cascade_is_lost() -
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cascade_through_an_excluded_table_stops_the_task() -> Result<()> {
     let mut fixture = WorkerFixture::start(MARIADB_TO_MARIADB.0, MARIADB_TO_MARIADB.1, true).await?;
-    fixture.with_rules(WITHOUT_PARENT.0, WITHOUT_PARENT.1);
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.set_rules(WITHOUT_PARENT.0, WITHOUT_PARENT.1);
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     let middle = "CREATE TABLE shop.p (id INT PRIMARY KEY, v INT, FOREIGN KEY (v) REFERENCES shop.t (id) ON DELETE CASCADE)";
     fixture.source.run(&[TABLE[0], TABLE[1], middle, CHILD, "INSERT INTO shop.t VALUES (0, 0)"]).await?;
-    fixture.source.run(&[FAMILY_ROWS[0], FAMILY_ROWS[1], "DELETE FROM shop.t"]).await?;
+    fixture.source.run(&[PARENT_AND_CHILD_ROWS[0], PARENT_AND_CHILD_ROWS[1], "DELETE FROM shop.t"]).await?;
     assert!(stop_error(&leader, 51103).await?.message.contains("DELETE on `shop`.`t`"));
     Ok(())
 }
@@ -405,10 +410,10 @@ async fn a_key_that_the_target_loses_or_never_gets_stops_the_task() -> Result<()
         let child = if filtered { KEYLESS_CHILD } else { CHILD };
         let mut fixture = fixture_with(MARIADB_TO_MARIADB, &[TABLE[0], PARENT, child]).await?;
         let filter = "filters:\n  f: {schema-pattern: shop, sql-pattern: ['FOREIGN KEY'], action: Ignore}\n";
-        fixture.with_rules("    filter-rules: [f]\n", filter);
-        fixture.source.run(&FAMILY_ROWS).await?;
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        until_synced(&fixture).await?;
+        fixture.set_rules("    filter-rules: [f]\n", filter);
+        fixture.source.run(&PARENT_AND_CHILD_ROWS).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        wait_for_synced(&fixture).await?;
         match filtered {
             true => fixture.source.run(&[ADD_KEY]).await?,
             false => fixture.target.run(&["ALTER TABLE shop.c DROP FOREIGN KEY f"]).await?,
@@ -423,14 +428,14 @@ async fn a_key_that_the_target_loses_or_never_gets_stops_the_task() -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_task_reports_a_lost_cascade_and_keeps_running() -> Result<()> {
     let mut fixture = WorkerFixture::start(MARIADB_TO_MARIADB.0, MARIADB_TO_MARIADB.1, true).await?;
-    fixture.with_rules(WITHOUT_PARENT.0, WITHOUT_PARENT.1);
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.source.run(&[TABLE[0], PARENT, CHILD, FAMILY_ROWS[0]]).await?;
-    fixture.caught_up().await?;
+    fixture.set_rules(WITHOUT_PARENT.0, WITHOUT_PARENT.1);
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&[TABLE[0], PARENT, CHILD, PARENT_AND_CHILD_ROWS[0]]).await?;
+    fixture.wait_caught_up().await?;
     drop(leader);
-    let leader = upgrade(&mut fixture, &[]).await?;
+    let leader = simulate_upgrade(&mut fixture, &[]).await?;
     fixture.source.run(&["DELETE FROM shop.p WHERE id = 1"]).await?;
-    fixture.caught_up().await?;
-    runs_with_finding(&leader, "DELETE on `shop`.`p`").await?;
+    fixture.wait_caught_up().await?;
+    wait_for_finding(&leader, "DELETE on `shop`.`p`").await?;
     assert_item(&fixture, "foreign_key_cascades", "warning", &["is excluded"]).await.map(drop)
 }

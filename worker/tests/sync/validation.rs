@@ -11,42 +11,48 @@ use mysql_async::prelude::Queryable;
 
 use crate::{fixture::WorkerFixture, leader::Leader};
 
-pub const SOON: Duration = Duration::from_secs(60);
+pub const VALIDATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Configures a validator with a short interval and a short error delay.
-pub fn validated(fixture: &mut WorkerFixture, mode: &str) {
+pub fn configure_validator(fixture: &mut WorkerFixture, mode: &str) {
     let section = format!(
         "validators:\n  v:\n    mode: {mode}\n    validate-interval: 200ms\n    row-error-delay: 1s\n"
     );
-    fixture.with_more_rules("    validator-config-name: v\n", &section);
+    fixture.add_rules("    validator-config-name: v\n", &section);
 }
 
-pub fn seen(report: &SubtaskReport) -> ValidationReport {
+pub fn validation_report(report: &SubtaskReport) -> ValidationReport {
     report.validation.clone().unwrap_or_default()
 }
 
 /// Waits until the validator reports exactly `count` new row errors.
-pub async fn errors(leader: &Leader, count: u64) -> Result<ValidationReport> {
+pub async fn wait_for_row_errors(leader: &Leader, count: u64) -> Result<ValidationReport> {
     let what = format!("{count} rows that differ");
-    let report = leader.until(&what, SOON, |s| seen(s).errors_new == count).await?;
-    Ok(seen(&report))
+    let report = leader
+        .wait_for_subtask(&what, VALIDATION_TIMEOUT, |s| validation_report(s).errors_new == count)
+        .await?;
+    Ok(validation_report(&report))
 }
 
 /// Waits until the validator has compared every change up to the current end of the source's binlog.
-pub async fn compared(fixture: &WorkerFixture, leader: &Leader) -> Result<ValidationReport> {
-    fixture.caught_up().await?;
-    let (file, pos) = fixture.end().await?;
+pub async fn wait_until_validated(fixture: &WorkerFixture, leader: &Leader) -> Result<ValidationReport> {
+    fixture.wait_caught_up().await?;
+    let (file, pos) = fixture.binlog_end().await?;
     let number = |file: &str| file.rsplit('.').next().and_then(|n| n.parse::<u64>().ok());
     let reached = |text: &str| {
         let position = text.trim_matches(['(', ')']).split_once(", ");
         position.is_some_and(|(f, p)| (number(f), p.parse().ok()) >= (number(&file), Some(pos)))
     };
-    let report = leader.until("everything is compared", 2 * SOON, |s| reached(&seen(s).binlog)).await?;
-    Ok(seen(&report))
+    let report = leader
+        .wait_for_subtask("everything is compared", 2 * VALIDATION_TIMEOUT, |s| {
+            reached(&validation_report(s).binlog)
+        })
+        .await?;
+    Ok(validation_report(&report))
 }
 
 /// Waits for the source's next second and returns it as a start time that excludes all previous changes.
-async fn moment(fixture: &WorkerFixture) -> Result<String> {
+async fn next_start_time(fixture: &WorkerFixture) -> Result<String> {
     let mut conn = fixture.source.conn().await?;
     let sql = "SELECT CONCAT(DATE_FORMAT(UTC_TIMESTAMP() + INTERVAL 1 SECOND, '%Y-%m-%d %H:%i:%s'), 'Z'), SLEEP(1.1)";
     let (time, _): (String, i64) = conn.query_first(sql).await?.context("time")?;
@@ -56,11 +62,11 @@ async fn moment(fixture: &WorkerFixture) -> Result<String> {
 
 async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    validator-config-name: v\n",
         "validators:\n  v:\n    validate-interval: 200ms\n    row-error-delay: 1s\n",
     );
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -69,10 +75,10 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
             "INSERT INTO shop.t VALUES (0, 'too old', 0)",
         ])
         .await?;
-    let since = moment(&fixture).await?;
+    let since = next_start_time(&fixture).await?;
     let rows = "INSERT INTO shop.t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3), (4, 'd', 4), (5, 'e', NULL)";
     fixture.source.run(&[rows, "DELETE FROM shop.t WHERE id = 3"]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     assert!(
         leader.reports.borrow().sources[0].subtasks[0].validation.is_none(),
         "validation was not requested"
@@ -94,12 +100,12 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
         ..Validation::default()
     };
     let desired = start("fast", 1, &since);
-    leader.change(|s| s.validation = Some(desired)).await?;
-    let fast = errors(&leader, 2).await?;
+    leader.update_subtask(|s| s.validation = Some(desired)).await?;
+    let fast = wait_for_row_errors(&leader, 2).await?;
     assert_eq!((fast.mode.as_str(), fast.stage()), ("fast", Stage::Running));
     let desired = start("full", 2, &since);
-    leader.change(|s| s.validation = Some(desired)).await?;
-    let full = errors(&leader, 3).await?;
+    leader.update_subtask(|s| s.validation = Some(desired)).await?;
+    let full = wait_for_row_errors(&leader, 3).await?;
     let mut found: Vec<_> =
         full.rows.iter().map(|r| (r.kind(), r.source_data.as_str(), r.target_data.as_str())).collect();
     found.sort();
@@ -112,7 +118,7 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
         ]
     );
     assert!(full.rows.iter().all(|r| r.source == "`shop`.`t`" && r.found_at_ms > 0));
-    assert_eq!(compared(&fixture, &leader).await?.errors_new, 3, "each row is reported once");
+    assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 3, "each row is reported once");
 
     // Ignore, resolve and clear one error each. The verdicts are stored on the target.
     let ids: Vec<u64> = full.rows.iter().map(|r| r.id).collect();
@@ -122,19 +128,29 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
         verdict(12, RowVerdictKind::VerdictResolve, ids[1], ids[1]),
         verdict(13, RowVerdictKind::VerdictClear, ids[2], ids[2]),
     ];
-    leader.change(|s| s.validation.as_mut().unwrap().verdicts = verdicts.to_vec()).await?;
-    let known = leader.until("verdicts", SOON, |s| seen(s).verdicts_done == [11, 12, 13]).await?;
-    let known = seen(&known);
+    leader.update_subtask(|s| s.validation.as_mut().unwrap().verdicts = verdicts.to_vec()).await?;
+    let known = leader
+        .wait_for_subtask("verdicts", VALIDATION_TIMEOUT, |s| {
+            validation_report(s).verdicts_done == [11, 12, 13]
+        })
+        .await?;
+    let known = validation_report(&known);
     assert_eq!((known.errors_new, known.errors_ignored, known.errors_resolved), (0, 1, 1));
     let state = |report: &ValidationReport, id| report.rows.iter().find(|r| r.id == id).map(|r| r.state());
     assert_eq!(state(&known, ids[0]), Some(RowErrorState::RowErrorIgnored));
     assert_eq!(state(&known, ids[1]), Some(RowErrorState::RowErrorResolved));
-    leader.change(|s| s.validation.as_mut().unwrap().verdicts.clear()).await?;
-    leader.until("verdicts are forgotten", SOON, |s| seen(s).verdicts_done.is_empty()).await?;
+    leader.update_subtask(|s| s.validation.as_mut().unwrap().verdicts.clear()).await?;
+    leader
+        .wait_for_subtask("verdicts are forgotten", VALIDATION_TIMEOUT, |s| {
+            validation_report(s).verdicts_done.is_empty()
+        })
+        .await?;
 
-    leader.change(|s| s.validation.as_mut().unwrap().set_stage(Stage::Stopped)).await?;
-    let stopped = leader.until("stopped", SOON, |s| seen(s).stage() == Stage::Stopped).await?;
-    assert_eq!(seen(&stopped).errors_ignored, 1);
+    leader.update_subtask(|s| s.validation.as_mut().unwrap().set_stage(Stage::Stopped)).await?;
+    let stopped = leader
+        .wait_for_subtask("stopped", VALIDATION_TIMEOUT, |s| validation_report(s).stage() == Stage::Stopped)
+        .await?;
+    assert_eq!(validation_report(&stopped).errors_ignored, 1);
     assert_eq!(stopped.stage(), Stage::Running, "the task keeps running");
     Ok(())
 }
@@ -158,13 +174,17 @@ async fn rows_altered_on_the_target_are_found_from_mysql_80_to_57() -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn pending_rows_are_validated_after_a_crash() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    fixture.with_rules(
+    fixture.set_rules(
         "    validator-config-name: v\n",
         "validators:\n  v:\n    mode: full\n    validate-interval: 1h\n    row-error-delay: 1s\n",
     );
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    let began = leader.until("validation has begun", SOON, |s| !seen(s).binlog.is_empty()).await?;
-    assert_eq!(seen(&began).stage(), Stage::Running);
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    let began = leader
+        .wait_for_subtask("validation has begun", VALIDATION_TIMEOUT, |s| {
+            !validation_report(s).binlog.is_empty()
+        })
+        .await?;
+    assert_eq!(validation_report(&began).stage(), Stage::Running);
     fixture
         .source
         .run(&[
@@ -173,15 +193,19 @@ async fn pending_rows_are_validated_after_a_crash() -> Result<()> {
             "INSERT INTO shop.t VALUES (1, 1), (2, 2)",
         ])
         .await?;
-    fixture.caught_up().await?;
-    leader.until("rows are pending", SOON, |s| seen(s).pending.unwrap_or_default().inserted >= 3).await?;
+    fixture.wait_caught_up().await?;
+    leader
+        .wait_for_subtask("rows are pending", VALIDATION_TIMEOUT, |s| {
+            validation_report(s).pending.unwrap_or_default().inserted >= 3
+        })
+        .await?;
     fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE id = 2"]).await?;
     fixture.worker().kill9()?;
-    fixture.with_rules("", "");
-    validated(&mut fixture, "full");
+    fixture.set_rules("", "");
+    configure_validator(&mut fixture, "full");
     fixture.start_worker()?;
-    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
-    let found = errors(&leader, 1).await?;
+    let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    let found = wait_for_row_errors(&leader, 1).await?;
     assert_eq!(
         (found.rows[0].source_data.as_str(), found.rows[0].target_data.as_str()),
         ("[2, 2]", "[2, 9]")
@@ -189,9 +213,9 @@ async fn pending_rows_are_validated_after_a_crash() -> Result<()> {
     // The errors survive another restart.
     fixture.worker().kill9()?;
     fixture.start_worker()?;
-    let leader = fixture.sync(3, 3, MetaStage::MetaCreated).await?;
-    errors(&leader, 1).await?;
-    assert_eq!(compared(&fixture, &leader).await?.errors_new, 1);
+    let leader = fixture.start_sync(3, 3, MetaStage::MetaCreated).await?;
+    wait_for_row_errors(&leader, 1).await?;
+    assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 1);
     Ok(())
 }
 
@@ -199,12 +223,12 @@ async fn pending_rows_are_validated_after_a_crash() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_that_cannot_be_compared_are_named() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    validated(&mut fixture, "full");
-    fixture.with_more_rules(
+    configure_validator(&mut fixture, "full");
+    fixture.add_rules(
         "    filter-rules: [f]\n",
         "filters:\n  f:\n    schema-pattern: shop\n    table-pattern: kept\n    events: [delete]\n    action: Ignore\n",
     );
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -218,7 +242,7 @@ async fn tables_that_cannot_be_compared_are_named() -> Result<()> {
             "INSERT INTO shop.t VALUES (1)",
         ])
         .await?;
-    let done = compared(&fixture, &leader).await?;
+    let done = wait_until_validated(&fixture, &leader).await?;
     let table = |name: &str| done.tables.iter().find(|t| t.source == name).cloned().unwrap_or_default();
     assert!(
         table("`shop`.`keyless`").stopped && table("`shop`.`keyless`").message.contains("no primary key")

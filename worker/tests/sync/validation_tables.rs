@@ -5,7 +5,7 @@ use dm_tests::{DatabaseOptions, Flavor};
 
 use crate::{
     fixture::WorkerFixture,
-    validation::{compared, errors, validated},
+    validation::{configure_validator, wait_for_row_errors, wait_until_validated},
 };
 
 const ROUTES: &str = "routes:\n  told:\n    schema-pattern: shop\n    table-pattern: t_*\n    target-schema: all\n    target-table: t\n    \
@@ -15,8 +15,8 @@ const ROUTES: &str = "routes:\n  told:\n    schema-pattern: shop\n    table-patt
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_merged_tables_are_distinguished() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    validated(&mut fixture, "full");
-    fixture.with_more_rules("    route-rules: [told, mixed]\n", ROUTES);
+    configure_validator(&mut fixture, "full");
+    fixture.add_rules("    route-rules: [told, mixed]\n", ROUTES);
     fixture
         .target
         .run(&[
@@ -32,7 +32,7 @@ async fn rows_of_merged_tables_are_distinguished() -> Result<()> {
     }
     fixture.source.run(&tables.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     fixture.mark_start().await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -45,7 +45,7 @@ async fn rows_of_merged_tables_are_distinguished() -> Result<()> {
             "INSERT INTO shop.m_b VALUES (1, 1)",
         ])
         .await?;
-    let done = compared(&fixture, &leader).await?;
+    let done = wait_until_validated(&fixture, &leader).await?;
     assert_eq!(done.errors_new, 0, "{done:?}");
     let message = |name: &str| done.tables.iter().find(|t| t.source == name).map(|t| t.message.clone());
     assert_eq!(message("`shop`.`t_a`").as_deref(), Some(""), "{done:?}");
@@ -54,7 +54,7 @@ async fn rows_of_merged_tables_are_distinguished() -> Result<()> {
     // The other table's row of this key is still there.
     fixture.target.run(&["DELETE FROM `all`.t WHERE id = 2 AND tbl = 'b'"]).await?;
     fixture.source.run(&["UPDATE shop.t_b SET w = 9 WHERE id = 2"]).await?;
-    let found = errors(&leader, 1).await?;
+    let found = wait_for_row_errors(&leader, 1).await?;
     assert_eq!(
         (found.rows[0].source.as_str(), found.rows[0].kind()),
         ("`shop`.`t_b`", RowErrorKind::RowErrorMissing)
@@ -77,9 +77,9 @@ async fn minimal_row_images_are_validated_by_key() -> Result<()> {
                 "INSERT INTO shop.t VALUES ('loaded', 1, 1, 1), ('loaded', 2, 2, 2), ('it''s', 3, 3, 3)",
             ])
             .await?;
-        validated(&mut fixture, "full");
+        configure_validator(&mut fixture, "full");
         fixture.load_first();
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         fixture
             .source
             .run(&[
@@ -89,10 +89,10 @@ async fn minimal_row_images_are_validated_by_key() -> Result<()> {
                 "INSERT INTO shop.t (k, n) VALUES ('é', 4)",
             ])
             .await?;
-        assert_eq!(compared(&fixture, &leader).await?.errors_new, 0);
+        assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 0);
         fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE n = 2"]).await?;
         fixture.source.run(&["UPDATE shop.t SET w = 7"]).await?;
-        let found = errors(&leader, 1).await?;
+        let found = wait_for_row_errors(&leader, 1).await?;
         assert_eq!(found.rows[0].source_data, "[Loaded, 2, 2, 7]");
         assert_eq!(found.rows[0].target_data, "[Loaded, 2, 9, 7]");
     }
@@ -106,8 +106,8 @@ async fn the_enum_error_value_is_distinguished_from_an_empty_member() -> Result<
     // A full row image would overwrite the wrong value.
     let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
     let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, options, Flavor::MySql).await?;
-    validated(&mut fixture, "full");
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    configure_validator(&mut fixture, "full");
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -118,9 +118,9 @@ async fn the_enum_error_value_is_distinguished_from_an_empty_member() -> Result<
             "UPDATE shop.t SET v = 2",
         ])
         .await?;
-    assert_eq!(compared(&fixture, &leader).await?.errors_new, 0);
+    assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 0);
     fixture.target.run(&["UPDATE shop.t SET e = '' WHERE id = 1"]).await?;
     fixture.source.run(&["UPDATE shop.t SET v = 3"]).await?;
-    errors(&leader, 1).await?;
+    wait_for_row_errors(&leader, 1).await?;
     Ok(())
 }

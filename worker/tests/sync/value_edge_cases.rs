@@ -4,14 +4,14 @@ use dm_proto::worker::{MetaStage, Stage, Validation};
 use dm_tests::{Server, StandIn, Switch, TARGET_USER, pairs, wait_until};
 
 use crate::{
-    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
-    start_time::next_second,
-    validation::{compared, errors, seen, validated},
+    start_time::query_at_next_second,
+    validation::{configure_validator, validation_report, wait_for_row_errors, wait_until_validated},
 };
 
 /// Starts a source, and MySQL behind the stand-in for TiDB as the target.
-pub async fn into_tidb(source: Server, more: &[Switch]) -> Result<(WorkerFixture, StandIn)> {
+pub async fn tidb_fixture(source: Server, more: &[Switch]) -> Result<(WorkerFixture, StandIn)> {
     let mut fixture = WorkerFixture::start(source, Server::MySql80, true).await?;
     fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(fixture.target.port(), &[&Switch::tidb_8()[..], more].concat()).await?;
@@ -20,14 +20,14 @@ pub async fn into_tidb(source: Server, more: &[Switch]) -> Result<(WorkerFixture
 }
 
 pub async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
-    same(fixture, query, query).await
+    assert_same_rows(fixture, query, query).await
 }
 
 /// The stand-in has no `@@datadir` either.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_waits_for_a_tiproxy_without_a_backend() -> Result<()> {
-    let (fixture, tidb) = into_tidb(Server::MariaDb, &[]).await?;
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let (fixture, tidb) = tidb_fixture(Server::MariaDb, &[]).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -38,32 +38,35 @@ async fn a_task_waits_for_a_tiproxy_without_a_backend() -> Result<()> {
             "INSERT INTO d.c VALUES (1)",
         ])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     tidb.refuse_logins(true);
     tidb.kill_all();
     fixture.source.run(&["UPDATE d.p SET id = 2"]).await?;
     // One attempt opens two connections at first, so these are several attempts.
-    wait_until(CAUGHT_UP, "repeated logins", || async { Ok(tidb.refused_logins() > 6) }).await?;
+    wait_until(CATCH_UP_TIMEOUT, "repeated logins", || async { Ok(tidb.refused_logins() > 6) }).await?;
     tidb.refuse_logins(false);
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.c").await
 }
 
 /// Runs statements in one session that can send supplementary characters.
-pub async fn run(database: &dm_tests::Database, statements: &[&str]) -> Result<()> {
+pub async fn run_as_utf8mb4(database: &dm_tests::Database, statements: &[&str]) -> Result<()> {
     database.run(&[&["SET NAMES utf8mb4"], statements].concat()).await
 }
 
 /// Waits until the task has paused, and returns the code and the text of its error.
-pub async fn stopped(leader: &Leader) -> Result<(i32, String)> {
-    let report =
-        leader.until("an error", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
+pub async fn wait_for_code_and_error(leader: &Leader) -> Result<(i32, String)> {
+    let report = leader
+        .wait_for_subtask("an error", CATCH_UP_TIMEOUT, |s| {
+            s.stage() == Stage::Paused && !s.errors.is_empty()
+        })
+        .await?;
     Ok((report.errors[0].code, format!("{:?}", report.errors[0])))
 }
 
-pub async fn started(fixture: &WorkerFixture) -> Result<Leader> {
+pub async fn start_task(fixture: &WorkerFixture) -> Result<Leader> {
     let leader = fixture.leader(1).await?;
-    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     Ok(leader)
 }
 
@@ -79,17 +82,17 @@ async fn members_and_defaults_that_servers_print_as_question_marks_arrive() -> R
         [pairs::MYSQL_57_TO_80, pairs::MYSQL_80_TO_57, pairs::MARIADB_TO_80, pairs::MYSQL_84_TO_80]
     {
         let mut fixture = WorkerFixture::start(source, target, true).await?;
-        run(
+        run_as_utf8mb4(
             &fixture.source,
             &["CREATE DATABASE d", &format!("CREATE TABLE d.t {EMOJI_COLUMNS}"), EMOJI_ROWS],
         )
         .await?;
         if source != Server::MySql57 {
-            run(&fixture.source, &[&format!("CREATE TABLE d.unused {EMOJI_COLUMNS}")]).await?;
+            run_as_utf8mb4(&fixture.source, &[&format!("CREATE TABLE d.unused {EMOJI_COLUMNS}")]).await?;
         }
         fixture.load_first();
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        run(
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        run_as_utf8mb4(
             &fixture.source,
             &[
                 &format!("CREATE TABLE IF NOT EXISTS d.unused {EMOJI_COLUMNS}"),
@@ -101,7 +104,7 @@ async fn members_and_defaults_that_servers_print_as_question_marks_arrive() -> R
             ],
         )
         .await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         for database in [&fixture.source, &fixture.target] {
             database.run(&["SET sql_log_bin = 0", "INSERT INTO d.t (id) VALUES (9)"]).await?;
         }
@@ -121,17 +124,18 @@ async fn members_and_defaults_that_servers_print_as_question_marks_arrive() -> R
 async fn a_member_that_mysql_57_does_not_reveal_needs_a_table_created_by_hand() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
     let create = format!("CREATE TABLE d.t {EMOJI_COLUMNS}");
-    run(&fixture.source, &["CREATE DATABASE d", &create, "INSERT INTO d.t (id) VALUES (0)"]).await?;
+    run_as_utf8mb4(&fixture.source, &["CREATE DATABASE d", &create, "INSERT INTO d.t (id) VALUES (0)"])
+        .await?;
     fixture.load_first();
-    let leader = started(&fixture).await?;
-    let (code, error) = stopped(&leader).await?;
+    let leader = start_task(&fixture).await?;
+    let (code, error) = wait_for_code_and_error(&leader).await?;
     assert!(code == 51107 && error.contains("`d`.`t`") && error.contains("in e, s,"), "{error}");
     // This fails if the load has created anything.
-    run(&fixture.target, &["CREATE DATABASE d", &create]).await?;
+    run_as_utf8mb4(&fixture.target, &["CREATE DATABASE d", &create]).await?;
     fixture.resume(&leader).await?;
-    leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync").await?;
-    run(&fixture.source, &[EMOJI_ROWS]).await?;
-    fixture.caught_up().await?;
+    leader.wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| s.unit == "Sync").await?;
+    run_as_utf8mb4(&fixture.source, &[EMOJI_ROWS]).await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT id, HEX(e), HEX(s) FROM d.t").await
 }
 
@@ -140,12 +144,13 @@ async fn a_member_that_mysql_57_does_not_reveal_needs_a_table_created_by_hand() 
 async fn a_target_column_that_really_has_question_marks_stops_the_load() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
     let create = "CREATE TABLE d.t (id INT PRIMARY KEY, e ENUM('ok','👍')) CHARSET utf8mb4";
-    run(&fixture.source, &["CREATE DATABASE d", create, "INSERT INTO d.t VALUES (1, '👍')"]).await?;
-    run(&fixture.target, &["CREATE DATABASE d", &create.replace('👍', "?")]).await?;
+    run_as_utf8mb4(&fixture.source, &["CREATE DATABASE d", create, "INSERT INTO d.t VALUES (1, '👍')"])
+        .await?;
+    run_as_utf8mb4(&fixture.target, &["CREATE DATABASE d", &create.replace('👍', "?")]).await?;
     fixture.load_first();
-    let (_, error) = stopped(&started(&fixture).await?).await?;
+    let (_, error) = wait_for_code_and_error(&start_task(&fixture).await?).await?;
     assert!(error.contains("1265"), "{error}");
-    assert!(rows(&fixture.target, "SELECT * FROM d.t").await?.is_empty());
+    assert!(query_rows(&fixture.target, "SELECT * FROM d.t").await?.is_empty());
     Ok(())
 }
 
@@ -163,9 +168,9 @@ async fn binary_defaults_and_members_that_are_not_utf8_arrive() -> Result<()> {
             ])
             .await?;
         fixture.load_first();
-        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         fixture.source.run(&["ALTER TABLE d.t ADD n INT", "INSERT INTO d.t (id, e) VALUES (3, 2)"]).await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         for database in [&fixture.source, &fixture.target] {
             database.run(&["SET sql_log_bin = 0", "INSERT INTO d.t (id) VALUES (9)"]).await?;
         }
@@ -196,16 +201,16 @@ async fn numbers_in_json_arrive_exactly_and_the_validator_compares_them_exactly(
         fixture.target.run(&["SET GLOBAL local_infile = 1"]).await?;
         let insert = |first| format!("INSERT INTO d.t VALUES {}", json_rows(first));
         let keyless = "CREATE TABLE d.keyless (j JSON)";
-        run(
+        run_as_utf8mb4(
             &fixture.source,
             &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, j JSON)", keyless, &insert(0)],
         )
         .await?;
         fixture.load_first();
-        validated(&mut fixture, "full");
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        configure_validator(&mut fixture, "full");
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         assert_same(&fixture, "SELECT * FROM d.t").await?;
-        run(
+        run_as_utf8mb4(
             &fixture.source,
             &[
                 &insert(400),
@@ -215,7 +220,7 @@ async fn numbers_in_json_arrive_exactly_and_the_validator_compares_them_exactly(
             ],
         )
         .await?;
-        assert_eq!(compared(&fixture, &leader).await?.errors_new, 0);
+        assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 0);
         assert_same(&fixture, "SELECT * FROM d.t").await?;
         assert_same(&fixture, "SELECT * FROM d.keyless").await?;
 
@@ -227,10 +232,10 @@ async fn numbers_in_json_arrive_exactly_and_the_validator_compares_them_exactly(
                 "INSERT INTO d.t VALUES (-1, JSON_ARRAY(25.529404008730594e0), 0)",
             ])
             .await?;
-        compared(&fixture, &leader).await?;
+        wait_until_validated(&fixture, &leader).await?;
         fixture.target.run(&["UPDATE d.t SET j = JSON_ARRAY(25.52940400873059e0) WHERE id = -1"]).await?;
         fixture.source.run(&["SET binlog_row_image = MINIMAL", "UPDATE d.t SET n = 1 WHERE id = -1"]).await?;
-        errors(&leader, 1).await?;
+        wait_for_row_errors(&leader, 1).await?;
     }
     Ok(())
 }
@@ -243,7 +248,7 @@ async fn a_row_without_a_key_is_found_although_mysql_57_prints_a_json_double_as_
         .run(&["CREATE DATABASE d", "CREATE TABLE d.t (j JSON)", "INSERT INTO d.t VALUES ('[1.0]')"])
         .await?;
     fixture.load_first();
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
         .run(&[
@@ -252,7 +257,7 @@ async fn a_row_without_a_key_is_found_although_mysql_57_prints_a_json_double_as_
             "DELETE FROM d.t WHERE JSON_TYPE(JSON_EXTRACT(j, '$[0]')) = 'DOUBLE'",
         ])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT j, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM d.t").await
 }
 
@@ -262,10 +267,10 @@ const NO_PAD_TABLE: &str = "CREATE TABLE d.t (k VARCHAR(9) PRIMARY KEY, u INT UN
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_mode_does_not_merge_keys_that_only_the_target_treats_as_equal() -> Result<()> {
     let mut fixture = WorkerFixture::start(Server::MySql80, Server::MySql57, true).await?;
-    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE d", NO_PAD_TABLE]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     // Rows that the source treats as duplicates too are still replaced.
     fixture.target.run(&["INSERT INTO d.t VALUES ('A', 7, 0), ('old', 2, 0)"]).await?;
     fixture
@@ -275,13 +280,13 @@ async fn safe_mode_does_not_merge_keys_that_only_the_target_treats_as_equal() ->
     // The deletion of a row that the target no longer has must not remove its neighbour.
     fixture.source.run(&["SET sql_log_bin = 0", "INSERT INTO d.t VALUES ('b ', 8, 0)"]).await?;
     fixture.source.run(&["DELETE FROM d.t WHERE u = 8"]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.t").await?;
-    let before = rows(&fixture.target, "SELECT * FROM d.t").await?;
+    let before = query_rows(&fixture.target, "SELECT * FROM d.t").await?;
     fixture.source.run(&["INSERT INTO d.t VALUES ('a ', 3, 3)"]).await?;
-    let (_, error) = stopped(&leader).await?;
+    let (_, error) = wait_for_code_and_error(&leader).await?;
     assert!(error.contains("1062"), "{error}");
-    assert_eq!(rows(&fixture.target, "SELECT * FROM d.t").await?, before);
+    assert_eq!(query_rows(&fixture.target, "SELECT * FROM d.t").await?, before);
     Ok(())
 }
 
@@ -295,14 +300,14 @@ async fn a_load_that_replaces_rows_does_not_merge_such_keys_either() -> Result<(
     let padding = format!("{NO_PAD_TABLE} CHARSET utf8mb4 COLLATE utf8mb4_unicode_520_ci");
     fixture.target.run(&["CREATE DATABASE d", &padding, "INSERT INTO d.t VALUES ('a', 7, 0)"]).await?;
     fixture.load_first();
-    fixture.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
-    let leader = started(&fixture).await?;
-    let (_, error) = stopped(&leader).await?;
+    fixture.add_rules("    loader: {on-duplicate-logical: replace}\n", "");
+    let leader = start_task(&fixture).await?;
+    let (_, error) = wait_for_code_and_error(&leader).await?;
     assert!(error.contains("1062") && error.contains("'a '"), "{error}");
     fixture.source.run(&["UPDATE d.t SET k = 'b' WHERE u = 2"]).await?;
     fixture.resume(&leader).await?;
-    leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync").await?;
-    fixture.caught_up().await?;
+    leader.wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| s.unit == "Sync").await?;
+    fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.t").await
 }
 
@@ -316,17 +321,21 @@ async fn a_byte_that_is_not_ascii_is_reported_with_its_row_and_a_remedy() -> Res
         .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), &insert("loaded")])
         .await?;
     fixture.load_first();
-    let leader = started(&fixture).await?;
+    let leader = start_task(&fixture).await?;
     for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
-        let (code, error) = stopped(&leader).await?;
+        let (code, error) = wait_for_code_and_error(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
         fixture
             .target
             .run(&[&format!("ALTER TABLE d.{table} MODIFY a VARCHAR(9) CHARACTER SET latin1")])
             .await?;
         fixture.resume(&leader).await?;
-        leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        fixture.caught_up().await?;
+        leader
+            .wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| {
+                s.unit == "Sync" && s.stage() == Stage::Running
+            })
+            .await?;
+        fixture.wait_caught_up().await?;
         assert_same(&fixture, &format!("SELECT id, HEX(a) FROM d.{table}")).await?;
         if table == "loaded" {
             fixture.source.run(&[&insert("streamed")]).await?;
@@ -337,7 +346,7 @@ async fn a_byte_that_is_not_ascii_is_reported_with_its_row_and_a_remedy() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tidb_gets_the_labels_of_members() -> Result<()> {
-    let (mut fixture, _tidb) = into_tidb(Server::MariaDb, &[]).await?;
+    let (mut fixture, _tidb) = tidb_fixture(Server::MariaDb, &[]).await?;
     fixture
         .source
         .run(&[
@@ -348,7 +357,7 @@ async fn tidb_gets_the_labels_of_members() -> Result<()> {
         ])
         .await?;
     fixture.load_first();
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     for statements in [
         &["UPDATE d.t SET e = '0', s = '2' WHERE id = 3"][..],
         &["UPDATE d.t SET e = IF(id = 1, '1', '0'), s = IF(id = 1, '1', '2,1') WHERE id <> 3"],
@@ -356,7 +365,7 @@ async fn tidb_gets_the_labels_of_members() -> Result<()> {
         &["SET sql_mode = ''", "INSERT INTO d.keyless SELECT e, s FROM d.t", "UPDATE d.keyless SET e = '1'"],
     ] {
         fixture.source.run(statements).await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
         assert_same(&fixture, "SELECT id, e + 0, s + 0 FROM d.t").await?;
     }
     assert_same(&fixture, "SELECT e + 0, s + 0 FROM d.keyless").await
@@ -364,8 +373,8 @@ async fn tidb_gets_the_labels_of_members() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cascades_on_tidb_keep_the_timestamps_of_child_rows() -> Result<()> {
-    let (fixture, tidb) = into_tidb(Server::MariaDb, &[]).await?;
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let (fixture, tidb) = tidb_fixture(Server::MariaDb, &[]).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     let at = "at DATETIME DEFAULT '2001-02-03' ON UPDATE CURRENT_TIMESTAMP";
     fixture
         .source
@@ -398,7 +407,7 @@ async fn cascades_on_tidb_keep_the_timestamps_of_child_rows() -> Result<()> {
             "UPDATE d.p SET id = 8 WHERE id = 4",
         ])
         .await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     assert!(tidb.hits(Switch::CascadeTimestamps) > 0);
     for table in ["p", "c", "g", "plain", "staff"] {
         assert_same(&fixture, &format!("SELECT * FROM d.{table}")).await?;
@@ -408,15 +417,15 @@ async fn cascades_on_tidb_keep_the_timestamps_of_child_rows() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statistics_timeout_on_tidb_is_not_taken_for_a_truncated_value() -> Result<()> {
-    let (fixture, _tidb) = into_tidb(Server::MariaDb, &[Switch::StatisticsTimeouts]).await?;
-    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let (fixture, _tidb) = tidb_fixture(Server::MariaDb, &[Switch::StatisticsTimeouts]).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, v INT)"]).await?;
-    fixture.caught_up().await?;
+    fixture.wait_caught_up().await?;
     // Warnings are counted only where a column differs.
     fixture.target.run(&["ALTER TABLE d.t MODIFY v BIGINT"]).await?;
     for statement in ["INSERT INTO d.t VALUES (1, 1)", "UPDATE d.t SET v = 2"] {
         fixture.source.run(&[statement]).await?;
-        fixture.caught_up().await?;
+        fixture.wait_caught_up().await?;
     }
     assert_same(&fixture, "SELECT * FROM d.t").await
 }
@@ -425,12 +434,13 @@ async fn a_statistics_timeout_on_tidb_is_not_taken_for_a_truncated_value() -> Re
 async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Result<()> {
     for source in [Server::MySql80, Server::MariaDb] {
         let mut fixture = WorkerFixture::start(source, Server::MariaDb, true).await?;
-        validated(&mut fixture, "none");
-        let leader = fixture.followed().await?;
+        configure_validator(&mut fixture, "none");
+        let leader = fixture.replicate_keyless_table().await?;
         // The worker rejects a start time in the second in which the first binlog file was created.
         let start_time =
-            next_second(&fixture, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%sZ')").await?;
-        fixture.caught_up().await?;
+            query_at_next_second(&fixture, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%sZ')")
+                .await?;
+        fixture.wait_caught_up().await?;
         let validation = Validation {
             stage: Stage::Running.into(),
             mode: "full".to_owned(),
@@ -439,9 +449,13 @@ async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Res
             cutover_gtid: fixture.gtids().await?,
             ..Validation::default()
         };
-        leader.change(|s| s.validation = Some(validation)).await?;
-        compared(&fixture, &leader).await?;
-        leader.until("the cutover is reached", CAUGHT_UP, |s| seen(s).cutover_gtid.is_empty()).await?;
+        leader.update_subtask(|s| s.validation = Some(validation)).await?;
+        wait_until_validated(&fixture, &leader).await?;
+        leader
+            .wait_for_subtask("the cutover is reached", CATCH_UP_TIMEOUT, |s| {
+                validation_report(s).cutover_gtid.is_empty()
+            })
+            .await?;
     }
     Ok(())
 }

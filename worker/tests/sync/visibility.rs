@@ -8,10 +8,10 @@ use dm_tests::{
 };
 
 use crate::{
-    fixture::{CAUGHT_UP, WorkerFixture, checked, rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check},
     target_automation::{
-        assert_item, assert_passes, doctor, runs_with_finding, stop_error, stops_without_synced,
-        until_synced, upgrade,
+        assert_item, assert_passes, doctor, simulate_upgrade, stop_error, stops_without_synced,
+        wait_for_finding, wait_for_synced,
     },
 };
 
@@ -25,11 +25,11 @@ const REPLICATION: &str = "RELOAD, REPLICATION SLAVE, REPLICATION CLIENT";
 /// The target privileges that earlier releases documented.
 const RELEASED_TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX";
 
-fn select(fixture: &mut WorkerFixture, list: &str) {
-    fixture.with_rules("    block-allow-list: b\n", &format!("block-allow-list:\n  b: {{{list}}}\n"));
+fn set_block_allow_list(fixture: &mut WorkerFixture, list: &str) {
+    fixture.set_rules("    block-allow-list: b\n", &format!("block-allow-list:\n  b: {{{list}}}\n"));
 }
 
-async fn unlogged(server: &Database, statements: &[&str]) -> Result<()> {
+async fn run_unlogged(server: &Database, statements: &[&str]) -> Result<()> {
     server.run(&[&["SET sql_log_bin = 0"], statements].concat()).await
 }
 
@@ -37,18 +37,18 @@ async fn unlogged(server: &Database, statements: &[&str]) -> Result<()> {
 async fn read_as(fixture: &mut WorkerFixture, user: &'static str, grants: &[&str]) -> Result<()> {
     fixture.source.create_user(user, fixture.source.password(), REPLICATION).await?;
     fixture.source_user = user;
-    unlogged(&fixture.source, grants).await
+    run_unlogged(&fixture.source, grants).await
 }
 
 /// Executes the GRANT statement that a message advises.
 async fn follow_advice(server: &Database, advice: &str) -> Result<()> {
-    unlogged(server, &[advice.split('"').nth(1).context("no statement in the advice")?]).await
+    run_unlogged(server, &[advice.split('"').nth(1).context("no statement in the advice")?]).await
 }
 
-async fn shop(source: Server, target: Server) -> Result<WorkerFixture> {
+async fn shop_fixture(source: Server, target: Server) -> Result<WorkerFixture> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
     fixture.load_first();
-    select(&mut fixture, "do-dbs: [shop]");
+    set_block_allow_list(&mut fixture, "do-dbs: [shop]");
     fixture.source.run(&SHOP).await?;
     Ok(fixture)
 }
@@ -56,7 +56,7 @@ async fn shop(source: Server, target: Server) -> Result<WorkerFixture> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_is_readable_only_in_part_fails_the_pre_check() -> Result<()> {
     for server in [MariaDb, MySql57, MySql80] {
-        let mut fixture = shop(server, MariaDb).await?;
+        let mut fixture = shop_fixture(server, MariaDb).await?;
         for (user, grants) in [
             ("nothing", &[][..]),
             ("one_table", &["GRANT SELECT ON shop.a TO one_table"]),
@@ -75,7 +75,7 @@ async fn a_database_that_is_readable_only_in_part_fails_the_pre_check() -> Resul
         }
         read_as(&mut fixture, "wild", &["GRANT SELECT ON `s_o%`.* TO wild"]).await?;
         assert_passes(&fixture, ITEM).await?;
-        select(&mut fixture, "do-dbs: ['~op$']");
+        set_block_allow_list(&mut fixture, "do-dbs: ['~op$']");
         assert_item(&fixture, ITEM, "warning", &["every database"]).await?;
 
         read_as(
@@ -84,10 +84,10 @@ async fn a_database_that_is_readable_only_in_part_fails_the_pre_check() -> Resul
             &["GRANT SELECT ON shop.a TO listed", "GRANT SELECT (id) ON shop.b TO listed"],
         )
         .await?;
-        select(&mut fixture, "do-tables: [{db-name: shop, tbl-name: a}]");
+        set_block_allow_list(&mut fixture, "do-tables: [{db-name: shop, tbl-name: a}]");
         assert_passes(&fixture, ITEM).await?;
         for (table, named) in [("b", "`shop`.`b`"), ("'a*'", "`shop`")] {
-            select(&mut fixture, &format!("do-tables: [{{db-name: shop, tbl-name: {table}}}]"));
+            set_block_allow_list(&mut fixture, &format!("do-tables: [{{db-name: shop, tbl-name: {table}}}]"));
             assert_item(&fixture, ITEM, "failure", &[named]).await?;
         }
     }
@@ -99,7 +99,7 @@ async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> R
     for (server, activate) in
         [(MariaDb, "SET DEFAULT ROLE r FOR member"), (MySql80, "SET DEFAULT ROLE r TO member")]
     {
-        let mut fixture = shop(server, MariaDb).await?;
+        let mut fixture = shop_fixture(server, MariaDb).await?;
         read_as(
             &mut fixture,
             "member",
@@ -107,7 +107,7 @@ async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> R
         )
         .await?;
         assert_item(&fixture, ITEM, "failure", &["`shop`"]).await?;
-        unlogged(&fixture.source, &[activate]).await?;
+        run_unlogged(&fixture.source, &[activate]).await?;
         assert_passes(&fixture, ITEM).await?;
         if server == MySql80 {
             let grants = [
@@ -116,7 +116,7 @@ async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> R
                 "REVOKE SELECT ON shop.* FROM most",
             ];
             read_as(&mut fixture, "most", &grants).await?;
-            fixture.with_rules("", "");
+            fixture.set_rules("", "");
             assert_item(&fixture, ITEM, "failure", &["`shop`"]).await?;
         }
     }
@@ -125,7 +125,7 @@ async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<()> {
-    let mut fixture = shop(MySql57, MySql80).await?;
+    let mut fixture = shop_fixture(MySql57, MySql80).await?;
     read_as(&mut fixture, "released", &["GRANT SELECT ON shop.* TO released"]).await?;
     fixture.target.create_user("released", fixture.target.password(), "USAGE").await?;
     for schema in ["shop", "dm_meta"] {
@@ -135,21 +135,21 @@ async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<(
             .await?;
     }
     fixture.target_user = "released";
-    let items = checked(&fixture).await?.items;
+    let items = run_pre_check(&fixture).await?.items;
     assert!(items.iter().all(|item| item.state != "failure"), "{items:?}");
     assert_item(&fixture, "other_objects", "warning", &["cannot see", "`shop`"]).await?;
     assert_item(&fixture, ITEM, "warning", &["cannot see the events of `shop` on the target"]).await?;
     let item =
         assert_item(&fixture, ITEM, "warning", &["cannot see the triggers of `shop` on the target"]).await?;
-    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-    runs_with_finding(&leader, "cannot see the triggers").await?;
-    until_synced(&fixture).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    wait_for_finding(&leader, "cannot see the triggers").await?;
+    wait_for_synced(&fixture).await?;
 
     fixture
         .target
         .run(&["CREATE TRIGGER shop.unseen BEFORE INSERT ON shop.a FOR EACH ROW SET NEW.v = 0"])
         .await?;
-    runs_with_finding(&leader, "CREATE TRIGGER ran").await?;
+    wait_for_finding(&leader, "CREATE TRIGGER ran").await?;
     follow_advice(&fixture.target, &item.instruction).await?;
     assert!(stop_error(&leader, 51102).await?.message.contains("unseen"));
     Ok(())
@@ -158,7 +158,7 @@ async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
     for server in [MariaDb, MySql57, MySql84] {
-        let fixture = shop(server, MariaDb).await?;
+        let fixture = shop_fixture(server, MariaDb).await?;
         fixture.source.run(&["CREATE DATABASE other", "CREATE VIEW other.v AS SELECT 1"]).await?;
         assert_passes(&fixture, "other_objects").await?;
         fixture
@@ -193,7 +193,7 @@ async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Res
         (MariaDb, trigger, "SELECT", "1", "trigger other.tr"),
         (MySql57, function, "TRIGGER", "other.f()", "function other.f"),
     ] {
-        let mut fixture = shop(server, MariaDb).await?;
+        let mut fixture = shop_fixture(server, MariaDb).await?;
         fixture.source.run(&[HEARTBEAT[0], HEARTBEAT[1], object]).await?;
         read_as(
             &mut fixture,
@@ -201,14 +201,16 @@ async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Res
             &["GRANT SELECT ON shop.* TO narrow", &format!("GRANT {grant} ON other.* TO narrow")],
         )
         .await?;
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         fixture.source.run(&[STATEMENT_FORMAT, &format!("INSERT INTO other.hb VALUES ({value})")]).await?;
         let error = stops_without_synced(&fixture, &leader, 36014).await?;
         assert!(error.message.contains("cannot see"), "{error:?}");
         follow_advice(&fixture.source, &error.workaround).await?;
         fixture.resume(&leader).await?;
         leader
-            .until(named, CAUGHT_UP, |s| s.errors.iter().any(|error| error.message.contains(named)))
+            .wait_for_subtask(named, CATCH_UP_TIMEOUT, |s| {
+                s.errors.iter().any(|error| error.message.contains(named))
+            })
             .await?;
     }
     Ok(())
@@ -216,14 +218,14 @@ async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_task_reports_such_a_statement_and_keeps_running() -> Result<()> {
-    let mut fixture = shop(MariaDb, MariaDb).await?;
+    let mut fixture = shop_fixture(MariaDb, MariaDb).await?;
     fixture.source.run(&HEARTBEAT).await?;
     read_as(&mut fixture, "narrow", &["GRANT SELECT ON shop.* TO narrow"]).await?;
-    drop(fixture.sync(1, 1, MetaStage::MetaNone).await?);
-    let leader = upgrade(&mut fixture, &[]).await?;
+    drop(fixture.start_sync(1, 1, MetaStage::MetaNone).await?);
+    let leader = simulate_upgrade(&mut fixture, &[]).await?;
     fixture.source.run(&[STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (1)"]).await?;
-    runs_with_finding(&leader, "cannot see the triggers of `other`.`hb`").await?;
-    until_synced(&fixture).await
+    wait_for_finding(&leader, "cannot see the triggers of `other`.`hb`").await?;
+    wait_for_synced(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -236,8 +238,8 @@ async fn a_replica_that_does_not_log_its_updates_is_rejected() -> Result<()> {
         )?;
         fixture.load_first();
         assert_passes(&fixture, "log_replica_updates").await?;
-        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
-        until_synced(&fixture).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        wait_for_synced(&fixture).await?;
 
         // The source is demoted to a replica while the task runs.
         let (port, password) = (primary.port(), primary.password());
@@ -255,8 +257,8 @@ async fn a_replica_that_does_not_log_its_updates_is_rejected() -> Result<()> {
         };
         fixture.source.run(&[&change, &format!("START {replica}")]).await?;
         primary.run(&SHOP).await?;
-        wait_until(CAUGHT_UP, "the replica applies", async || {
-            Ok(rows(&fixture.source, "SELECT 1 FROM shop.b").await.is_ok())
+        wait_until(CATCH_UP_TIMEOUT, "the replica applies", async || {
+            Ok(query_rows(&fixture.source, "SELECT 1 FROM shop.b").await.is_ok())
         })
         .await?;
         stops_without_synced(&fixture, &leader, 51105).await?;
@@ -269,16 +271,16 @@ async fn a_replica_that_does_not_log_its_updates_is_rejected() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_names_the_privileges_that_only_some_loads_need() -> Result<()> {
-    let mut fixture = shop(MySql80, MariaDb).await?;
+    let mut fixture = shop_fixture(MySql80, MariaDb).await?;
     assert_passes(&fixture, "dump_privilege").await?;
     fixture.source.run(&["CREATE TABLE shop.m (v INT) ENGINE=MyISAM"]).await?;
-    fixture.with_more_rules("    loader-config-name: l\n", "loaders:\n  l: {max-history-length: 1000}\n");
+    fixture.add_rules("    loader-config-name: l\n", "loaders:\n  l: {max-history-length: 1000}\n");
     let process = assert_item(&fixture, "dump_privilege", "failure", &["PROCESS"]).await?;
     let lock = assert_item(&fixture, "dump_privilege", "warning", &["LOCK TABLES", "`shop`.`m`"]).await?;
     follow_advice(&fixture.source, &process.instruction).await?;
     follow_advice(&fixture.source, &lock.instruction).await?;
     // The grant on `shop` replaces the test account's wildcard grant.
-    unlogged(&fixture.source, &["GRANT SELECT ON shop.* TO dm_source"]).await?;
+    run_unlogged(&fixture.source, &["GRANT SELECT ON shop.* TO dm_source"]).await?;
     assert_passes(&fixture, "dump_privilege").await?;
-    fixture.sync(1, 1, MetaStage::MetaNone).await.map(drop)
+    fixture.start_sync(1, 1, MetaStage::MetaNone).await.map(drop)
 }

@@ -7,9 +7,9 @@ use crate::{machine, net};
 
 /// The simulated time that passes in one step.
 pub const STEP: Duration = Duration::from_millis(2);
-const NANO: u64 = 1_000_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 /// The initial offset of every wall clock, in seconds since 1970.
-const EPOCH: u64 = 1_800_000_000;
+const START_UNIX_SECONDS: u64 = 1_800_000_000;
 
 /// One host.
 pub struct Host {
@@ -22,7 +22,7 @@ pub struct Host {
     pub rate: u64,
     /// Whether the process is stopped, as by SIGSTOP. The clocks keep running.
     pub frozen: bool,
-    owed: u64,
+    frozen_nanos: u64,
 }
 
 impl Host {
@@ -30,11 +30,11 @@ impl Host {
         Self {
             name: name.to_owned(),
             process: None,
-            monotonic: 1000 * NANO,
-            offset: (EPOCH * NANO) as i64,
+            monotonic: 1000 * NANOS_PER_SECOND,
+            offset: (START_UNIX_SECONDS * NANOS_PER_SECOND) as i64,
             rate: 100,
             frozen: false,
-            owed: 0,
+            frozen_nanos: 0,
         }
     }
 
@@ -45,7 +45,7 @@ impl Host {
     /// Makes this host the current one for the simulated clocks and network.
     fn enter(&self, silent: bool) {
         machine::set_clock(self.monotonic, self.monotonic.saturating_add_signed(self.offset));
-        net::enter(&self.name, silent);
+        net::set_current_host(&self.name, silent);
     }
 
     /// Starts a process.
@@ -54,7 +54,7 @@ impl Host {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         runtime.spawn(main);
         self.frozen = false;
-        self.owed = 0;
+        self.frozen_nanos = 0;
         self.process = Some(runtime);
     }
 
@@ -64,12 +64,12 @@ impl Host {
         if let Some(runtime) = self.process.take() {
             drop(runtime);
         }
-        net::enter("", false);
+        net::set_current_host("", false);
     }
 
     /// Moves the host's wall clock by `seconds`.
-    pub fn jump(&mut self, seconds: i64) {
-        self.offset += seconds * NANO as i64;
+    pub fn jump_clock(&mut self, seconds: i64) {
+        self.offset += seconds * NANOS_PER_SECOND as i64;
     }
 
     /// Advances the host's clocks by one step, and runs its process unless it is frozen.
@@ -78,11 +78,11 @@ impl Host {
         let nanos = u64::try_from(passing.as_nanos()).unwrap();
         if self.frozen {
             self.monotonic += nanos;
-            self.owed += nanos;
+            self.frozen_nanos += nanos;
             return;
         }
         self.enter(false);
-        let owed = std::mem::take(&mut self.owed);
+        let owed = std::mem::take(&mut self.frozen_nanos);
         if let Some(runtime) = &self.process {
             runtime.block_on(async {
                 if owed > 0 {

@@ -29,7 +29,7 @@ pub fn set_clock(monotonic: u64, wall: u64) {
 }
 
 /// Returns the generator's next state and its output.
-fn next(state: u64) -> (u64, u64) {
+fn splitmix64(state: u64) -> (u64, u64) {
     let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -38,22 +38,22 @@ fn next(state: u64) -> (u64, u64) {
 }
 
 /// The simulation's random number generator, independent of the randomness that the product consumes.
-pub struct Dice(u64);
+pub struct SimRng(u64);
 
-impl Dice {
+impl SimRng {
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    fn roll(&mut self) -> u64 {
-        let (state, value) = next(self.0);
+    fn next_u64(&mut self) -> u64 {
+        let (state, value) = splitmix64(self.0);
         self.0 = state;
         value
     }
 
     /// Returns a random number in `0..n`.
     pub fn below(&mut self, n: u64) -> u64 {
-        self.roll() % n.max(1)
+        self.next_u64() % n.max(1)
     }
 
     /// Returns a random number in `low..high`.
@@ -71,7 +71,7 @@ impl Dice {
 // They write only to the caller's buffer and do not allocate.
 #[allow(unsafe_code)]
 mod libc_overrides {
-    use super::{CLOCK, RANDOM, next};
+    use super::{CLOCK, RANDOM, splitmix64};
 
     #[unsafe(no_mangle)]
     pub unsafe extern "C" fn clock_gettime(id: libc::clockid_t, out: *mut libc::timespec) -> libc::c_int {
@@ -96,7 +96,7 @@ mod libc_overrides {
             return unsafe { libc::syscall(libc::SYS_getrandom, out, len, flags) as libc::ssize_t };
         };
         for at in 0..len {
-            let (then, value) = next(state);
+            let (then, value) = splitmix64(state);
             state = then;
             unsafe { *out.cast::<u8>().add(at) = value as u8 };
         }

@@ -26,7 +26,7 @@ mod world;
 use runner::{Outcome, replay_line, run_all, run_one};
 use switch::Switch;
 
-fn number(name: &str, default: u64) -> u64 {
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().unwrap())
 }
 
@@ -36,12 +36,15 @@ fn number(name: &str, default: u64) -> u64 {
 #[ignore = "runs the seed that RAFT_DM_SIM_SEED names"]
 fn replay() {
     let switch = std::env::var("RAFT_DM_SIM_SWITCH").unwrap_or_else(|_| "none".to_owned());
-    runner::run_here(number("RAFT_DM_SIM_SEED", 1), Switch::parse(&switch).expect("a known switch"));
+    runner::run_in_process(
+        env_number("RAFT_DM_SIM_SEED", 1),
+        Switch::parse(&switch).expect("a known switch"),
+    );
 }
 
 #[test]
 fn invariants_hold_under_every_seed() {
-    let (from, count) = (number("RAFT_DM_SIM_FROM", 1), number("RAFT_DM_SIM_SEEDS", 200));
+    let (from, count) = (env_number("RAFT_DM_SIM_FROM", 1), env_number("RAFT_DM_SIM_SEEDS", 200));
     let begun = std::time::Instant::now();
     let outcomes = run_all(from..from + count, Switch::None, |_| false);
     let failed: Vec<&Outcome> = outcomes.iter().filter(|o| o.violation.is_some()).collect();
@@ -77,7 +80,7 @@ fn a_seed_always_produces_the_same_history() {
 }
 
 /// Asserts that `switch` causes a violation that contains one of `fragments`, within `max_seeds` seeds.
-fn is_caught(switch: Switch, max_seeds: u64, fragments: &[&str]) {
+fn assert_caught(switch: Switch, max_seeds: u64, fragments: &[&str]) {
     let is_expected = |o: &Outcome| {
         o.violation.as_ref().is_some_and(|text| fragments.iter().any(|fragment| text.contains(fragment)))
     };
@@ -91,36 +94,36 @@ fn is_caught(switch: Switch, max_seeds: u64, fragments: &[&str]) {
 
 #[test]
 fn no_epoch_check_is_caught() {
-    is_caught(Switch::NoEpoch, 150, &["epoch of lane", "applied twice", "has no row"]);
+    assert_caught(Switch::NoEpoch, 150, &["epoch of lane", "applied twice", "has no row"]);
 }
 
 #[test]
 fn no_seq_check_is_caught() {
-    is_caught(Switch::NoSeq, 150, &["seq of lane", "applied twice", "has no row"]);
+    assert_caught(Switch::NoSeq, 150, &["seq of lane", "applied twice", "has no row"]);
 }
 
 #[test]
 fn a_vote_that_is_not_flushed_is_caught() {
-    is_caught(Switch::VoteNotFlushed, 200, &["lead in term", "two logs differ", "different states"]);
+    assert_caught(Switch::VoteNotFlushed, 200, &["lead in term", "two logs differ", "different states"]);
 }
 
 #[test]
 fn a_stale_leader_that_is_obeyed_is_caught() {
-    is_caught(Switch::StaleLeaderObeyed, 60, &["and then"]);
+    assert_caught(Switch::StaleLeaderObeyed, 60, &["and then"]);
 }
 
 #[test]
 fn a_snapshot_that_loses_a_field_is_caught() {
-    is_caught(Switch::SnapshotLosesField, 20, &["different states"]);
+    assert_caught(Switch::SnapshotLosesField, 20, &["different states"]);
 }
 
 #[test]
 fn a_position_committed_before_its_rows_is_caught() {
-    is_caught(Switch::PositionFirst, 20, &["has no row"]);
+    assert_caught(Switch::PositionFirst, 20, &["has no row"]);
 }
 
 /// Asserts that `switch` causes no violation in the first `seeds` seeds.
-fn is_harmless(switch: Switch, seeds: u64) {
+fn assert_harmless(switch: Switch, seeds: u64) {
     let outcomes = run_all(1..seeds + 1, switch, |outcome| outcome.violation.is_some());
     if let Some(failed) = outcomes.iter().find(|o| o.violation.is_some()) {
         panic!("{}\n    {}", failed.text, replay_line(failed.seed, switch));
@@ -129,10 +132,10 @@ fn is_harmless(switch: Switch, seeds: u64) {
 
 #[test]
 fn a_lease_that_is_ignored_breaks_nothing() {
-    is_harmless(Switch::LeaseIgnored, 6);
+    assert_harmless(Switch::LeaseIgnored, 6);
 }
 
 #[test]
 fn wrong_clocks_break_nothing() {
-    is_harmless(Switch::ClocksWrong, 15);
+    assert_harmless(Switch::ClocksWrong, 15);
 }

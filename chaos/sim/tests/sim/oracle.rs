@@ -8,7 +8,7 @@ use dm_consensus::MemoryLog;
 use dm_target::ExecutedSet;
 
 use crate::{
-    processes::Window,
+    processes::MasterHandle,
     source::sources,
     target::{Row, Value, database, number},
 };
@@ -27,7 +27,7 @@ pub struct Oracle {
     authority: BTreeMap<String, (u64, u64)>,
     /// A hash of all observations in order. Identical runs have identical traces.
     trace: crc32fast::Hasher,
-    looks: u64,
+    steps: u64,
     commits: u64,
     epochs: u64,
 }
@@ -53,10 +53,15 @@ impl Oracle {
 
     /// Checks after a step that no master has exited, each term has one leader, states match at equal log
     /// indexes, and the target has recorded no violation.
-    pub fn look(&mut self, now: u64, masters: &[String], handles: &[Window]) -> Result<(), String> {
-        self.looks += 1;
+    pub fn check_step(
+        &mut self,
+        now: u64,
+        masters: &[String],
+        handles: &[MasterHandle],
+    ) -> Result<(), String> {
+        self.steps += 1;
         for (at, (name, handle)) in masters.iter().zip(handles).enumerate() {
-            if let Some(ended) = handle.ended.lock().take() {
+            if let Some(ended) = handle.exit_reason.lock().take() {
                 return Err(ended);
             }
             let Some(node) = handle.node() else { continue };
@@ -93,14 +98,14 @@ impl Oracle {
         }
         match violation {
             Some(violation) => Err(violation),
-            None if self.looks.is_multiple_of(50) => self.rows_and_positions(),
+            None if self.steps.is_multiple_of(50) => self.check_exactly_once(),
             None => Ok(()),
         }
     }
 
     /// Checks that no transaction was applied twice, and that every transaction in an executed set has its
     /// row on the target.
-    fn rows_and_positions(&self) -> Result<(), String> {
+    fn check_exactly_once(&self) -> Result<(), String> {
         let database = database();
         let mut applied: BTreeSet<(i128, &[u8])> = BTreeSet::new();
         for row in database.tables.committed("db.ledger") {
@@ -110,7 +115,7 @@ impl Oracle {
                 return Err(format!("transaction {} of {source} was applied twice", number(row, "n")));
             }
         }
-        for (source, txns) in &sources().names {
+        for (source, txns) in &sources().txn_ids {
             let name = source.clone().into_bytes();
             let without_row: Vec<_> =
                 (1..).zip(txns).filter(|(n, _)| !applied.contains(&(*n, name.as_slice()))).collect();
@@ -137,7 +142,7 @@ impl Oracle {
 
     /// Checks that the masters' durable logs match, and that no worker's stored term and revision have
     /// decreased.
-    pub fn look_at_disks(&mut self, logs: &[MemoryLog], dir: &Path) -> Result<(), String> {
+    pub fn check_durable_state(&mut self, logs: &[MemoryLog], dir: &Path) -> Result<(), String> {
         for log in logs {
             let mut before: Option<(u64, u64)> = None;
             for (index, term, crc) in log.durable() {
@@ -169,7 +174,7 @@ impl Oracle {
 
     /// Checks that every transaction was applied once and in order, and that the leader knows every
     /// `acknowledged` source.
-    pub fn finish(&self, acknowledged: &[String], handles: &[Window]) -> Result<(), String> {
+    pub fn check_final_state(&self, acknowledged: &[String], handles: &[MasterHandle]) -> Result<(), String> {
         let committed = sources().committed.clone();
         let database = database();
         for (source, keys) in &committed {
@@ -195,7 +200,7 @@ impl Oracle {
                 }
             }
         }
-        let leader = handles.iter().filter_map(Window::node).find(|node| node.leader().is_some());
+        let leader = handles.iter().filter_map(MasterHandle::node).find(|node| node.leader().is_some());
         let leader = leader.ok_or("the cluster has no leader at the end")?;
         let lost = leader
             .state(|state, _| acknowledged.iter().find(|name| !state.sources.contains_key(*name)).cloned());

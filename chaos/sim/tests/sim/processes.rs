@@ -25,13 +25,13 @@ pub const SOURCES: [&str; 2] = ["s1", "s2"];
 
 /// The simulation's view of one master process.
 #[derive(Clone, Default)]
-pub struct Window {
+pub struct MasterHandle {
     node: Arc<Mutex<Option<Arc<Node>>>>,
     /// The error with which the process exited, if any.
-    pub ended: Arc<Mutex<Option<String>>>,
+    pub exit_reason: Arc<Mutex<Option<String>>>,
 }
 
-impl Window {
+impl MasterHandle {
     pub fn node(&self) -> Option<Arc<Node>> {
         self.node.lock().clone()
     }
@@ -45,14 +45,14 @@ impl Window {
         self.set(None);
     }
 
-    fn end(&self, reason: String) {
-        *self.ended.lock() = Some(reason);
+    fn record_exit(&self, reason: String) {
+        *self.exit_reason.lock() = Some(reason);
     }
 }
 
 /// The state that the simulated operators on all masters share.
 #[derive(Default)]
-pub struct Told {
+pub struct OperatorState {
     /// Names of sources whose creation was acknowledged.
     pub acknowledged: Vec<String>,
     next: u64,
@@ -66,8 +66,8 @@ pub struct Master {
     pub dir: PathBuf,
     pub log: MemoryLog,
     pub all: Vec<String>,
-    pub window: Window,
-    pub told: Arc<Mutex<Told>>,
+    pub handle: MasterHandle,
+    pub operator_state: Arc<Mutex<OperatorState>>,
     pub lease: Duration,
 }
 
@@ -110,13 +110,13 @@ impl Master {
         match server {
             Ok(server) => {
                 let node = server.node().clone();
-                self.window.set(Some(node.clone()));
-                tokio::spawn(operate(node, self.told));
+                self.handle.set(Some(node.clone()));
+                tokio::spawn(run_operator(node, self.operator_state));
                 if let Err(fatal) = server.run(std::future::pending()).await {
-                    self.window.end(format!("{} exited: {fatal}", self.name));
+                    self.handle.record_exit(format!("{} exited: {fatal}", self.name));
                 }
             }
-            Err(error) => self.window.end(format!("{} failed to start: {error}", self.name)),
+            Err(error) => self.handle.record_exit(format!("{} failed to start: {error}", self.name)),
         }
     }
 }
@@ -136,7 +136,7 @@ fn task_config() -> String {
 
 /// Simulates an operator who creates sources and starts, pauses and resumes the task whenever `node` is the
 /// leader.
-async fn operate(node: Arc<Node>, operator_state: Arc<Mutex<Told>>) {
+async fn run_operator(node: Arc<Node>, operator_state: Arc<Mutex<OperatorState>>) {
     let lock = || operator_state.lock();
     loop {
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -196,7 +196,7 @@ async fn set_stage(node: &Node, stage: Stage, sources: Vec<String>) {
 }
 
 /// Runs a worker and restarts it whenever it exits, as a supervisor would.
-pub async fn worker(name: String, dir: PathBuf, masters: Vec<String>) {
+pub async fn run_worker(name: String, dir: PathBuf, masters: Vec<String>) {
     let address = format!("{name}:8262");
     loop {
         let join: Vec<String> = masters.iter().map(|m| format!("{m}:8261")).collect();

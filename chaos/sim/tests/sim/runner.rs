@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::{switch::Switch, world};
 
 /// The prefix of the output line that reports a run's outcome.
-const MARK: &str = "SIMULATION ";
+const OUTCOME_PREFIX: &str = "SIMULATION ";
 
 /// How a seed ended.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ pub fn replay_line(seed: u64, switch: Switch) -> String {
 }
 
 /// Runs a seed in this process and prints its outcome. Exits with status 1 on a violation.
-pub fn run_here(seed: u64, switch: Switch) {
+pub fn run_in_process(seed: u64, switch: Switch) {
     if let Ok(level) = std::env::var("RAFT_DM_SIM_LOG") {
         // A per-module filter would change the history, because its hash maps consume seeded randomness.
         let level: tracing::Level = level.parse().expect("a log level");
@@ -49,9 +49,9 @@ pub fn run_here(seed: u64, switch: Switch) {
     // Use a new thread, whose thread-local random state is not yet initialised.
     let outcome = thread::spawn(move || world::run(seed, switch)).join();
     match outcome.expect("the simulation itself is broken") {
-        Ok(summary) => println!("\n{MARK}seed {seed}: {summary}"),
+        Ok(summary) => println!("\n{OUTCOME_PREFIX}seed {seed}: {summary}"),
         Err(violation) => {
-            println!("\n{MARK}VIOLATION seed {seed}: {violation}");
+            println!("\n{OUTCOME_PREFIX}VIOLATION seed {seed}: {violation}");
             // Exit without cleaning up, because a broken cluster may hang.
             std::process::exit(1);
         }
@@ -79,7 +79,7 @@ fn run_with(seed: u64, switch: Switch, log: Option<&str>) -> Outcome {
         .output()
         .unwrap();
     let stdout = String::from_utf8_lossy(&child.stdout).into_owned();
-    let line = stdout.lines().find_map(|line| line.strip_prefix(MARK)).map(ToOwned::to_owned);
+    let line = stdout.lines().find_map(|line| line.strip_prefix(OUTCOME_PREFIX)).map(ToOwned::to_owned);
     match line {
         Some(text) if child.status.success() && !text.starts_with("VIOLATION") => {
             Outcome { seed, text, violation: None }

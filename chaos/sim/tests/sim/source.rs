@@ -9,10 +9,12 @@ use std::{
 
 use dm_binlog::{Flavor, GtidSet};
 use dm_proto::error::Code;
-use dm_target::{Attachment, Batch, CheckpointUpdate, ExecutedSet, Mode, Resume, StartPoint, TxnId};
+use dm_target::{
+    Attachment, Batch, CheckpointUpdate, ExecutedSet, ResumeState, StartPoint, TxnId, TxnIdMode,
+};
 use dm_worker::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     source::SourceIdentity,
     target::errors::target_failure,
     unit::{Unit, UnitEnd},
@@ -26,9 +28,9 @@ use tokio::{
 use crate::net::{self, Listener, Stream};
 
 pub const ADDRESS: &str = "source:3306";
-const BATCH: usize = 5;
+const TRANSACTIONS_PER_BATCH: usize = 5;
 /// The number of rows that are updated repeatedly. As a key, this value means that no such row is changed.
-pub const HOT: u64 = 4;
+pub const HOT_KEYS: u64 = 4;
 const LEDGER: &str = "`db`.`ledger`";
 const HOT_TABLE: &str = "`db`.`hot`";
 
@@ -39,8 +41,8 @@ const HOT_TABLE: &str = "`db`.`hot`";
 pub struct Sources {
     pub committed: BTreeMap<String, Vec<Option<u64>>>,
     /// The GTID of each transaction, by source.
-    pub names: BTreeMap<String, Vec<TxnId>>,
-    news: Arc<Notify>,
+    pub txn_ids: BTreeMap<String, Vec<TxnId>>,
+    on_commit: Arc<Notify>,
 }
 
 static SOURCES: LazyLock<Mutex<Sources>> = LazyLock::new(Mutex::default);
@@ -51,14 +53,14 @@ pub fn sources() -> MutexGuard<'static, Sources> {
 
 impl Sources {
     pub fn commit(&mut self, source: &str, key: Option<u64>) {
-        let names = self.names.entry(source.to_owned()).or_default();
+        let names = self.txn_ids.entry(source.to_owned()).or_default();
         names.push(txn(source, names.len() as u64 + 1));
         self.committed.entry(source.to_owned()).or_default().push(key);
-        self.news.notify_waiters();
+        self.on_commit.notify_waiters();
     }
 
     /// Returns the value that transaction `n` finds in its hot row, or 0 if the row does not exist yet.
-    fn before(&self, source: &str, n: usize) -> u64 {
+    fn previous_hot_value(&self, source: &str, n: usize) -> u64 {
         let all = self.committed.get(source).map(Vec::as_slice).unwrap_or_default();
         let key = all[n - 1];
         all[..n - 1].iter().rposition(|k| *k == key).map_or(0, |at| at as u64 + 1)
@@ -66,8 +68,8 @@ impl Sources {
 
     fn get(&self, source: &str, n: usize) -> Option<(u64, u64)> {
         match *self.committed.get(source)?.get(n - 1)? {
-            Some(key) => Some((key, self.before(source, n))),
-            None => Some((HOT, 0)),
+            Some(key) => Some((key, self.previous_hot_value(source, n))),
+            None => Some((HOT_KEYS, 0)),
         }
     }
 }
@@ -91,7 +93,7 @@ async fn dump(mut stream: Stream) -> io::Result<()> {
     let source = String::from_utf8_lossy(&name).into_owned();
     let mut n = usize::try_from(stream.read_u64().await?).map_err(io::Error::other)?;
     loop {
-        let news = sources().news.clone();
+        let news = sources().on_commit.clone();
         let news = news.notified();
         let next = sources().get(&source, n);
         let Some((key, before)) = next else {
@@ -132,11 +134,11 @@ pub fn identity(source: &str) -> SourceIdentity {
         ("gtid_mode", "ON"),
         ("server_uuid", &server_uuid(source)),
     ];
-    SourceIdentity::of(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    SourceIdentity::from_variables(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 fn txn(source: &str, n: u64) -> TxnId {
-    TxnId::parse(Mode::MySqlGtid, &format!("{}:{n}", server_uuid(source))).unwrap()
+    TxnId::parse(TxnIdMode::MySqlGtid, &format!("{}:{n}", server_uuid(source))).unwrap()
 }
 
 /// Replaces the worker's sync unit.
@@ -156,7 +158,7 @@ impl Unit for SimulatedSync {
         self: Box<Self>,
         context: &SubtaskContext,
         attachment: Attachment,
-        resume: Resume,
+        resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
         let failed = |e: &dm_target::TargetError| {
             target_failure(&context.process, &context.task, &context.source_id, e)
@@ -164,12 +166,12 @@ impl Unit for SimulatedSync {
         if resume.checkpoint.is_none() {
             let start = StartPoint {
                 executed: ExecutedSet::from_gtid_set(GtidSet::parse(Flavor::MySql, "").unwrap()),
-                source_identity: context.identity.text(),
-                position_proof: String::new(),
+                source_identity: context.identity.unique_id(),
+                source_fingerprint: String::new(),
                 schemas: Vec::new(),
                 windows: String::new(),
                 rules: Vec::new(),
-                beside: Vec::new(),
+                extra_statements: Vec::new(),
             };
             attachment.begin(start).await.map_err(|e| failed(&e))?;
         }
@@ -201,7 +203,9 @@ async fn stream(
     failed: &(dyn Fn(&dm_target::TargetError) -> Failure + Sync),
 ) -> Result<UnitEnd, Failure> {
     let lost = |e: io::Error| {
-        Failure::new(Code::BinlogRead, "the simulated source is gone").cause(e).next(Next::Unreachable)
+        Failure::new(Code::BinlogRead, "the simulated source is gone")
+            .cause(e)
+            .retry_policy(RetryPolicy::Unreachable)
     };
     let first = (1..).find(|n| !executed.contains(&txn(source, *n))).unwrap_or(1);
     let connecting = tokio::time::timeout(Duration::from_secs(2), net::connect(ADDRESS.to_owned()));
@@ -215,20 +219,22 @@ async fn stream(
     loop {
         let [n, key, before] = read(&mut stream).await.map_err(lost)?;
         if n > 0 && !executed.contains(&txn(source, n)) {
-            change(source, [n, key, before], &mut batch);
+            append_transaction(source, [n, key, before], &mut batch);
         }
         // Submit the batch when it is full or a lane is idle.
-        if batch.txns.len() >= BATCH || (!batch.txns.is_empty() && attachment.stats().in_flight < 2) {
+        if batch.txns.len() >= TRANSACTIONS_PER_BATCH
+            || (!batch.txns.is_empty() && attachment.stats().in_flight < 2)
+        {
             attachment.submit(std::mem::take(&mut batch)).await.map_err(|e| failed(&e))?;
         }
     }
 }
 
-fn change(source: &str, [n, key, before]: [u64; 3], batch: &mut Batch) {
+fn append_transaction(source: &str, [n, key, before]: [u64; 3], batch: &mut Batch) {
     let insert = format!("INSERT INTO {LEDGER} (`source`, `n`) VALUES ('{source}', {n})");
     batch.push_statement(insert.as_bytes(), Some(1), true);
     batch.txns.push(txn(source, n));
-    if key == HOT {
+    if key == HOT_KEYS {
         batch.rows += 1;
         return;
     }

@@ -8,19 +8,19 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Cluster, Database, Scratch, SourceFile, TaskFile, compare_databases, within};
 use mysql_async::{Conn, prelude::Queryable};
 
+pub use self::{rivals::Rival, shape::Shape};
 use self::{
-    rivals::Copy,
+    rivals::RivalCopy,
     shape::{Table, fill, schemas},
 };
-pub use self::{rivals::Rival, shape::Shape};
 use super::{
-    setting::{Servers, Setting, Way},
-    spent::Spent,
-    usage::Usage,
+    server_usage::ServerUsage,
+    setting::{ServerLink, Servers, Setting},
+    usage::ProcessUsage,
 };
 
-const DEADLINE: Duration = Duration::from_secs(1800);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(1800);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The options of `dm-chaos bench-load`.
 #[derive(Debug, Clone, clap::Args)]
@@ -48,7 +48,7 @@ pub struct Options {
 impl Options {
     /// Returns options that copy `shape` at its default size between two MariaDB servers, and compare with
     /// mydumper.
-    pub fn of(shape: Shape) -> Self {
+    pub fn for_shape(shape: Shape) -> Self {
         Self {
             shape,
             rows: None,
@@ -63,7 +63,7 @@ impl Options {
 
 /// The measurements of one load by raft-dm.
 #[derive(Debug, Clone, Copy)]
-pub struct Ours {
+pub struct LoadMeasurement {
     /// From `start-task` until the first rows are committed, and the round trips to the target in that time.
     pub start: (Duration, u64),
     /// From `start-task` until the load is recorded as finished.
@@ -75,27 +75,27 @@ pub struct Ours {
 /// The results in the order of the options: raft-dm's for each connection count and distance, and the times
 /// of the other tools that succeeded.
 #[derive(Default)]
-pub struct Figures {
-    pub ours: Vec<Ours>,
+pub struct LoadResults {
+    pub ours: Vec<LoadMeasurement>,
     pub rivals: Vec<Duration>,
 }
 
 /// Runs the benchmark, and prints each result as soon as it is measured.
-pub async fn run(options: &Options) -> Result<Figures> {
+pub async fn run(options: &Options) -> Result<LoadResults> {
     let tables = options.shape.tables(options.tables, options.rows);
     let rows: u64 = tables.iter().map(|table| u64::from(table.rows)).sum();
     let (from, to) = options.servers.pair();
     println!("{:?}, {from} to {to}: {rows} rows in {} tables", options.shape, tables.len());
     let source = Database::start(from, options.setting.server(from, "2G")).await?;
-    within(DEADLINE, "fill the source", fill(&source, &tables)).await?;
+    within(TIMEOUT, "fill the source", fill(&source, &tables)).await?;
     let bench = Bench { options, source, tables };
-    let mut figures = Figures::default();
+    let mut figures = LoadResults::default();
     for &connections in &options.connections {
         for distance in options.setting.distances() {
-            figures.ours.push(bench.ours(connections, distance).await?);
+            figures.ours.push(bench.measure_raft_dm(connections, distance).await?);
         }
         for &rival in &options.rivals {
-            figures.rivals.extend(bench.rival(rival, connections).await?);
+            figures.rivals.extend(bench.measure_rival(rival, connections).await?);
         }
     }
     Ok(figures)
@@ -109,22 +109,22 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     /// Starts an empty target, and flushes the writes of earlier copies to disk.
-    async fn target(&self) -> Result<Database> {
+    async fn start_target(&self) -> Result<Database> {
         let server = self.options.servers.target;
         let target = Database::start(server, self.options.setting.server(server, "2G")).await?;
         rustix::fs::sync();
         Ok(target)
     }
 
-    async fn ours(&self, connections: u32, distance: Option<u64>) -> Result<Ours> {
-        let target = self.target().await?;
+    async fn measure_raft_dm(&self, connections: u32, distance: Option<u64>) -> Result<LoadMeasurement> {
+        let target = self.start_target().await?;
         let cluster = Cluster::start(1, 1).await?;
         let copied = self.copy(&cluster, &target, connections, distance).await;
         if copied.is_err() {
             cluster.keep();
         }
-        let ours = copied.with_context(|| cluster.last_words())?;
-        within(DEADLINE, "compare the databases", self.compare(&target)).await?;
+        let ours = copied.with_context(|| cluster.log_tails())?;
+        within(TIMEOUT, "compare the databases", self.compare(&target)).await?;
         Ok(ours)
     }
 
@@ -135,16 +135,16 @@ impl Bench<'_> {
         target: &Database,
         connections: u32,
         distance: Option<u64>,
-    ) -> Result<Ours> {
+    ) -> Result<LoadMeasurement> {
         let names = schemas(&self.tables);
         for name in &names {
             cluster.create_source(&SourceFile::new(name, &self.source)).await?;
         }
-        let way = Way::to(target, distance).await?;
-        let worker = Usage::of(cluster.member("w1")?.pid()?);
+        let way = ServerLink::open(target, distance).await?;
+        let worker = ProcessUsage::for_pid(cluster.member("w1")?.pid()?);
         let mut conn = target.conn().await?;
-        worker.forget_peak()?;
-        let (before, worker_before) = (Spent::now(&self.source, target).await?, worker.cpu()?);
+        worker.reset_peak_memory()?;
+        let (before, worker_before) = (ServerUsage::now(&self.source, target).await?, worker.cpu()?);
         let began = Instant::now();
         let starting = async {
             for name in &names {
@@ -160,61 +160,68 @@ impl Bench<'_> {
         let loading = async {
             let mut start = None;
             for name in &names {
-                recorded(&mut conn, name, "chunk >= 0 AND pieces > 0").await?;
+                wait_for_load_record(&mut conn, name, "chunk >= 0 AND pieces > 0").await?;
                 start.get_or_insert((began.elapsed(), way.round_trips()));
-                recorded(&mut conn, name, "chunk = -1 AND state = 'finished'").await?;
+                wait_for_load_record(&mut conn, name, "chunk = -1 AND state = 'finished'").await?;
             }
             start.context("no table")
         };
-        let ((), start) = tokio::try_join!(starting, within(DEADLINE, "the load", loading))?;
-        let ours = Ours { start, time: began.elapsed(), peak_mib: worker.peak_mib()? };
+        let ((), start) = tokio::try_join!(starting, within(TIMEOUT, "the load", loading))?;
+        let ours = LoadMeasurement { start, time: began.elapsed(), peak_mib: worker.peak_mib()? };
         let (spent, cpu) =
-            (Spent::now(&self.source, target).await?.since(before), worker.cpu()? - worker_before);
+            (ServerUsage::now(&self.source, target).await?.since(before), worker.cpu()? - worker_before);
         let trips = distance
             .filter(|ms| *ms > 0)
             .map(|_| format!(" and {} round trips", start.1))
             .unwrap_or_default();
         println!(
             "  raft-dm, {}: {:.1} s, first rows after {:.2} s{trips}; worker: {:.1} s of CPU, {} MiB\n    {spent}",
-            place(connections, distance),
+            format_conditions(connections, distance),
             ours.time.as_secs_f64(),
             start.0.as_secs_f64(),
             cpu.as_secs_f64(),
             ours.peak_mib,
         );
         for name in &names {
-            cluster.wait_subtask(DEADLINE, (name, name), ("Running", "Sync")).await?;
+            cluster.wait_subtask(TIMEOUT, (name, name), ("Running", "Sync")).await?;
         }
         Ok(ours)
     }
 
     /// Times a copy by another tool. Returns `None` if the tool fails, because not every tool supports every
     /// server.
-    async fn rival(&self, rival: Rival, connections: u32) -> Result<Option<Duration>> {
-        let (target, scratch) = (self.target().await?, Scratch::new("bench-load")?);
+    async fn measure_rival(&self, rival: Rival, connections: u32) -> Result<Option<Duration>> {
+        let (target, scratch) = (self.start_target().await?, Scratch::new("bench-load")?);
         let distance = self.options.setting.distance.filter(|_| rival != Rival::MariadbDump);
-        let way = Way::to(&target, distance).await?;
+        let way = ServerLink::open(&target, distance).await?;
         let (source, tables) = (&self.source, self.tables.as_slice());
         let copy =
-            Copy { source, target: &target, port: way.port(), tables, connections, dir: scratch.path() };
+            RivalCopy { source, target: &target, port: way.port(), tables, connections, dir: scratch.path() };
         copy.prepare(rival).await?;
-        let before = Spent::now(source, &target).await?;
+        let before = ServerUsage::now(source, &target).await?;
         let began = Instant::now();
         if let Err(error) = copy.run(rival).await {
             println!("  {rival:?} cannot copy the tables: {error:#}");
             return Ok(None);
         }
-        let (time, spent) = (began.elapsed(), Spent::now(source, &target).await?.since(before));
+        let (time, spent) = (began.elapsed(), ServerUsage::now(source, &target).await?.since(before));
         let last = tables.last().context("no table")?;
-        let copied_rows: Option<u32> =
-            target.conn().await?.query_first(format!("SELECT COUNT(*) FROM {}", last.quoted())).await?;
+        let copied_rows: Option<u32> = target
+            .conn()
+            .await?
+            .query_first(format!("SELECT COUNT(*) FROM {}", last.qualified_name()))
+            .await?;
         ensure!(
             copied_rows == Some(last.rows),
             "{rival:?} has copied {copied_rows:?} of {} rows of {}",
             last.rows,
             last.name
         );
-        println!("  {rival:?}, {}: {:.1} s\n    {spent}", place(connections, distance), time.as_secs_f64());
+        println!(
+            "  {rival:?}, {}: {:.1} s\n    {spent}",
+            format_conditions(connections, distance),
+            time.as_secs_f64()
+        );
         Ok(Some(time))
     }
 
@@ -226,7 +233,7 @@ impl Bench<'_> {
             ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
             return Ok(());
         }
-        let names: Vec<String> = self.tables.iter().map(Table::quoted).collect();
+        let names: Vec<String> = self.tables.iter().map(Table::qualified_name).collect();
         let sums = async |server: &Database| {
             let sql = format!("CHECKSUM TABLE {}", names.join(", "));
             anyhow::Ok(server.conn().await?.query::<(String, Option<u64>), _>(sql).await?)
@@ -238,7 +245,7 @@ impl Bench<'_> {
     }
 }
 
-fn place(connections: u32, distance: Option<u64>) -> String {
+fn format_conditions(connections: u32, distance: Option<u64>) -> String {
     format!(
         "{connections} connections{}",
         distance.map(|ms| format!(", {ms} ms round trip")).unwrap_or_default()
@@ -247,7 +254,7 @@ fn place(connections: u32, distance: Option<u64>) -> String {
 
 /// Waits until the task's load table has a row that matches `condition`. Polls the target directly, because
 /// starting `dmctl` repeatedly would distort the measurement.
-async fn recorded(conn: &mut Conn, task: &str, condition: &str) -> Result<()> {
+async fn wait_for_load_record(conn: &mut Conn, task: &str, condition: &str) -> Result<()> {
     let sql = format!("SELECT 1 FROM dm_meta.{task}_load WHERE source_id = '{task}' AND {condition} LIMIT 1");
     loop {
         match conn.query_first::<u8, _>(&sql).await {
@@ -256,6 +263,6 @@ async fn recorded(conn: &mut Conn, task: &str, condition: &str) -> Result<()> {
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1049 | 1146) => {}
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -10,9 +10,9 @@ use futures::future::try_join_all;
 use tokio::process::Command;
 
 use super::shape::{Table, schemas};
-use crate::bench::speed::dump;
+use crate::bench::speed::copy_with_mariadb_dump;
 
-const DEADLINE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 /// Rows of one prepared file.
 const FILE_ROWS: u32 = 25_000;
 
@@ -28,7 +28,7 @@ pub enum Rival {
 }
 
 /// The inputs of one copy by another tool.
-pub struct Copy<'a> {
+pub struct RivalCopy<'a> {
     pub source: &'a Database,
     pub target: &'a Database,
     /// The port of the target, or of the proxy in front of it.
@@ -38,17 +38,20 @@ pub struct Copy<'a> {
     pub dir: &'a Path,
 }
 
-impl Copy<'_> {
+impl RivalCopy<'_> {
     /// Exports the input files if `rival` needs them. This step is not timed.
     pub async fn prepare(&self, rival: Rival) -> Result<()> {
         for (table, from, file) in self.files().filter(|_| rival == Rival::PreparedFiles) {
-            let sql =
-                format!("SELECT * FROM {} WHERE id > {from} AND id <= {}", table.quoted(), from + FILE_ROWS);
-            let mut client = client(self.source, self.source.port());
+            let sql = format!(
+                "SELECT * FROM {} WHERE id > {from} AND id <= {}",
+                table.qualified_name(),
+                from + FILE_ROWS
+            );
+            let mut client = mariadb_client(self.source, self.source.port());
             client
                 .args(["-N", "-B", "--default-character-set=utf8mb4", "-e", &sql])
                 .stdout(std::fs::File::create(file)?);
-            ended(client, "read rows for a file").await?;
+            run_command(client, "read rows for a file").await?;
         }
         Ok(())
     }
@@ -61,7 +64,7 @@ impl Copy<'_> {
         for schema in schemas(self.tables) {
             match rival {
                 Rival::Mydumper => self.mydumper(schema).await?,
-                _ => dump(self.source, self.target, schema).await?,
+                _ => copy_with_mariadb_dump(self.source, self.target, schema).await?,
             }
         }
         Ok(())
@@ -70,7 +73,7 @@ impl Copy<'_> {
     /// Returns the table, the id before the first row, and the path of each prepared file.
     fn files(&self) -> impl Iterator<Item = (&Table, u32, PathBuf)> {
         self.tables.iter().flat_map(move |table| {
-            let file = move |from| (table, from, self.dir.join(format!("{}.{from}", table.quoted())));
+            let file = move |from| (table, from, self.dir.join(format!("{}.{from}", table.qualified_name())));
             (0..table.rows).step_by(FILE_ROWS as usize).map(file)
         })
     }
@@ -87,7 +90,7 @@ impl Copy<'_> {
                 format!(
                     "LOAD DATA LOCAL INFILE '{}' INTO TABLE {} CHARACTER SET utf8mb4;\n",
                     file.display(),
-                    table.quoted()
+                    table.qualified_name()
                 )
             };
             let script = self.dir.join(format!("part-{part}.sql"));
@@ -95,9 +98,9 @@ impl Copy<'_> {
                 &script,
                 self.files().skip(part).step_by(connections).map(load).collect::<String>(),
             )?;
-            let mut client = client(self.target, self.port);
+            let mut client = mariadb_client(self.target, self.port);
             client.arg("--local-infile=1").stdin(std::fs::File::open(script)?);
-            ended(client, "load the prepared files").await
+            run_command(client, "load the prepared files").await
         });
         try_join_all(parts).await.map(drop)
     }
@@ -125,15 +128,15 @@ impl Copy<'_> {
             // Without `--rows`, mydumper reads each table on one connection.
             dumper.args(["--rows", "50000"]);
         }
-        ended(dumper, "mydumper").await?;
+        run_command(dumper, "mydumper").await?;
         let mut loader = login("myloader", self.target, self.port);
         // By default, myloader disables binary logging.
         loader.args(["--enable-binlog", "-d"]).arg(&out);
-        ended(loader, "myloader").await
+        run_command(loader, "myloader").await
     }
 }
 
-fn client(database: &Database, port: u16) -> Command {
+fn mariadb_client(database: &Database, port: u16) -> Command {
     let mut command = Command::new("mariadb");
     command.args(["--protocol=tcp", "-h127.0.0.1", "-uroot"]).arg(format!("-P{port}"));
     command.env("MYSQL_PWD", database.password());
@@ -141,13 +144,13 @@ fn client(database: &Database, port: u16) -> Command {
 }
 
 /// Runs `command` to completion. A failure includes `description` and the command's stderr.
-async fn ended(mut command: Command, description: &str) -> Result<()> {
+async fn run_command(mut command: Command, description: &str) -> Result<()> {
     let running = command
         .kill_on_drop(true)
         .stderr(std::process::Stdio::piped())
         .spawn()
         .with_context(|| description.to_owned())?;
-    let output = within(DEADLINE, description.to_owned(), running.wait_with_output()).await?;
+    let output = within(TIMEOUT, description.to_owned(), running.wait_with_output()).await?;
     ensure!(
         output.status.success(),
         "{description} failed with {}: {}",

@@ -4,7 +4,7 @@ use dm_tests::Database;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mysql_async::{Conn, prelude::Queryable};
 
-const AT_ONCE: u32 = 250_000;
+const ROWS_PER_INSERT: u32 = 250_000;
 
 /// How the data are laid out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -26,14 +26,14 @@ pub enum Shape {
 }
 
 /// The SQL for a table's columns and indexes, and for the values of row `i`.
-type Kind = (&'static str, &'static str);
+type TableTemplate = (&'static str, &'static str);
 
-const NARROW: Kind = (
+const NARROW: TableTemplate = (
     "id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL DEFAULT 0, c CHAR(120) NOT NULL DEFAULT '', \
      pad CHAR(60) NOT NULL DEFAULT '', KEY k_1 (k)",
     "i, i * 7919 % 1000003, CONCAT(SHA2(i, 256), LEFT(SHA2(-i, 256), 55)), LEFT(SHA2(i * 7, 256), 59)",
 );
-const WIDE: Kind = (
+const WIDE: TableTemplate = (
     "id BIGINT UNSIGNED NOT NULL PRIMARY KEY, a INT NOT NULL, b DECIMAL(20,6) NOT NULL, c DATETIME(6) NOT NULL, d DATE NOT NULL, \
      e ENUM('new','paid','sent') NOT NULL, f SET('x','y','z') NOT NULL, g VARCHAR(200) NOT NULL, h TEXT NOT NULL, i BLOB NOT NULL, \
      j DOUBLE NOT NULL, l TINYINT NOT NULL, m CHAR(10) CHARACTER SET latin1 NOT NULL, n TIMESTAMP NOT NULL DEFAULT '2001-02-03 04:05:06', \
@@ -42,8 +42,9 @@ const WIDE: Kind = (
      CONCAT('Größe ', MD5(i)), REPEAT(MD5(i), 6), REPEAT(MD5(i), 3), i / 3, i % 100, LEFT(MD5(i), 10), \
      '2001-02-03 04:05:06' + INTERVAL i SECOND",
 );
-const LARGE: Kind = ("id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL", "i, REPEAT(SHA2(i, 256), 78)");
-const KEYED: Kind = (
+const LARGE: TableTemplate =
+    ("id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL", "i, REPEAT(SHA2(i, 256), 78)");
+const KEYED: TableTemplate = (
     "id INT NOT NULL PRIMARY KEY, a INT NOT NULL, b BIGINT NOT NULL, c CHAR(32) NOT NULL, d VARCHAR(64) NOT NULL, e DATETIME NOT NULL, \
      KEY a (a), KEY b (b), KEY c (c), KEY d (d), KEY e (e)",
     "i, CRC32(i) % 1000003, CRC32(-i), LEFT(SHA2(i, 256), 32), SHA2(-i, 256), '2020-01-01' + INTERVAL CRC32(i) % 99999989 SECOND",
@@ -54,17 +55,17 @@ pub struct Table {
     pub schema: String,
     pub name: String,
     pub rows: u32,
-    kind: Kind,
+    kind: TableTemplate,
 }
 
 impl Table {
-    pub fn quoted(&self) -> String {
+    pub fn qualified_name(&self) -> String {
         format!("{}.{}", self.schema, self.name)
     }
 
     pub async fn create(&self, conn: &mut Conn) -> Result<()> {
         conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {}", self.schema)).await?;
-        let (name, columns) = (self.quoted(), self.kind.0);
+        let (name, columns) = (self.qualified_name(), self.kind.0);
         Ok(conn
             .query_drop(format!("CREATE TABLE {name} ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4"))
             .await?)
@@ -77,8 +78,8 @@ impl Table {
         self.create(&mut conn).await?;
         // MySQL needs a default database for the temporary table of the CTE.
         conn.query_drop(format!("USE {}", self.schema)).await?;
-        for before in (0..self.rows).step_by(AT_ONCE as usize) {
-            let (first, last) = (before + 1, self.rows.min(before + AT_ONCE));
+        for before in (0..self.rows).step_by(ROWS_PER_INSERT as usize) {
+            let (first, last) = (before + 1, self.rows.min(before + ROWS_PER_INSERT));
             let numbers = format!(
                 "WITH RECURSIVE n AS (SELECT {first} AS i UNION ALL SELECT i + 1 FROM n WHERE i < {last})"
             );

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, wait_until, wait_until_value};
 
 use self::worker::{Traffic, Worker};
-use super::{clients, percentile, usage::Usage};
+use super::{clients, percentile, usage::ProcessUsage};
 
 const SOURCES: usize = 1000;
 const TASKS_PER_SOURCE: usize = 3;
@@ -19,9 +19,9 @@ const TASKS_PER_SOURCE: usize = 3;
 const TASK_SOURCES: usize = 50;
 const WORKERS: usize = 50;
 /// The number of workers that are killed at once.
-const DYING: usize = 10;
-const QUIET: Duration = Duration::from_secs(30);
-const DEADLINE: Duration = Duration::from_secs(300);
+const KILLED_WORKERS: usize = 10;
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The options of `dm-chaos bench-scale`.
 #[derive(Debug, Clone, Copy)]
@@ -47,10 +47,10 @@ pub async fn run(options: Options) -> Result<()> {
     if result.is_err() {
         bench.cluster.keep();
     }
-    result.with_context(|| bench.cluster.last_words())
+    result.with_context(|| bench.cluster.log_tails())
 }
 
-fn line(what: &str, value: impl std::fmt::Display) {
+fn print_row(what: &str, value: impl std::fmt::Display) {
     println!("| {what} | {value} |");
 }
 
@@ -84,13 +84,13 @@ fn task_file(n: usize) -> String {
 }
 
 /// Returns the total size in bytes of the files below a directory.
-fn size(dir: &Path) -> Result<u64> {
+fn directory_size(dir: &Path) -> Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let entry = entry?;
         // The master may delete a file during the scan.
         let Ok(meta) = entry.metadata() else { continue };
-        bytes += if meta.is_dir() { size(&entry.path())? } else { meta.len() };
+        bytes += if meta.is_dir() { directory_size(&entry.path())? } else { meta.len() };
     }
     Ok(bytes)
 }
@@ -99,13 +99,13 @@ impl Bench {
     async fn measure(&mut self, options: Options) -> Result<()> {
         println!("{SOURCES} sources, {} subtasks, {WORKERS} workers, 3 masters", SOURCES * TASKS_PER_SOURCE);
         println!("| | |\n|---|---|");
-        self.build().await?;
-        self.rest().await?;
-        self.deaths().await?;
-        self.status().await?;
-        self.rates().await?;
-        self.day(options.changes).await?;
-        self.failover(options.kills).await
+        self.measure_setup().await?;
+        self.measure_idle().await?;
+        self.measure_worker_failover().await?;
+        self.measure_query_status().await?;
+        self.measure_request_rates().await?;
+        self.measure_storage_growth(options.changes).await?;
+        self.measure_leader_failover(options.kills).await
     }
 
     async fn start_workers(&mut self, names: &[String]) -> Result<()> {
@@ -123,81 +123,83 @@ impl Bench {
         self.cluster.master_addrs().split(',').map(str::to_owned).collect()
     }
 
-    async fn leader(&self) -> Result<(String, Usage)> {
+    async fn leader(&self) -> Result<(String, ProcessUsage)> {
         let name = self.cluster.leader().await?;
-        let usage = Usage::of(self.cluster.member(&name)?.pid()?);
+        let usage = ProcessUsage::for_pid(self.cluster.member(&name)?.pid()?);
         Ok((name, usage))
     }
 
     /// Waits until every source is bound to a live worker.
-    async fn all_bound(&self) -> Result<()> {
-        wait_until(DEADLINE, "every source to be bound to a live worker", || async {
-            Ok(self.workers.iter().map(Worker::sources).sum::<usize>() == SOURCES)
+    async fn wait_all_bound(&self) -> Result<()> {
+        wait_until(TIMEOUT, "every source to be bound to a live worker", || async {
+            Ok(self.workers.iter().map(Worker::source_count).sum::<usize>() == SOURCES)
         })
         .await
     }
 
-    async fn build(&mut self) -> Result<()> {
+    async fn measure_setup(&mut self) -> Result<()> {
         let names: Vec<String> = (0..WORKERS).map(|n| format!("worker-{n:02}")).collect();
         self.start_workers(&names).await?;
         let begun = Instant::now();
         let masters = self.masters();
         let files = |n: u64| (0..10).map(|i| source_file(n as usize * 10 + i)).collect();
-        clients::rate(&masters, 16, SOURCES as u64 / 10, async |c, n| clients::create(c, files(n)).await)
-            .await?;
-        self.all_bound().await?;
-        line("all sources created and bound", format!("{:.1} s", begun.elapsed().as_secs_f64()));
-        let begun = Instant::now();
-        let tasks = SOURCES * TASKS_PER_SOURCE / TASK_SOURCES;
-        clients::rate(&masters, 16, tasks as u64, async |c, n| {
-            clients::start(c, task_file(n as usize)).await
+        clients::measure_throughput(&masters, 16, SOURCES as u64 / 10, async |c, n| {
+            clients::create_sources(c, files(n)).await
         })
         .await?;
-        line("all tasks started and running", format!("{:.1} s", begun.elapsed().as_secs_f64()));
+        self.wait_all_bound().await?;
+        print_row("all sources created and bound", format!("{:.1} s", begun.elapsed().as_secs_f64()));
+        let begun = Instant::now();
+        let tasks = SOURCES * TASKS_PER_SOURCE / TASK_SOURCES;
+        clients::measure_throughput(&masters, 16, tasks as u64, async |c, n| {
+            clients::start_task(c, task_file(n as usize)).await
+        })
+        .await?;
+        print_row("all tasks started and running", format!("{:.1} s", begun.elapsed().as_secs_f64()));
         Ok(())
     }
 
     /// Prints the leader's CPU usage, traffic and memory while no client sends requests.
-    async fn rest(&self) -> Result<()> {
+    async fn measure_idle(&self) -> Result<()> {
         let (_, usage) = self.leader().await?;
         let read = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
         let (cpu, bytes, messages) = (usage.cpu()?, read(&self.traffic.bytes), read(&self.traffic.messages));
         let begun = Instant::now();
-        tokio::time::sleep(QUIET).await;
+        tokio::time::sleep(IDLE_PERIOD).await;
         let seconds = begun.elapsed().as_secs_f64();
         let share = (usage.cpu()? - cpu).as_secs_f64() / seconds * 100.0;
-        line("leader's CPU when idle", format!("{share:.1} % of a core"));
+        print_row("leader's CPU when idle", format!("{share:.1} % of a core"));
         let kib = (read(&self.traffic.bytes) - bytes) as f64 / 1024.0 / seconds;
         let rate = (read(&self.traffic.messages) - messages) as f64 / seconds;
-        line("sessions with all workers", format!("{kib:.0} KiB/s in {rate:.0} messages/s"));
-        line("leader's resident memory", format!("{} MiB", usage.peak_mib()?));
+        print_row("sessions with all workers", format!("{kib:.0} KiB/s in {rate:.0} messages/s"));
+        print_row("leader's resident memory", format!("{} MiB", usage.peak_mib()?));
         Ok(())
     }
 
-    async fn deaths(&mut self) -> Result<()> {
+    async fn measure_worker_failover(&mut self) -> Result<()> {
         let mut times = Vec::new();
         for _ in 0..5 {
             // Kill the workers that have the most sources.
-            self.workers.sort_by_key(|worker| std::cmp::Reverse(worker.sources()));
+            self.workers.sort_by_key(|worker| std::cmp::Reverse(worker.source_count()));
             let names: Vec<String> =
-                (0..DYING).map(|n| format!("worker-again-{}-{n}", self.started)).collect();
+                (0..KILLED_WORKERS).map(|n| format!("worker-again-{}-{n}", self.started)).collect();
             let begun = Instant::now();
-            self.workers.drain(..DYING);
-            self.all_bound().await?;
+            self.workers.drain(..KILLED_WORKERS);
+            self.wait_all_bound().await?;
             times.push(begun.elapsed());
             self.start_workers(&names).await?;
         }
         let worst = percentile(&times, 100).unwrap_or_default().as_millis();
         let median = percentile(&times, 50).unwrap_or_default().as_millis();
-        line(
-            &format!("{DYING} workers killed at once: every source reassigned"),
+        print_row(
+            &format!("{KILLED_WORKERS} workers killed at once: every source reassigned"),
             format!("{median} ms, the worst of 5 {worst} ms"),
         );
         Ok(())
     }
 
     /// Times `query-status` of 500 subtasks on every master while a worker is frozen.
-    async fn status(&self) -> Result<()> {
+    async fn measure_query_status(&self) -> Result<()> {
         let sources: Vec<String> = (0..500_usize.div_ceil(TASKS_PER_SOURCE)).map(source_id).collect();
         let frozen = self.workers.first().context("no worker")?;
         let mut times = Vec::new();
@@ -206,33 +208,33 @@ impl Bench {
             let mut master = clients::connect(&address).await?;
             for _ in 0..20 {
                 let begun = Instant::now();
-                let shown = clients::query(&mut master, &sources).await?;
+                let shown = clients::count_subtasks(&mut master, &sources).await?;
                 times.push(begun.elapsed());
                 ensure!(shown >= 500, "query-status returned only {shown} subtasks");
             }
         }
         frozen.freeze(false);
         let ms = |percent| percentile(&times, percent).unwrap_or_default().as_secs_f64() * 1000.0;
-        line(
+        print_row(
             "query-status of 500 subtasks, a worker frozen, any master (goal 300 ms)",
             format!("{:.1} ms, the worst of {} {:.1} ms", ms(50), times.len(), ms(100)),
         );
-        self.all_bound().await
+        self.wait_all_bound().await
     }
 
-    async fn rates(&self) -> Result<()> {
+    async fn measure_request_rates(&self) -> Result<()> {
         let masters = self.masters();
         for (clients, calls) in [(1, 500), (16, 8000), (64, 16000)] {
-            let rate = clients::rate(&masters, clients, calls, async |c, n| {
-                clients::change(c, &task_name(n as usize % 60), n).await
+            let rate = clients::measure_throughput(&masters, clients, calls, async |c, n| {
+                clients::commit_change(c, &task_name(n as usize % 60), n).await
             });
-            line(&format!("changes committed, {clients} clients"), format!("{:.0}/s", rate.await?));
+            print_row(&format!("changes committed, {clients} clients"), format!("{:.0}/s", rate.await?));
         }
         for (clients, calls) in [(1, 1000), (16, 16000), (64, 32000)] {
-            let rate = clients::rate(&masters, clients, calls, async |c, n| {
-                clients::query(c, &[source_id(n as usize % SOURCES)]).await.map(drop)
+            let rate = clients::measure_throughput(&masters, clients, calls, async |c, n| {
+                clients::count_subtasks(c, &[source_id(n as usize % SOURCES)]).await.map(drop)
             });
-            line(
+            print_row(
                 &format!("linearizable reads (query-status of a source), {clients} clients"),
                 format!("{:.0}/s", rate.await?),
             );
@@ -241,20 +243,20 @@ impl Bench {
     }
 
     /// Commits `changes` state changes, and prints the leader's disk and memory usage after each quarter.
-    async fn day(&self, changes: u64) -> Result<()> {
+    async fn measure_storage_growth(&self, changes: u64) -> Result<()> {
         let masters = self.masters();
         let (name, usage) = self.leader().await?;
         let dir = self.cluster.dir().join(&name);
         for quarter in 0..=4 {
             if quarter > 0 {
-                clients::rate(&masters, 64, changes / 4, async |c, n| {
-                    clients::change(c, &task_name(n as usize % 60), n + quarter).await
+                clients::measure_throughput(&masters, 64, changes / 4, async |c, n| {
+                    clients::commit_change(c, &task_name(n as usize % 60), n + quarter).await
                 })
                 .await?;
             }
-            usage.forget_peak()?;
-            let mib = |part: &str| anyhow::Ok(size(&dir.join(part))? as f64 / f64::from(1 << 20));
-            line(
+            usage.reset_peak_memory()?;
+            let mib = |part: &str| anyhow::Ok(directory_size(&dir.join(part))? as f64 / f64::from(1 << 20));
+            print_row(
                 &format!("after {} changes: log, snapshots, resident memory", changes / 4 * quarter),
                 format!("{:.1} MiB, {:.1} MiB, {} MiB", mib("log")?, mib("snapshots")?, usage.peak_mib()?),
             );
@@ -262,7 +264,7 @@ impl Bench {
         Ok(())
     }
 
-    async fn failover(&mut self, kills: u32) -> Result<()> {
+    async fn measure_leader_failover(&mut self, kills: u32) -> Result<()> {
         let mut times = Vec::new();
         for n in 0..kills {
             let leader = self.cluster.leader().await?;
@@ -272,24 +274,24 @@ impl Bench {
             let mut master = clients::connect(&other).await?;
             let begun = Instant::now();
             self.cluster.kill9(&leader)?;
-            wait_until_value(DEADLINE, "a change to be accepted", || {
+            wait_until_value(TIMEOUT, "a change to be accepted", || {
                 let mut master = master.clone();
                 async move {
-                    clients::change(&mut master, &task_name(0), u64::from(n) + (1 << 40)).await?;
+                    clients::commit_change(&mut master, &task_name(0), u64::from(n) + (1 << 40)).await?;
                     Ok(Some(()))
                 }
             })
             .await?;
             times.push(begun.elapsed());
-            clients::query(&mut master, &[source_id(0)]).await?;
+            clients::count_subtasks(&mut master, &[source_id(0)]).await?;
             self.cluster.restart(&leader)?;
             self.cluster.wait_ready().await?;
         }
         let ms = |percent| percentile(&times, percent).unwrap_or_default().as_millis();
-        line(
+        print_row(
             &format!("leader killed {kills} times: first change accepted by another master"),
             format!("{} ms, p99 {} ms, the worst {} ms", ms(50), ms(99), ms(100)),
         );
-        self.all_bound().await
+        self.wait_all_bound().await
     }
 }

@@ -25,7 +25,7 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
 
 /// Real workers report at least this often.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The total traffic between all workers and the leader.
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl Traffic {
 }
 
 #[derive(Default)]
-struct Taken {
+struct WorkerState {
     authority: Authority,
     assignment: Assignment,
     /// The id of the leader's last request for the sources' binlog end positions.
@@ -54,7 +54,7 @@ struct Service {
     name: String,
     incarnation: u64,
     frozen: Arc<AtomicBool>,
-    taken: Arc<Mutex<Taken>>,
+    state: Arc<Mutex<WorkerState>>,
     traffic: Arc<Traffic>,
 }
 
@@ -73,7 +73,7 @@ impl Worker {
             name: name.to_owned(),
             incarnation,
             frozen: Arc::default(),
-            taken: Arc::default(),
+            state: Arc::default(),
             traffic,
         };
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
@@ -100,8 +100,8 @@ impl Worker {
     }
 
     /// Returns the number of sources assigned to the worker.
-    pub fn sources(&self) -> usize {
-        self.service.taken().assignment.sources.len()
+    pub fn source_count(&self) -> usize {
+        self.service.state().assignment.sources.len()
     }
 
     /// Freezes or resumes the worker, like SIGSTOP and SIGCONT.
@@ -120,29 +120,33 @@ impl Drop for Worker {
 }
 
 impl Service {
-    fn taken(&self) -> parking_lot::MutexGuard<'_, Taken> {
-        self.taken.lock()
+    fn state(&self) -> parking_lot::MutexGuard<'_, WorkerState> {
+        self.state.lock()
     }
 
     fn report(&self) -> Report {
-        let state = self.taken();
+        let state = self.state();
         let sources = state.assignment.sources.iter().map(|source| SourceReport {
             source_id: source.source_id.clone(),
             epoch: source.epoch,
-            subtasks: source.subtasks.iter().map(subtask).collect(),
+            subtasks: source.subtasks.iter().map(subtask_report).collect(),
             end: Some(SourceEnd { question: state.question, known: true, ..SourceEnd::default() }),
             ..SourceReport::default()
         });
         Report { obeyed: Some(state.authority.clone()), sources: sources.collect(), ..Report::default() }
     }
 
-    async fn talk(self, mut down: Streaming<Down>, up: mpsc::Sender<Result<Up, Status>>) -> Result<()> {
+    async fn run_session(
+        self,
+        mut down: Streaming<Down>,
+        up: mpsc::Sender<Result<Up, Status>>,
+    ) -> Result<()> {
         let send = async |body| {
             let message = Up { incarnation: self.incarnation, body: Some(body) };
             self.traffic.count(&message);
             up.send(Ok(message)).await.context("the leader disconnected")
         };
-        let seen = Some(self.taken().authority.clone());
+        let seen = Some(self.state().authority.clone());
         send(up::Body::Hello(Hello {
             worker: self.name.clone(),
             seen,
@@ -152,7 +156,7 @@ impl Service {
             ..Hello::default()
         }))
         .await?;
-        let mut tick = tokio::time::interval(REPORT_EVERY);
+        let mut tick = tokio::time::interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
@@ -171,10 +175,10 @@ impl Service {
                     continue;
                 }
                 Some((authority, Some(down::Body::Assignment(assignment)))) => {
-                    let mut state = self.taken();
+                    let mut state = self.state();
                     (state.authority, state.assignment) = (authority, assignment);
                 }
-                Some((_, Some(down::Body::Question(question)))) => self.taken().question = question.id,
+                Some((_, Some(down::Body::Question(question)))) => self.state().question = question.id,
                 _ => {}
             }
             send(up::Body::Report(self.report())).await?;
@@ -182,7 +186,7 @@ impl Service {
     }
 }
 
-fn subtask(wanted: &dm_proto::worker::Subtask) -> SubtaskReport {
+fn subtask_report(wanted: &dm_proto::worker::Subtask) -> SubtaskReport {
     let (stage, meta) = match wanted.meta() {
         MetaStage::MetaNone => (dm_proto::worker::Stage::New, MetaStage::MetaCreating),
         MetaStage::MetaCreating => (dm_proto::worker::Stage::New, MetaStage::MetaCreated),
@@ -226,7 +230,7 @@ impl WorkerSession for Service {
         let this = self.clone();
         tokio::spawn(async move {
             // The error does not matter, because the leader opens a new session.
-            let _ = this.talk(request.into_inner(), up).await;
+            let _ = this.run_session(request.into_inner(), up).await;
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
     }

@@ -11,20 +11,20 @@ use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use tonic::transport::Channel;
 
 use super::{
-    check::{Action, Operation},
-    shared::Shared,
+    linearizability::{Action, Operation},
+    shared::HistoryRecorder,
 };
-use crate::run::{masters, patience::CALM};
+use crate::run::{masters, timeouts::HEALTHY_TIMEOUT};
 
 /// A master times out earlier than this, unless it is frozen.
-const PATIENCE: Duration = Duration::from_secs(8);
-const REST: std::ops::Range<u64> = 10..200;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+const REQUEST_INTERVAL_MS: std::ops::Range<u64> = 10..200;
 
 /// The prefix of the ids of the sources that these clients create.
 pub const PREFIX: &str = "operators-";
 
 /// Returns the id of the source with this number.
-pub fn name(number: u64) -> String {
+pub fn source_id(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
@@ -33,48 +33,58 @@ pub struct Client {
     masters: Vec<MasterClient<Channel>>,
     file: SourceFile,
     random: StdRng,
-    shared: Arc<Shared>,
+    shared: Arc<HistoryRecorder>,
 }
 
-enum Told {
+enum RequestOutcome {
     Done,
     /// The response shows whether the source exists.
-    There(bool),
+    Exists(bool),
     /// The request was rejected for another reason and changed nothing.
-    Refused,
-    Nothing,
+    Rejected,
+    NoResponse,
 }
 
 impl Client {
-    pub fn new(masters: &str, file: SourceFile, random: StdRng, shared: Arc<Shared>) -> Result<Self> {
-        Ok(Self { masters: masters::clients(&Security::default(), masters, PATIENCE)?, file, random, shared })
+    pub fn new(
+        masters: &str,
+        file: SourceFile,
+        random: StdRng,
+        shared: Arc<HistoryRecorder>,
+    ) -> Result<Self> {
+        Ok(Self {
+            masters: masters::clients(&Security::default(), masters, REQUEST_TIMEOUT)?,
+            file,
+            random,
+            shared,
+        })
     }
 
-    pub async fn rest(&mut self) {
-        let pause = self.random.random_range(REST);
+    pub async fn sleep_randomly(&mut self) {
+        let pause = self.random.random_range(REQUEST_INTERVAL_MS);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
     /// Creates, removes or reads the current source, at random.
-    pub async fn act(&mut self) {
+    pub async fn send_random_request(&mut self) {
         let number = self.shared.current.load(Ordering::Acquire);
         let op = match self.random.random_range(0..10) {
             0..4 => SourceOp::ShowSource,
             4..7 => SourceOp::StartSource,
             _ => SourceOp::StopSource,
         };
-        self.ask(number, op).await;
+        self.send_and_record(number, op).await;
     }
 
     /// Reads the source a last time, and removes it if it exists.
-    pub async fn finish(&mut self, number: u64) -> Result<()> {
+    pub async fn remove_source(&mut self, number: u64) -> Result<()> {
         let client = tokio::sync::Mutex::new(self);
-        wait_until(CALM, &format!("{} to be removed", name(number)), async || {
+        wait_until(HEALTHY_TIMEOUT, &format!("{} to be removed", source_id(number)), async || {
             let mut client = client.lock().await;
-            Ok(match client.ask(number, SourceOp::ShowSource).await {
-                Told::There(false) => true,
-                Told::There(true) => {
-                    client.ask(number, SourceOp::StopSource).await;
+            Ok(match client.send_and_record(number, SourceOp::ShowSource).await {
+                RequestOutcome::Exists(false) => true,
+                RequestOutcome::Exists(true) => {
+                    client.send_and_record(number, SourceOp::StopSource).await;
                     false
                 }
                 _ => false,
@@ -83,49 +93,54 @@ impl Client {
         .await
     }
 
-    async fn ask(&mut self, number: u64, op: SourceOp) -> Told {
-        self.file.id = name(number);
+    async fn send_and_record(&mut self, number: u64, op: SourceOp) -> RequestOutcome {
+        self.file.id = source_id(number);
         let create = op == SourceOp::StartSource;
         let request = OperateSourceRequest {
             op: op.into(),
             config: if create { vec![self.file.yaml()] } else { Vec::new() },
-            source_id: if create { Vec::new() } else { vec![name(number)] },
+            source_id: if create { Vec::new() } else { vec![source_id(number)] },
             worker_name: String::new(),
         };
-        let Some(mut master) = self.masters.choose(&mut self.random).cloned() else { return Told::Nothing };
+        let Some(mut master) = self.masters.choose(&mut self.random).cloned() else {
+            return RequestOutcome::NoResponse;
+        };
         let begun = self.shared.now();
-        let response = tokio::time::timeout(PATIENCE, master.operate_source(request)).await;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, master.operate_source(request)).await;
         let ended = self.shared.now();
         let outcome = match response {
-            Ok(Ok(response)) => told(op, response.get_ref()),
-            Ok(Err(_)) | Err(_) => Told::Nothing,
+            Ok(Ok(response)) => classify_response(op, response.get_ref()),
+            Ok(Err(_)) | Err(_) => RequestOutcome::NoResponse,
         };
         let action = match (op, &outcome) {
-            (_, Told::There(exists)) => Some((Action::Saw(*exists), Some(ended))),
-            (SourceOp::StartSource, Told::Done) => Some((Action::Set(true), Some(ended))),
-            (SourceOp::StopSource, Told::Done) => Some((Action::Set(false), Some(ended))),
-            (SourceOp::StartSource, Told::Nothing) => Some((Action::Set(true), None)),
-            (SourceOp::StopSource, Told::Nothing) => Some((Action::Set(false), None)),
+            (_, RequestOutcome::Exists(exists)) => Some((Action::Saw(*exists), Some(ended))),
+            (SourceOp::StartSource, RequestOutcome::Done) => Some((Action::Set(true), Some(ended))),
+            (SourceOp::StopSource, RequestOutcome::Done) => Some((Action::Set(false), Some(ended))),
+            (SourceOp::StartSource, RequestOutcome::NoResponse) => Some((Action::Set(true), None)),
+            (SourceOp::StopSource, RequestOutcome::NoResponse) => Some((Action::Set(false), None)),
             _ => None,
         };
         if let Some((action, ended)) = action {
-            self.shared.note(number, Operation { action, begun, ended });
+            self.shared.record(number, Operation { action, begun, ended });
         }
         outcome
     }
 }
 
-fn told(op: SourceOp, response: &OperateSourceResponse) -> Told {
+fn classify_response(op: SourceOp, response: &OperateSourceResponse) -> RequestOutcome {
     let mentions = |text: &str| response.msg.contains(text);
     match (op, response.result) {
-        (SourceOp::StartSource, false) if mentions("already exists") => Told::There(true),
-        (SourceOp::StopSource, false) if mentions("not exists") => Told::There(false),
-        (_, false) => Told::Refused,
+        (SourceOp::StartSource, false) if mentions("already exists") => RequestOutcome::Exists(true),
+        (SourceOp::StopSource, false) if mentions("not exists") => RequestOutcome::Exists(false),
+        (_, false) => RequestOutcome::Rejected,
         (SourceOp::ShowSource, true) => {
             let unknown = |source: &CommonWorkerResponse| source.msg.contains("not exists");
             // The request named a single source.
-            response.sources.first().map_or(Told::Refused, |source| Told::There(!unknown(source)))
+            response
+                .sources
+                .first()
+                .map_or(RequestOutcome::Rejected, |source| RequestOutcome::Exists(!unknown(source)))
         }
-        (_, true) => Told::Done,
+        (_, true) => RequestOutcome::Done,
     }
 }

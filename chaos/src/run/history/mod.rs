@@ -1,6 +1,6 @@
 //! Sends concurrent requests to all masters, and checks that the responses are linearizable.
-mod check;
 mod client;
+mod linearizability;
 mod shared;
 mod tasks;
 mod transfers;
@@ -22,19 +22,19 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{
-    check::{Operation, is_linearizable, last_before_contradiction},
     client::Client,
-    shared::Shared,
+    linearizability::{Operation, is_linearizable, last_before_contradiction},
+    shared::HistoryRecorder,
 };
-use super::{patience::CALM, system::System};
+use super::{system::System, timeouts::HEALTHY_TIMEOUT};
 
-pub use tasks::{ASIDE, Tasks, create_table};
+pub use tasks::{SIDE_TASK, TaskOperators, create_table};
 
 const CLIENTS: usize = 3;
-const STORY: usize = 12;
+const OPERATIONS_PER_FINDING: usize = 12;
 
 /// Returns whether `source` was created by the simulated operators. No task uses such a source.
-pub fn is_operators(source: &str) -> bool {
+pub fn is_operator_source(source: &str) -> bool {
     source.starts_with(client::PREFIX)
 }
 
@@ -42,7 +42,7 @@ pub fn is_operators(source: &str) -> bool {
 pub struct Operators {
     stop: CancellationToken,
     clients: Vec<AbortOnDropHandle<Client>>,
-    shared: Arc<Shared>,
+    shared: Arc<HistoryRecorder>,
 }
 
 /// The clients' operations, by source number.
@@ -52,7 +52,7 @@ pub struct History {
 
 impl Operators {
     pub fn start(system: &System, random: &mut StdRng) -> Result<Self> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(HistoryRecorder {
             began: Instant::now(),
             current: AtomicU64::new(0),
             operations: Mutex::default(),
@@ -60,13 +60,13 @@ impl Operators {
         let stop = CancellationToken::new();
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            let file = SourceFile::new("", &system.origins[0].database);
+            let file = SourceFile::new("", &system.sources[0].database);
             let random = StdRng::seed_from_u64(random.random());
             let mut client = Client::new(&system.cluster.master_addrs(), file, random, Arc::clone(&shared))?;
             let stop = stop.clone();
             clients.push(AbortOnDropHandle::new(tokio::spawn(async move {
-                while stop.run_until_cancelled(client.rest()).await.is_some() {
-                    client.act().await;
+                while stop.run_until_cancelled(client.sleep_randomly()).await.is_some() {
+                    client.send_random_request().await;
                 }
                 client
             })));
@@ -77,11 +77,11 @@ impl Operators {
     /// Stops the clients, removes every source that they used, and returns their history.
     pub async fn stop(self) -> Result<History> {
         self.stop.cancel();
-        let clients = within(CALM, "stop the operators", try_join_all(self.clients)).await?;
+        let clients = within(HEALTHY_TIMEOUT, "stop the operators", try_join_all(self.clients)).await?;
         if let Some(mut client) = clients.into_iter().next() {
             let last = self.shared.current.load(Ordering::Acquire);
             for number in 0..=last {
-                within(CALM, "remove an operator's source", client.finish(number)).await?;
+                within(HEALTHY_TIMEOUT, "remove an operator's source", client.remove_source(number)).await?;
             }
         }
         let operations = std::mem::take(&mut *self.shared.operations.lock());
@@ -102,10 +102,10 @@ impl History {
         let wrong = self.operations.iter().filter(|(_, operations)| !is_linearizable(operations));
         wrong
             .map(|(number, operations)| {
-                let recent = last_before_contradiction(operations, STORY);
+                let recent = last_before_contradiction(operations, OPERATIONS_PER_FINDING);
                 format!(
                     "the control plane's history is not linearizable: the last operations on {} (nanoseconds): {recent:?}",
-                    client::name(*number)
+                    client::source_id(*number)
                 )
             })
             .collect()

@@ -7,9 +7,9 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::check::Operation;
+use super::linearizability::Operation;
 
-pub struct Shared {
+pub struct HistoryRecorder {
     pub began: Instant,
     /// The number of the source in use. The clients switch to a new source after a request without a
     /// response, which may take effect at any time.
@@ -17,14 +17,14 @@ pub struct Shared {
     pub operations: Mutex<BTreeMap<u64, Vec<Operation>>>,
 }
 
-impl Shared {
+impl HistoryRecorder {
     /// Returns the nanoseconds since the clients started.
     pub fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Records an operation on source `number`, and switches to the next source if it had no response.
-    pub fn note(&self, number: u64, operation: Operation) {
+    pub fn record(&self, number: u64, operation: Operation) {
         if operation.ended.is_none() {
             self.current.fetch_max(number + 1, Ordering::AcqRel);
         }

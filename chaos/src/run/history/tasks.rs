@@ -13,30 +13,30 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 
 use super::transfers::Transfers;
-use crate::run::{masters, patience::CALM};
+use crate::run::{masters, timeouts::HEALTHY_TIMEOUT};
 
 /// The name of that task, and of the schema that it migrates.
-pub const ASIDE: &str = "aside";
+pub const SIDE_TASK: &str = "aside";
 /// Allows for the pre-check that `start-task` runs.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a request without a response may still take effect, because a master was frozen. Masters time out
 /// long before this.
-const SETTLED: Duration = Duration::from_secs(60);
+const IN_DOUBT_PERIOD: Duration = Duration::from_secs(60);
 /// The pause between operations, and the time for which an inactive task is checked for writes.
-const REST: std::ops::Range<u64> = 100..2000;
-const ROW: Duration = Duration::from_millis(25);
+const PAUSE_MS: std::ops::Range<u64> = 100..2000;
+const INSERT_INTERVAL: Duration = Duration::from_millis(25);
 /// Short, so that the operator does not wait for a database that is down.
-const ANSWER: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates the side task's schema and table on the source.
 pub async fn create_table(source: &mut Conn) -> Result<()> {
-    source.query_drop(format!("CREATE DATABASE {ASIDE}")).await?;
-    let sql = format!("CREATE TABLE {ASIDE}.notes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY)");
+    source.query_drop(format!("CREATE DATABASE {SIDE_TASK}")).await?;
+    let sql = format!("CREATE TABLE {SIDE_TASK}.notes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY)");
     Ok(source.query_drop(sql).await?)
 }
 
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct OperatorResults {
     /// How many times a paused or stopped task was checked for writes.
     pub silences: u64,
     /// How many times a source was transferred.
@@ -46,14 +46,14 @@ pub struct Told {
 
 /// The operators who control the side task and transfer sources, and the side task's writer. All stop when
 /// this value is dropped.
-pub struct Tasks {
+pub struct TaskOperators {
     stop: CancellationToken,
-    operator: AbortOnDropHandle<Result<Told>>,
+    operator: AbortOnDropHandle<Result<OperatorResults>>,
     writer: AbortOnDropHandle<()>,
     transfers: Transfers,
 }
 
-impl Tasks {
+impl TaskOperators {
     /// Starts the operators and the writer. `yaml` configures the side task, which must be running. `members`
     /// are the cluster's sources and workers.
     pub fn start(
@@ -66,13 +66,13 @@ impl Tasks {
         let stop = CancellationToken::new();
         let transfers = Transfers::start(masters, members, StdRng::seed_from_u64(random.random()))?;
         let operator = Operator {
-            masters: masters::clients(&Security::default(), masters, PATIENCE)?,
+            masters: masters::clients(&Security::default(), masters, REQUEST_TIMEOUT)?,
             yaml,
             target,
             random,
-            there: Some(true),
-            unsettled: None,
-            told: Told::default(),
+            task_exists: Some(true),
+            in_doubt_since: None,
+            results: OperatorResults::default(),
         };
         Ok(Self {
             operator: AbortOnDropHandle::new(tokio::spawn(operator.work(stop.clone()))),
@@ -83,12 +83,12 @@ impl Tasks {
     }
 
     /// Stops the operators and the writer, and leaves the side task running.
-    pub async fn stop(self) -> Result<Told> {
+    pub async fn stop(self) -> Result<OperatorResults> {
         self.stop.cancel();
-        within(CALM, "stop the side task's writer", self.writer).await?;
-        let transfers = self.transfers.ended().await?;
-        let results = within(2 * CALM, "stop the task operator", self.operator).await??;
-        Ok(Told { transfers, ..results })
+        within(HEALTHY_TIMEOUT, "stop the side task's writer", self.writer).await?;
+        let transfers = self.transfers.stop().await?;
+        let results = within(2 * HEALTHY_TIMEOUT, "stop the task operator", self.operator).await??;
+        Ok(OperatorResults { transfers, ..results })
     }
 }
 
@@ -98,57 +98,58 @@ struct Operator {
     target: Opts,
     random: StdRng,
     /// Whether the task exists according to the responses, or `None` after a missing response.
-    there: Option<bool>,
+    task_exists: Option<bool>,
     /// When a request last got no response. That request may still take effect.
-    unsettled: Option<Instant>,
-    told: Told,
+    in_doubt_since: Option<Instant>,
+    results: OperatorResults,
 }
 
 impl Operator {
-    async fn work(mut self, stop: CancellationToken) -> Result<Told> {
-        while stop.run_until_cancelled(self.rest()).await.is_some() {
+    async fn work(mut self, stop: CancellationToken) -> Result<OperatorResults> {
+        while stop.run_until_cancelled(self.sleep_randomly()).await.is_some() {
             let choice = self.random.random_range(0..6);
             if choice < 4 {
-                if self.ask(TaskOp::Pause).await {
-                    self.listen("paused").await;
+                if self.send_operation(TaskOp::Pause).await {
+                    self.check_no_writes("paused").await;
                 }
-                self.ask(TaskOp::Resume).await;
-            } else if choice == 4 && self.ask(TaskOp::Stop).await {
-                self.listen("stopped").await;
+                self.send_operation(TaskOp::Resume).await;
+            } else if choice == 4 && self.send_operation(TaskOp::Stop).await {
+                self.check_no_writes("stopped").await;
             }
-            self.ask(TaskOp::Start).await;
+            self.send_operation(TaskOp::Start).await;
         }
         let operator = tokio::sync::Mutex::new(self);
-        wait_until(CALM, "the operator's task to run again", async || {
+        wait_until(HEALTHY_TIMEOUT, "the operator's task to run again", async || {
             let mut operator = operator.lock().await;
-            operator.ask(TaskOp::Start).await;
-            Ok(operator.ask(TaskOp::Resume).await)
+            operator.send_operation(TaskOp::Start).await;
+            Ok(operator.send_operation(TaskOp::Resume).await)
         })
         .await?;
-        Ok(operator.into_inner().told)
+        Ok(operator.into_inner().results)
     }
 
-    async fn rest(&mut self) {
-        let pause = self.random.random_range(REST);
+    async fn sleep_randomly(&mut self) {
+        let pause = self.random.random_range(PAUSE_MS);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
     /// Returns whether a request without a response may still change the task.
-    fn is_unsettled(&self) -> bool {
-        self.unsettled.is_some_and(|since| since.elapsed() < SETTLED)
+    fn is_in_doubt(&self) -> bool {
+        self.in_doubt_since.is_some_and(|since| since.elapsed() < IN_DOUBT_PERIOD)
     }
 
     /// Sends `op` to a random master, and records a finding if the response contradicts earlier ones. Returns
     /// true if every worker confirmed it without a warning.
-    async fn ask(&mut self, op: TaskOp) -> bool {
+    async fn send_operation(&mut self, op: TaskOp) -> bool {
         let Some(mut master) = self.masters.choose(&mut self.random).cloned() else { return false };
-        let response = tokio::time::timeout(PATIENCE, async {
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, async {
             if op == TaskOp::Start {
                 let request = StartTaskRequest { task: self.yaml.clone(), ..StartTaskRequest::default() };
                 let response = master.start_task(request).await?.into_inner();
                 return Ok::<_, tonic::Status>((response.result, response.msg, response.sources));
             }
-            let request = OperateTaskRequest { op: op.into(), name: ASIDE.to_owned(), sources: Vec::new() };
+            let request =
+                OperateTaskRequest { op: op.into(), name: SIDE_TASK.to_owned(), sources: Vec::new() };
             let response = master.operate_task(request).await?.into_inner();
             Ok((response.result, response.msg, response.sources))
         });
@@ -159,7 +160,7 @@ impl Operator {
         };
         let (seen, done) = match response.await {
             Ok(Ok((true, _, sources))) => {
-                self.there = changed.or(self.there);
+                self.task_exists = changed.or(self.task_exists);
                 // A successful pause or resume shows that the task exists.
                 (
                     changed.or(Some(true)),
@@ -171,39 +172,39 @@ impl Operator {
             // A request that is rejected for another reason changes nothing.
             Ok(Ok(_)) => (None, false),
             Ok(Err(_)) | Err(_) => {
-                self.unsettled = Some(Instant::now());
+                self.in_doubt_since = Some(Instant::now());
                 (None, false)
             }
         };
-        if self.is_unsettled() {
-            self.there = None;
+        if self.is_in_doubt() {
+            self.task_exists = None;
         } else if let Some(seen) = seen {
-            if self.there.is_some_and(|exists| exists != seen) {
+            if self.task_exists.is_some_and(|exists| exists != seen) {
                 let was = if seen { "stopped, but existed" } else { "existing, but was missing" };
-                self.told.findings.push(format!(
-                    "task {ASIDE} was reported as {was} at the next {} request",
+                self.results.findings.push(format!(
+                    "task {SIDE_TASK} was reported as {was} at the next {} request",
                     op.as_str_name()
                 ));
             }
-            self.there = Some(seen);
+            self.task_exists = Some(seen);
         }
         done
     }
 
     /// Watches the target briefly, and records a finding if the paused or stopped task writes a row.
-    async fn listen(&mut self, stage: &str) {
-        if self.is_unsettled() {
+    async fn check_no_writes(&mut self, stage: &str) {
+        if self.is_in_doubt() {
             return;
         }
-        let before = newest(&self.target).await;
-        self.rest().await;
-        let after = newest(&self.target).await;
+        let before = max_target_id(&self.target).await;
+        self.sleep_randomly().await;
+        let after = max_target_id(&self.target).await;
         // A fault may stop or restore the target between the two reads.
         if let (Ok(before), Ok(after)) = (before, after) {
-            self.told.silences += 1;
+            self.results.silences += 1;
             if after > before {
-                self.told.findings.push(format!(
-                    "task {ASIDE} was {stage}, but the target advanced from row {before} to {after}"
+                self.results.findings.push(format!(
+                    "task {SIDE_TASK} was {stage}, but the target advanced from row {before} to {after}"
                 ));
             }
         }
@@ -211,10 +212,10 @@ impl Operator {
 }
 
 /// Returns the highest id in the side task's table on the target.
-async fn newest(target: &Opts) -> Result<u64> {
-    within(ANSWER, "query the target", async {
+async fn max_target_id(target: &Opts) -> Result<u64> {
+    within(QUERY_TIMEOUT, "query the target", async {
         let mut conn = Conn::new(target.clone()).await?;
-        let newest = conn.query_first(format!("SELECT COALESCE(MAX(id), 0) FROM {ASIDE}.notes")).await?;
+        let newest = conn.query_first(format!("SELECT COALESCE(MAX(id), 0) FROM {SIDE_TASK}.notes")).await?;
         conn.disconnect().await?;
         newest.context("the query returned no row")
     })
@@ -224,13 +225,13 @@ async fn newest(target: &Opts) -> Result<u64> {
 /// Inserts rows on the source until `stop` is cancelled.
 async fn write(source: Opts, stop: CancellationToken) {
     let mut conn: Option<Conn> = None;
-    while stop.run_until_cancelled(tokio::time::sleep(ROW)).await.is_some() {
-        let written = within(ANSWER, "write a note", async {
+    while stop.run_until_cancelled(tokio::time::sleep(INSERT_INTERVAL)).await.is_some() {
+        let written = within(QUERY_TIMEOUT, "write a note", async {
             let mut used = match conn.take() {
                 Some(conn) => conn,
                 None => Conn::new(source.clone()).await?,
             };
-            used.query_drop(format!("INSERT INTO {ASIDE}.notes VALUES ()")).await?;
+            used.query_drop(format!("INSERT INTO {SIDE_TASK}.notes VALUES ()")).await?;
             conn = Some(used);
             anyhow::Ok(())
         });
@@ -238,6 +239,6 @@ async fn write(source: Opts, stop: CancellationToken) {
         drop(written.await);
     }
     if let Some(conn) = conn {
-        drop(within(ANSWER, "close a connection", conn.disconnect()).await);
+        drop(within(QUERY_TIMEOUT, "close a connection", conn.disconnect()).await);
     }
 }

@@ -9,11 +9,11 @@ use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 
-use crate::run::{masters, patience::CALM};
+use crate::run::{masters, timeouts::HEALTHY_TIMEOUT};
 
 /// Allows for the previous worker to stop its subtasks gracefully.
-const PATIENCE: Duration = Duration::from_secs(60);
-const REST: std::ops::Range<u64> = 2000..8000;
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+const TRANSFER_INTERVAL_MS: std::ops::Range<u64> = 2000..8000;
 
 /// The handle of the operator, which stops when it is dropped.
 pub struct Transfers {
@@ -30,7 +30,7 @@ impl Transfers {
     ) -> Result<Self> {
         let stop = CancellationToken::new();
         let operator = Operator {
-            masters: masters::clients(&Security::default(), masters, PATIENCE)?,
+            masters: masters::clients(&Security::default(), masters, TRANSFER_TIMEOUT)?,
             sources,
             workers,
             random,
@@ -39,9 +39,9 @@ impl Transfers {
     }
 
     /// Stops the operator and returns the number of successful transfers.
-    pub async fn ended(self) -> Result<u64> {
+    pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();
-        within(PATIENCE + CALM, "stop the source transfers", self.operator).await
+        within(TRANSFER_TIMEOUT + HEALTHY_TIMEOUT, "stop the source transfers", self.operator).await
     }
 }
 
@@ -56,7 +56,7 @@ impl Operator {
     async fn work(mut self, stop: CancellationToken) -> u64 {
         let mut done = 0;
         loop {
-            let pause = Duration::from_millis(self.random.random_range(REST));
+            let pause = Duration::from_millis(self.random.random_range(TRANSFER_INTERVAL_MS));
             if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
                 return done;
             }
@@ -71,7 +71,7 @@ impl Operator {
         let choice = (masters.choose(random), self.sources.choose(random), self.workers.choose(random));
         let (Some(master), Some(source), Some(worker)) = choice else { return false };
         let request = TransferSourceRequest { source: source.clone(), worker: worker.clone() };
-        let response = tokio::time::timeout(PATIENCE, master.clone().transfer_source(request)).await;
+        let response = tokio::time::timeout(TRANSFER_TIMEOUT, master.clone().transfer_source(request)).await;
         matches!(response, Ok(Ok(response)) if response.get_ref().result)
     }
 }

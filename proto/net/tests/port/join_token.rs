@@ -8,10 +8,10 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::{ask, serve};
+use crate::{fetch, serve};
 
 /// Returns credentials with one token for each letter.
-fn having(letters: &str, optional: bool) -> Security {
+fn with_tokens(letters: &str, optional: bool) -> Security {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     for letter in letters.chars() {
         writeln!(file, "{}", letter.to_string().repeat(32)).unwrap();
@@ -34,9 +34,10 @@ async fn members_must_share_a_token() {
         (("a", false), ("b", false), "has a different join token"),
         (("a", true), ("b", true), "has a different join token"),
     ] {
-        let address = serve(having(server.0, server.1)).await;
-        let response =
-            ask(&having(client.0, client.1), &address, "/secret").await.unwrap_or_else(|reason| reason);
+        let address = serve(with_tokens(server.0, server.1)).await;
+        let response = fetch(&with_tokens(client.0, client.1), &address, "/secret")
+            .await
+            .unwrap_or_else(|reason| reason);
         assert!(response.contains(expected), "{client:?} to {server:?}: {response}");
     }
 }
@@ -54,8 +55,8 @@ async fn optional_token_allows_a_server_without_the_handshake() {
         } else {
             tokio::spawn(axum::serve(tcp, app).into_future());
         }
-        assert_eq!(ask(&having("a", true), &address, "/").await.unwrap(), "earlier");
-        let rejected = ask(&having("a", false), &address, "/").await.unwrap_err();
+        assert_eq!(fetch(&with_tokens("a", true), &address, "/").await.unwrap(), "earlier");
+        let rejected = fetch(&with_tokens("a", false), &address, "/").await.unwrap_err();
         assert!(rejected.contains("runs an earlier version"), "{rejected}");
     }
 }
@@ -63,7 +64,7 @@ async fn optional_token_allows_a_server_without_the_handshake() {
 /// The server must not rely on the client to abort the handshake.
 #[tokio::test]
 async fn replayed_mac_is_rejected() {
-    let mut stream = TcpStream::connect(serve(having("a", false)).await).await.unwrap();
+    let mut stream = TcpStream::connect(serve(with_tokens("a", false)).await).await.unwrap();
     stream.write_all(b"\0dmjoin1 sixteen bytes. ").await.unwrap();
     let mut answer = [0; 8 + 16 + 1 + 32];
     stream.read_exact(&mut answer).await.unwrap();

@@ -1,6 +1,6 @@
 //! Validates individual values of a task file.
 
-use crate::config::filled;
+use crate::config::non_empty;
 use crate::error::{Code, Error};
 
 use super::{ShardMode, TaskMode};
@@ -43,8 +43,9 @@ pub(super) const CHECK_ITEMS: [&str; 31] = [
     "target_definitions",
 ];
 
-pub(super) fn name(name: Option<String>) -> Result<String, Error> {
-    let name = filled(name).ok_or_else(|| Code::TaskNameMissing.error("task: `name` is missing or empty"))?;
+pub(super) fn validate_task_name(name: Option<String>) -> Result<String, Error> {
+    let name =
+        non_empty(name).ok_or_else(|| Code::TaskNameMissing.error("task: `name` is missing or empty"))?;
     let chars = name.chars().count();
     if chars > NAME_MAX_CHARS {
         return Err(Code::TaskNameMissing
@@ -57,7 +58,7 @@ pub(super) fn name(name: Option<String>) -> Result<String, Error> {
     Ok(name)
 }
 
-pub(super) fn mode(text: Option<String>) -> Result<TaskMode, Error> {
+pub(super) fn parse_task_mode(text: Option<String>) -> Result<TaskMode, Error> {
     match text.as_deref().unwrap_or_default() {
         "full" => Ok(TaskMode::Full),
         "incremental" => Ok(TaskMode::Incremental),
@@ -71,7 +72,7 @@ pub(super) fn mode(text: Option<String>) -> Result<TaskMode, Error> {
 
 /// Combines `shard-mode`, `is-sharding` and `strict-optimistic-shard-mode`. Returns `None` if shard DDL is
 /// not merged.
-pub(super) fn shard_mode(
+pub(super) fn parse_shard_mode(
     text: Option<String>,
     is_sharding: Option<bool>,
     strict: Option<bool>,
@@ -94,7 +95,7 @@ pub(super) fn shard_mode(
 }
 
 /// Rejects unknown entries of `ignore-checking-items`.
-pub(super) fn ignored_items(items: &[String]) -> Result<(), Error> {
+pub(super) fn validate_ignored_checks(items: &[String]) -> Result<(), Error> {
     match items.iter().find(|item| !CHECK_ITEMS.contains(&item.as_str())) {
         None => Ok(()),
         Some(item) => Err(Code::IgnoreItemUnknown.error(format!(
@@ -106,8 +107,8 @@ pub(super) fn ignored_items(items: &[String]) -> Result<(), Error> {
 
 /// Accepts an offset from -12:59 to +14:00, or a well-formed zone name other than `SYSTEM` and `LOCAL`.
 /// Returns `None` if `zone` is unset.
-pub(super) fn timezone(zone: Option<String>) -> Result<Option<String>, Error> {
-    let Some(zone) = filled(zone) else { return Ok(None) };
+pub(super) fn validate_timezone(zone: Option<String>) -> Result<Option<String>, Error> {
+    let Some(zone) = non_empty(zone) else { return Ok(None) };
     let fail = || Err(Code::TimezoneInvalid.error(format!("timezone `{zone}` is not valid")));
     if ["system", "local"].contains(&zone.to_ascii_lowercase().as_str()) {
         return fail();
@@ -126,7 +127,7 @@ pub(super) fn timezone(zone: Option<String>) -> Result<Option<String>, Error> {
 
 /// Checks that a shadow or trash table rule has exactly one capture group, and returns it anchored at both
 /// ends.
-pub(super) fn online_ddl_rule(rule: &str) -> Result<String, Error> {
+pub(super) fn validate_online_ddl_rule(rule: &str) -> Result<String, Error> {
     match regex::Regex::new(rule).map(|r| r.captures_len()) {
         Ok(2) => {
             let begin = if rule.starts_with('^') { "" } else { "^" };

@@ -6,7 +6,7 @@ use crate::config::RouteConfig;
 
 /// Returns a warning for each route that fills different columns than the first route to the same target
 /// table.
-pub(super) fn differences(subtasks: &[SubtaskConfig]) -> Vec<String> {
+pub(super) fn extract_mismatch_warnings(subtasks: &[SubtaskConfig]) -> Vec<String> {
     let mut routes: BTreeMap<&str, &RouteConfig> = BTreeMap::new();
     for route in subtasks.iter().flat_map(|s| &s.routes) {
         routes.insert(&route.name, route);
@@ -29,15 +29,15 @@ pub(super) fn differences(subtasks: &[SubtaskConfig]) -> Vec<String> {
                  columns ({} and {}): rows from one route have no value in the columns of the other",
                 route.name,
                 route.target_schema,
-                list(others),
-                list(&columns)
+                format_column_list(others),
+                format_column_list(&columns)
             ));
         }
     }
     warnings
 }
 
-fn list(columns: &[String]) -> String {
+fn format_column_list(columns: &[String]) -> String {
     match columns {
         [] => "none".to_owned(),
         columns => format!("`{}`", columns.join("`, `")),

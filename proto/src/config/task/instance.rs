@@ -1,19 +1,25 @@
 //! Resolves an entry of `mysql-instances` and the named blocks that it refers to.
 
-use super::typed::{InstanceYaml, MetaYaml, TaskYaml};
-use super::{OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks};
-use crate::config::rules::BlockAllowYaml;
-use crate::config::source::without_zeros;
-use crate::config::units::{LoaderYaml, MydumperYaml, SyncerYaml};
-use crate::config::validator::ValidatorConfig;
-use crate::config::{BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig, filled};
-use crate::error::{Code, Error};
+use super::{
+    OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks,
+    raw::{InstanceYaml, MetaYaml, TaskYaml},
+};
+use crate::{
+    config::{
+        BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig, non_empty,
+        rules::BlockAllowYaml,
+        source::strip_empty_gtid_ranges,
+        units::{LoaderYaml, MydumperYaml, SyncerYaml},
+        validator::ValidatorConfig,
+    },
+    error::{Code, Error},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SOURCE_ID_MAX_CHARS: usize = 32;
 
 /// The settings that all instances of a task share.
-pub(super) struct Common {
+pub(super) struct SharedSettings {
     pub name: String,
     pub mode: TaskMode,
     pub meta_schema: String,
@@ -27,7 +33,7 @@ pub(super) struct Common {
 }
 
 /// The named blocks of one section, such as `routes`, and the names that instances have referred to.
-struct Named<T> {
+struct NamedBlocks<T> {
     section: &'static str,
     /// The error code for a reference to an undefined block.
     unknown: Code,
@@ -35,7 +41,7 @@ struct Named<T> {
     used: BTreeSet<String>,
 }
 
-impl<T: Clone> Named<T> {
+impl<T: Clone> NamedBlocks<T> {
     fn new(section: &'static str, unknown: Code, blocks: BTreeMap<String, T>) -> Self {
         Self { section, unknown, blocks, used: BTreeSet::new() }
     }
@@ -59,47 +65,58 @@ impl<T: Clone> Named<T> {
 
 /// All named blocks of a task.
 pub(super) struct Sections {
-    routes: Named<RouteConfig>,
-    filters: Named<FilterConfig>,
-    expressions: Named<ExpressionFilterConfig>,
-    lists: Named<BlockAllowConfig>,
-    mydumpers: Named<MydumperYaml>,
-    loaders: Named<LoaderYaml>,
-    syncers: Named<SyncerYaml>,
-    validators: Named<ValidatorConfig>,
+    routes: NamedBlocks<RouteConfig>,
+    filters: NamedBlocks<FilterConfig>,
+    expressions: NamedBlocks<ExpressionFilterConfig>,
+    lists: NamedBlocks<BlockAllowConfig>,
+    mydumpers: NamedBlocks<MydumperYaml>,
+    loaders: NamedBlocks<LoaderYaml>,
+    syncers: NamedBlocks<SyncerYaml>,
+    validators: NamedBlocks<ValidatorConfig>,
 }
 
 /// Returns the blocks of a section by name, with the defaults for an empty block.
-fn blocks<T: Default>(section: crate::config::yaml::Section<T>) -> BTreeMap<String, T> {
+fn blocks_or_default<T: Default>(section: crate::config::yaml::Section<T>) -> BTreeMap<String, T> {
     section.unwrap_or_default().into_iter().map(|(name, block)| (name, block.unwrap_or_default())).collect()
 }
 
 impl Sections {
     /// Collects the named blocks of `task`, and validates its rules and validators.
     pub(super) fn new(task: TaskYaml) -> Result<Self, Error> {
-        let routes = blocks(task.routes).into_iter().map(|(n, r)| r.validate(&n).map(|r| (n, r)));
-        let mut lists = blocks::<BlockAllowYaml>(task.block_allow_list);
+        let routes = blocks_or_default(task.routes).into_iter().map(|(n, r)| r.validate(&n).map(|r| (n, r)));
+        let mut lists = blocks_or_default::<BlockAllowYaml>(task.block_allow_list);
         if lists.is_empty() {
-            lists = blocks(task.black_white_list);
+            lists = blocks_or_default(task.black_white_list);
         }
         let lists = lists.into_iter().map(|(n, l)| l.validate(&n).map(|l| (n, l)));
-        let validators = blocks(task.validators).into_iter().map(|(n, v)| v.validate(&n).map(|v| (n, v)));
-        let filters = blocks(task.filters).into_iter().map(|(n, f)| f.validate(&n).map(|f| (n, f)));
-        let expressions =
-            blocks(task.expression_filter).into_iter().map(|(n, f)| f.validate(&n).map(|f| (n, f)));
+        let validators =
+            blocks_or_default(task.validators).into_iter().map(|(n, v)| v.validate(&n).map(|v| (n, v)));
+        let filters =
+            blocks_or_default(task.filters).into_iter().map(|(n, f)| f.validate(&n).map(|f| (n, f)));
+        let expressions = blocks_or_default(task.expression_filter)
+            .into_iter()
+            .map(|(n, f)| f.validate(&n).map(|f| (n, f)));
         Ok(Self {
-            routes: Named::new("routes", Code::RouteUnknown, routes.collect::<Result<_, _>>()?),
-            filters: Named::new("filters", Code::FilterUnknown, filters.collect::<Result<_, _>>()?),
-            expressions: Named::new(
+            routes: NamedBlocks::new("routes", Code::RouteUnknown, routes.collect::<Result<_, _>>()?),
+            filters: NamedBlocks::new("filters", Code::FilterUnknown, filters.collect::<Result<_, _>>()?),
+            expressions: NamedBlocks::new(
                 "expression-filter",
                 Code::ExpressionFilterUnknown,
                 expressions.collect::<Result<_, _>>()?,
             ),
-            lists: Named::new("block-allow-list", Code::AllowListUnknown, lists.collect::<Result<_, _>>()?),
-            mydumpers: Named::new("mydumpers", Code::MydumperUnknown, blocks(task.mydumpers)),
-            loaders: Named::new("loaders", Code::LoaderUnknown, blocks(task.loaders)),
-            syncers: Named::new("syncers", Code::SyncerUnknown, blocks(task.syncers)),
-            validators: Named::new(
+            lists: NamedBlocks::new(
+                "block-allow-list",
+                Code::AllowListUnknown,
+                lists.collect::<Result<_, _>>()?,
+            ),
+            mydumpers: NamedBlocks::new(
+                "mydumpers",
+                Code::MydumperUnknown,
+                blocks_or_default(task.mydumpers),
+            ),
+            loaders: NamedBlocks::new("loaders", Code::LoaderUnknown, blocks_or_default(task.loaders)),
+            syncers: NamedBlocks::new("syncers", Code::SyncerUnknown, blocks_or_default(task.syncers)),
+            validators: NamedBlocks::new(
                 "validators",
                 Code::ValidatorUnknown,
                 validators.collect::<Result<_, _>>()?,
@@ -109,7 +126,7 @@ impl Sections {
 
     /// Rejects routes and filters that no instance uses, as DM does, because they were meant to change what
     /// is replicated. Other unused blocks add a warning.
-    pub(super) fn refuse_unused(&self, warnings: &mut Vec<String>) -> Result<(), Error> {
+    pub(super) fn reject_unused(&self, warnings: &mut Vec<String>) -> Result<(), Error> {
         let rules = [self.routes.unused(), self.filters.unused(), self.expressions.unused()].concat();
         if !rules.is_empty() {
             let message = format!("no instance uses {}", rules.join(", "));
@@ -128,13 +145,13 @@ impl Sections {
 }
 
 /// Validates an entry of `mysql-instances` and resolves its references to build the subtask's configuration.
-pub(super) fn resolve(
+pub(super) fn resolve_instance(
     instance: InstanceYaml,
-    common: &Common,
+    common: &SharedSettings,
     sections: &mut Sections,
     warnings: &mut Vec<String>,
 ) -> Result<SubtaskConfig, Error> {
-    let source = filled(instance.source_id)
+    let source = non_empty(instance.source_id)
         .ok_or_else(|| Code::SourceIdMissing.error("mysql-instances: an entry has no `source-id`"))?;
     if source.chars().count() > SOURCE_ID_MAX_CHARS {
         let message =
@@ -146,45 +163,45 @@ pub(super) fn resolve(
         return Err(Code::ColumnMappingRemoved.error(message));
     }
     let mut routes = Vec::new();
-    for name in distinct("route-rules", instance.route_rules, &source)? {
+    for name in unique_rule_names("route-rules", instance.route_rules, &source)? {
         routes.push(sections.routes.get(&name, &source)?);
     }
     let mut filters = Vec::new();
-    for name in distinct("filter-rules", instance.filter_rules, &source)? {
+    for name in unique_rule_names("filter-rules", instance.filter_rules, &source)? {
         let filter = sections.filters.get(&name, &source)?;
-        warnings.extend(filter.useless());
+        warnings.extend(filter.misconfiguration_warning());
         filters.push(filter);
     }
     let mut expressions = Vec::new();
-    for name in distinct("expression-filters", instance.expression_filters, &source)? {
+    for name in unique_rule_names("expression-filters", instance.expression_filters, &source)? {
         expressions.push(sections.expressions.get(&name, &source)?);
     }
-    let block_allow = match filled(instance.block_allow_list).or(filled(instance.black_white_list)) {
+    let block_allow = match non_empty(instance.block_allow_list).or(non_empty(instance.black_white_list)) {
         Some(name) => {
             let list = sections.lists.get(&name, &source)?;
             BlockAllowConfig { name, ..list }
         }
         None => BlockAllowConfig::default(),
     };
-    let validator = match filled(instance.validator_config_name) {
+    let validator = match non_empty(instance.validator_config_name) {
         Some(name) => sections.validators.get(&name, &source)?,
         None => ValidatorConfig::default(),
     };
-    let mydumper = unit(
+    let mydumper = resolve_unit_block(
         &mut sections.mydumpers,
         instance.mydumper_config_name,
         instance.mydumper,
         Code::MydumperTwice,
         &source,
     )?;
-    let loader = unit(
+    let loader = resolve_unit_block(
         &mut sections.loaders,
         instance.loader_config_name,
         instance.loader,
         Code::LoaderTwice,
         &source,
     )?;
-    let syncer = unit(
+    let syncer = resolve_unit_block(
         &mut sections.syncers,
         instance.syncer_config_name,
         instance.syncer,
@@ -223,7 +240,7 @@ pub(super) fn resolve(
         filters,
         expressions,
         ignore_checks: common.ignore_checks.clone(),
-        start: start(instance.meta, common, &source, warnings)?,
+        start: start_position(instance.meta, common, &source, warnings)?,
         mydumper: mydumper.validate(instance.mydumper_thread.unwrap_or(0), warnings)?,
         loader: loader.validate(
             instance.loader_thread.unwrap_or(0),
@@ -238,14 +255,14 @@ pub(super) fn resolve(
 
 /// Returns the named block, the inline block or the defaults. Fails with `conflict` if both `name` and
 /// `inline` are set.
-fn unit<T: Clone + Default>(
-    named: &mut Named<T>,
+fn resolve_unit_block<T: Clone + Default>(
+    named: &mut NamedBlocks<T>,
     name: Option<String>,
     inline: Option<T>,
     conflict: Code,
     source: &str,
 ) -> Result<T, Error> {
-    match (filled(name), inline) {
+    match (non_empty(name), inline) {
         (Some(_), Some(_)) => {
             let unit = named.section.trim_end_matches('s');
             Err(conflict.error(format!("source `{source}`: `{unit}-config-name` and `{unit}` are both set")))
@@ -256,7 +273,7 @@ fn unit<T: Clone + Default>(
 }
 
 /// Returns the rule names listed under `key`, and fails if one is repeated.
-fn distinct(key: &str, names: Option<Vec<String>>, source: &str) -> Result<Vec<String>, Error> {
+fn unique_rule_names(key: &str, names: Option<Vec<String>>, source: &str) -> Result<Vec<String>, Error> {
     let names = names.unwrap_or_default();
     let mut seen = BTreeSet::new();
     match names.iter().find(|name| !seen.insert(name.as_str())) {
@@ -269,20 +286,20 @@ fn distinct(key: &str, names: Option<Vec<String>>, source: &str) -> Result<Vec<S
 
 /// Converts `meta` to a start position. Returns `None` if `meta` is absent or the task mode ignores it. An
 /// empty `meta` is checked when the task starts, because it is valid with `--start-time`.
-fn start(
+fn start_position(
     meta: Option<MetaYaml>,
-    common: &Common,
+    common: &SharedSettings,
     source: &str,
     warnings: &mut Vec<String>,
 ) -> Result<Option<StartPosition>, Error> {
     let Some(meta) = meta else { return Ok(None) };
-    let (file, gtid) = (filled(meta.binlog_name), filled(meta.binlog_gtid));
+    let (file, gtid) = (non_empty(meta.binlog_name), non_empty(meta.binlog_gtid));
     if common.mode.loads() {
         warnings
             .push(format!("source `{source}`: `meta` has no effect in task-mode `{}`", common.mode.as_str()));
         return Ok(None);
     }
-    let gtid = gtid.map(|set| without_zeros(&set));
+    let gtid = gtid.map(|set| strip_empty_gtid_ranges(&set));
     let pos = u64::from(meta.binlog_pos.unwrap_or(0)).max(4);
     Ok(Some(StartPosition { file, pos, gtid }))
 }

@@ -3,8 +3,8 @@
 mod checks;
 mod extracts;
 mod instance;
+mod raw;
 mod session;
-mod typed;
 mod validate;
 
 #[cfg(test)]
@@ -14,7 +14,7 @@ mod tests_bad;
 #[cfg(test)]
 mod tests_keys;
 
-pub use session::{MODES_LEFT_OUT, foreign_key_checks};
+pub use session::{EXCLUDED_SQL_MODES, foreign_key_checks};
 
 use super::units::{LoaderConfig, MydumperConfig, SyncerConfig};
 use super::validator::ValidatorConfig;
@@ -189,7 +189,7 @@ pub struct StartPosition {
 
 impl StartPosition {
     /// Fails if the position has neither a binlog file nor a GTID set.
-    pub fn given(&self, source_id: &str) -> Result<(), Error> {
+    pub fn ensure_specified(&self, source_id: &str) -> Result<(), Error> {
         if self.file.is_some() || self.gtid.is_some() {
             return Ok(());
         }

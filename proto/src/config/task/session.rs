@@ -6,7 +6,7 @@ use crate::error::{Code, Error};
 
 /// Variables that would break the target protocol. They change what COMMIT does, which rows queries return,
 /// or which IDs transactions and rows get.
-const REFUSED: [&str; 9] = [
+const REJECTED_VARIABLES: [&str; 9] = [
     "completion_type",
     "gtid_next",
     "gtid_domain_id",
@@ -18,7 +18,7 @@ const REFUSED: [&str; 9] = [
     "sql_select_limit",
 ];
 /// Variables that the worker overrides in every session.
-const FIXED: [&str; 16] = [
+const OVERRIDDEN_VARIABLES: [&str; 16] = [
     "autocommit",
     "character_set_client",
     "character_set_connection",
@@ -38,7 +38,7 @@ const FIXED: [&str; 16] = [
 ];
 /// SQL modes, including combination modes, that would change the meaning of the generated SQL. They are
 /// removed from the configured `sql_mode`.
-pub const MODES_LEFT_OUT: [&str; 10] = [
+pub const EXCLUDED_SQL_MODES: [&str; 10] = [
     "NO_UNSIGNED_SUBTRACTION",
     "NO_BACKSLASH_ESCAPES",
     "PAD_CHAR_TO_FULL_LENGTH",
@@ -59,26 +59,29 @@ pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> bool {
 
 /// Rejects variables that would break replication, and warns about those that have no effect. The target
 /// validates the others during the pre-check. Variable names must be in lower case.
-pub(super) fn check(session: &BTreeMap<String, String>, warnings: &mut Vec<String>) -> Result<(), Error> {
+pub(super) fn validate_session(
+    session: &BTreeMap<String, String>,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
     for (name, value) in session {
         let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !plain || name.is_empty() {
             let message = format!("target-database: `{name}` in `session` is not a valid variable name");
             return Err(Code::SessionVariable.error(message));
         }
-        if REFUSED.contains(&name.as_str()) {
+        if REJECTED_VARIABLES.contains(&name.as_str()) {
             let message = format!(
                 "target-database: `session` must not set `{name}`, because changing it would break \
                  replication"
             );
             return Err(Code::SessionVariable.error(message));
         }
-        if FIXED.contains(&name.as_str()) {
+        if OVERRIDDEN_VARIABLES.contains(&name.as_str()) {
             warnings.push(format!("`{name}` in the target's `session` has no effect"));
         }
         if name == "sql_mode" {
             let modes = value.trim_matches(['\'', '"']).split(',').map(|m| m.trim().to_ascii_uppercase());
-            for mode in modes.filter(|m| MODES_LEFT_OUT.contains(&m.as_str())) {
+            for mode in modes.filter(|m| EXCLUDED_SQL_MODES.contains(&m.as_str())) {
                 warnings.push(format!("sql_mode `{mode}` in the target's `session` has no effect"));
             }
         }
@@ -90,19 +93,22 @@ pub(super) fn check(session: &BTreeMap<String, String>, warnings: &mut Vec<Strin
 mod tests {
     use super::*;
 
-    fn checked(pairs: &[(&str, &str)]) -> Result<Vec<String>, Error> {
+    fn session_warnings(pairs: &[(&str, &str)]) -> Result<Vec<String>, Error> {
         let session = pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         let mut warnings = Vec::new();
-        check(&session, &mut warnings).map(|()| warnings)
+        validate_session(&session, &mut warnings).map(|()| warnings)
     }
 
     #[test]
     fn unsafe_variables_are_rejected_and_ignored_ones_cause_warnings() {
         for name in ["completion_type", "sql_select_limit", "gtid_next", "a b", "x; drop", ""] {
-            assert_eq!(checked(&[(name, "1")]).unwrap_err().code, 20071, "{name}");
+            assert_eq!(session_warnings(&[(name, "1")]).unwrap_err().code, 20071, "{name}");
         }
-        let warnings =
-            checked(&[("sql_mode", "ANSI_QUOTES,no_backslash_escapes"), ("time_zone", "+01:00"), ("x", "1")]);
+        let warnings = session_warnings(&[
+            ("sql_mode", "ANSI_QUOTES,no_backslash_escapes"),
+            ("time_zone", "+01:00"),
+            ("x", "1"),
+        ]);
         assert_eq!(
             warnings.unwrap(),
             [

@@ -9,14 +9,14 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-use super::{TaskConfig, typed::TaskYaml};
+use super::{TaskConfig, raw::TaskYaml};
 use crate::config::without_secrets;
 
 const EXAMPLE: &str = include_str!("full-example.yaml");
 
 /// A deserializer that supplies a dummy value for every field and records its path. `*` stands for a block
 /// name or a list item.
-struct Keys<'a> {
+struct KeyCollector<'a> {
     path: String,
     found: &'a mut BTreeSet<String>,
 }
@@ -42,13 +42,13 @@ impl<'de> MapAccess<'de> for Fields<'_> {
         if self.name != "*" {
             self.found.insert(path.clone());
         }
-        seed.deserialize(Keys { path, found: self.found })
+        seed.deserialize(KeyCollector { path, found: self.found })
     }
 }
 
-struct One<'a>(Option<Keys<'a>>);
+struct SingleItem<'a>(Option<KeyCollector<'a>>);
 
-impl<'de> SeqAccess<'de> for One<'_> {
+impl<'de> SeqAccess<'de> for SingleItem<'_> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
@@ -56,7 +56,7 @@ impl<'de> SeqAccess<'de> for One<'_> {
     }
 }
 
-impl<'de> Deserializer<'de> for Keys<'_> {
+impl<'de> Deserializer<'de> for KeyCollector<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -85,7 +85,7 @@ impl<'de> Deserializer<'de> for Keys<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let path = format!("{}/*", self.path);
-        visitor.visit_seq(One(Some(Keys { path, found: self.found })))
+        visitor.visit_seq(SingleItem(Some(KeyCollector { path, found: self.found })))
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -119,18 +119,23 @@ impl<'de> Deserializer<'de> for Keys<'_> {
 }
 
 /// Adds the path of every key in `value` to `found`, with `*` for block names and list items.
-fn keys(value: &serde_json::Value, path: &str, known: &BTreeSet<String>, found: &mut BTreeSet<String>) {
+fn collect_key_paths(
+    value: &serde_json::Value,
+    path: &str,
+    known: &BTreeSet<String>,
+    found: &mut BTreeSet<String>,
+) {
     match value {
         serde_json::Value::Object(map) => {
             for (key, value) in map {
                 let named = format!("{path}/{key}");
                 let path = if known.contains(&named) { named.clone() } else { format!("{path}/*") };
                 found.insert(path.clone());
-                keys(value, &path, known, found);
+                collect_key_paths(value, &path, known, found);
             }
         }
         serde_json::Value::Array(items) => {
-            items.iter().for_each(|item| keys(item, &format!("{path}/*"), known, found));
+            items.iter().for_each(|item| collect_key_paths(item, &format!("{path}/*"), known, found));
         }
         _ => {}
     }
@@ -139,11 +144,11 @@ fn keys(value: &serde_json::Value, path: &str, known: &BTreeSet<String>, found: 
 #[test]
 fn the_full_example_has_every_key() {
     let mut known = BTreeSet::new();
-    TaskYaml::deserialize(Keys { path: String::new(), found: &mut known }).unwrap();
+    TaskYaml::deserialize(KeyCollector { path: String::new(), found: &mut known }).unwrap();
     assert!(known.len() > 120 && known.contains("/validators/*/mode"), "{known:?}");
-    let tree = serde_json::to_value(crate::config::tree(EXAMPLE).unwrap()).unwrap();
+    let tree = serde_json::to_value(crate::config::parse_yaml_tree(EXAMPLE).unwrap()).unwrap();
     let mut present = BTreeSet::new();
-    keys(&tree, "", &known, &mut present);
+    collect_key_paths(&tree, "", &known, &mut present);
     // Inline blocks and the legacy list name have the same keys as their sections.
     let elsewhere = [
         ("/mysql-instances/*/mydumper/", "/mydumpers/*/"),

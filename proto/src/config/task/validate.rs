@@ -1,17 +1,21 @@
 //! Converts a raw task file to a validated `TaskConfig`.
 
-use super::instance::{Common, Sections, resolve};
-use super::typed::TaskYaml;
-use super::{OnlineDdlConfig, TaskConfig, checks};
-use crate::config::{filled, yaml};
-use crate::error::{Code, Error};
+use super::{
+    OnlineDdlConfig, TaskConfig, checks,
+    instance::{Sections, SharedSettings, resolve_instance},
+    raw::TaskYaml,
+};
+use crate::{
+    config::{non_empty, yaml},
+    error::{Code, Error},
+};
 use schemars::{Schema, schema_for};
 use std::collections::BTreeSet;
 
-const META_SCHEMA: &str = "dm_meta";
+const DEFAULT_META_SCHEMA: &str = "dm_meta";
 /// The default rules match the table names of gh-ost and pt-online-schema-change.
-const SHADOW_TABLES: &str = "^_(.+)_(?:new|gho)$";
-const TRASH_TABLES: &str = "^_(.+)_(?:ghc|del|old)$";
+const DEFAULT_SHADOW_TABLE_RULE: &str = "^_(.+)_(?:new|gho)$";
+const DEFAULT_TRASH_TABLE_RULE: &str = "^_(.+)_(?:ghc|del|old)$";
 
 impl TaskConfig {
     /// Reads and validates a task file.
@@ -21,7 +25,7 @@ impl TaskConfig {
 
     /// Checks only key names and value types, as dmctl does before it sends the file. Returns the task name.
     pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
-        Self::decode(yaml).map(|task| filled(task.name))
+        Self::decode(yaml).map(|task| non_empty(task.name))
     }
 
     /// Returns the JSON schema of a task file.
@@ -36,13 +40,16 @@ impl TaskConfig {
 
 fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     let mut warnings = Vec::new();
-    let name = checks::name(task.name.take())?;
-    let mode = checks::mode(task.task_mode.take())?;
-    let shard_mode =
-        checks::shard_mode(task.shard_mode.take(), task.is_sharding, task.strict_optimistic_shard_mode)?;
+    let name = checks::validate_task_name(task.name.take())?;
+    let mode = checks::parse_task_mode(task.task_mode.take())?;
+    let shard_mode = checks::parse_shard_mode(
+        task.shard_mode.take(),
+        task.is_sharding,
+        task.strict_optimistic_shard_mode,
+    )?;
     let items = task.ignore_checking_items.take().unwrap_or_default();
-    checks::ignored_items(&items)?;
-    let timezone = checks::timezone(task.timezone.take())?;
+    checks::validate_ignored_checks(&items)?;
+    let timezone = checks::validate_timezone(task.timezone.take())?;
     match task.collation_compatible.as_deref().unwrap_or("loose") {
         // In both modes, table definitions keep the collations that they have on the source.
         "loose" | "strict" | "" => {}
@@ -54,17 +61,17 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     if task.column_mappings.as_ref().is_some_and(|m| !m.is_empty()) {
         return Err(Code::ColumnMappingRemoved.error("task: `column-mappings` is not supported"));
     }
-    let online_ddl = online_ddl(&task, &mut warnings)?;
-    deprecated(&task, &mut warnings);
+    let online_ddl = validate_online_ddl(&task, &mut warnings)?;
+    warn_about_deprecated_keys(&task, &mut warnings);
 
     let target = task.target_database.take();
     let target = target.ok_or_else(|| Code::TargetMissing.error("task: `target-database` is missing"))?;
     let (target, session) = target.validate("target-database", &mut warnings)?;
-    super::session::check(&session, &mut warnings)?;
-    let common = Common {
+    super::session::validate_session(&session, &mut warnings)?;
+    let common = SharedSettings {
         name: name.clone(),
         mode,
-        meta_schema: filled(task.meta_schema.take()).unwrap_or_else(|| META_SCHEMA.to_owned()),
+        meta_schema: non_empty(task.meta_schema.take()).unwrap_or_else(|| DEFAULT_META_SCHEMA.to_owned()),
         case_sensitive: task.case_sensitive.unwrap_or(false),
         target,
         session,
@@ -82,21 +89,24 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     let mut seen = BTreeSet::new();
     let mut subtasks = Vec::new();
     for instance in instances {
-        let subtask = resolve(instance.unwrap_or_default(), &common, &mut sections, &mut warnings)?;
+        let subtask = resolve_instance(instance.unwrap_or_default(), &common, &mut sections, &mut warnings)?;
         if !seen.insert(subtask.source_id.clone()) {
             let message = format!("mysql-instances: source `{}` is listed twice", subtask.source_id);
             return Err(Code::InstanceRepeated.error(message));
         }
         subtasks.push(subtask);
     }
-    sections.refuse_unused(&mut warnings)?;
-    warnings.extend(super::extracts::differences(&subtasks));
+    sections.reject_unused(&mut warnings)?;
+    warnings.extend(super::extracts::extract_mismatch_warnings(&subtasks));
     dedup(&mut warnings);
     Ok(TaskConfig { name, mode, ignore_checks: common.ignore_checks, subtasks, warnings })
 }
 
 /// Validates the online DDL settings. Returns `None` if `online-ddl` is disabled.
-fn online_ddl(task: &TaskYaml, warnings: &mut Vec<String>) -> Result<Option<OnlineDdlConfig>, Error> {
+fn validate_online_ddl(
+    task: &TaskYaml,
+    warnings: &mut Vec<String>,
+) -> Result<Option<OnlineDdlConfig>, Error> {
     let scheme = task.online_ddl_scheme.as_deref().unwrap_or_default();
     if !["", "gh-ost", "pt"].contains(&scheme) {
         let message = format!("online-ddl-scheme `{scheme}` is unknown");
@@ -104,10 +114,12 @@ fn online_ddl(task: &TaskYaml, warnings: &mut Vec<String>) -> Result<Option<Onli
     }
     let rules = |given: &Option<Vec<String>>, default: &str| match given.as_deref().unwrap_or_default() {
         [] => Ok(vec![default.to_owned()]),
-        given => given.iter().map(|rule| checks::online_ddl_rule(rule)).collect::<Result<Vec<_>, _>>(),
+        given => {
+            given.iter().map(|rule| checks::validate_online_ddl_rule(rule)).collect::<Result<Vec<_>, _>>()
+        }
     };
-    let shadow = rules(&task.shadow_table_rules, SHADOW_TABLES)?;
-    let trash = rules(&task.trash_table_rules, TRASH_TABLES)?;
+    let shadow = rules(&task.shadow_table_rules, DEFAULT_SHADOW_TABLE_RULE)?;
+    let trash = rules(&task.trash_table_rules, DEFAULT_TRASH_TABLE_RULE)?;
     if !scheme.is_empty() {
         warnings.push("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned());
     }
@@ -115,7 +127,7 @@ fn online_ddl(task: &TaskYaml, warnings: &mut Vec<String>) -> Result<Option<Onli
     Ok(on.then_some(OnlineDdlConfig { shadow, trash }))
 }
 
-fn deprecated(task: &TaskYaml, warnings: &mut Vec<String>) {
+fn warn_about_deprecated_keys(task: &TaskYaml, warnings: &mut Vec<String>) {
     let asynchronous = task.experimental.as_ref().and_then(|e| e.async_checkpoint_flush);
     let keys = [
         ("enable-heartbeat", task.enable_heartbeat == Some(true)),

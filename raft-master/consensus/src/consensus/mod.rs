@@ -35,9 +35,9 @@ use crate::{
 };
 
 /// Timeout for admitting a new member, which includes waiting for it to catch up.
-pub(crate) const ADMISSION_DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of the entire shutdown: a hung disk must not keep the process alive.
-const STOP_DEADLINE: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A committed command's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl<M: Machine> Consensus<M> {
         if size > max {
             return Err(ProposeError::TooLarge { size, max });
         }
-        self.alive().map_err(ProposeError::Fatal)?;
+        self.ensure_running().map_err(ProposeError::Fatal)?;
         let permits = u32::try_from(size.max(1)).unwrap_or(u32::MAX);
         let proposal = async {
             // A proposal that times out here was never submitted. The caller cannot tell, so `Unknown` is the
@@ -151,7 +151,7 @@ impl<M: Machine> Consensus<M> {
     /// returns the read index. Success also proves that this member was the leader during the call (Raft's
     /// ReadIndex).
     pub async fn read_barrier(&self) -> Result<u64, ReadError> {
-        self.alive().map_err(ReadError::Fatal)?;
+        self.ensure_running().map_err(ReadError::Fatal)?;
         let barrier = async {
             let linearizer = match self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
                 Ok(linearizer) => linearizer,
@@ -199,7 +199,7 @@ impl<M: Machine> Consensus<M> {
 
     /// Returns the lowest command version among the voters, and the name of a voter that has it. The error
     /// names a voter that did not respond.
-    pub async fn least_version(&self) -> Result<(u64, String), String> {
+    pub async fn min_voter_version(&self) -> Result<(u64, String), String> {
         let inner = &self.inner;
         let mut least = (inner.version, inner.identity.node.name.clone());
         for member in self.members().into_iter().filter(|m| m.voter && m.id != inner.identity.node_id) {
@@ -225,7 +225,7 @@ impl<M: Machine> Consensus<M> {
     /// `election_max`. While this is false, a leader must not send anything to workers.
     pub fn quorum_fresh(&self) -> bool {
         let Ok(leader) = self.inner.raft.as_leader() else { return false };
-        if self.alive().is_err() || !self.inner.leadership.borrow().is_leader {
+        if self.ensure_running().is_err() || !self.inner.leadership.borrow().is_leader {
             return false;
         }
         let alone = self.inner.raft.voter_ids().all(|id| id == self.inner.identity.node_id);
@@ -234,8 +234,8 @@ impl<M: Machine> Consensus<M> {
 
     /// Returns whether this member is a leader with a majority, or was contacted by a leader in the last
     /// `within`. The vote on disk also names a leader, but after a restart that leader may be long gone.
-    pub fn hears_leader(&self, within: Duration) -> bool {
-        self.quorum_fresh() || self.inner.identity.hears_leader(within)
+    pub fn has_leader_contact(&self, within: Duration) -> bool {
+        self.quorum_fresh() || self.inner.identity.has_leader_contact(within)
     }
 
     /// Triggers a snapshot, after which the log is purged.
@@ -263,7 +263,7 @@ impl<M: Machine> Consensus<M> {
     /// Idempotent.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
-        let deadline = tokio::time::Instant::now() + STOP_DEADLINE;
+        let deadline = tokio::time::Instant::now() + SHUTDOWN_TIMEOUT;
         if inner.stopped.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -293,7 +293,7 @@ impl<M: Machine> Consensus<M> {
     }
 
     /// Fails with the reason if this member was shut down or has a fatal error.
-    pub(crate) fn alive(&self) -> Result<(), String> {
+    pub(crate) fn ensure_running(&self) -> Result<(), String> {
         if self.inner.stopped.load(Ordering::Acquire) {
             return Err("shut down".into());
         }

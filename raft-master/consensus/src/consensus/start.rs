@@ -17,16 +17,16 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-use super::{ADMISSION_DEADLINE, Consensus, Inner};
+use super::{ADMISSION_TIMEOUT, Consensus, Inner};
 use crate::{
     ConsensusConfig, FatalError, Machine, StartError,
     bootstrap::Bootstrap,
-    disk, distance,
+    disk,
     fatal::FatalFlag,
     identity::Identity,
-    joint, leadership,
+    joint_membership, latency, leadership,
     network::{self, Channels, NetworkFactory, PeerService},
-    snapshot::SnapshotFolder,
+    snapshot::SnapshotDir,
     state::AppliedState,
     store::{Log, Watchdog},
     timers::Timers,
@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// Timeout for sending and installing a snapshot.
-const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<M: Machine> Consensus<M> {
     /// Opens the data directory and starts the member and its peer service. Requires a multi-threaded
@@ -65,7 +65,7 @@ impl<M: Machine> Consensus<M> {
         let fatal_flag = FatalFlag::new();
         let opening = {
             let (config, fatal_flag) = (config.clone(), fatal_flag.clone());
-            move || open(&config, machine, fatal_flag)
+            move || open_storage(&config, machine, fatal_flag)
         };
         let opened = disk::blocking(opening).await;
         let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
@@ -89,13 +89,13 @@ impl<M: Machine> Consensus<M> {
         let watchdog = match store.write_timers() {
             write_timers if write_timers.is_empty() => None,
             write_timers => Some(
-                Watchdog::start(write_timers, config.append_bound, fatal_flag.clone(), config.last_resort)
+                Watchdog::start(write_timers, config.append_timeout, fatal_flag.clone(), config.force_exit)
                     .map_err(|error| StartError::io("cannot start the disk watchdog", error))?,
             ),
         };
 
         let stop = CancellationToken::new();
-        let (leadership_task, leadership) = leadership::follow(
+        let (leadership_task, leadership) = leadership::watch_leadership(
             raft.metrics(),
             identity.node_id,
             channels.clone(),
@@ -108,7 +108,7 @@ impl<M: Machine> Consensus<M> {
             identity: identity.clone(),
             channels: channels.clone(),
             timeout: config.peer_timeout,
-            admission: ADMISSION_DEADLINE,
+            admission_timeout: ADMISSION_TIMEOUT,
             version,
             evicted: evicted.clone(),
         };
@@ -127,8 +127,8 @@ impl<M: Machine> Consensus<M> {
             initial_cluster: config.initial_cluster.clone(),
             join: config.join.clone(),
             timeout: config.peer_timeout,
-            admission: ADMISSION_DEADLINE,
-            contact_time: (network::CONNECT + config.election_max)
+            admission_timeout: ADMISSION_TIMEOUT,
+            contact_time: (network::MIN_CONNECT_TIMEOUT + config.election_max)
                 .max(config.quiet_period() + config.heartbeat),
             fatal_flag: fatal_flag.clone(),
         };
@@ -157,8 +157,13 @@ impl<M: Machine> Consensus<M> {
                 }
             }
         };
-        let finishing = joint::finish(raft.clone(), config.election_max);
-        let measuring = distance::warn(raft.clone(), identity.clone(), channels.clone(), config.clone());
+        let finishing = joint_membership::complete_interrupted_changes(raft.clone(), config.election_max);
+        let measuring = latency::warn_about_high_latency(
+            raft.clone(),
+            identity.clone(),
+            channels.clone(),
+            config.clone(),
+        );
         let until_stop = stop.clone().run_until_cancelled_owned(futures::future::join(finishing, measuring));
         let tasks = vec![
             tokio::spawn(leadership_task),
@@ -189,15 +194,15 @@ impl<M: Machine> Consensus<M> {
     }
 }
 
-type Opened<M> = (Arc<Identity>, Log, AppliedState<M>);
+type OpenedStorage<M> = (Arc<Identity>, Log, AppliedState<M>);
 
 /// Opens the data directory and the log, and restores `machine` from the newest snapshot. Blocks on disk I/O.
-fn open<M: Machine>(
+fn open_storage<M: Machine>(
     config: &ConsensusConfig,
     mut machine: M,
     fatal_flag: FatalFlag,
-) -> Result<Opened<M>, StartError> {
-    crate::preflight::check(config, &mut machine)?;
+) -> Result<OpenedStorage<M>, StartError> {
+    crate::preflight::check_stored_formats(config, &mut machine)?;
     #[cfg(not(feature = "simulation"))]
     let (dir, store) = {
         let dir = crate::data_dir::DataDir::open(&config.data_dir, &config.name)?;
@@ -207,7 +212,7 @@ fn open<M: Machine>(
     #[cfg(feature = "simulation")]
     let (dir, store) = Log::open(config, &fatal_flag)?;
     let cluster = watch::channel(dir.member().cluster_id.clone()).0;
-    let snapshots = SnapshotFolder::new(dir.path().join("snapshots"));
+    let snapshots = SnapshotDir::new(dir.path().join("snapshots"));
     let purged = store.ends().1;
     let state = AppliedState::open(snapshots, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
     let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
@@ -224,11 +229,11 @@ fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
         cluster_name: "raft-dm".into(),
         // openraft also uses this interval as the heartbeat timeout. `Timers` sends the heartbeats in
         // between.
-        heartbeat_interval: millis(config.heartbeat_deadline()),
+        heartbeat_interval: millis(config.heartbeat_timeout()),
         quorum_loss_probe_interval: Some(millis(config.quiet_period())),
         election_timeout_min: millis(config.election_min),
         election_timeout_max: millis(config.election_max),
-        install_snapshot_timeout: millis(SNAPSHOT_DEADLINE),
+        install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         // A follower gets a snapshot only if it needs entries that are no longer in the log.
         replication_lag_threshold: config.snapshot_every.max(config.log_keep) + config.log_keep,

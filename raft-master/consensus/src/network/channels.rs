@@ -22,15 +22,15 @@ pub enum Purpose {
 }
 
 /// The connect timeout, unless the lease is longer.
-pub const CONNECT: Duration = Duration::from_secs(1);
+pub const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of cached connections. It keeps connections to outdated addresses from accumulating.
-const MAX_OPEN: usize = 128;
+const MAX_OPEN_CHANNELS: usize = 128;
 
 /// The open connections, and the addresses of the members.
 #[derive(Debug)]
 pub struct Channels {
     security: Security,
-    connect: Duration,
+    connect_timeout: Duration,
     open: Mutex<HashMap<(String, Purpose), Channel>>,
     /// The addresses in the newest membership. openraft keeps its clients when only an address changes.
     addresses: Mutex<HashMap<u64, String>>,
@@ -41,10 +41,10 @@ pub struct Channels {
 impl Channels {
     /// Creates an empty connection cache.
     pub fn new(security: Security, lease: Duration) -> Self {
-        let connect = CONNECT.max(lease);
+        let connect_timeout = MIN_CONNECT_TIMEOUT.max(lease);
         Self {
             security,
-            connect,
+            connect_timeout,
             open: Mutex::default(),
             addresses: Mutex::default(),
             moved: Mutex::default(),
@@ -61,7 +61,7 @@ impl Channels {
     }
 
     /// Records that member `id`, which the membership lists at `from`, was found at `to`.
-    pub fn moved(&self, id: u64, from: &str, to: &str) {
+    pub fn record_move(&self, id: u64, from: &str, to: &str) {
         let mut moved = self.moved.lock();
         moved.insert(id, (from.to_owned(), to.to_owned()));
     }
@@ -82,7 +82,7 @@ impl Channels {
             return Ok(channel.clone());
         }
         let channel = Endpoint::from_shared(format!("http://{addr}"))?
-            .connect_timeout(self.connect)
+            .connect_timeout(self.connect_timeout)
             .tcp_nodelay(true)
             .tcp_keepalive(Some(Duration::from_secs(5)))
             // Without keep-alive pings, a connection whose packets are dropped would look alive for ever.
@@ -90,7 +90,7 @@ impl Channels {
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
         let channel = self.security.connect_lazy(channel);
-        if open.len() >= MAX_OPEN {
+        if open.len() >= MAX_OPEN_CHANNELS {
             open.clear();
         }
         open.insert(key, channel.clone());
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_member_can_move_back_to_its_previous_address() {
-        let channels = Channels::new(Security::default(), CONNECT);
+        let channels = Channels::new(Security::default(), MIN_CONNECT_TIMEOUT);
         let set_members = |peer_addr: &str| {
             let (name, client_addr) = ("m1".to_owned(), String::new());
             channels.set_members(&[Member {
@@ -121,7 +121,7 @@ mod tests {
             }]);
         };
         set_members("a:1");
-        channels.moved(1, "a:1", "b:1");
+        channels.record_move(1, "a:1", "b:1");
         assert_eq!(channels.address(1).as_deref(), Some("b:1"));
         for now in ["b:1", "a:1"] {
             set_members(now);

@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Fails if entries and snapshots are being held back because this leader has lost its majority.
-    fn unless_quiet(&self) -> Rpc<()> {
+    fn ensure_not_quiet(&self) -> Rpc<()> {
         match self.purpose != Purpose::Heartbeat && self.factory.quiet.load(Ordering::Relaxed) {
             true => Err(unreachable(&Malformed(
                 "this leader has lost its majority and has paused replication to allow an election",
@@ -127,7 +127,7 @@ impl Client {
         }
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         request: VoteRequest<TypeConfig>,
         option: &RPCOption,
@@ -166,7 +166,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        self.unless_quiet()?;
+        self.ensure_not_quiet()?;
         let message = pb::AppendRequest {
             header: self.header()?,
             vote: Some(codec::vote_to_pb(&request.vote)),
@@ -203,7 +203,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_vote(request, &option, false).await
+        self.request_vote(request, &option, false).await
     }
 
     async fn pre_vote(
@@ -211,7 +211,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_vote(request, &option, true).await
+        self.request_vote(request, &option, true).await
     }
 
     async fn full_snapshot(
@@ -221,7 +221,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.unless_quiet()?;
+        self.ensure_not_quiet()?;
         let header = self.header()?;
         let cluster_id = self.factory.identity.cluster_id().unwrap_or_default();
         let first = pb::SnapshotChunk {

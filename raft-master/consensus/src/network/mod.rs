@@ -5,7 +5,7 @@ mod client;
 mod hello;
 mod server;
 
-pub use channels::{CONNECT, Channels, Purpose, peer_client};
+pub use channels::{Channels, MIN_CONNECT_TIMEOUT, Purpose, peer_client};
 pub use client::NetworkFactory;
 pub use hello::hello;
 pub use server::{PeerService, serve};

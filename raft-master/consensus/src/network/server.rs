@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// Timeout for receiving the next chunk of a snapshot.
-const CHUNK_WAIT: Duration = Duration::from_secs(10);
+const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The peer service of one member.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub struct PeerService<M: Machine> {
     /// Timeout of a request to another member.
     pub timeout: Duration,
     /// Timeout of a join request.
-    pub admission: Duration,
+    pub admission_timeout: Duration,
     /// The newest command version that the state machine supports.
     pub version: u64,
     /// Whether an operator has told this member not to stand for election.
@@ -75,7 +75,7 @@ where
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE);
     let only_nodes = move |request: Request<()>| {
-        security.only_nodes(request.extensions().get::<Caller>())?;
+        security.require_node(request.extensions().get::<Caller>())?;
         Ok(request)
     };
     let service = Routes::new(InterceptedService::new(service, only_nodes));
@@ -102,7 +102,7 @@ fn malformed(error: Malformed) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn stopped(error: impl std::fmt::Display) -> Status {
+fn stopped_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("this member has stopped: {error}"))
 }
 
@@ -124,7 +124,7 @@ fn vote_response(response: VoteResponse<TypeConfig>) -> Response<pb::VoteRespons
 
 impl<M: Machine> PeerService<M> {
     /// Returns whether this member is the leader and a majority has acknowledged it recently.
-    fn leads(&self) -> bool {
+    fn is_confirmed_leader(&self) -> bool {
         let Ok(leader) = self.raft.as_leader() else { return false };
         let alone = self.raft.voter_ids().all(|id| id == self.identity.node_id);
         alone || leader.last_quorum_acked().is_some_and(|at| at.elapsed() < self.timeout)
@@ -146,7 +146,7 @@ impl<M: Machine> Peer for PeerService<M> {
             knows_you: membership.get_node(&from).is_some(),
             version: self.version,
             evicted: self.evicted.load(Ordering::Relaxed),
-            leads: self.leads(),
+            leads: self.is_confirmed_leader(),
         }))
     }
 
@@ -154,7 +154,7 @@ impl<M: Machine> Peer for PeerService<M> {
         let (channels, timeout) = (&self.channels, self.timeout);
         let request = request.into_inner();
         let admission = admission::admit_member(&self.raft, &self.identity, channels, timeout, request);
-        match tokio::time::timeout(self.admission, admission).await {
+        match tokio::time::timeout(self.admission_timeout, admission).await {
             Ok(response) => response.map(Response::new),
             Err(_) => Err(Status::deadline_exceeded(
                 "timed out waiting for the new member to catch up; the join can be retried",
@@ -164,8 +164,8 @@ impl<M: Machine> Peer for PeerService<M> {
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        self.identity.admit(request.header.take()).await?;
-        Ok(vote_response(self.raft.vote(vote_request(request)?).await.map_err(stopped)?))
+        self.identity.check_header(request.header.take()).await?;
+        Ok(vote_response(self.raft.vote(vote_request(request)?).await.map_err(stopped_status)?))
     }
 
     async fn pre_vote(
@@ -173,8 +173,8 @@ impl<M: Machine> Peer for PeerService<M> {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        self.identity.admit(request.header.take()).await?;
-        Ok(vote_response(self.raft.pre_vote(vote_request(request)?).await.map_err(stopped)?))
+        self.identity.check_header(request.header.take()).await?;
+        Ok(vote_response(self.raft.pre_vote(vote_request(request)?).await.map_err(stopped_status)?))
     }
 
     async fn append(
@@ -182,8 +182,8 @@ impl<M: Machine> Peer for PeerService<M> {
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
         let request = request.into_inner();
-        self.identity.admit(request.header).await?;
-        self.identity.leader_called();
+        self.identity.check_header(request.header).await?;
+        self.identity.record_leader_contact();
         let entries: Result<Vec<_>, _> = request.entries.into_iter().map(codec::entry_from_pb).collect();
         let request = AppendEntriesRequest {
             vote: codec::vote_from_pb(request.vote).map_err(malformed)?,
@@ -192,7 +192,7 @@ impl<M: Machine> Peer for PeerService<M> {
             leader_commit: request.leader_commit.map(codec::log_id_from_pb),
         };
         use pb::append_response::Result as Answer;
-        let result = match self.raft.append_entries(request).await.map_err(stopped)? {
+        let result = match self.raft.append_entries(request).await.map_err(stopped_status)? {
             AppendEntriesResponse::Success => Answer::Success(true),
             AppendEntriesResponse::PartialSuccess(matching) => {
                 Answer::Partial(pb::PartialSuccess { matching: matching.as_ref().map(codec::log_id_to_pb) })
@@ -210,9 +210,9 @@ impl<M: Machine> Peer for PeerService<M> {
         let mut chunks = request.into_inner();
         let timed_out =
             |_| Status::deadline_exceeded("timed out waiting for the next chunk of the Raft snapshot");
-        let first = tokio::time::timeout(CHUNK_WAIT, chunks.next()).await.map_err(timed_out)?;
+        let first = tokio::time::timeout(SNAPSHOT_CHUNK_TIMEOUT, chunks.next()).await.map_err(timed_out)?;
         let first = first.ok_or_else(|| Status::invalid_argument("the Raft snapshot stream is empty"))??;
-        self.identity.admit(first.header).await?;
+        self.identity.check_header(first.header).await?;
         let vote = codec::vote_from_pb(first.vote).map_err(malformed)?;
         let header =
             first.meta.ok_or_else(|| Status::invalid_argument("the Raft snapshot has no metadata"))?;
@@ -220,7 +220,9 @@ impl<M: Machine> Peer for PeerService<M> {
             return Err(Status::resource_exhausted("the Raft snapshot exceeds the limit of 1 GiB"));
         }
         let mut data = first.data;
-        while let Some(chunk) = tokio::time::timeout(CHUNK_WAIT, chunks.next()).await.map_err(timed_out)? {
+        while let Some(chunk) =
+            tokio::time::timeout(SNAPSHOT_CHUNK_TIMEOUT, chunks.next()).await.map_err(timed_out)?
+        {
             data.extend_from_slice(&chunk?.data);
             if data.len() as u64 > header.data_bytes {
                 return Err(Status::invalid_argument("the Raft snapshot is longer than its declared size"));
@@ -229,7 +231,7 @@ impl<M: Machine> Peer for PeerService<M> {
         snapshot::check_data(&header, &data).map_err(Status::data_loss)?;
         let meta = codec::snapshot_meta_from_pb(header).map_err(malformed)?;
         let snapshot = Snapshot { meta, snapshot: SnapshotData::from(data) };
-        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped_status)?;
         Ok(Response::new(pb::SnapshotResponse { vote: Some(codec::vote_to_pb(&response.vote)) }))
     }
 
@@ -238,11 +240,11 @@ impl<M: Machine> Peer for PeerService<M> {
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::TransferResponse>, Status> {
         let request = request.into_inner();
-        self.identity.admit(request.header).await?;
+        self.identity.check_header(request.header).await?;
         let from = codec::vote_from_pb(request.from_leader).map_err(malformed)?;
         let last = request.last_log_id.map(codec::log_id_from_pb);
         let request = TransferLeaderRequest::new(from, request.to_node, last);
-        let response = match self.raft.handle_transfer_leader(request).await.map_err(stopped)? {
+        let response = match self.raft.handle_transfer_leader(request).await.map_err(stopped_status)? {
             Ok(()) => pb::TransferResponse::default(),
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
                 pb::TransferResponse { actual_vote: Some(codec::vote_to_pb(&actual)), ..Default::default() }

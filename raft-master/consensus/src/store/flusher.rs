@@ -20,9 +20,9 @@ use crate::{
 };
 
 /// Maximum number of jobs waiting for the disk. The engine limits their size.
-const QUEUE: usize = 16 * 1024;
+const QUEUE_CAPACITY: usize = 16 * 1024;
 /// Maximum number of queued jobs that join one flush.
-const GROUP: usize = 1024;
+const MAX_GROUP_SIZE: usize = 1024;
 
 /// A request that completes once all earlier writes are durable.
 pub enum Job {
@@ -35,7 +35,7 @@ pub enum Job {
 }
 
 /// The files and handles that the flush thread uses.
-pub struct Durable {
+pub struct FlushContext {
     pub db: sled::Db,
     /// A second handle to sled's file, because sled's own flush does not reach the disk on Linux.
     pub file: File,
@@ -44,7 +44,7 @@ pub struct Durable {
     pub fatal_flag: FatalFlag,
 }
 
-impl Durable {
+impl FlushContext {
     /// Makes everything written so far durable.
     pub fn flush(&self) -> io::Result<()> {
         let flush = || self.db.flush();
@@ -81,7 +81,8 @@ impl Durable {
         let mut failed: Option<(io::ErrorKind, String)> = None;
         loop {
             let Ok(first) = jobs.recv() else { return };
-            let group: Vec<Job> = std::iter::once(first).chain(jobs.try_iter().take(GROUP)).collect();
+            let group: Vec<Job> =
+                std::iter::once(first).chain(jobs.try_iter().take(MAX_GROUP_SIZE)).collect();
             if failed.is_none() {
                 let tail = group.iter().rev().find_map(|job| match job {
                     Job::Append { tail, .. } => Some(*tail),
@@ -121,8 +122,8 @@ pub struct Flusher {
 }
 
 impl Flusher {
-    pub fn start(durable: Durable) -> io::Result<Self> {
-        let (sender, jobs) = mpsc::sync_channel(QUEUE);
+    pub fn start(durable: FlushContext) -> io::Result<Self> {
+        let (sender, jobs) = mpsc::sync_channel(QUEUE_CAPACITY);
         let thread =
             std::thread::Builder::new().name("raft-flush".into()).spawn(move || durable.run(&jobs))?;
         Ok(Self { jobs: sender, thread: Mutex::new(Some(thread)) })

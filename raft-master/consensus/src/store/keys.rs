@@ -9,13 +9,13 @@ use prost::Message;
 
 use crate::{
     codec,
-    envelope::{self, Damage},
-    later::Later,
+    envelope::{self, EnvelopeError},
+    later_version::LaterVersion,
     types::Entry,
 };
 
 /// Size of one part of an entry. With its envelope, a part stays under 4 KiB.
-const PART: usize = 4000;
+const PART_BYTES: usize = 4000;
 
 /// Encodes `(index, part)` as a key. Keys sort in log order.
 pub fn key(index: u64, part: u16) -> [u8; 10] {
@@ -38,7 +38,7 @@ pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     let length = u32::try_from(message.encoded_len()).map_err(io::Error::other)?;
     body.extend_from_slice(&length.to_be_bytes());
     message.encode(&mut body).map_err(io::Error::other)?;
-    for (part, bytes) in body.chunks(PART).enumerate() {
+    for (part, bytes) in body.chunks(PART_BYTES).enumerate() {
         let part = u16::try_from(part)
             .map_err(|_| io::Error::other("a Raft log entry exceeds the limit of 250 MB"))?;
         let key = key(entry.log_id.index, part);
@@ -59,7 +59,7 @@ pub enum LogDamage {
         /// The index of the entry.
         index: u64,
         /// What is wrong with the value.
-        damage: Damage,
+        damage: EnvelopeError,
     },
     /// An entry whose parts don't fit together.
     #[error("log entry {index}: {what}")]
@@ -71,7 +71,7 @@ pub enum LogDamage {
     },
     /// The entry is intact, but a later version wrote it.
     #[error(transparent)]
-    Later(#[from] Later),
+    Later(#[from] LaterVersion),
 }
 
 impl From<LogDamage> for io::Error {
@@ -85,20 +85,20 @@ impl From<LogDamage> for io::Error {
 
 /// Reassembles log entries from their consecutive parts.
 #[derive(Default)]
-pub struct Assembler {
+pub struct EntryAssembler {
     index: u64,
     next_part: u16,
     length: usize,
     body: Vec<u8>,
 }
 
-impl Assembler {
+impl EntryAssembler {
     /// Takes the next value in key order; returns the entry that it completes.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Entry>, LogDamage> {
         let (index, part) = split(key).ok_or(LogDamage::Key)?;
         let wrong = |what: &str| LogDamage::Entry { index, what: what.to_owned() };
         let bytes = envelope::open(key, value).map_err(|damage| {
-            match damage.later(&format!("log entry {index}")) {
+            match damage.to_later_version(&format!("log entry {index}")) {
                 Some(later) => later.into(),
                 None => LogDamage::Value { index, damage },
             }
@@ -124,9 +124,10 @@ impl Assembler {
         }
         let message = pb::Entry::decode(self.body.as_slice()).map_err(|error| wrong(&error.to_string()))?;
         if message.payload.is_none() {
-            return Err(
-                Later(format!("log entry {index} is of a kind that this program does not know")).into()
-            );
+            return Err(LaterVersion(format!(
+                "log entry {index} is of a kind that this program does not know"
+            ))
+            .into());
         }
         let entry = codec::entry_from_pb(message).map_err(|error| wrong(&error.to_string()))?;
         if entry.log_id.index != index {
@@ -171,7 +172,7 @@ mod tests {
         }
         tree.apply_batch(batch).unwrap();
         let read = |tree: &sled::Tree| -> Result<Vec<Entry>, LogDamage> {
-            let mut assembler = Assembler::default();
+            let mut assembler = EntryAssembler::default();
             let mut entries = Vec::new();
             for pair in tree.iter() {
                 let (key, value) = pair.unwrap();

@@ -17,10 +17,10 @@ use prost::Message;
 
 use super::{
     Sentinel, WriteTimer,
-    flusher::{Durable, Flusher, Job},
-    keys::{self, Assembler},
+    flusher::{FlushContext, Flusher, Job},
+    keys::{self, EntryAssembler},
     open,
-    trees::{COMMITTED, Found, PURGED, Trees, VOTE, after},
+    trees::{COMMITTED, LogSummary, PURGED, Trees, VOTE, next_index},
 };
 use crate::{
     StartError, codec,
@@ -45,7 +45,7 @@ pub struct LogStore {
 struct Shared {
     trees: Trees,
     sentinel: Arc<Mutex<Sentinel>>,
-    state: Mutex<Found>,
+    state: Mutex<LogSummary>,
     flusher: Flusher,
     write_timers: [WriteTimer; 2],
 }
@@ -67,7 +67,7 @@ impl LogStore {
         }
         let sentinel = Arc::new(Mutex::new(sentinel));
         let write_timers = [WriteTimer::default(), WriteTimer::default()];
-        let durable = Durable {
+        let durable = FlushContext {
             db: trees.db.clone(),
             file,
             sentinel: sentinel.clone(),
@@ -77,7 +77,7 @@ impl LogStore {
         // Entries that were written before a restart and never acknowledged count as durable from now on.
         durable.flush().map_err(io)?;
         if let Some(last) = found.last {
-            durable.sentinel().found_tail(last).map_err(io)?;
+            durable.sentinel().raise_tail_durably(last).map_err(io)?;
         }
         let flusher = Flusher::start(durable).map_err(io)?;
         let store = Self {
@@ -85,10 +85,10 @@ impl LogStore {
         };
         let (last, purged) = store.ends();
         store
-            .remove_before(after(purged))
+            .remove_before(next_index(purged))
             .map_err(|error| StartError::io("cannot remove purged entries from the Raft log", error))?;
         store
-            .remove_from(after(last))
+            .remove_from(next_index(last))
             .map_err(|error| StartError::io("cannot remove truncated entries from the Raft log", error))?;
         Ok(store)
     }
@@ -114,7 +114,7 @@ impl LogStore {
         self.shared.flusher.stop();
     }
 
-    fn state(&self) -> MutexGuard<'_, Found> {
+    fn state(&self) -> MutexGuard<'_, LogSummary> {
         self.shared.state.lock()
     }
 
@@ -127,7 +127,7 @@ impl LogStore {
         self.shared.write_timers[1].time(write)
     }
 
-    fn put<T: Message>(&self, key: &[u8], message: &T) -> io::Result<()> {
+    fn put_metadata<T: Message>(&self, key: &[u8], message: &T) -> io::Result<()> {
         let value = envelope::seal(key, &message.encode_to_vec());
         self.timed(|| self.shared.trees.meta.insert(key, value).map_err(io::Error::other).map(drop))
     }
@@ -135,7 +135,7 @@ impl LogStore {
     /// Removes the entries before index `end`, oldest first.
     fn remove_before(&self, end: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
-        while let Some(batch) = removal(tree.range(..keys::key(end, 0)).keys())? {
+        while let Some(batch) = next_removal_batch(tree.range(..keys::key(end, 0)).keys())? {
             hold(Failpoint::PartPurge);
             self.timed(|| tree.apply_batch(batch).map_err(io::Error::other))?;
         }
@@ -145,7 +145,7 @@ impl LogStore {
     /// Removes the entries from index `start` on, newest first, so that a crash leaves no gap.
     fn remove_from(&self, start: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
-        while let Some(batch) = removal(tree.range(keys::key(start, 0)..).keys().rev())? {
+        while let Some(batch) = next_removal_batch(tree.range(keys::key(start, 0)..).keys().rev())? {
             hold(Failpoint::PartTruncate);
             self.timed(|| tree.apply_batch(batch).map_err(io::Error::other))?;
         }
@@ -160,7 +160,7 @@ impl LogStore {
         }
         let from = Bound::Included(keys::key(start, 0));
         let to = end.map_or(Bound::Unbounded, |end| Bound::Excluded(keys::key(end, 0)));
-        let mut assembler = Assembler::default();
+        let mut assembler = EntryAssembler::default();
         let mut bytes = 0;
         for pair in self.shared.trees.log.range::<[u8; 10], _>((from, to)) {
             let (key, value) = pair.map_err(io::Error::other)?;
@@ -179,7 +179,9 @@ impl LogStore {
 
 /// Returns a batch that removes the leading keys of `found`, or `None` if there are none. A batch is atomic
 /// and covers complete entries, so a crash never leaves a partial entry.
-fn removal(found: impl Iterator<Item = sled::Result<sled::IVec>>) -> io::Result<Option<sled::Batch>> {
+fn next_removal_batch(
+    found: impl Iterator<Item = sled::Result<sled::IVec>>,
+) -> io::Result<Option<sled::Batch>> {
     let mut batch = None;
     let mut entry = None;
     for (count, key) in found.enumerate() {
@@ -235,7 +237,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         hold(Failpoint::BeforeVote);
-        self.put(VOTE, &codec::vote_to_pb(vote))?;
+        self.put_metadata(VOTE, &codec::vote_to_pb(vote))?;
         self.shared.flusher.sync().await?;
         hold(Failpoint::HalfVote);
         self.timed(|| self.sentinel().save_vote(vote))?;
@@ -250,7 +252,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         match committed {
             Some(committed) => {
                 hold(Failpoint::BeforeCommitted);
-                self.put(COMMITTED, &codec::log_id_to_pb(&committed))?;
+                self.put_metadata(COMMITTED, &codec::log_id_to_pb(&committed))?;
                 hold(Failpoint::AfterCommitted);
                 Ok(())
             }
@@ -287,8 +289,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let (last, purged) = self.ends();
-        let start = after(last_log_id);
-        if after(last) <= start {
+        let start = next_index(last_log_id);
+        if next_index(last) <= start {
             return Ok(());
         }
         hold(Failpoint::BeforeTruncate);
@@ -307,7 +309,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// the next start.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         hold(Failpoint::BeforePurge);
-        self.put(PURGED, &codec::log_id_to_pb(&log_id))?;
+        self.put_metadata(PURGED, &codec::log_id_to_pb(&log_id))?;
         hold(Failpoint::HalfPurge);
         {
             let mut state = self.state();

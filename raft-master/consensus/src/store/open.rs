@@ -3,32 +3,33 @@ use std::{fs::File, io, path::Path};
 
 use super::{
     Sentinel,
-    trees::{Found, Trees, catch_panic, open_trees},
+    trees::{LogSummary, Trees, catch_panic, open_trees},
 };
 use crate::{
     StartError,
-    data_dir::{DataDir, REMEDY},
-    later::Later,
+    data_dir::{DataDir, REJOIN_ADVICE},
+    later_version::LaterVersion,
 };
 
 /// Returns the start-up error for a corrupt log, with the workaround.
 fn damaged(path: &Path, what: &str) -> StartError {
-    StartError::Refused(format!("the log in {} is damaged: {what}. {REMEDY}", path.display()))
+    StartError::Refused(format!("the log in {} is damaged: {what}. {REJOIN_ADVICE}", path.display()))
 }
 
 /// Returns the start-up error for a log that cannot be read, because it is corrupt or a later version wrote
 /// it.
 fn unreadable(path: &Path, error: io::Error) -> StartError {
-    match Later::caused(&error) {
+    match LaterVersion::is_cause_of(&error) {
         true => StartError::io(format!("cannot read {}", path.display()), error),
         false => damaged(path, &error.to_string()),
     }
 }
 
 /// Opens the store of a data directory and compares it with the sentinel file.
-pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError> {
+pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, LogSummary), StartError> {
     let path = dir.path().join("log");
-    let refused = |what: String| StartError::Refused(format!("{what} in {}. {REMEDY}", dir.path().display()));
+    let refused =
+        |what: String| StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", dir.path().display()));
     let sentinel = Sentinel::open(&dir.path().join("sentinel")).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => refused(error.to_string()),
         _ => StartError::io(format!("cannot read the sentinel file of {}", dir.path().display()), error),

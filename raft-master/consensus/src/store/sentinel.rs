@@ -15,14 +15,14 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    later::Later,
+    later_version::LaterVersion,
     types::{LogId, Vote, log_id},
 };
 
 /// The format of each record. A record without a `format` field has format 1.
 const FORMAT: u32 = 1;
-const SLOT: usize = 4096;
-const TAIL_SYNC: Duration = Duration::from_secs(1);
+const SLOT_BYTES: usize = 4096;
+const TAIL_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct VoteRecord {
@@ -65,7 +65,7 @@ impl Sentinel {
     /// Creates the sentinel file of a new data directory.
     pub fn create(path: &Path, node_id: u64) -> io::Result<()> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
-        file.set_len(4 * SLOT as u64)?;
+        file.set_len(4 * SLOT_BYTES as u64)?;
         let vote = VoteRecord { seq: 1, node_id, cluster_id: None, vote: None };
         let tail = TailRecord { seq: 1, node_id, tail: None };
         write_slot(&file, 0, &vote)?;
@@ -75,19 +75,19 @@ impl Sentinel {
 
     /// Opens the file; an error of kind `InvalidData` means that it can't be trusted.
     pub fn open(path: &Path) -> io::Result<Self> {
-        Self::of(OpenOptions::new().read(true).write(true).open(path)?)
+        Self::from_file(OpenOptions::new().read(true).write(true).open(path)?)
     }
 
     /// Opens the file like [`Self::open`], but read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
-        Self::of(File::open(path)?)
+        Self::from_file(File::open(path)?)
     }
 
-    fn of(file: File) -> io::Result<Self> {
-        let (vote, vote_slot) = newest(&file, 0, |record: &VoteRecord| record.seq)?;
-        let (tail, tail_slot) = newest(&file, 2, |record: &TailRecord| record.seq)?;
+    fn from_file(file: File) -> io::Result<Self> {
+        let (vote, vote_slot) = newest_record(&file, 0, |record: &VoteRecord| record.seq)?;
+        let (tail, tail_slot) = newest_record(&file, 2, |record: &TailRecord| record.seq)?;
         if vote.node_id != tail.node_id {
-            return Err(damaged("its parts belong to different nodes"));
+            return Err(damaged_error("its parts belong to different nodes"));
         }
         Ok(Self { file, vote, tail, vote_slot, tail_slot, tail_synced: Instant::now() })
     }
@@ -138,14 +138,14 @@ impl Sentinel {
     /// Records that the log is durable up to `tail`. The record itself is synced at most once a second.
     pub fn raise_tail(&mut self, tail: LogId) -> io::Result<()> {
         self.write_tail(Some(tail))?;
-        if self.tail_synced.elapsed() >= TAIL_SYNC {
+        if self.tail_synced.elapsed() >= TAIL_SYNC_INTERVAL {
             self.sync_tail()?;
         }
         Ok(())
     }
 
     /// Durably raises the tail to `tail`, the last entry found in the log at start-up.
-    pub fn found_tail(&mut self, tail: LogId) -> io::Result<()> {
+    pub fn raise_tail_durably(&mut self, tail: LogId) -> io::Result<()> {
         if self.tail() < Some(tail) {
             self.write_tail(Some(tail))?;
             self.sync_tail()?;
@@ -176,7 +176,7 @@ impl Sentinel {
     }
 }
 
-fn damaged(what: &str) -> io::Error {
+fn damaged_error(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the sentinel file is damaged: {what}"))
 }
 
@@ -187,14 +187,16 @@ fn write_slot<T: Serialize>(file: &File, slot: usize, record: &T) -> io::Result<
     bytes.extend_from_slice(&crc32fast::hash(&body).to_be_bytes());
     bytes.extend_from_slice(&length.to_be_bytes());
     bytes.extend_from_slice(&body);
-    file.write_all_at(&bytes, (slot * SLOT) as u64)
+    file.write_all_at(&bytes, (slot * SLOT_BYTES) as u64)
 }
 
 /// Reads the record in a slot. Returns `None` if the slot is empty or torn.
 fn read_slot<T: DeserializeOwned>(file: &File, slot: usize) -> io::Result<Option<T>> {
-    let mut bytes = vec![0; SLOT];
-    match file.read_exact_at(&mut bytes, (slot * SLOT) as u64) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(damaged("it is too short")),
+    let mut bytes = vec![0; SLOT_BYTES];
+    match file.read_exact_at(&mut bytes, (slot * SLOT_BYTES) as u64) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            return Err(damaged_error("it is too short"));
+        }
         other => other?,
     }
     let length = usize::from(u16::from_be_bytes([bytes[4], bytes[5]]));
@@ -202,14 +204,18 @@ fn read_slot<T: DeserializeOwned>(file: &File, slot: usize) -> io::Result<Option
     if crc32fast::hash(body).to_be_bytes() != bytes[..4] {
         return Ok(None);
     }
-    Later::check_json("the sentinel file", body, FORMAT)?;
+    LaterVersion::check_json("the sentinel file", body, FORMAT)?;
     Ok(serde_json::from_slice(body).ok())
 }
 
 /// Returns the newest valid record in a pair of slots, and the slot to write next.
-fn newest<T: DeserializeOwned>(file: &File, base: usize, seq: impl Fn(&T) -> u64) -> io::Result<(T, usize)> {
+fn newest_record<T: DeserializeOwned>(
+    file: &File,
+    base: usize,
+    seq: impl Fn(&T) -> u64,
+) -> io::Result<(T, usize)> {
     match (read_slot::<T>(file, base)?, read_slot::<T>(file, base + 1)?) {
-        (None, None) => Err(damaged("both copies of a record are invalid")),
+        (None, None) => Err(damaged_error("both copies of a record are invalid")),
         (Some(a), None) => Ok((a, 1)),
         (None, Some(b)) => Ok((b, 0)),
         (Some(a), Some(b)) if seq(&a) >= seq(&b) => Ok((a, 1)),
@@ -241,9 +247,9 @@ mod tests {
         assert_eq!(again.tail(), Some(log_id(1, 5)));
         // If the newest vote slot is torn, the older slot counts. The log store also has the vote.
         let newest_slot = again.vote_slot ^ 1;
-        again.file.write_all_at(b"garbage", (newest_slot * SLOT) as u64).unwrap();
+        again.file.write_all_at(b"garbage", (newest_slot * SLOT_BYTES) as u64).unwrap();
         assert_eq!(Sentinel::open(&path).unwrap().vote(), Some(Vote::new_committed(2, 9)));
-        again.file.write_all_at(b"garbage", ((newest_slot ^ 1) * SLOT) as u64).unwrap();
+        again.file.write_all_at(b"garbage", ((newest_slot ^ 1) * SLOT_BYTES) as u64).unwrap();
         assert_eq!(Sentinel::open(&path).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

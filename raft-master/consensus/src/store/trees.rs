@@ -11,10 +11,10 @@ use std::{
 use dm_proto::peer as pb;
 use prost::Message;
 
-use super::keys::{self, Assembler};
+use super::keys::{self, EntryAssembler};
 use crate::{
     StartError, codec, disk, envelope,
-    later::Later,
+    later_version::LaterVersion,
     types::{Entry, LogId, Vote},
 };
 
@@ -22,7 +22,7 @@ pub const VOTE: &[u8] = b"vote";
 pub const PURGED: &[u8] = b"purged";
 pub const COMMITTED: &[u8] = b"committed";
 /// sled releases its lock a moment after the last handle is dropped.
-const LOCK_WAIT: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open store.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct Trees {
 
 /// The vote and the bounds of the log, as verified by a scan.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Found {
+pub struct LogSummary {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     /// The last entry, or `purged` when there is none.
@@ -61,24 +61,25 @@ impl Trees {
             io::Error::new(io::ErrorKind::InvalidData, format!("{name}: {what}"))
         };
         let body = envelope::open(key, &value).map_err(|damage| {
-            damage.later(&format!("the log's `{name}`")).map_or_else(|| bad(&damage), Into::into)
+            damage.to_later_version(&format!("the log's `{name}`")).map_or_else(|| bad(&damage), Into::into)
         })?;
         T::decode(body).map(Some).map_err(|error| bad(&error))
     }
 
     /// Reads and verifies the metadata and every unpurged entry. `tail` is the tail in the sentinel file.
     /// Keys outside the returned bounds are left over from an interrupted purge or truncation.
-    pub fn scan(&self, tail: Option<LogId>) -> io::Result<Found> {
+    pub fn scan(&self, tail: Option<LogId>) -> io::Result<LogSummary> {
         let vote = self.meta::<pb::Vote>(VOTE)?;
-        let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(invalid)?;
+        let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(invalid_data)?;
         let purged = self.meta::<pb::LogId>(PURGED)?.map(codec::log_id_from_pb);
         let committed = self.meta::<pb::LogId>(COMMITTED)?.map(codec::log_id_from_pb);
         let mut last: Option<LogId> = None;
-        let gap = self.walk(after(purged), |Entry { log_id: id, .. }| {
+        let gap = self.walk(next_index(purged), |Entry { log_id: id, .. }| {
             match last.replace(id).is_some_and(|before| id.leader_id < before.leader_id) {
-                true => {
-                    Err(invalid(format!("log entry {} has a lower term than the previous entry", id.index)))
-                }
+                true => Err(invalid_data(format!(
+                    "log entry {} has a lower term than the previous entry",
+                    id.index
+                ))),
                 false => Ok(true),
             }
         })?;
@@ -87,19 +88,22 @@ impl Trees {
             // Earlier versions lowered the sentinel's tail and then truncated from the front. If that was
             // interrupted, the gap starts right after the tail, nothing in or after the gap is committed, and
             // the rest of the log is intact.
-            let truncated =
-                last == tail && after(committed) <= gap.start && self.walk(gap.end, |_| Ok(true))?.is_none();
+            let truncated = last == tail
+                && next_index(committed) <= gap.start
+                && self.walk(gap.end, |_| Ok(true))?.is_none();
             if !truncated {
-                return Err(missing(&gap));
+                return Err(missing_entries_error(&gap));
             }
         }
-        Ok(Found { vote, purged, last })
+        Ok(LogSummary { vote, purged, last })
     }
 
     /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads them, and would report damage
     /// there as an I/O error.
     pub fn check_purged_pages(&self, purged: Option<LogId>) -> io::Result<()> {
-        self.log.range(..keys::key(after(purged), 0)).try_for_each(|pair| pair.map(drop).map_err(invalid))
+        self.log
+            .range(..keys::key(next_index(purged), 0))
+            .try_for_each(|pair| pair.map(drop).map_err(invalid_data))
     }
 
     /// Calls `visit` with consecutive entries from index `next` until it returns false. If the entries end at
@@ -109,9 +113,9 @@ impl Trees {
         mut next: u64,
         mut visit: impl FnMut(Entry) -> io::Result<bool>,
     ) -> io::Result<Option<Range<u64>>> {
-        let mut assembler = Assembler::default();
+        let mut assembler = EntryAssembler::default();
         for pair in self.log.range(keys::key(next, 0)..) {
-            let (key, value) = pair.map_err(invalid)?;
+            let (key, value) = pair.map_err(invalid_data)?;
             if let Some((index, part)) = keys::split(&key)
                 && (index, part) != (next, 0)
                 && assembler.finish().is_ok()
@@ -141,16 +145,16 @@ impl Trees {
 }
 
 /// Returns the index of the entry after `id`, or 0 for `None`.
-pub fn after(id: Option<LogId>) -> u64 {
+pub fn next_index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
 
-fn invalid(what: impl ToString) -> io::Error {
+fn invalid_data(what: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_string())
 }
 
-fn missing(gap: &Range<u64>) -> io::Error {
-    invalid(format!("log entries {} to {} are missing", gap.start, gap.end - 1))
+fn missing_entries_error(gap: &Range<u64>) -> io::Error {
+    invalid_data(format!("log entries {} to {} are missing", gap.start, gap.end - 1))
 }
 
 /// Creates an empty log store and syncs it to disk.
@@ -174,7 +178,7 @@ pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(f)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        invalid(format!("{what} panicked: {}", text.unwrap_or_default()))
+        invalid_data(format!("{what} panicked: {}", text.unwrap_or_default()))
     })
 }
 
@@ -198,16 +202,17 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
             Ok(Err(sled::Error::Io(error))) => error,
             // No release used an older sled, so a different version must be a later one.
             Ok(Err(sled::Error::Unsupported(text))) if text.contains("pagecache version") => {
-                return Ok(Err(
-                    Later("the Raft log has the file format of another version of sled".into()).into()
-                ));
+                return Ok(Err(LaterVersion(
+                    "the Raft log has the file format of another version of sled".into(),
+                )
+                .into()));
             }
-            Ok(Err(error)) => return Ok(Err(invalid(error))),
+            Ok(Err(error)) => return Ok(Err(invalid_data(error))),
             Err(panic) => return Ok(Err(panic)),
         };
         let text = error.to_string();
         if text.contains("acquire lock") {
-            if started.elapsed() > LOCK_WAIT {
+            if started.elapsed() > LOCK_TIMEOUT {
                 return Err(StartError::InUse(path.display().to_string()));
             }
             // This process has the lock of the data directory, so sled's lock is left from an instance that is being closed.
@@ -215,7 +220,7 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
         } else if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::StorageFull {
             return Err(StartError::io("cannot open the Raft log", error));
         } else {
-            return Ok(Err(invalid(text)));
+            return Ok(Err(invalid_data(text)));
         }
     }
 }
@@ -228,18 +233,19 @@ pub fn entries_after(
     (last, tail): (Option<LogId>, Option<LogId>),
     mut visit: impl FnMut(Entry) -> bool,
 ) -> io::Result<()> {
-    let unopened = |error: &dyn std::fmt::Display| invalid(format!("cannot open the Raft log: {error}"));
+    let unopened = |error: &dyn std::fmt::Display| invalid_data(format!("cannot open the Raft log: {error}"));
     let trees = open_trees(path).map_err(|error| unopened(&error))?;
-    let trees = trees.map_err(|error| if Later::caused(&error) { error } else { unopened(&error) })?;
+    let trees =
+        trees.map_err(|error| if LaterVersion::is_cause_of(&error) { error } else { unopened(&error) })?;
     let end = match catch_panic("reading the log", || trees.scan(tail)).and_then(|found| found) {
-        Ok(found) => after(found.last),
-        Err(error) if Later::caused(&error) => return Err(error),
+        Ok(found) => next_index(found.last),
+        Err(error) if LaterVersion::is_cause_of(&error) => return Err(error),
         // The damage may be in entries that are not needed.
         Err(_) => u64::MAX,
     };
-    let walk = || trees.walk(after(last), |entry| Ok(entry.log_id.index < end && visit(entry)));
+    let walk = || trees.walk(next_index(last), |entry| Ok(entry.log_id.index < end && visit(entry)));
     match catch_panic("reading the log", walk)?? {
-        Some(gap) if gap.start < end => Err(missing(&gap)),
+        Some(gap) if gap.start < end => Err(missing_entries_error(&gap)),
         _ => Ok(()),
     }
 }

@@ -47,7 +47,7 @@ impl WriteTimer {
 }
 
 /// Time that a process gets to exit gracefully after a fatal error.
-const LAST_RESORT_AFTER: Duration = Duration::from_secs(5);
+const FORCE_EXIT_DELAY: Duration = Duration::from_secs(5);
 
 /// A thread that terminates the process when a write to the log hangs. It is not an async task, because the
 /// disk may block the runtime's threads. It does not log, because the log file may be on the same disk.
@@ -72,7 +72,7 @@ impl Watchdog {
             let mut since: Option<Instant> = None;
             while let Err(mpsc::RecvTimeoutError::Timeout) = stopped.recv_timeout(tick) {
                 if let Some(fatal) = fatal_flag.get() {
-                    if since.get_or_insert_with(Instant::now).elapsed() < LAST_RESORT_AFTER {
+                    if since.get_or_insert_with(Instant::now).elapsed() < FORCE_EXIT_DELAY {
                         continue;
                     }
                     if let Some(end) = force_exit {
@@ -150,7 +150,7 @@ mod tests {
             std::thread::sleep(Duration::from_millis(10));
         }
         assert_eq!(ENDED_WITH.load(Ordering::Acquire), 78, "with the code of the error");
-        assert!(started.elapsed() >= LAST_RESORT_AFTER);
+        assert!(started.elapsed() >= FORCE_EXIT_DELAY);
         drop(watchdog);
     }
 }

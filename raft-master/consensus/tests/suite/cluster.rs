@@ -5,7 +5,10 @@ use dm_consensus::{Consensus, FatalError, MembershipError, ProposeError, ReadErr
 
 use crate::{
     ledger::{Ledger, POISON},
-    nodes::{applied, configs, eventually, holds, leader, ledger, put, refused, start, start_all, stop_all},
+    nodes::{
+        configs, eventually, has_applied, leader, ledger, put, refused, start, start_all, stop_all,
+        wait_for_applied,
+    },
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -26,8 +29,8 @@ async fn three_members_elect_apply_and_survive_the_leader() {
     let cluster = first.cluster_id().unwrap();
     assert_eq!(cluster.len(), 32);
     for node in &nodes {
-        applied(node, done.index).await;
-        assert!(holds(node, b"one"));
+        wait_for_applied(node, done.index).await;
+        assert!(has_applied(node, b"one"));
         assert_eq!(node.cluster_id().as_deref(), Some(cluster.as_str()));
         let members = node.members();
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
@@ -60,8 +63,8 @@ async fn three_members_elect_apply_and_survive_the_leader() {
     let large: Vec<u8> = (0..200 * 1024_u32).map(|at| (at % 251) as u8).collect();
     let done = first.propose(large.clone()).await.unwrap();
     for node in &nodes {
-        applied(node, done.index).await;
-        assert!(holds(node, &large));
+        wait_for_applied(node, done.index).await;
+        assert!(has_applied(node, &large));
     }
     let beyond = configs[0].max_command + 1;
     assert!(matches!(first.propose(vec![0; beyond]).await, Err(ProposeError::TooLarge { .. })));
@@ -79,8 +82,8 @@ async fn three_members_elect_apply_and_survive_the_leader() {
     assert!(second.leadership().borrow().term > term);
     let back = start(gone).await;
     assert_eq!(back.node_id(), id);
-    applied(&back, index).await;
-    assert!(holds(&back, b"one") && holds(&back, &large) && holds(&back, b"two"));
+    wait_for_applied(&back, index).await;
+    assert!(has_applied(&back, b"one") && has_applied(&back, &large) && has_applied(&back, b"two"));
 
     // Leadership is transferred to a named member immediately.
     second.transfer_leader(Some(back.node_id())).await.unwrap();
@@ -98,13 +101,13 @@ async fn a_whole_cluster_restarts_and_a_wiped_member_is_refused() {
     let index = put(&nodes, b"kept").await;
     let term = leader(&nodes).await.leadership().borrow().term;
     for node in &nodes {
-        applied(node, index).await;
+        wait_for_applied(node, index).await;
     }
     stop_all(nodes).await;
     let nodes = start_all(&configs).await;
     let now = leader(&nodes).await;
     assert!(now.leadership().borrow().term > term, "a restart never reuses a term");
-    assert!(holds(&now, b"kept"));
+    assert!(has_applied(&now, b"kept"));
 
     // Member `a` (which founded the cluster) loses its disk and comes back under its old name.
     nodes[0].shutdown().await;
@@ -113,7 +116,7 @@ async fn a_whole_cluster_restarts_and_a_wiped_member_is_refused() {
     drop((now, nodes));
     std::fs::remove_dir_all(&configs[0].data_dir).unwrap();
     let wiped = start(&configs[0]).await;
-    let fatal = tokio::time::timeout(crate::nodes::PATIENCE, wiped.fatal()).await.unwrap();
+    let fatal = tokio::time::timeout(crate::nodes::WAIT_TIMEOUT, wiped.fatal()).await.unwrap();
     assert!(matches!(&fatal, FatalError::Refused(text) if text.contains("--join")), "{fatal}");
     assert_eq!(fatal.exit_code(), 78);
     wiped.shutdown().await;
@@ -155,7 +158,7 @@ async fn an_unknown_command_is_fatal() {
     put(std::slice::from_ref(&node), b"good").await;
     let outcome = node.propose(POISON.to_vec()).await;
     assert!(matches!(outcome, Err(ProposeError::Unknown(_))), "{outcome:?}");
-    let fatal = tokio::time::timeout(crate::nodes::PATIENCE, node.fatal()).await.unwrap();
+    let fatal = tokio::time::timeout(crate::nodes::WAIT_TIMEOUT, node.fatal()).await.unwrap();
     assert!(matches!(&fatal, FatalError::Incompatible(text) if text.contains("later version")), "{fatal}");
     assert!(matches!(node.propose(b"more".to_vec()).await, Err(ProposeError::Fatal(_))));
     assert_eq!(ledger(&node).entries.len(), 1);
@@ -168,7 +171,7 @@ async fn an_unknown_command_is_fatal() {
         Err(StartError::Refused(text)) => assert!(text.contains("later version"), "{text}"),
         Err(other) => panic!("{other}"),
         Ok(node) => {
-            let fatal = tokio::time::timeout(crate::nodes::PATIENCE, node.fatal()).await.unwrap();
+            let fatal = tokio::time::timeout(crate::nodes::WAIT_TIMEOUT, node.fatal()).await.unwrap();
             assert!(matches!(fatal, FatalError::Incompatible(_)), "{fatal}");
             node.shutdown().await;
         }

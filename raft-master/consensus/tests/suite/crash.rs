@@ -9,7 +9,7 @@ use std::{
 use rand::RngExt as _;
 
 use crate::{
-    ledger::mark,
+    ledger::fingerprint,
     nodes::{configs, leader, start},
 };
 
@@ -39,7 +39,7 @@ async fn crash_child() {
     let held = node.with_state(|ledger, _| ledger.entries.clone());
     report(format!("held {}", held.len()));
     for (number, found) in held.iter().enumerate() {
-        assert_eq!(*found, mark(format!("command {number}").as_bytes()), "wrong order");
+        assert_eq!(*found, fingerprint(format!("command {number}").as_bytes()), "wrong order");
     }
     for number in held.len().. {
         node.propose(format!("command {number}").into_bytes()).await.unwrap();

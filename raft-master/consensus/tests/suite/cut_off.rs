@@ -8,7 +8,7 @@ use std::{
 
 use dm_consensus::{
     StartError, SurvivingState,
-    internals::{DataDir, Entry, FatalFlag, LogStore, SnapshotFolder, Vote, log_id},
+    internals::{DataDir, Entry, FatalFlag, LogStore, SnapshotDir, Vote, log_id},
 };
 use dm_failpoints::Failpoint;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
@@ -31,7 +31,7 @@ const KEPT: u64 = 1;
 
 /// Returns an entry of 151 parts, so that a batch of 512 keys ends inside an entry. Entry 6 has more than 512
 /// parts.
-fn large(index: u64) -> Entry {
+fn large_entry(index: u64) -> Entry {
     entry(1, index, if index == 6 { 2_200_000 } else { 600_000 })
 }
 
@@ -40,26 +40,26 @@ fn open(path: &Path) -> Result<(LogStore, DataDir), StartError> {
     Ok((LogStore::open(&dir, FatalFlag::new())?, dir))
 }
 
-async fn filled(path: PathBuf) -> PathBuf {
+async fn create_filled_store(path: PathBuf) -> PathBuf {
     let (mut store, _dir) = open(&path).unwrap();
     store.save_committed(Some(log_id(1, KEPT))).await.unwrap();
-    store.blocking_append((0..ENTRIES).map(large)).await.unwrap();
+    store.blocking_append((0..ENTRIES).map(large_entry)).await.unwrap();
     store.close();
     drop(store);
     // Until sled's threads have ended the files can't be copied.
-    drop(raw(&path).await);
+    drop(open_sled(&path).await);
     path
 }
 
-async fn raw(path: &Path) -> sled::Db {
+async fn open_sled(path: &Path) -> sled::Db {
     eventually("the log's lock", async || sled::open(path.join("log")).ok()).await
 }
 
 /// Returns the indexes of the stored entries, and asserts that each has all its parts: earlier versions
 /// reject a partial entry.
-async fn whole_entries(path: &Path) -> Vec<u64> {
+async fn complete_entries(path: &Path) -> Vec<u64> {
     let mut parts = std::collections::BTreeMap::<u64, usize>::new();
-    for key in raw(path).await.open_tree("log").unwrap().iter().keys() {
+    for key in open_sled(path).await.open_tree("log").unwrap().iter().keys() {
         *parts.entry(u64::from_be_bytes(key.unwrap()[..8].try_into().unwrap())).or_default() += 1;
     }
     for (index, parts) in &parts {
@@ -69,8 +69,8 @@ async fn whole_entries(path: &Path) -> Vec<u64> {
 }
 
 /// Asserts that the store opens with exactly these entries and accepts further appends.
-async fn goes_on(path: &Path, indexes: Range<u64>) {
-    let mut expected: Vec<Entry> = indexes.clone().map(large).collect();
+async fn assert_store_usable(path: &Path, indexes: Range<u64>) {
+    let mut expected: Vec<Entry> = indexes.clone().map(large_entry).collect();
     for index in [indexes.end, indexes.end + 1] {
         let (mut store, _dir) = open(path).unwrap();
         assert_eq!(store.ends().0, expected.last().map(|entry| entry.log_id));
@@ -89,9 +89,9 @@ async fn child() {
     let path = Path::new(path);
     let (armed, held) = (path.join(place), path.join(format!("{place}.held")));
     let (mut store, _dir) = open(path).unwrap();
-    dm_failpoints::hold_in(path).unwrap();
+    dm_failpoints::arm_from_directory(path).unwrap();
     fs::write(&armed, "").unwrap();
-    let (mut removing, purge) = (store.clone(), place == Failpoint::PartPurge.place());
+    let (mut removing, purge) = (store.clone(), place == Failpoint::PartPurge.short_name());
     let removal = std::thread::spawn(move || match purge {
         true => futures::executor::block_on(removing.purge(log_id(1, PURGED))),
         false => futures::executor::block_on(removing.truncate_after(Some(log_id(1, KEPT)))),
@@ -112,15 +112,15 @@ async fn child() {
 }
 
 /// Returns copies of a log whose removal was killed after one batch, after two batches, and so on.
-async fn killed(base: &Path, at: Failpoint) -> Vec<PathBuf> {
-    let original = filled(base.join("original")).await;
+async fn interrupted_copies(base: &Path, at: Failpoint) -> Vec<PathBuf> {
+    let original = create_filled_store(base.join("original")).await;
     let mut copies = Vec::new();
     for batch in 1.. {
         let copy = base.join(format!("batch{batch}"));
         copy_dir(&original, &copy);
         let output = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "cut_off::child"])
-            .env(CHILD, format!("{}\n{}\n{batch}", copy.display(), at.place()))
+            .env(CHILD, format!("{}\n{}\n{batch}", copy.display(), at.short_name()))
             .output()
             .unwrap();
         if output.status.success() {
@@ -136,27 +136,27 @@ async fn killed(base: &Path, at: Failpoint) -> Vec<PathBuf> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_is_killed_between_its_batches() {
     let temp = tempfile::tempdir().unwrap();
-    for copy in killed(temp.path(), Failpoint::PartPurge).await {
-        let left = whole_entries(&copy).await;
+    for copy in interrupted_copies(temp.path(), Failpoint::PartPurge).await {
+        let left = complete_entries(&copy).await;
         assert!((1..=PURGED).contains(&left[0]), "not cut off in the middle: {left:?}");
-        goes_on(&copy, PURGED + 1..ENTRIES).await;
+        assert_store_usable(&copy, PURGED + 1..ENTRIES).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncation_is_killed_between_its_batches() {
     let temp = tempfile::tempdir().unwrap();
-    for copy in killed(temp.path(), Failpoint::PartTruncate).await {
-        let left = whole_entries(&copy).await;
+    for copy in interrupted_copies(temp.path(), Failpoint::PartTruncate).await {
+        let left = complete_entries(&copy).await;
         let end = left.len() as u64;
         assert!(left.iter().copied().eq(0..end) && (KEPT + 2..ENTRIES).contains(&end), "{left:?}");
-        goes_on(&copy, 0..end).await;
+        assert_store_usable(&copy, 0..end).await;
     }
 }
 
 /// Removes `count` keys, starting at entry `from`, as earlier versions did.
 async fn remove_keys(path: &Path, from: u64, count: usize) {
-    let db = raw(path).await;
+    let db = open_sled(path).await;
     let tree = db.open_tree("log").unwrap();
     for key in tree.range(from.to_be_bytes()..).keys().take(count) {
         tree.remove(key.unwrap()).unwrap();
@@ -174,31 +174,31 @@ fn surviving(path: &Path) -> (u64, Vec<String>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_a_purged_entry_of_an_earlier_version_is_skipped() {
     let temp = tempfile::tempdir().unwrap();
-    let path = filled(temp.path().join("m1")).await;
-    let db = raw(&path).await;
+    let path = create_filled_store(temp.path().join("m1")).await;
+    let db = open_sled(&path).await;
     let pairs: Vec<_> = db.open_tree("log").unwrap().iter().skip(512).map(Result::unwrap).collect();
     drop(db);
     let (mut store, dir) = open(&path).unwrap();
     let meta = openraft::SnapshotMeta { last_log_id: Some(log_id(1, PURGED)), ..Default::default() };
-    SnapshotFolder::new(path.join("snapshots")).write(&meta, "", &[]).unwrap();
+    SnapshotDir::new(path.join("snapshots")).write(&meta, "", &[]).unwrap();
     store.purge(log_id(1, PURGED)).await.unwrap();
     store.close();
     drop((store, dir));
     // Only the first 512 keys are gone.
-    let db = raw(&path).await;
+    let db = open_sled(&path).await;
     for (key, value) in pairs {
         db.open_tree("log").unwrap().insert(key, value).unwrap();
     }
     db.flush().unwrap();
     drop(db);
     assert_eq!(surviving(&path), (ENTRIES - 1, Vec::new()));
-    goes_on(&path, PURGED + 1..ENTRIES).await;
+    assert_store_usable(&path, PURGED + 1..ENTRIES).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncation_of_an_earlier_version_is_finished_and_other_gaps_are_refused() {
     let temp = tempfile::tempdir().unwrap();
-    let original = filled(temp.path().join("original")).await;
+    let original = create_filled_store(temp.path().join("original")).await;
     let copy = |name: &str| {
         copy_dir(&original, &temp.path().join(name));
         temp.path().join(name)
@@ -218,7 +218,7 @@ async fn a_truncation_of_an_earlier_version_is_finished_and_other_gaps_are_refus
         let path = begun(&format!("cut{count}"));
         remove_keys(&path, KEPT + 1, count).await;
         assert_eq!(surviving(&path), (KEPT, Vec::new()));
-        goes_on(&path, 0..KEPT + 1).await;
+        assert_store_usable(&path, 0..KEPT + 1).await;
     }
 
     let acknowledged = copy("acknowledged");

@@ -3,7 +3,7 @@ use std::{path::PathBuf, process::Command};
 
 use dm_consensus::{FatalError, ProposeError};
 
-use crate::nodes::{PATIENCE, configs, leader, ledger, put, start};
+use crate::nodes::{WAIT_TIMEOUT, configs, leader, ledger, put, start};
 
 struct Tmpfs(PathBuf);
 
@@ -50,7 +50,7 @@ async fn a_full_disk_stops_the_member_and_loses_nothing() {
     };
     assert!(matches!(refusal, ProposeError::Unknown(_) | ProposeError::Fatal(_)), "{refusal:?}");
     assert!(acked > 10);
-    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
+    let fatal = tokio::time::timeout(WAIT_TIMEOUT, node.fatal()).await.unwrap();
     assert!(matches!(fatal, FatalError::Storage(_)), "{fatal}");
     assert_eq!(fatal.exit_code(), 3);
     node.shutdown().await;

@@ -9,10 +9,10 @@ use std::{
 use dm_consensus::{Consensus, FatalError, StartError};
 
 use crate::ledger::Ledger;
-use crate::nodes::{Node, PATIENCE, configs, eventually, holds, leader, put, start};
+use crate::nodes::{Node, WAIT_TIMEOUT, configs, eventually, has_applied, leader, put, start};
 
 /// Serialises the tests, because each checks the entire process for blocked threads.
-static ONE_BY_ONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// A file system in a file, which can be frozen: writers hang until it thaws.
 struct Disk(PathBuf);
@@ -52,7 +52,7 @@ impl Drop for Disk {
 }
 
 /// Waits until a thread of this process is blocked in a write to the frozen disk.
-async fn hanging() {
+async fn wait_for_blocked_write() {
     eventually("a write that hangs", async || {
         let threads = std::fs::read_dir("/proc/self/task").unwrap();
         let state = |thread: std::io::Result<std::fs::DirEntry>| {
@@ -71,13 +71,13 @@ async fn proposing_to_a_frozen_disk(node: &Node, disk: &Disk) -> tokio::task::Jo
             node.propose(b"hangs".to_vec()).await.ok();
         }
     });
-    hanging().await;
+    wait_for_blocked_write().await;
     proposing
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_stop_does_not_wait_for_a_hung_disk() {
-    let _alone = ONE_BY_ONE.lock().await;
+    let _alone = SERIAL.lock().await;
     let temp = tempfile::tempdir().unwrap();
     let Some(disk) = Disk::mount(temp.path()) else { return };
     let config = configs(&disk.0, &["m1"]).remove(0);
@@ -103,7 +103,7 @@ async fn a_stop_does_not_wait_for_a_hung_disk() {
     })
     .await;
     let node = leader(&[again]).await;
-    assert!(holds(&node, b"kept"));
+    assert!(has_applied(&node, b"kept"));
     node.shutdown().await;
 }
 
@@ -111,15 +111,15 @@ static ENDED_WITH: AtomicU8 = AtomicU8::new(0);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_hung_disk_forces_the_process_to_exit() {
-    let _alone = ONE_BY_ONE.lock().await;
+    let _alone = SERIAL.lock().await;
     let temp = tempfile::tempdir().unwrap();
     let Some(disk) = Disk::mount(temp.path()) else { return };
     let mut config = configs(&disk.0, &["m1"]).remove(0);
-    config.append_bound = Duration::from_millis(500);
-    config.last_resort = Some(|code| ENDED_WITH.store(code, Ordering::Release));
+    config.append_timeout = Duration::from_millis(500);
+    config.force_exit = Some(|code| ENDED_WITH.store(code, Ordering::Release));
     let node = leader(&[start(&config).await]).await;
     let proposing = proposing_to_a_frozen_disk(&node, &disk).await;
-    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
+    let fatal = tokio::time::timeout(WAIT_TIMEOUT, node.fatal()).await.unwrap();
     assert!(matches!(fatal, FatalError::Storage(_)), "{fatal}");
     node.leadership().wait_for(|now| !now.is_leader).await.unwrap();
     assert_eq!(ENDED_WITH.load(Ordering::Acquire), 0, "the process gets time to exit gracefully");

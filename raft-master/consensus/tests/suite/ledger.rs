@@ -11,7 +11,7 @@ pub struct Ledger {
 }
 
 /// Returns the length and checksum under which the ledger records a command.
-pub fn mark(command: &[u8]) -> (u32, u32) {
+pub fn fingerprint(command: &[u8]) -> (u32, u32) {
     (command.len() as u32, crc32fast::hash(command))
 }
 
@@ -20,7 +20,7 @@ impl Machine for Ledger {
         if command == POISON {
             return Err(Incompatible::new("kind 99"));
         }
-        self.entries.push(mark(command));
+        self.entries.push(fingerprint(command));
         Ok((self.entries.len() as u64).to_be_bytes().to_vec())
     }
 

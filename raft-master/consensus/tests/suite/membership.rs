@@ -5,8 +5,8 @@ use dm_consensus::{ConsensusConfig, FatalError};
 use dm_proto::peer::{Header, VoteRequest, peer_client::PeerClient};
 
 use crate::nodes::{
-    Node, PATIENCE, applied, config, configs, eventually, free_addr, leader, ledger, put, start, start_all,
-    stop_all,
+    Node, WAIT_TIMEOUT, config, configs, eventually, free_addr, leader, ledger, put, start, start_all,
+    stop_all, wait_for_applied,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -27,14 +27,14 @@ async fn a_lagging_follower_gets_a_snapshot() {
     }
     eventually("the log is purged", async || first.purged_index().filter(|purged| *purged > 100)).await;
     let back = start(&configs[lagging]).await;
-    applied(&back, index).await;
+    wait_for_applied(&back, index).await;
     assert_eq!(ledger(&back), ledger(&first));
     assert!(back.snapshot_index().is_some_and(|snapshot| snapshot > 100), "came by log, not by snapshot");
     // What was installed survives a restart.
     back.shutdown().await;
     drop(back);
     let back = start(&configs[lagging]).await;
-    applied(&back, index).await;
+    wait_for_applied(&back, index).await;
     assert_eq!(ledger(&back), ledger(&first));
     nodes.push(back);
     stop_all(nodes).await;
@@ -56,7 +56,7 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     })
     .await;
     let index = put(&nodes, b"after").await;
-    applied(&joined, index).await;
+    wait_for_applied(&joined, index).await;
     assert_eq!(joined.cluster_id(), nodes[0].cluster_id());
     assert_eq!(ledger(&joined).entries.len(), 2);
 
@@ -64,7 +64,7 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     let mut twin = config("m4", &temp.path().join("twin"));
     twin.join = fourth.join.clone();
     let node = start(&twin).await;
-    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
+    let fatal = tokio::time::timeout(WAIT_TIMEOUT, node.fatal()).await.unwrap();
     assert!(matches!(&fatal, FatalError::Refused(text) if text.contains("m4")), "{fatal}");
     node.shutdown().await;
 
@@ -83,7 +83,7 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     })
     .await;
     let index = put(&nodes, b"moved").await;
-    applied(&joined, index).await;
+    wait_for_applied(&joined, index).await;
 
     // The member is removed permanently.
     let first = leader(&[nodes.clone(), vec![joined.clone()]].concat()).await;
@@ -96,7 +96,7 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     first.remove_member(id).await.unwrap();
     assert_eq!(first.members().len(), 3);
     put(&nodes, b"without").await;
-    says_that_it_was_removed(&joined).await;
+    assert_reports_removal(&joined).await;
     nodes.push(joined);
     stop_all(nodes).await;
 }
@@ -106,12 +106,12 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
 async fn put_everywhere(nodes: &[Node]) {
     let index = put(nodes, b"before").await;
     for node in nodes {
-        applied(node, index).await;
+        wait_for_applied(node, index).await;
     }
 }
 
-async fn says_that_it_was_removed(node: &crate::nodes::Node) {
-    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
+async fn assert_reports_removal(node: &crate::nodes::Node) {
+    let fatal = tokio::time::timeout(WAIT_TIMEOUT, node.fatal()).await.unwrap();
     let name = node.name();
     let removed = format!("`{name}` was removed from cluster");
     assert!(matches!(&fatal, FatalError::Refused(text) if text.contains(&removed)), "{fatal}");
@@ -133,8 +133,8 @@ async fn a_member_removed_while_down_reports_it_and_exits() {
     drop(down);
     first.remove_member(id).await.unwrap();
     let back = start(&configs[removed]).await;
-    assert!(!back.hears_leader(PATIENCE), "no leader contacts a removed member");
-    says_that_it_was_removed(&back).await;
+    assert!(!back.has_leader_contact(WAIT_TIMEOUT), "no leader contacts a removed member");
+    assert_reports_removal(&back).await;
     back.shutdown().await;
     drop(back);
     // Without a leader to confirm the removal, the member waits.
@@ -143,7 +143,7 @@ async fn a_member_removed_while_down_reports_it_and_exits() {
     }
     let back = start(&configs[removed]).await;
     assert!(tokio::time::timeout(Duration::from_secs(4), back.fatal()).await.is_err());
-    assert!(!back.hears_leader(PATIENCE));
+    assert!(!back.has_leader_contact(WAIT_TIMEOUT));
     back.shutdown().await;
 }
 
@@ -158,7 +158,7 @@ async fn a_wrong_working_directory_is_suggested_before_removal() {
     let mut elsewhere = configs[2].clone();
     elsewhere.data_dir = temp.path().join("other").join("m3");
     let node = start(&elsewhere).await;
-    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap().to_string();
+    let fatal = tokio::time::timeout(WAIT_TIMEOUT, node.fatal()).await.unwrap().to_string();
     let question = fatal.find("started elsewhere before?").unwrap_or_else(|| panic!("{fatal}"));
     assert!(fatal.contains(elsewhere.data_dir.to_str().unwrap()), "{fatal}");
     assert!(fatal.find("offline-member").is_some_and(|advice| advice > question), "{fatal}");
@@ -166,7 +166,7 @@ async fn a_wrong_working_directory_is_suggested_before_removal() {
     // With its original directory, the member resumes.
     let back = start(&configs[2]).await;
     let index = put(&nodes, b"after").await;
-    applied(&back, index).await;
+    wait_for_applied(&back, index).await;
     nodes.push(back);
     stop_all(nodes).await;
 }
@@ -191,7 +191,7 @@ async fn a_wiped_founder_does_not_found_a_second_cluster() {
     nodes.remove(0).shutdown().await;
     std::fs::remove_dir_all(&founder.data_dir).unwrap();
     let wiped = start(&founder).await;
-    let fatal = tokio::time::timeout(PATIENCE, wiped.fatal()).await.unwrap();
+    let fatal = tokio::time::timeout(WAIT_TIMEOUT, wiped.fatal()).await.unwrap();
     assert!(matches!(&fatal, FatalError::Refused(text) if text.contains("--join")), "{fatal}");
     assert_eq!(wiped.cluster_id(), None);
     wiped.shutdown().await;
@@ -229,7 +229,7 @@ async fn an_initial_member_joins_after_its_address_is_corrected() {
     configs[1].advertise_peer = right;
     let back = start(&configs[1]).await;
     let index = put(&nodes, b"with").await;
-    applied(&back, index).await;
+    wait_for_applied(&back, index).await;
     nodes.push(back);
     stop_all(nodes).await;
 }
@@ -259,7 +259,7 @@ async fn members_find_each_other_when_all_have_moved() {
 
 /// Starts removing one follower of four members, and cancels the call between its two log entries. Returns
 /// the leader and the follower's id.
-async fn half_a_removal(nodes: &[Node]) -> (Node, u64) {
+async fn interrupt_removal(nodes: &[Node]) -> (Node, u64) {
     let first = leader(nodes).await;
     let before = put(std::slice::from_ref(&first), b"before").await;
     let id = nodes.iter().map(Node::node_id).find(|id| *id != first.node_id()).unwrap();
@@ -280,7 +280,7 @@ async fn an_interrupted_membership_change_is_completed_by_any_leader() {
     for leader_ends in [true, false] {
         let temp = tempfile::tempdir().unwrap();
         let mut nodes = start_all(&configs(temp.path(), &["m1", "m2", "m3", "m4"])).await;
-        let (first, removed) = half_a_removal(&nodes).await;
+        let (first, removed) = interrupt_removal(&nodes).await;
         if leader_ends {
             first.shutdown().await;
             nodes.retain(|node| node.node_id() != first.node_id());

@@ -7,10 +7,10 @@ use std::{
 
 use dm_consensus::{Consensus, ConsensusConfig, ProposeError, StartError};
 
-use crate::ledger::{Ledger, mark};
+use crate::ledger::{Ledger, fingerprint};
 
 pub type Node = Consensus<Ledger>;
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn free_addr() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -24,7 +24,7 @@ pub async fn eventually<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut probe: 
         if let Some(found) = probe().await {
             return found;
         }
-        assert!(started.elapsed() < PATIENCE, "timed out waiting for: {what}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -38,7 +38,7 @@ pub fn config(name: &str, dir: &Path) -> ConsensusConfig {
     config.heartbeat = Duration::from_millis(100);
     config.election_min = Duration::from_millis(600);
     config.election_max = Duration::from_millis(900);
-    config.append_bound = Duration::from_secs(60);
+    config.append_timeout = Duration::from_secs(60);
     config.request_timeout = Duration::from_secs(20);
     config
 }
@@ -112,13 +112,13 @@ pub fn ledger(node: &Node) -> Ledger {
     node.with_state(|ledger, _| ledger.clone())
 }
 
-pub fn holds(node: &Node, command: &[u8]) -> bool {
-    node.with_state(|ledger, _| ledger.entries.contains(&mark(command)))
+pub fn has_applied(node: &Node, command: &[u8]) -> bool {
+    node.with_state(|ledger, _| ledger.entries.contains(&fingerprint(command)))
 }
 
-pub async fn applied(node: &Node, index: u64) {
+pub async fn wait_for_applied(node: &Node, index: u64) {
     let mut watch = node.applied();
-    let reached = tokio::time::timeout(PATIENCE, watch.wait_for(|applied| *applied >= index)).await;
+    let reached = tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|applied| *applied >= index)).await;
     reached.expect("never applied").unwrap();
 }
 

@@ -1,6 +1,6 @@
 //! Runs openraft's storage test suite on our store, and tests reopening, which that suite does not cover.
 use dm_consensus::internals::{
-    AppliedState, Command, DataDir, Entry, FatalFlag, LogStore, SnapshotFolder, TypeConfig, Vote, log_id,
+    AppliedState, Command, DataDir, Entry, FatalFlag, LogStore, SnapshotDir, TypeConfig, Vote, log_id,
 };
 use openraft::{
     EntryPayload, StorageError,
@@ -22,7 +22,7 @@ impl StoreBuilder<TypeConfig, LogStore, AppliedState<Ledger>, Guard> for Builder
         let temp = tempfile::tempdir().unwrap();
         let dir = DataDir::open(temp.path(), "m1").unwrap();
         let store = LogStore::open(&dir, FatalFlag::new()).unwrap();
-        let folder = SnapshotFolder::new(temp.path().join("snapshots"));
+        let folder = SnapshotDir::new(temp.path().join("snapshots"));
         let cluster = watch::channel(None).1;
         let state = AppliedState::open(folder, Ledger::default(), None, cluster, FatalFlag::new()).unwrap();
         Ok((Guard(temp, dir), store, state))
@@ -76,7 +76,7 @@ async fn a_reopened_store_has_everything_that_was_acknowledged() {
 }
 
 /// Removes the entries after `last` without a trace, as a damaged page would.
-async fn drop_behind(path: &std::path::Path, last: u64) {
+async fn drop_entries_after(path: &std::path::Path, last: u64) {
     // sled releases its lock a moment after the store is dropped.
     let db = crate::nodes::eventually("the log's lock", async || sled::open(path.join("log")).ok()).await;
     let tree = db.open_tree("log").unwrap();
@@ -110,7 +110,7 @@ async fn entries_found_at_a_start_may_not_be_lost_later() {
         assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(log_id(1, 19)));
         store.close();
     }
-    drop_behind(&path, 14).await;
+    drop_entries_after(&path, 14).await;
     let dir = DataDir::open(&path, "m1").unwrap();
     let refused = LogStore::open(&dir, FatalFlag::new()).map(drop).unwrap_err();
     assert!(refused.to_string().contains("entry 19 was acknowledged"), "{refused}");

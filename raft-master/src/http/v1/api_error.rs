@@ -21,12 +21,12 @@ pub struct ApiError {
 
 impl ApiError {
     /// Creates a 400 error without a DM error code.
-    pub fn bad(message: impl Into<String>) -> Self {
+    pub fn bad_request(message: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, code: 0, message: message.into() }
     }
 
     /// Creates the error for a request whose path and body name different objects.
-    pub fn other_name(path: &str, body: &str) -> Self {
+    pub fn name_mismatch(path: &str, body: &str) -> Self {
         let message =
             format!("the name `{body}` in the request body does not match the name `{path}` in the path");
         Self { status: StatusCode::CONFLICT, code: 0, message }
@@ -34,14 +34,14 @@ impl ApiError {
 
     /// Converts an error in DM's text format, `[code=N:...], Message: ...`. Only the code determines the HTTP
     /// status.
-    pub fn of_text(text: &str) -> Self {
+    pub fn from_dm_text(text: &str) -> Self {
         let code = code_numbers(text).next().unwrap_or(0);
-        Self { status: status(Code::from_number(code)), code, message: text.to_owned() }
+        Self { status: http_status(Code::from_number(code)), code, message: text.to_owned() }
     }
 }
 
 /// Maps an error code to an HTTP status.
-fn status(code: Option<Code>) -> StatusCode {
+fn http_status(code: Option<Code>) -> StatusCode {
     match code {
         Some(
             Code::SourceNotFound
@@ -78,13 +78,13 @@ fn status(code: Option<Code>) -> StatusCode {
 
 impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
-        Self { status: status(error.case()), code: error.code, message: error.to_string() }
+        Self { status: http_status(error.known_code()), code: error.code, message: error.to_string() }
     }
 }
 
 impl From<tonic::Status> for ApiError {
     fn from(grpc_status: tonic::Status) -> Self {
-        let parsed = Self::of_text(grpc_status.message());
+        let parsed = Self::from_dm_text(grpc_status.message());
         let (status, code) = match grpc_status.code() {
             tonic::Code::Unimplemented => (StatusCode::NOT_IMPLEMENTED, Code::NotSupportedYet.number()),
             tonic::Code::PermissionDenied => (StatusCode::FORBIDDEN, parsed.code),

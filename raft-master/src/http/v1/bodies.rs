@@ -9,7 +9,7 @@ use axum::{
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{api_error::ApiError, strict::Strict};
+use super::{api_error::ApiError, strict::StrictDeserializer};
 
 /// The body of a request.
 pub trait RequestBody: Sized + Send + 'static {
@@ -20,9 +20,9 @@ pub trait RequestBody: Sized + Send + 'static {
 }
 
 /// Marks an operation that takes no body. A body that is sent anyway is ignored.
-pub struct Nothing;
+pub struct NoBody;
 
-impl RequestBody for Nothing {
+impl RequestBody for NoBody {
     fn schema(_: &mut SchemaGenerator) -> Option<(Schema, bool)> {
         None
     }
@@ -54,25 +54,26 @@ impl<T: DeserializeOwned + JsonSchema + Default + Send + 'static> RequestBody fo
     }
 
     fn read(body: &[u8], unknown: &RefCell<Vec<String>>) -> Result<Self, ApiError> {
-        if is_empty(body) { Ok(Self(T::default())) } else { decode(body, unknown).map(Self) }
+        if is_blank(body) { Ok(Self(T::default())) } else { decode(body, unknown).map(Self) }
     }
 }
 
 /// Returns true if the body contains only whitespace. Some clients add a newline to an empty body.
-pub fn is_empty(body: &[u8]) -> bool {
+pub fn is_blank(body: &[u8]) -> bool {
     body.trim_ascii().is_empty()
 }
 
 /// Decodes a JSON body. Errors never quote a value, because it could be a password.
 fn decode<T: DeserializeOwned>(body: &[u8], unknown: &RefCell<Vec<String>>) -> Result<T, ApiError> {
-    if is_empty(body) {
-        return Err(ApiError::bad("the request body is missing: send a JSON object"));
+    if is_blank(body) {
+        return Err(ApiError::bad_request("the request body is missing: send a JSON object"));
     }
     let value = serde_json::from_slice(body).map_err(|error| {
         let position = format!("line {}, column {}", error.line(), error.column());
-        ApiError::bad(format!("the request body is not valid JSON: {position}"))
+        ApiError::bad_request(format!("the request body is not valid JSON: {position}"))
     })?;
-    T::deserialize(Strict::new(value, unknown)).map_err(|error| ApiError::bad(error.to_string()))
+    T::deserialize(StrictDeserializer::new(value, unknown))
+        .map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 /// The body of a successful response.

@@ -17,7 +17,7 @@ use tonic::{Request, metadata::MetadataMap};
 use super::{
     api_error::ApiError,
     schema::{Source, Task},
-    translate::{changed_file, source_json, task_json},
+    translate::{patch_task_file, source_json, task_json},
 };
 use crate::{api::MasterService, node::Node};
 
@@ -31,15 +31,15 @@ pub struct Client {
 
 /// Converts a gRPC response to an error if the operation failed as a whole or on any source. The error has
 /// the first reason.
-pub fn done(result: bool, msg: &str, rows: &[CommonWorkerResponse]) -> Result<(), ApiError> {
+pub fn check_response(result: bool, msg: &str, rows: &[CommonWorkerResponse]) -> Result<(), ApiError> {
     let failed = rows.iter().find(|row| !row.result).map(|row| row.msg.as_str());
     match (result, failed) {
         (true, None) => Ok(()),
-        (true, Some(reason)) => Err(ApiError::of_text(reason)),
+        (true, Some(reason)) => Err(ApiError::from_dm_text(reason)),
         (false, reason) if msg.is_empty() => {
-            Err(ApiError::of_text(reason.unwrap_or("the operation failed without an error message")))
+            Err(ApiError::from_dm_text(reason.unwrap_or("the operation failed without an error message")))
         }
-        (false, _) => Err(ApiError::of_text(msg)),
+        (false, _) => Err(ApiError::from_dm_text(msg)),
     }
 }
 
@@ -60,7 +60,7 @@ impl Client {
 
     /// Builds a request for complete configuration files with this master's own privileges. Viewers may use
     /// it because secrets are masked or removed before the HTTP response.
-    fn request_for_files(&self) -> Request<()> {
+    fn privileged_request(&self) -> Request<()> {
         let mut request = self.request(());
         request.extensions_mut().insert(Caller::default());
         request
@@ -69,8 +69,8 @@ impl Client {
     /// Returns the configuration files of all sources, with encrypted or masked secrets. Sending such a file
     /// back keeps the stored secrets.
     pub async fn source_files(&self) -> Result<BTreeMap<String, String>, ApiError> {
-        let response = self.service.list_source_configs(self.request_for_files()).await?.into_inner();
-        done(response.result, &response.msg, &[])?;
+        let response = self.service.list_source_configs(self.privileged_request()).await?.into_inner();
+        check_response(response.result, &response.msg, &[])?;
         Ok(response.source_configs)
     }
 
@@ -81,7 +81,7 @@ impl Client {
 
     /// Returns the configuration file of source `id`.
     pub async fn source_file(&self, id: &str) -> Result<String, ApiError> {
-        self.source_files().await?.remove(id).ok_or_else(|| no_source(id))
+        self.source_files().await?.remove(id).ok_or_else(|| source_not_found(id))
     }
 
     /// Creates, changes or removes a source.
@@ -95,44 +95,44 @@ impl Client {
         let worker_name = worker.unwrap_or_default();
         let request = OperateSourceRequest { op: op.into(), config, source_id: id, worker_name };
         let response = self.service.operate_source(self.request(request)).await?.into_inner();
-        done(response.result, &response.msg, &response.sources)
+        check_response(response.result, &response.msg, &response.sources)
     }
 
     /// Returns all tasks without their secrets.
     pub async fn tasks(&self) -> Result<BTreeMap<String, TaskConfig>, ApiError> {
-        let response = self.service.list_task_configs(self.request_for_files()).await?.into_inner();
-        done(response.result, &response.msg, &[])?;
+        let response = self.service.list_task_configs(self.privileged_request()).await?.into_inner();
+        check_response(response.result, &response.msg, &[])?;
         let tasks = response.task_configs.into_iter();
         tasks.map(|(name, file)| Ok((name, TaskConfig::parse(&without_secrets(&file)?)?))).collect()
     }
 
     /// Returns the configuration file of task `name`.
     async fn task_file(&self, name: &str) -> Result<String, ApiError> {
-        let response = self.service.list_task_configs(self.request_for_files()).await?.into_inner();
-        done(response.result, &response.msg, &[])?;
+        let response = self.service.list_task_configs(self.privileged_request()).await?.into_inner();
+        check_response(response.result, &response.msg, &[])?;
         response
             .task_configs
             .into_iter()
             .find(|(task, _)| task == name)
             .map(|(_, file)| file)
-            .ok_or_else(|| no_task(name))
+            .ok_or_else(|| task_not_found(name))
     }
 
     /// Returns the stored file of task `name` with the changes in `task` applied. Stores nothing.
     pub async fn changed_task_file(&self, name: &str, task: &Task) -> Result<String, ApiError> {
-        Ok(changed_file(task, &self.task_file(name).await?)?)
+        Ok(patch_task_file(task, &self.task_file(name).await?)?)
     }
 
     /// Rejects a caller who lacks `role`. An operation with several steps calls this first, so that it is not
     /// rejected halfway.
-    pub fn must_be(&self, role: Role, action: &str) -> Result<(), ApiError> {
+    pub fn require_role(&self, role: Role, action: &str) -> Result<(), ApiError> {
         let caller = self.extensions.get::<Caller>().cloned().unwrap_or_default();
-        caller.must_be(role, action).map_err(|error| dm_net::refusal(&caller.name, &error).into())
+        caller.require_role(role, action).map_err(|error| dm_net::reject_request(&caller.name, &error).into())
     }
 
     /// Returns a task without its secrets.
     pub async fn task(&self, name: &str) -> Result<Task, ApiError> {
-        self.tasks().await?.get(name).map(task_json).ok_or_else(|| no_task(name))
+        self.tasks().await?.get(name).map(task_json).ok_or_else(|| task_not_found(name))
     }
 
     /// Pauses, resumes or removes a task. With `forget`, the next start of the task deletes its checkpoint on
@@ -149,7 +149,7 @@ impl Client {
             request.metadata_mut().insert(FORGET_META, tonic::metadata::MetadataValue::from_static("true"));
         }
         let response = self.service.operate_task(request).await?.into_inner();
-        done(response.result, &response.msg, &response.sources)
+        check_response(response.result, &response.msg, &response.sources)
     }
 
     /// Runs `query-status`. An empty `task` or `sources` selects all.
@@ -163,27 +163,27 @@ impl Client {
         match response.result {
             true => Ok(response.sources),
             // The query fails only if the source or task does not exist.
-            false => Err(missing(&response.msg)),
+            false => Err(not_found(&response.msg)),
         }
     }
 
     /// Runs `binlog-schema` for one source and returns its output.
     pub async fn schema(&self, request: OperateSchemaRequest) -> Result<String, ApiError> {
         let response = self.service.operate_schema(self.request(request)).await?.into_inner();
-        done(response.result, &response.msg, &response.sources)?;
+        check_response(response.result, &response.msg, &response.sources)?;
         Ok(response.sources.into_iter().next().unwrap_or_default().msg)
     }
 
     /// Lists the cluster members that `request` selects.
     pub async fn members(&self, request: ListMemberRequest) -> Result<Vec<Members>, ApiError> {
         let response = self.service.list_member(self.request(request)).await?.into_inner();
-        done(response.result, &response.msg, &[])?;
+        check_response(response.result, &response.msg, &[])?;
         Ok(response.members)
     }
 
     /// Applies `op` to a stored document, such as a task template. Returns that document, or all documents of
     /// `kind` if `name` is empty.
-    pub async fn documents(
+    pub async fn operate_document(
         &self,
         op: DocumentOp,
         kind: &str,
@@ -198,20 +198,20 @@ impl Client {
             overwrite: false,
         };
         let response = self.service.operate_document(self.request(request)).await?.into_inner();
-        done(response.result, &response.msg, &[])?;
+        check_response(response.result, &response.msg, &[])?;
         Ok(response.documents)
     }
 }
 
 /// Creates a 404 error.
-pub fn missing(message: &str) -> ApiError {
-    ApiError { status: axum::http::StatusCode::NOT_FOUND, ..ApiError::of_text(message) }
+pub fn not_found(message: &str) -> ApiError {
+    ApiError { status: axum::http::StatusCode::NOT_FOUND, ..ApiError::from_dm_text(message) }
 }
 
-pub fn no_source(id: &str) -> ApiError {
+pub fn source_not_found(id: &str) -> ApiError {
     dm_proto::error::Code::SourceNotFound.error(format!("source config with ID {id} not exists")).into()
 }
 
-pub fn no_task(name: &str) -> ApiError {
+pub fn task_not_found(name: &str) -> ApiError {
     dm_proto::error::Code::TaskNotFound.error(format!("task {name} has no source or not exist")).into()
 }

@@ -6,33 +6,38 @@ use dm_proto::pb::{
 
 use super::{
     api_error::ApiError,
-    bodies::{Body, Found, Nothing, Removed},
-    client::{Client, done, missing},
-    operations::{Description, Operations},
+    bodies::{Body, Found, NoBody, Removed},
+    client::{Client, check_response, not_found},
+    operations::{OperationInfo, Operations},
     parameters::Parameters,
     schema::{ClusterMaster, ClusterTopology, ClusterWorker, GetClusterInfoResponse, List},
-    translate::yaml,
+    translate::to_yaml,
 };
 
 /// The kind and name of the document that stores the topology.
 const TOPOLOGY: (&str, &str) = ("topology", "cluster");
 
 /// Registers the `/cluster` endpoints.
-pub fn add(operations: &mut Operations) {
-    let info_for = |id, summary, errors| Description { id, summary, query: &[], errors };
+pub fn register(operations: &mut Operations) {
+    let info_for = |id, summary, errors| OperationInfo { id, summary, query: &[], errors };
     operations.add(
         Method::GET,
         "/cluster/info",
         info_for("getClusterInfo", "Shows the cluster's id and topology.", &[]),
-        info,
+        get_cluster_info,
     );
     let summary = "Stores the topology of the cluster.";
-    operations.add(Method::PUT, "/cluster/info", info_for("updateClusterInfo", summary, &[409]), note);
+    operations.add(
+        Method::PUT,
+        "/cluster/info",
+        info_for("updateClusterInfo", summary, &[409]),
+        update_cluster_info,
+    );
     operations.add(
         Method::GET,
         "/cluster/masters",
         info_for("listMasters", "Lists masters.", &[]),
-        masters_of,
+        list_masters,
     );
     let one = "/cluster/masters/{master-name}";
     operations.add(
@@ -45,7 +50,7 @@ pub fn add(operations: &mut Operations) {
         Method::GET,
         "/cluster/workers",
         info_for("listWorkers", "Lists workers.", &[]),
-        workers_of,
+        list_workers,
     );
     let one = "/cluster/workers/{worker-name}";
     let summary = "Removes an offline worker.";
@@ -53,46 +58,50 @@ pub fn add(operations: &mut Operations) {
 }
 
 /// Derives the numeric cluster ID of DM's API from the first 16 hexadecimal digits of the cluster ID.
-fn number(cluster_id: &str) -> u64 {
+fn numeric_cluster_id(cluster_id: &str) -> u64 {
     let digits: String = cluster_id.chars().filter(char::is_ascii_hexdigit).take(16).collect();
     u64::from_str_radix(&digits, 16).unwrap_or(0)
 }
 
 /// Reads or stores the topology, depending on `op`, and returns it together with the cluster ID.
-async fn shown(
+async fn operate_topology(
     client: &Client,
     op: DocumentOp,
     text: String,
 ) -> Result<Found<GetClusterInfoResponse>, ApiError> {
     let (kind, name) = TOPOLOGY;
-    let documents = client.documents(op, kind, name, text).await?;
+    let documents = client.operate_document(op, kind, name, text).await?;
     let read = |text: &String| serde_saphyr::from_str_with_options(text, dm_proto::config::yaml_options());
     let topology: Option<ClusterTopology> = documents
         .get(name)
         .map(read)
         .transpose()
-        .map_err(|_| ApiError::bad("cannot parse the stored cluster topology"))?;
-    let cluster_id = number(&client.node.consensus.cluster_id().unwrap_or_default());
+        .map_err(|_| ApiError::bad_request("cannot parse the stored cluster topology"))?;
+    let cluster_id = numeric_cluster_id(&client.node.consensus.cluster_id().unwrap_or_default());
     Ok(Found(GetClusterInfoResponse { cluster_id, topology }))
 }
 
-async fn info(client: Client, _: Parameters, _: Nothing) -> Result<Found<GetClusterInfoResponse>, ApiError> {
-    shown(&client, DocumentOp::ListDocuments, String::new()).await
+async fn get_cluster_info(
+    client: Client,
+    _: Parameters,
+    _: NoBody,
+) -> Result<Found<GetClusterInfoResponse>, ApiError> {
+    operate_topology(&client, DocumentOp::ListDocuments, String::new()).await
 }
 
-async fn note(
+async fn update_cluster_info(
     client: Client,
     _: Parameters,
     body: Body<ClusterTopology>,
 ) -> Result<Found<GetClusterInfoResponse>, ApiError> {
-    let text = yaml(&body.0)?;
-    shown(&client, DocumentOp::PutDocument, text).await
+    let text = to_yaml(&body.0)?;
+    operate_topology(&client, DocumentOp::PutDocument, text).await
 }
 
-async fn masters_of(
+async fn list_masters(
     client: Client,
     _: Parameters,
-    _: Nothing,
+    _: NoBody,
 ) -> Result<Found<List<ClusterMaster>>, ApiError> {
     let request = ListMemberRequest { leader: true, master: true, ..Default::default() };
     let (mut leader, mut all) = (String::new(), Vec::new());
@@ -112,10 +121,10 @@ async fn masters_of(
     Ok(Found(masters.collect::<Vec<_>>().into()))
 }
 
-async fn workers_of(
+async fn list_workers(
     client: Client,
     _: Parameters,
-    _: Nothing,
+    _: NoBody,
 ) -> Result<Found<List<ClusterWorker>>, ApiError> {
     let request = ListMemberRequest { worker: true, ..Default::default() };
     let mut all = Vec::new();
@@ -140,21 +149,21 @@ async fn workers_of(
     Ok(Found(all.into()))
 }
 
-async fn remove(client: &Client, kind: dm_proto::MemberKind, name: &str) -> Result<Removed, ApiError> {
+async fn remove_member(client: &Client, kind: dm_proto::MemberKind, name: &str) -> Result<Removed, ApiError> {
     let request = OfflineMemberRequest { r#type: kind.into(), name: name.to_owned() };
     let response = client.service.offline_member(client.request(request)).await?.into_inner();
-    done(response.result, &response.msg, &[]).map(|()| Removed)
+    check_response(response.result, &response.msg, &[]).map(|()| Removed)
 }
 
-async fn remove_master(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    let name = parameters.name("master-name");
-    let known = masters_of(client.clone(), Parameters::default(), Nothing).await?.0;
+async fn remove_master(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
+    let name = parameters.path_value("master-name");
+    let known = list_masters(client.clone(), Parameters::default(), NoBody).await?.0;
     if !known.data.iter().any(|master| master.name == name) {
-        return Err(missing(&format!("dm-master with name {name} not exists")));
+        return Err(not_found(&format!("dm-master with name {name} not exists")));
     }
-    remove(&client, dm_proto::MemberKind::Master, name).await
+    remove_member(&client, dm_proto::MemberKind::Master, name).await
 }
 
-async fn remove_worker(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    remove(&client, dm_proto::MemberKind::Worker, parameters.name("worker-name")).await
+async fn remove_worker(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
+    remove_member(&client, dm_proto::MemberKind::Worker, parameters.path_value("worker-name")).await
 }

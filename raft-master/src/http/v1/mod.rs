@@ -4,8 +4,8 @@ mod api_error;
 mod bodies;
 mod client;
 mod cluster;
+mod docs_page;
 mod operations;
-mod page;
 mod parameters;
 mod schema;
 mod sources;
@@ -25,8 +25,8 @@ use operations::Operations;
 
 /// Returns the routes below `/api/v1`: the operations, the OpenAPI document and its HTML version.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>> {
-    let (router, document) = operations().finish();
-    let page = page::page(&document);
+    let (router, document) = all_operations().finish();
+    let page = docs_page::render_docs_page(&document);
     router
         .route("/dm.json", get(move || std::future::ready(Json(document.clone()))))
         .route("/docs", get(move || std::future::ready(Html(page.clone()))))
@@ -34,12 +34,12 @@ pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>>
         .with_state(Arc::new(Client::new(node, service)))
 }
 
-fn operations() -> Operations {
+fn all_operations() -> Operations {
     let mut operations = Operations::new();
-    sources::add(&mut operations);
-    tasks::add(&mut operations);
-    templates::add(&mut operations);
-    tables::add(&mut operations);
-    cluster::add(&mut operations);
+    sources::register(&mut operations);
+    tasks::register(&mut operations);
+    templates::register(&mut operations);
+    tables::register(&mut operations);
+    cluster::register(&mut operations);
     operations
 }

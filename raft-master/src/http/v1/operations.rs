@@ -15,19 +15,19 @@ use serde_json::{Map, Value, json};
 
 use super::{
     api_error::ApiError,
-    bodies::{RequestBody, ResponseBody, is_empty},
+    bodies::{RequestBody, ResponseBody, is_blank},
     client::Client,
     parameters::{Parameters, Query},
     schema::ErrorWithMessage,
 };
 use crate::http::{
-    origin::{is_cross_origin, refusal},
+    origin::{cross_origin_message, is_cross_origin},
     request_body,
 };
 
 /// The parts of an operation's OpenAPI entry that do not follow from its types.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Description {
+pub struct OperationInfo {
     /// `operationId`.
     pub id: &'static str,
     /// A one-sentence summary.
@@ -52,7 +52,7 @@ impl Operations {
     }
 
     /// Registers the route of an operation and adds it to the OpenAPI document.
-    pub fn add<T, G, F, R>(&mut self, method: Method, path: &'static str, info: Description, handler: F)
+    pub fn add<T, G, F, R>(&mut self, method: Method, path: &'static str, info: OperationInfo, handler: F)
     where
         T: RequestBody,
         G: ResponseBody,
@@ -69,7 +69,7 @@ impl Operations {
                 let mut unknown = Vec::new();
                 let result = serve(&client, request, info.query, handler, &mut unknown).await;
                 let mut response = result.map_or_else(ApiError::into_response, G::response);
-                if let Some(warning) = warning(&unknown) {
+                if let Some(warning) = unknown_fields_warning(&unknown) {
                     response.headers_mut().insert(header::WARNING, warning);
                 }
                 response
@@ -79,7 +79,7 @@ impl Operations {
     }
 
     /// Builds the OpenAPI entry of an operation with request body `T` and response body `G`.
-    fn describe<T: RequestBody, G: ResponseBody>(&mut self, path: &str, info: Description) -> Value {
+    fn describe<T: RequestBody, G: ResponseBody>(&mut self, path: &str, info: OperationInfo) -> Value {
         let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let in_path = in_path.map(|name| {
             let schema = json!({ "type": "string", "minLength": 1 });
@@ -154,17 +154,17 @@ where
     let settings = &client.node.settings;
     let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
     if parts.method != Method::GET && is_cross_origin(&parts, advertised, &settings.allowed_origins) {
-        let message = refusal(&parts);
+        let message = cross_origin_message(&parts);
         return Err(ApiError { status: axum::http::StatusCode::FORBIDDEN, code: 0, message });
     }
-    let parameters = Parameters::of(&mut parts, query).await?;
-    let body = read(body).await?;
+    let parameters = Parameters::from_request(&mut parts, query).await?;
+    let body = read_body(body).await?;
     let json = parts.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
     // Browsers send other content types across origins without a preflight request.
-    if !is_empty(&body)
+    if !is_blank(&body)
         && !json.is_some_and(|t| t.trim_start().to_lowercase().starts_with("application/json"))
     {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "a request with a body requires the header `Content-Type: application/json`",
         ));
     }
@@ -176,7 +176,7 @@ where
 
 /// Builds a Kubernetes-style `Warning` header that lists the first few ignored fields. Returns `None` if
 /// there are none.
-fn warning(unknown: &[String]) -> Option<HeaderValue> {
+fn unknown_fields_warning(unknown: &[String]) -> Option<HeaderValue> {
     let names: Vec<String> = unknown.iter().take(8).map(|n| n.chars().take(64).collect()).collect();
     let names =
         names.join(", ").replace(|c: char| !c.is_ascii_graphic() && c != ' ' || "\"\\".contains(c), "?");
@@ -184,7 +184,7 @@ fn warning(unknown: &[String]) -> Option<HeaderValue> {
     HeaderValue::try_from(text).ok().filter(|_| !unknown.is_empty())
 }
 
-async fn read(body: Body) -> Result<axum::body::Bytes, ApiError> {
+async fn read_body(body: Body) -> Result<axum::body::Bytes, ApiError> {
     let body = request_body::read(body).await;
     body.map_err(|error| ApiError { status: error.status(), code: 0, message: error.to_string() })
 }

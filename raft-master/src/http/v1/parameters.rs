@@ -51,12 +51,13 @@ impl Query {
             // A form sends an empty value if nothing is selected.
             (Self::Choice(.., values), [value]) if value.is_empty() || values.contains(value) => Ok(()),
             (Self::Flag(..), [_]) => {
-                Err(ApiError::bad(format!("query parameter `{name}` must be `true` or `false`")))
+                Err(ApiError::bad_request(format!("query parameter `{name}` must be `true` or `false`")))
             }
-            (Self::Choice(.., values), [_]) => {
-                Err(ApiError::bad(format!("query parameter `{name}` must be one of {}", values.join(", "))))
-            }
-            _ => Err(ApiError::bad(format!("query parameter `{name}` is given more than once"))),
+            (Self::Choice(.., values), [_]) => Err(ApiError::bad_request(format!(
+                "query parameter `{name}` must be one of {}",
+                values.join(", ")
+            ))),
+            _ => Err(ApiError::bad_request(format!("query parameter `{name}` is given more than once"))),
         }
     }
 }
@@ -70,28 +71,29 @@ pub struct Parameters {
 
 impl Parameters {
     /// Extracts the parameters of a request and validates those that the operation declares in `known`.
-    pub async fn of(parts: &mut Parts, known: &[Query]) -> Result<Self, ApiError> {
+    pub async fn from_request(parts: &mut Parts, known: &[Query]) -> Result<Self, ApiError> {
         let path = parts.extract::<Path<BTreeMap<String, String>>>().await;
-        let Path(path) = path.map_err(|rejection| ApiError::bad(rejection.body_text()))?;
+        let Path(path) = path.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
         let query = parts.extract::<axum::extract::Query<Vec<(String, String)>>>().await;
-        let axum::extract::Query(query) = query.map_err(|rejection| ApiError::bad(rejection.body_text()))?;
+        let axum::extract::Query(query) =
+            query.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
         let parameters = Self { path, query };
-        known.iter().try_for_each(|query| query.check(&parameters.all(query.name())))?;
+        known.iter().try_for_each(|query| query.check(&parameters.query_values(query.name())))?;
         Ok(parameters)
     }
 
     /// Returns the path parameter `key`, or an empty string if the route has none.
-    pub fn name(&self, key: &str) -> &str {
+    pub fn path_value(&self, key: &str) -> &str {
         self.path.get(key).map_or("", String::as_str)
     }
 
-    fn all(&self, key: &str) -> Vec<&str> {
+    fn query_values(&self, key: &str) -> Vec<&str> {
         self.query.iter().filter(|(k, _)| k == key).map(|(_, value)| value.as_str()).collect()
     }
 
     /// Returns the query parameter `key`, unless it is absent or empty.
     pub fn text(&self, key: &str) -> Option<&str> {
-        self.all(key).first().copied().filter(|text| !text.is_empty())
+        self.query_values(key).first().copied().filter(|text| !text.is_empty())
     }
 
     /// Returns the boolean query parameter `key`, if present.
@@ -101,6 +103,6 @@ impl Parameters {
 
     /// Returns the non-empty values of the repeated query parameter `key`.
     pub fn list(&self, key: &str) -> Vec<String> {
-        self.all(key).into_iter().filter(|text| !text.is_empty()).map(str::to_owned).collect()
+        self.query_values(key).into_iter().filter(|text| !text.is_empty()).map(str::to_owned).collect()
     }
 }

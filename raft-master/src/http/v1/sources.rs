@@ -8,9 +8,9 @@ use dm_proto::pb::{
 
 use super::{
     api_error::ApiError,
-    bodies::{Body, Created, Done, Found, Nothing, OptionalBody, Removed},
-    client::{Client, done, no_source},
-    operations::{Description, Operations},
+    bodies::{Body, Created, Done, Found, NoBody, OptionalBody, Removed},
+    client::{Client, check_response, source_not_found},
+    operations::{OperationInfo, Operations},
     parameters::{Parameters, Query},
     schema::{
         CreateSourceRequest, DisableRelayRequest, EnableRelayRequest, List, PurgeRelayRequest, RelayConfig,
@@ -23,56 +23,76 @@ use super::{
 const WITH_STATUS: Query = Query::Flag("with_status", "Include `status_list`.");
 
 /// Registers the `/sources` endpoints.
-pub fn add(operations: &mut Operations) {
-    let info_for = |id, summary, query, errors| Description { id, summary, query, errors };
+pub fn register(operations: &mut Operations) {
+    let info_for = |id, summary, query, errors| OperationInfo { id, summary, query, errors };
     let source_path = "/sources/{source-name}";
     operations.add(
         Method::POST,
         "/sources",
         info_for("createSource", "Creates a source.", &[], &[404, 409, 501]),
-        create,
+        create_source,
     );
     const LIST_QUERY: &[Query] = &[
         WITH_STATUS,
         Query::Flag("enable_relay", "List only the sources with this value of `enable_relay`."),
     ];
-    operations.add(Method::GET, "/sources", info_for("listSources", "Lists sources.", LIST_QUERY, &[]), list);
+    operations.add(
+        Method::GET,
+        "/sources",
+        info_for("listSources", "Lists sources.", LIST_QUERY, &[]),
+        list_sources,
+    );
     operations.add(
         Method::GET,
         source_path,
         info_for("getSource", "Shows a source.", &[WITH_STATUS], &[404]),
-        get,
+        get_source,
     );
     let summary = "Updates a source. Its tasks use the new configuration immediately.";
     operations.add(
         Method::PUT,
         source_path,
         info_for("updateSource", summary, &[], &[404, 409, 501]),
-        update,
+        update_source,
     );
     const DELETE_QUERY: &[Query] = &[Query::Flag("force", "Remove the source from its tasks first.")];
     operations.add(
         Method::DELETE,
         source_path,
         info_for("deleteSource", "Removes a source.", DELETE_QUERY, &[404, 409]),
-        remove,
+        delete_source,
     );
     let path = "/sources/{source-name}/status";
     operations.add(
         Method::GET,
         path,
         info_for("getSourceStatus", "Shows the status of a source.", &[], &[404]),
-        status,
+        get_source_status,
     );
     let path = "/sources/{source-name}/enable";
     let summary = "Resumes all tasks on a source.";
-    operations.add(Method::POST, path, info_for("enableSource", summary, &[], &[404, 409, 501]), enable);
+    operations.add(
+        Method::POST,
+        path,
+        info_for("enableSource", summary, &[], &[404, 409, 501]),
+        enable_source,
+    );
     let path = "/sources/{source-name}/disable";
     let summary = "Pauses all tasks on a source.";
-    operations.add(Method::POST, path, info_for("disableSource", summary, &[], &[404, 409, 501]), disable);
+    operations.add(
+        Method::POST,
+        path,
+        info_for("disableSource", summary, &[], &[404, 409, 501]),
+        disable_source,
+    );
     let path = "/sources/{source-name}/transfer";
     let summary = "Transfers a source to another worker.";
-    operations.add(Method::POST, path, info_for("transferSource", summary, &[], &[404, 409]), transfer);
+    operations.add(
+        Method::POST,
+        path,
+        info_for("transferSource", summary, &[], &[404, 409]),
+        transfer_source,
+    );
     let path = "/sources/{source-name}/relay/enable";
     let summary = "Enables the relay log on the worker that serves the source.";
     operations.add(Method::POST, path, info_for("enableRelay", summary, &[], &[404, 409]), enable_relay);
@@ -87,18 +107,18 @@ pub fn add(operations: &mut Operations) {
         Method::GET,
         path,
         info_for("listSourceSchemas", "Lists schemas of a source.", &[], &[404, 409]),
-        schemas,
+        list_source_schemas,
     );
     let path = "/sources/{source-name}/schemas/{schema-name}";
     operations.add(
         Method::GET,
         path,
         info_for("listSourceTables", "Lists tables of a schema.", &[], &[404, 409]),
-        tables_of,
+        list_source_tables,
     );
 }
 
-async fn create(
+async fn create_source(
     client: Client,
     _: Parameters,
     body: Body<CreateSourceRequest>,
@@ -110,7 +130,7 @@ async fn create(
 }
 
 /// Fills in the task names of each source and, if `with_status` is set, its status.
-async fn complete(
+async fn add_tasks_and_status(
     client: &Client,
     mut sources: Vec<Source>,
     with_status: bool,
@@ -130,32 +150,37 @@ async fn complete(
     Ok(sources)
 }
 
-async fn list(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<List<Source>>, ApiError> {
+async fn list_sources(
+    client: Client,
+    parameters: Parameters,
+    _: NoBody,
+) -> Result<Found<List<Source>>, ApiError> {
     let files = client.source_files().await?;
     let sources: Result<Vec<Source>, _> = files.values().map(|file| source_json(file)).collect();
     let mut sources = sources?;
     let has_relay = |s: &Source| s.relay_config.as_ref().and_then(|r| r.enable_relay) == Some(true);
     sources.retain(|source| parameters.flag("enable_relay").is_none_or(|wanted| wanted == has_relay(source)));
     let with_status = parameters.flag("with_status") == Some(true);
-    Ok(Found(complete(&client, sources, with_status).await?.into()))
+    Ok(Found(add_tasks_and_status(&client, sources, with_status).await?.into()))
 }
 
-async fn get(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Source>, ApiError> {
-    let name = parameters.name("source-name");
+async fn get_source(client: Client, parameters: Parameters, _: NoBody) -> Result<Found<Source>, ApiError> {
+    let name = parameters.path_value("source-name");
     let source = client.source(name).await?;
-    let mut found = complete(&client, vec![source], parameters.flag("with_status") == Some(true)).await?;
-    found.pop().map(Found).ok_or_else(|| no_source(name))
+    let mut found =
+        add_tasks_and_status(&client, vec![source], parameters.flag("with_status") == Some(true)).await?;
+    found.pop().map(Found).ok_or_else(|| source_not_found(name))
 }
 
-async fn update(
+async fn update_source(
     client: Client,
     parameters: Parameters,
     body: Body<UpdateSourceRequest>,
 ) -> Result<Found<Source>, ApiError> {
-    let (name, source) = (parameters.name("source-name"), body.0.source);
+    let (name, source) = (parameters.path_value("source-name"), body.0.source);
     let stored = client.source_file(name).await?;
     if source.source_name != name {
-        return Err(ApiError::other_name(name, &source.source_name));
+        return Err(ApiError::name_mismatch(name, &source.source_name));
     }
     let file = source_file(&source, Some(&stored))?;
     client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
@@ -170,9 +195,9 @@ async fn tasks_on(client: &Client, source: &str, started_only: bool) -> Result<V
     Ok(selected.map(|status| status.name).collect())
 }
 
-async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    let name = parameters.name("source-name").to_owned();
-    client.must_be(Role::Admin, "operate-source stop")?;
+async fn delete_source(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
+    let name = parameters.path_value("source-name").to_owned();
+    client.require_role(Role::Admin, "operate-source stop")?;
     if parameters.flag("force") == Some(true) {
         for task in tasks_on(&client, &name, false).await? {
             client.operate_task(TaskOp::Delete, &task, vec![name.clone()], false).await?;
@@ -182,17 +207,17 @@ async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Re
     Ok(Removed)
 }
 
-async fn status(
+async fn get_source_status(
     client: Client,
     parameters: Parameters,
-    _: Nothing,
+    _: NoBody,
 ) -> Result<Found<List<SourceStatus>>, ApiError> {
-    let rows = client.status("", vec![parameters.name("source-name").to_owned()]).await?;
+    let rows = client.status("", vec![parameters.path_value("source-name").to_owned()]).await?;
     Ok(Found(rows.iter().map(source_status).collect::<Vec<_>>().into()))
 }
 
 /// Stores `enable` in the source's configuration, then resumes or pauses its tasks accordingly.
-async fn switch(client: &Client, name: &str, enable: bool) -> Result<Done, ApiError> {
+async fn set_source_enabled(client: &Client, name: &str, enable: bool) -> Result<Done, ApiError> {
     let stored = client.source_file(name).await?;
     let mut source = source_json(&stored)?;
     if source.enable != enable {
@@ -209,39 +234,39 @@ async fn switch(client: &Client, name: &str, enable: bool) -> Result<Done, ApiEr
     Ok(Done)
 }
 
-async fn enable(client: Client, parameters: Parameters, _: Nothing) -> Result<Done, ApiError> {
-    switch(&client, parameters.name("source-name"), true).await
+async fn enable_source(client: Client, parameters: Parameters, _: NoBody) -> Result<Done, ApiError> {
+    set_source_enabled(&client, parameters.path_value("source-name"), true).await
 }
 
-async fn disable(client: Client, parameters: Parameters, _: Nothing) -> Result<Done, ApiError> {
-    switch(&client, parameters.name("source-name"), false).await
+async fn disable_source(client: Client, parameters: Parameters, _: NoBody) -> Result<Done, ApiError> {
+    set_source_enabled(&client, parameters.path_value("source-name"), false).await
 }
 
-async fn transfer(
+async fn transfer_source(
     client: Client,
     parameters: Parameters,
     body: Body<WorkerNameRequest>,
 ) -> Result<Done, ApiError> {
     let request = TransferSourceRequest {
-        source: parameters.name("source-name").to_owned(),
+        source: parameters.path_value("source-name").to_owned(),
         worker: body.0.worker_name,
     };
     let response = client.service.transfer_source(client.request(request)).await?.into_inner();
-    done(response.result, &response.msg, &[]).map(|()| Done)
+    check_response(response.result, &response.msg, &[]).map(|()| Done)
 }
 
 /// Starts or stops the relay log of the source in the request path.
-async fn relay(
+async fn operate_relay(
     client: &Client,
     parameters: &Parameters,
     op: RelayOpV2,
     workers: Option<Vec<String>>,
 ) -> Result<Done, ApiError> {
-    let source = parameters.name("source-name").to_owned();
+    let source = parameters.path_value("source-name").to_owned();
     client.source_file(&source).await?;
     let request = OperateRelayRequest { op: op.into(), source, worker: workers.unwrap_or_default() };
     let response = client.service.operate_relay(client.request(request)).await?.into_inner();
-    done(response.result, &response.msg, &response.sources).map(|()| Done)
+    check_response(response.result, &response.msg, &response.sources).map(|()| Done)
 }
 
 async fn enable_relay(
@@ -251,7 +276,7 @@ async fn enable_relay(
 ) -> Result<Done, ApiError> {
     let (file, gtid, dir) = (&body.0.relay_binlog_name, &body.0.relay_binlog_gtid, &body.0.relay_dir);
     if file.is_some() || gtid.is_some() || dir.is_some() {
-        let stored = client.source_file(parameters.name("source-name")).await?;
+        let stored = client.source_file(parameters.path_value("source-name")).await?;
         let mut source = source_json(&stored)?;
         // Omitted fields keep their stored values.
         (source.password, source.purge) = (None, None);
@@ -264,7 +289,7 @@ async fn enable_relay(
         let file = source_file(&source, Some(&stored))?;
         client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
     }
-    relay(&client, &parameters, RelayOpV2::StartRelayV2, body.0.worker_name_list).await
+    operate_relay(&client, &parameters, RelayOpV2::StartRelayV2, body.0.worker_name_list).await
 }
 
 async fn disable_relay(
@@ -272,7 +297,7 @@ async fn disable_relay(
     parameters: Parameters,
     body: OptionalBody<DisableRelayRequest>,
 ) -> Result<Done, ApiError> {
-    relay(&client, &parameters, RelayOpV2::StopRelayV2, body.0.worker_name_list).await
+    operate_relay(&client, &parameters, RelayOpV2::StopRelayV2, body.0.worker_name_list).await
 }
 
 async fn purge_relay(
@@ -280,7 +305,7 @@ async fn purge_relay(
     parameters: Parameters,
     body: Body<PurgeRelayRequest>,
 ) -> Result<Done, ApiError> {
-    let source = parameters.name("source-name").to_owned();
+    let source = parameters.path_value("source-name").to_owned();
     client.source_file(&source).await?;
     let request = PurgeWorkerRelayRequest {
         sources: vec![source],
@@ -289,17 +314,21 @@ async fn purge_relay(
         ..Default::default()
     };
     let response = client.service.purge_worker_relay(client.request(request)).await?.into_inner();
-    done(response.result, &response.msg, &response.sources).map(|()| Done)
+    check_response(response.result, &response.msg, &response.sources).map(|()| Done)
 }
 
-async fn schemas(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Vec<String>>, ApiError> {
-    tables::names(&client, &parameters, SchemaOp::ListSchema).await
-}
-
-async fn tables_of(
+async fn list_source_schemas(
     client: Client,
     parameters: Parameters,
-    _: Nothing,
+    _: NoBody,
 ) -> Result<Found<Vec<String>>, ApiError> {
-    tables::names(&client, &parameters, SchemaOp::ListTable).await
+    tables::list_names(&client, &parameters, SchemaOp::ListSchema).await
+}
+
+async fn list_source_tables(
+    client: Client,
+    parameters: Parameters,
+    _: NoBody,
+) -> Result<Found<Vec<String>>, ApiError> {
+    tables::list_names(&client, &parameters, SchemaOp::ListTable).await
 }

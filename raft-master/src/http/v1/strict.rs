@@ -13,7 +13,7 @@ use serde_json::Value;
 
 /// A deserialiser that accepts only a JSON object for a struct. Its errors name the field but never quote a
 /// value.
-pub struct Strict<'a> {
+pub struct StrictDeserializer<'a> {
     value: Value,
     /// The name of the field that contains the value.
     field: String,
@@ -21,7 +21,7 @@ pub struct Strict<'a> {
     unknown: &'a RefCell<Vec<String>>,
 }
 
-impl<'a> Strict<'a> {
+impl<'a> StrictDeserializer<'a> {
     /// Creates the deserialiser for a request body. Unknown fields are ignored, as in DM, and their names are
     /// added to `unknown`.
     pub fn new(value: Value, unknown: &'a RefCell<Vec<String>>) -> Self {
@@ -59,7 +59,7 @@ impl serde::de::Error for Error {
     }
 }
 
-impl IntoDeserializer<'_, Error> for Strict<'_> {
+impl IntoDeserializer<'_, Error> for StrictDeserializer<'_> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -67,19 +67,20 @@ impl IntoDeserializer<'_, Error> for Strict<'_> {
     }
 }
 
-impl<'de> Deserializer<'de> for Strict<'_> {
+impl<'de> Deserializer<'de> for StrictDeserializer<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let (field, unknown) = (self.field.clone(), self.unknown);
         self.read(|value| match value {
             Value::Array(items) => {
-                let item = |value| Strict { value, field: field.clone(), unknown };
+                let item = |value| StrictDeserializer { value, field: field.clone(), unknown };
                 visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(item)))
             }
             Value::Object(items) => {
-                let item =
-                    |(field, value): (String, Value)| (field.clone(), Strict { value, field, unknown });
+                let item = |(field, value): (String, Value)| {
+                    (field.clone(), StrictDeserializer { value, field, unknown })
+                };
                 visitor.visit_map(MapDeserializer::new(items.into_iter().map(item)))
             }
             value => value.deserialize_any(visitor).map_err(|_| Error::InvalidValue),
@@ -134,8 +135,13 @@ mod tests {
     #[test]
     fn an_array_is_rejected_in_place_of_an_object_at_any_depth() {
         let unknown = RefCell::default();
-        assert!(StartTaskRequest::deserialize(Strict::new(json!([null, null]), &unknown)).is_err());
-        assert!(StartTaskRequest::deserialize(Strict::new(json!({ "remove_meta": null }), &unknown)).is_ok());
+        assert!(
+            StartTaskRequest::deserialize(StrictDeserializer::new(json!([null, null]), &unknown)).is_err()
+        );
+        assert!(
+            StartTaskRequest::deserialize(StrictDeserializer::new(json!({ "remove_meta": null }), &unknown))
+                .is_ok()
+        );
         let task = |session: Value| {
             json!({ "task": {
                 "name": "t", "task_mode": "load&sync", "enhance_online_schema_change": true, "on_duplicate": "error",
@@ -143,7 +149,7 @@ mod tests {
                 "table_migrate_rule": [], "source_config": { "source_conf": [{ "source_name": "s" }] },
             } })
         };
-        let read = |session| TaskRequest::deserialize(Strict::new(task(session), &unknown));
+        let read = |session| TaskRequest::deserialize(StrictDeserializer::new(task(session), &unknown));
         assert!(read(json!({ "foreign_key_checks": "0" })).is_ok() && unknown.borrow().is_empty());
         for bad in [json!(["0"]), json!("hunter2"), json!({ "foreign_key_checks": "hunter2" })] {
             let error = read(bad).unwrap_err().to_string();

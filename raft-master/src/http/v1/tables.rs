@@ -5,9 +5,9 @@ use serde::de::DeserializeOwned;
 
 use super::{
     api_error::ApiError,
-    bodies::{Body, Done, Found, Nothing, Removed},
+    bodies::{Body, Done, Found, NoBody, Removed},
     client::Client,
-    operations::{Description, Operations},
+    operations::{OperationInfo, Operations},
     parameters::{Parameters, Query},
     schema::{List, OperateTaskTableStructureRequest, SchemaSource, TaskMigrateTarget, TaskTableStructure},
 };
@@ -18,105 +18,125 @@ const TABLES: &str = "/tasks/{task-name}/sources/{source-name}/schemas/{schema-n
 const TABLE: &str = "/tasks/{task-name}/sources/{source-name}/schemas/{schema-name}/{table-name}";
 
 /// Registers the table endpoints of tasks.
-pub fn add(operations: &mut Operations) {
+pub fn register(operations: &mut Operations) {
     const TARGETS_QUERY: &[Query] = &[
         Query::Text("schema_pattern", "A regular expression for the schema name on the source."),
         Query::Text("table_pattern", "A regular expression for the table name on the source."),
     ];
-    let info_for = |id, summary, query| Description { id, summary, query, errors: &[404, 409, 501] };
+    let info_for = |id, summary, query| OperationInfo { id, summary, query, errors: &[404, 409, 501] };
     let summary = "Lists the replicated tables and their target tables.";
-    operations.add(Method::GET, TARGETS, info_for("listMigrateTargets", summary, TARGETS_QUERY), targets);
+    operations.add(
+        Method::GET,
+        TARGETS,
+        info_for("listMigrateTargets", summary, TARGETS_QUERY),
+        list_migrate_targets,
+    );
     operations.add(
         Method::GET,
         SCHEMAS,
         info_for("listTaskSchemas", "Lists schemas that a task replicates.", &[]),
-        schemas,
+        list_task_schemas,
     );
     operations.add(
         Method::GET,
         TABLES,
         info_for("listTaskTables", "Lists tables that a task replicates.", &[]),
-        tables,
+        list_task_tables,
     );
     let summary = "Shows the table definition that a paused task tracks.";
-    operations.add(Method::GET, TABLE, info_for("getTableStructure", summary, &[]), structure);
+    operations.add(Method::GET, TABLE, info_for("getTableStructure", summary, &[]), get_table_structure);
     let summary = "Sets the table definition that a paused task tracks.";
-    operations.add(Method::PUT, TABLE, info_for("setTableStructure", summary, &[]), set_structure);
+    operations.add(Method::PUT, TABLE, info_for("setTableStructure", summary, &[]), set_table_structure);
     let summary = "Deletes the table definition that a paused task tracks.";
-    operations.add(Method::DELETE, TABLE, info_for("deleteTableStructure", summary, &[]), forget_structure);
+    operations.add(
+        Method::DELETE,
+        TABLE,
+        info_for("deleteTableStructure", summary, &[]),
+        delete_table_structure,
+    );
 }
 
 /// Builds a `binlog-schema` request from the path parameters.
-fn request(parameters: &Parameters, op: SchemaOp) -> OperateSchemaRequest {
+fn schema_request(parameters: &Parameters, op: SchemaOp) -> OperateSchemaRequest {
     OperateSchemaRequest {
         op: op.into(),
-        task: parameters.name("task-name").to_owned(),
-        sources: vec![parameters.name("source-name").to_owned()],
-        database: parameters.name("schema-name").to_owned(),
-        table: parameters.name("table-name").to_owned(),
+        task: parameters.path_value("task-name").to_owned(),
+        sources: vec![parameters.path_value("source-name").to_owned()],
+        database: parameters.path_value("schema-name").to_owned(),
+        table: parameters.path_value("table-name").to_owned(),
         ..Default::default()
     }
 }
 
 /// Runs a listing operation of `binlog-schema` and parses its JSON output.
-async fn listed<T: DeserializeOwned>(
+async fn fetch_list<T: DeserializeOwned>(
     client: &Client,
     parameters: &Parameters,
     op: SchemaOp,
 ) -> Result<Vec<T>, ApiError> {
-    let text = client.schema(request(parameters, op)).await?;
-    serde_json::from_str(&text)
-        .map_err(|_| ApiError::bad("cannot parse the list of schemas or tables that the worker returned"))
+    let text = client.schema(schema_request(parameters, op)).await?;
+    serde_json::from_str(&text).map_err(|_| {
+        ApiError::bad_request("cannot parse the list of schemas or tables that the worker returned")
+    })
 }
 
 /// Lists schema or table names: those that the task replicates if the path names a task, otherwise all of the
 /// source.
-pub async fn names(
+pub async fn list_names(
     client: &Client,
     parameters: &Parameters,
     op: SchemaOp,
 ) -> Result<Found<Vec<String>>, ApiError> {
-    listed(client, parameters, op).await.map(Found)
+    fetch_list(client, parameters, op).await.map(Found)
 }
 
-async fn schemas(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Vec<String>>, ApiError> {
-    names(&client, &parameters, SchemaOp::ListSchema).await
-}
-
-async fn tables(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Vec<String>>, ApiError> {
-    names(&client, &parameters, SchemaOp::ListTable).await
-}
-
-async fn targets(
+async fn list_task_schemas(
     client: Client,
     parameters: Parameters,
-    _: Nothing,
+    _: NoBody,
+) -> Result<Found<Vec<String>>, ApiError> {
+    list_names(&client, &parameters, SchemaOp::ListSchema).await
+}
+
+async fn list_task_tables(
+    client: Client,
+    parameters: Parameters,
+    _: NoBody,
+) -> Result<Found<Vec<String>>, ApiError> {
+    list_names(&client, &parameters, SchemaOp::ListTable).await
+}
+
+async fn list_migrate_targets(
+    client: Client,
+    parameters: Parameters,
+    _: NoBody,
 ) -> Result<Found<List<TaskMigrateTarget>>, ApiError> {
     let pattern = |key| {
         let text = parameters.text(key).unwrap_or_default();
-        regex::Regex::new(text)
-            .map_err(|_| ApiError::bad(format!("query parameter `{key}` is not a valid regular expression")))
+        regex::Regex::new(text).map_err(|_| {
+            ApiError::bad_request(format!("query parameter `{key}` is not a valid regular expression"))
+        })
     };
     let (schema, table) = (pattern("schema_pattern")?, pattern("table_pattern")?);
     let mut found: Vec<TaskMigrateTarget> =
-        listed(&client, &parameters, SchemaOp::ListMigrateTargets).await?;
+        fetch_list(&client, &parameters, SchemaOp::ListMigrateTargets).await?;
     found.retain(|t| schema.is_match(&t.source_schema) && table.is_match(&t.source_table));
     Ok(Found(found.into()))
 }
 
-async fn structure(
+async fn get_table_structure(
     client: Client,
     parameters: Parameters,
-    _: Nothing,
+    _: NoBody,
 ) -> Result<Found<TaskTableStructure>, ApiError> {
     Ok(Found(TaskTableStructure {
-        schema_name: parameters.name("schema-name").to_owned(),
-        table_name: parameters.name("table-name").to_owned(),
-        schema_create_sql: client.schema(request(&parameters, SchemaOp::GetSchema)).await?,
+        schema_name: parameters.path_value("schema-name").to_owned(),
+        table_name: parameters.path_value("table-name").to_owned(),
+        schema_create_sql: client.schema(schema_request(&parameters, SchemaOp::GetSchema)).await?,
     }))
 }
 
-async fn set_structure(
+async fn set_table_structure(
     client: Client,
     parameters: Parameters,
     body: Body<OperateTaskTableStructureRequest>,
@@ -125,7 +145,7 @@ async fn set_structure(
     let from = options.schema_source.unwrap_or_default();
     let schema = options.sql_content.unwrap_or_default();
     if from == SchemaSource::Sql && schema.trim().is_empty() {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "`sql_content` is missing: set it to the CREATE TABLE statement of the table",
         ));
     }
@@ -135,11 +155,15 @@ async fn set_structure(
         sync: options.sync.unwrap_or(true),
         from_source: from == SchemaSource::Upstream,
         from_target: from == SchemaSource::Downstream,
-        ..request(&parameters, SchemaOp::SetSchema)
+        ..schema_request(&parameters, SchemaOp::SetSchema)
     };
     client.schema(request).await.map(|_| Done)
 }
 
-async fn forget_structure(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    client.schema(request(&parameters, SchemaOp::RemoveSchema)).await.map(|_| Removed)
+async fn delete_table_structure(
+    client: Client,
+    parameters: Parameters,
+    _: NoBody,
+) -> Result<Removed, ApiError> {
+    client.schema(schema_request(&parameters, SchemaOp::RemoveSchema)).await.map(|_| Removed)
 }

@@ -6,14 +6,14 @@ use dm_proto::pb::{self, QueryStatusResponse, Stage, TaskOp, UpdateTaskRequest, 
 
 use super::{
     api_error::ApiError,
-    bodies::{Body, Created, Done, Found, Nothing, OptionalBody, Removed},
-    client::{Client, done, no_task},
-    operations::{Description, Operations},
+    bodies::{Body, Created, Done, Found, NoBody, OptionalBody, Removed},
+    client::{Client, check_response, task_not_found},
+    operations::{OperationInfo, Operations},
     parameters::{Parameters, Query},
     schema::{
         List, OperateTaskResponse, StartTaskRequest, StopTaskRequest, SubTaskStatus, Task, TaskRequest,
     },
-    translate::{subtasks, task_file, task_json},
+    translate::{subtask_statuses, task_file, task_json},
 };
 
 const WITH_STATUS: Query = Query::Flag("with_status", "Include `status_list`.");
@@ -22,20 +22,35 @@ const STAGES: &[&str] =
     &["Stopped", "New", "Running", "Finished", "Paused", "Pausing", "Resuming", "Stopping"];
 
 /// Registers the `/tasks` endpoints.
-pub fn add(operations: &mut Operations) {
-    let info_for = |id, summary, query, errors| Description { id, summary, query, errors };
+pub fn register(operations: &mut Operations) {
+    let info_for = |id, summary, query, errors| OperationInfo { id, summary, query, errors };
     let task_path = "/tasks/{task-name}";
     let summary = "Checks and stores a task without starting it.";
-    operations.add(Method::POST, "/tasks", info_for("createTask", summary, &[], &[404, 409, 501]), create);
+    operations.add(
+        Method::POST,
+        "/tasks",
+        info_for("createTask", summary, &[], &[404, 409, 501]),
+        create_task,
+    );
     const LIST_QUERY: &[Query] = &[
         WITH_STATUS,
         Query::Choice("stage", "List only the tasks with a subtask in this stage.", STAGES),
         SOURCES,
     ];
-    operations.add(Method::GET, "/tasks", info_for("listTasks", "Lists tasks.", LIST_QUERY, &[]), list);
-    operations.add(Method::GET, task_path, info_for("getTask", "Shows a task.", &[WITH_STATUS], &[404]), get);
+    operations.add(Method::GET, "/tasks", info_for("listTasks", "Lists tasks.", LIST_QUERY, &[]), list_tasks);
+    operations.add(
+        Method::GET,
+        task_path,
+        info_for("getTask", "Shows a task.", &[WITH_STATUS], &[404]),
+        get_task,
+    );
     let summary = "Updates a task that is not running. When started, the task resumes from its checkpoint.";
-    operations.add(Method::PUT, task_path, info_for("updateTask", summary, &[], &[404, 409, 501]), update);
+    operations.add(
+        Method::PUT,
+        task_path,
+        info_for("updateTask", summary, &[], &[404, 409, 501]),
+        update_task,
+    );
     const DELETE_QUERY: &[Query] = &[
         Query::Flag("force", "Delete the task even if it is running."),
         Query::Flag("keep_meta", "Keep the checkpoint, so that a new task with this name resumes from it."),
@@ -44,27 +59,27 @@ pub fn add(operations: &mut Operations) {
         Method::DELETE,
         task_path,
         info_for("deleteTask", "Removes a task.", DELETE_QUERY, &[404, 409]),
-        remove,
+        delete_task,
     );
     let path = "/tasks/{task-name}/status";
     operations.add(
         Method::GET,
         path,
         info_for("getTaskStatus", "Shows the status of a task.", &[SOURCES], &[404]),
-        status,
+        get_task_status,
     );
     let path = "/tasks/{task-name}/start";
     operations.add(
         Method::POST,
         path,
         info_for("startTask", "Starts or resumes a task.", &[], &[404, 409, 501]),
-        start,
+        start_task,
     );
     let path = "/tasks/{task-name}/stop";
-    operations.add(Method::POST, path, info_for("stopTask", "Pauses a task.", &[], &[404, 409]), stop);
+    operations.add(Method::POST, path, info_for("stopTask", "Pauses a task.", &[], &[404, 409]), pause_task);
 }
 
-async fn create(
+async fn create_task(
     client: Client,
     _: Parameters,
     body: Body<TaskRequest>,
@@ -72,53 +87,62 @@ async fn create(
     let task = body.0.task;
     let request = pb::StartTaskRequest { task: task_file(&task)?, stopped: true, ..Default::default() };
     let response = client.service.start_task(client.request(request)).await?.into_inner();
-    checked(response.result, &response.msg, &response.check_result, &response.sources)?;
+    check_task_response(response.result, &response.msg, &response.check_result, &response.sources)?;
     let task = client.task(&task.name).await?;
     Ok(Created(OperateTaskResponse { task, check_result: response.check_result }))
 }
 
 /// Converts a failed response to a task start or update to an error. If the response has no message, the
 /// error is the pre-check report `check`.
-fn checked(result: bool, msg: &str, check: &str, rows: &[pb::CommonWorkerResponse]) -> Result<(), ApiError> {
+fn check_task_response(
+    result: bool,
+    msg: &str,
+    check: &str,
+    rows: &[pb::CommonWorkerResponse],
+) -> Result<(), ApiError> {
     let msg = if !result && msg.is_empty() && rows.is_empty() { check } else { msg };
-    done(result, msg, rows)
+    check_response(result, msg, rows)
 }
 
-async fn update(
+async fn update_task(
     client: Client,
     parameters: Parameters,
     body: Body<TaskRequest>,
 ) -> Result<Found<OperateTaskResponse>, ApiError> {
-    let (name, task) = (parameters.name("task-name"), body.0.task);
+    let (name, task) = (parameters.path_value("task-name"), body.0.task);
     client.task(name).await?;
     if task.name != name {
-        return Err(ApiError::other_name(name, &task.name));
+        return Err(ApiError::name_mismatch(name, &task.name));
     }
     let file = client.changed_task_file(name, &task).await?;
     let request = UpdateTaskRequest { task: file, sources: Vec::new() };
     let response = client.service.update_task(client.request(request)).await?.into_inner();
-    checked(response.result, &response.msg, &response.check_result, &response.sources)?;
+    check_task_response(response.result, &response.msg, &response.check_result, &response.sources)?;
     let task = client.task(name).await?;
     Ok(Found(OperateTaskResponse { task, check_result: response.check_result }))
 }
 
 /// Groups the subtask statuses of a `query-status` response by task name.
-fn by_task(rows: &[QueryStatusResponse]) -> BTreeMap<String, Vec<SubTaskStatus>> {
+fn statuses_by_task(rows: &[QueryStatusResponse]) -> BTreeMap<String, Vec<SubTaskStatus>> {
     let mut found: BTreeMap<String, Vec<SubTaskStatus>> = BTreeMap::new();
-    for status in rows.iter().flat_map(subtasks) {
+    for status in rows.iter().flat_map(subtask_statuses) {
         found.entry(status.name.clone()).or_default().push(status);
     }
     found
 }
 
-async fn list(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<List<Task>>, ApiError> {
+async fn list_tasks(
+    client: Client,
+    parameters: Parameters,
+    _: NoBody,
+) -> Result<Found<List<Task>>, ApiError> {
     let (with_status, sources) =
         (parameters.flag("with_status") == Some(true), parameters.list("source_name_list"));
     let mut tasks = client.tasks().await?;
     tasks.retain(|_, task| sources.is_empty() || task.sources().any(|id| sources.iter().any(|s| s == id)));
     let stage = parameters.text("stage");
     let mut found = match with_status || stage.is_some() {
-        true => by_task(&client.status("", Vec::new()).await?),
+        true => statuses_by_task(&client.status("", Vec::new()).await?),
         false => BTreeMap::new(),
     };
     let listed = tasks.iter().filter_map(|(name, config)| {
@@ -132,28 +156,29 @@ async fn list(client: Client, parameters: Parameters, _: Nothing) -> Result<Foun
     Ok(Found(listed.collect::<Vec<_>>().into()))
 }
 
-async fn get(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Task>, ApiError> {
-    let name = parameters.name("task-name");
+async fn get_task(client: Client, parameters: Parameters, _: NoBody) -> Result<Found<Task>, ApiError> {
+    let name = parameters.path_value("task-name");
     let mut task = client.task(name).await?;
     if parameters.flag("with_status") == Some(true) {
-        task.status_list = by_task(&client.status(name, Vec::new()).await?).remove(name);
+        task.status_list = statuses_by_task(&client.status(name, Vec::new()).await?).remove(name);
     }
     Ok(Found(task))
 }
 
-async fn status(
+async fn get_task_status(
     client: Client,
     parameters: Parameters,
-    _: Nothing,
+    _: NoBody,
 ) -> Result<Found<List<SubTaskStatus>>, ApiError> {
-    let (name, sources) = (parameters.name("task-name"), parameters.list("source_name_list"));
-    let mut found = by_task(&client.status(name, Vec::new()).await?).remove(name).unwrap_or_default();
+    let (name, sources) = (parameters.path_value("task-name"), parameters.list("source_name_list"));
+    let mut found =
+        statuses_by_task(&client.status(name, Vec::new()).await?).remove(name).unwrap_or_default();
     found.retain(|status| sources.is_empty() || sources.contains(&status.source_name));
     Ok(Found(found.into()))
 }
 
-async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    let name = parameters.name("task-name");
+async fn delete_task(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
+    let name = parameters.path_value("task-name");
     let rows = client.status(name, Vec::new()).await?;
     let mut subtasks = rows.iter().flat_map(|row| &row.sub_task_status);
     let idle = |stage| matches!(stage, Stage::Stopped | Stage::Paused | Stage::Finished);
@@ -167,14 +192,14 @@ async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Re
     Ok(Removed)
 }
 
-async fn start(
+async fn start_task(
     client: Client,
     parameters: Parameters,
     body: OptionalBody<StartTaskRequest>,
 ) -> Result<Done, ApiError> {
-    let name = parameters.name("task-name");
+    let name = parameters.path_value("task-name");
     if name.is_empty() {
-        return Err(no_task(name));
+        return Err(task_not_found(name));
     }
     let OptionalBody(options) = body;
     let request = pb::StartTaskRequest {
@@ -187,14 +212,17 @@ async fn start(
     let response = client.service.start_task(client.request(request)).await?.into_inner();
     // As in DM, the request succeeds once the task has started. Later errors appear in the task's status.
     let rows = if response.result { &[][..] } else { &response.sources };
-    checked(response.result, &response.msg, &response.check_result, rows).map(|()| Done)
+    check_task_response(response.result, &response.msg, &response.check_result, rows).map(|()| Done)
 }
 
-async fn stop(
+async fn pause_task(
     client: Client,
     parameters: Parameters,
     body: OptionalBody<StopTaskRequest>,
 ) -> Result<Done, ApiError> {
     let sources = body.0.source_name_list.unwrap_or_default();
-    client.operate_task(TaskOp::Pause, parameters.name("task-name"), sources, false).await.map(|()| Done)
+    client
+        .operate_task(TaskOp::Pause, parameters.path_value("task-name"), sources, false)
+        .await
+        .map(|()| Done)
 }

@@ -1,7 +1,7 @@
 //! The `/tasks/templates` and `/tasks/converters` endpoints.
 use axum::http::Method;
 use dm_proto::{
-    config::{TaskConfig, shown as hidden, without_secrets},
+    config::{TaskConfig, redact_secrets as hidden, without_secrets},
     error::Code,
     pb::{DocumentOp, OperateDocumentRequest, master_server::Master},
 };
@@ -10,49 +10,59 @@ use crate::api::TASK_TEMPLATE as TEMPLATE;
 
 use super::{
     api_error::ApiError,
-    bodies::{Accepted, Body, Created, Found, Nothing, Removed},
-    client::{Client, done},
-    operations::{Description, Operations},
+    bodies::{Accepted, Body, Created, Found, NoBody, Removed},
+    client::{Client, check_response},
+    operations::{OperationInfo, Operations},
     parameters::Parameters,
     schema::{
         ConverterTaskRequest, ConverterTaskResponse, FailedTask, List, Task, TaskTemplateRequest,
         TaskTemplateResponse,
     },
-    translate::{changed_file, task_file, task_json, unsupported_settings},
+    translate::{patch_task_file, task_file, task_json, unsupported_settings},
 };
 
 /// Registers the template and converter endpoints.
-pub fn add(operations: &mut Operations) {
-    let info_for = |id, summary, errors| Description { id, summary, query: &[], errors };
+pub fn register(operations: &mut Operations) {
+    let info_for = |id, summary, errors| OperationInfo { id, summary, query: &[], errors };
     let (all, one) = ("/tasks/templates", "/tasks/templates/{task-name}");
     let summary = "Converts a task between JSON and a task file.";
-    operations.add(Method::POST, "/tasks/converters", info_for("convertTask", summary, &[404, 501]), convert);
+    operations.add(
+        Method::POST,
+        "/tasks/converters",
+        info_for("convertTask", summary, &[404, 501]),
+        convert_task,
+    );
     operations.add(
         Method::POST,
         all,
         info_for("createTemplate", "Creates a task template.", &[404, 409, 501]),
-        create,
+        create_template,
     );
-    operations.add(Method::GET, all, info_for("listTemplates", "Lists templates.", &[]), list);
+    operations.add(Method::GET, all, info_for("listTemplates", "Lists templates.", &[]), list_templates);
     let summary = "Creates a template from each task.";
     operations.add(
         Method::POST,
         "/tasks/templates/import",
         info_for("importTemplates", summary, &[409]),
-        import,
+        import_templates,
     );
-    operations.add(Method::GET, one, info_for("getTemplate", "Shows a template.", &[404]), get);
+    operations.add(Method::GET, one, info_for("getTemplate", "Shows a template.", &[404]), get_template);
     operations.add(
         Method::PUT,
         one,
         info_for("updateTemplate", "Changes a template.", &[404, 409, 501]),
-        update,
+        update_template,
     );
-    operations.add(Method::DELETE, one, info_for("deleteTemplate", "Removes a template.", &[404]), remove);
+    operations.add(
+        Method::DELETE,
+        one,
+        info_for("deleteTemplate", "Removes a template.", &[404]),
+        delete_template,
+    );
 }
 
 /// Converts a task between JSON and a task file. Rejects a file with settings that JSON cannot express.
-async fn convert(
+async fn convert_task(
     _: Client,
     _: Parameters,
     body: Body<ConverterTaskRequest>,
@@ -60,7 +70,9 @@ async fn convert(
     let (file, from_file) = match (body.0.task, body.0.task_config_file.filter(|file| !file.is_empty())) {
         (_, Some(file)) => (file, true),
         (Some(task), None) => (task_file(&task)?, false),
-        (None, None) => return Err(ApiError::bad("the request must contain `task` or `task_config_file`")),
+        (None, None) => {
+            return Err(ApiError::bad_request("the request must contain `task` or `task_config_file`"));
+        }
     };
     let config = TaskConfig::parse(&without_secrets(&file)?)?;
     let lost = if from_file { unsupported_settings(&config)? } else { Vec::new() };
@@ -69,69 +81,74 @@ async fn convert(
             "cannot convert the task to JSON, which does not support these settings: {}",
             lost.join("; ")
         );
-        return Err(ApiError::bad(message));
+        return Err(ApiError::bad_request(message));
     }
     Ok(Created(ConverterTaskResponse { task: task_json(&config), task_config_file: hidden(&file)? }))
 }
 
 /// Converts a task file to JSON without its secrets.
-fn shown(file: &str) -> Result<Task, ApiError> {
+fn parse_template(file: &str) -> Result<Task, ApiError> {
     Ok(task_json(&TaskConfig::parse(&without_secrets(file)?)?))
 }
 
 /// Creates or updates a template and returns it as stored.
-async fn put(client: &Client, op: DocumentOp, task: &Task) -> Result<Task, ApiError> {
+async fn store_template(client: &Client, op: DocumentOp, task: &Task) -> Result<Task, ApiError> {
     let mut file = task_file(task)?;
-    shown(&file)?;
+    parse_template(&file)?;
     if op == DocumentOp::UpdateDocument {
         let none = String::new();
-        let templates = client.documents(DocumentOp::ListDocuments, TEMPLATE, &task.name, none).await?;
+        let templates =
+            client.operate_document(DocumentOp::ListDocuments, TEMPLATE, &task.name, none).await?;
         if let Some(stored) = templates.get(&task.name) {
-            file = changed_file(task, stored)?;
+            file = patch_task_file(task, stored)?;
         }
     }
-    let templates = client.documents(op, TEMPLATE, &task.name, file).await?;
-    found(templates.get(&task.name), &task.name)
+    let templates = client.operate_document(op, TEMPLATE, &task.name, file).await?;
+    template_or_not_found(templates.get(&task.name), &task.name)
 }
 
-fn found(file: Option<&String>, name: &str) -> Result<Task, ApiError> {
+fn template_or_not_found(file: Option<&String>, name: &str) -> Result<Task, ApiError> {
     let missing = || Code::DocumentNotFound.error(format!("{TEMPLATE} {name} does not exist"));
-    shown(file.ok_or_else(missing)?)
+    parse_template(file.ok_or_else(missing)?)
 }
 
-async fn create(client: Client, _: Parameters, body: Body<Task>) -> Result<Created<Task>, ApiError> {
-    put(&client, DocumentOp::CreateDocument, &body.0).await.map(Created)
+async fn create_template(client: Client, _: Parameters, body: Body<Task>) -> Result<Created<Task>, ApiError> {
+    store_template(&client, DocumentOp::CreateDocument, &body.0).await.map(Created)
 }
 
-async fn update(client: Client, parameters: Parameters, body: Body<Task>) -> Result<Found<Task>, ApiError> {
-    let name = parameters.name("task-name");
-    get(client.clone(), parameters.clone(), Nothing).await?;
+async fn update_template(
+    client: Client,
+    parameters: Parameters,
+    body: Body<Task>,
+) -> Result<Found<Task>, ApiError> {
+    let name = parameters.path_value("task-name");
+    get_template(client.clone(), parameters.clone(), NoBody).await?;
     if body.0.name != name {
-        return Err(ApiError::other_name(name, &body.0.name));
+        return Err(ApiError::name_mismatch(name, &body.0.name));
     }
-    put(&client, DocumentOp::UpdateDocument, &body.0).await.map(Found)
+    store_template(&client, DocumentOp::UpdateDocument, &body.0).await.map(Found)
 }
 
-async fn list(client: Client, _: Parameters, _: Nothing) -> Result<Found<List<Task>>, ApiError> {
-    let templates = client.documents(DocumentOp::ListDocuments, TEMPLATE, "", String::new()).await?;
-    let tasks: Result<Vec<Task>, ApiError> = templates.values().map(|file| shown(file)).collect();
+async fn list_templates(client: Client, _: Parameters, _: NoBody) -> Result<Found<List<Task>>, ApiError> {
+    let templates = client.operate_document(DocumentOp::ListDocuments, TEMPLATE, "", String::new()).await?;
+    let tasks: Result<Vec<Task>, ApiError> = templates.values().map(|file| parse_template(file)).collect();
     Ok(Found(tasks?.into()))
 }
 
-async fn get(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Task>, ApiError> {
-    let name = parameters.name("task-name");
-    let templates = client.documents(DocumentOp::ListDocuments, TEMPLATE, name, String::new()).await?;
-    found(templates.get(name), name).map(Found)
+async fn get_template(client: Client, parameters: Parameters, _: NoBody) -> Result<Found<Task>, ApiError> {
+    let name = parameters.path_value("task-name");
+    let templates = client.operate_document(DocumentOp::ListDocuments, TEMPLATE, name, String::new()).await?;
+    template_or_not_found(templates.get(name), name).map(Found)
 }
 
-async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    let name = parameters.name("task-name");
-    client.documents(DocumentOp::RemoveDocument, TEMPLATE, name, String::new()).await?;
+async fn delete_template(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
+    let name = parameters.path_value("task-name");
+    client.operate_document(DocumentOp::RemoveDocument, TEMPLATE, name, String::new()).await?;
     Ok(Removed)
 }
 
 /// Creates a template from each task, and reports for which tasks that failed.
-async fn import(
+async fn import_templates(
     client: Client,
     _: Parameters,
     body: Body<TaskTemplateRequest>,
@@ -146,7 +163,7 @@ async fn import(
             overwrite: body.0.overwrite,
         };
         let response = client.service.operate_document(client.request(request)).await?.into_inner();
-        match done(response.result, &response.msg, &[]) {
+        match check_response(response.result, &response.msg, &[]) {
             Ok(()) => outcome.success_task_list.push(name),
             Err(f) => outcome.failed_task_list.push(FailedTask { task_name: name, error_msg: f.message }),
         }

@@ -34,7 +34,7 @@ pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
     if remembered && command.body.is_some() && state.requests.contains(&command.request) {
         return Ok(done(false, 0));
     }
-    let outcome = carry_out(state, command)?;
+    let outcome = execute_command(state, command)?;
     // Record the id even if nothing changed, so that a delayed earlier attempt cannot take effect later.
     if remembered && matches!(&outcome.result, Some(raft::outcome::Result::Done(_))) {
         state.requests.push(command.request.clone());
@@ -46,10 +46,10 @@ pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
 }
 
 /// Dispatches a command to its handler, without deduplication or auditing.
-fn carry_out(state: &mut State, command: &Command) -> Result<Outcome, Incompatible> {
+fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Incompatible> {
     let at = command.proposed_at_ms;
     #[cfg(feature = "test-switches")]
-    if command.body.is_none() && crate::versions::is_next() {
+    if command.body.is_none() && crate::versions::simulates_next_version() {
         return Ok(done(true, 0));
     }
     match command.body.as_ref().ok_or(Incompatible::UnknownKind)? {
@@ -85,7 +85,7 @@ fn carry_out(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
 /// Sets the cluster id and version. Rejects a different id once they are set.
 fn init_cluster(state: &mut State, c: &raft::InitCluster) -> Result<Outcome, Incompatible> {
     // The version comes from the command: replicas of different versions must have the same state.
-    let version = known(c.cluster_version.max(1))?;
+    let version = check_supported_version(c.cluster_version.max(1))?;
     if c.cluster_id.is_empty() {
         return Ok(refused(code::FOREIGN_CLUSTER, "an empty cluster id"));
     }
@@ -100,13 +100,13 @@ fn init_cluster(state: &mut State, c: &raft::InitCluster) -> Result<Outcome, Inc
     Ok(refused(code::FOREIGN_CLUSTER, format!("the cluster id is {} already", state.cluster_id)))
 }
 
-fn known(version: u64) -> Result<u64, Incompatible> {
+fn check_supported_version(version: u64) -> Result<u64, Incompatible> {
     if version > known_version() { Err(Incompatible::LaterCluster { found: version }) } else { Ok(version) }
 }
 
 /// Raises the cluster version to `version`, and never lowers it.
 fn raise_version(state: &mut State, version: u64) -> Result<Outcome, Incompatible> {
-    let changed = known(version)? > state.cluster_version;
+    let changed = check_supported_version(version)? > state.cluster_version;
     state.cluster_version = state.cluster_version.max(version);
     Ok(done(changed, 0))
 }

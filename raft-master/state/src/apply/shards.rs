@@ -9,8 +9,8 @@ use dm_proto::{
 use crate::{
     incompatible::Incompatible,
     outcome::{code, done, refused},
-    shard_order::executing,
-    shards::{OpenDdl, Shards, target},
+    shard_order::executing_sources,
+    shards::{PendingDdl, Shards, target_key},
     state::{State, Task},
 };
 
@@ -30,7 +30,7 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
             format!("task {} with revision {} is not on source {}", c.task, c.task_revision, c.source_id);
         return refused(code::TASK_NOT_EXIST, message);
     };
-    if subtask.shards.as_ref().is_some_and(|shards| shards.has(report)) {
+    if subtask.shards.as_ref().is_some_and(|shards| shards.matches_report(report)) {
         return done(false, 0);
     }
     let previous = subtask.shards.clone().unwrap_or_default();
@@ -44,8 +44,8 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     let serial = state.revision_counter + 1;
     let open = report.ddl.clone().map(|request| {
         match previous.open.filter(|open| open.request.transaction == request.transaction) {
-            Some(open) => OpenDdl { granted: open.granted && !request.waits, request, ..open },
-            None => OpenDdl { request, serial, granted: false, verdict: ShardVerdict::ShardOpen },
+            Some(open) => PendingDdl { granted: open.granted && !request.waits, request, ..open },
+            None => PendingDdl { request, serial, granted: false, verdict: ShardVerdict::ShardOpen },
         }
     });
     let is_new = open.as_ref().is_some_and(|open| open.serial == serial);
@@ -64,18 +64,18 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
 /// holds it. A source that must skip its DDL gets the turn only after another source has executed the DDL,
 /// because the following rows need the altered table.
 pub fn grant_turns(task: &mut Task) {
-    let executing = executing(task);
+    let executing = executing_sources(task);
     let mut taken = BTreeSet::new();
     let mut first: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
     for (source, subtask) in &task.subtasks {
         let Some(open) = subtask.shards.as_ref().and_then(|s| s.open.as_ref()) else { continue };
         if open.granted {
-            taken.insert(open.target());
+            taken.insert(open.target_key());
         } else if !open.request.waits
-            && (open.verdict != ShardVerdict::ShardSkip || !executing.contains_key(&open.target()))
+            && (open.verdict != ShardVerdict::ShardSkip || !executing.contains_key(&open.target_key()))
         {
             let this = (open.serial, source.clone());
-            let best = first.entry(open.target()).or_insert_with(|| this.clone());
+            let best = first.entry(open.target_key()).or_insert_with(|| this.clone());
             if this < *best {
                 *best = this;
             }
@@ -92,7 +92,7 @@ pub fn grant_turns(task: &mut Task) {
 /// Records the operator's decision to execute or skip each source's pending DDL. With `release`, revokes
 /// those sources' turns instead.
 pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcome, Incompatible> {
-    let wanted = target(&c.target_schema, &c.target_table);
+    let wanted = target_key(&c.target_schema, &c.target_table);
     let Some(task) = state.tasks.get_mut(&c.task) else {
         return Ok(refused(code::TASK_NOT_EXIST, format!("task {} does not exist", c.task)));
     };
@@ -101,7 +101,7 @@ pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcom
         let verdict = ShardVerdict::try_from(decision.verdict)
             .map_err(|_| Incompatible::UnknownValue { field: "shard verdict", value: decision.verdict })?;
         let shards = task.subtasks.get_mut(&decision.source_id).and_then(|s| s.shards.as_mut());
-        let open = shards.and_then(|s| s.open.as_mut()).filter(|open| open.target() == wanted);
+        let open = shards.and_then(|s| s.open.as_mut()).filter(|open| open.target_key() == wanted);
         let Some(open) = open else { continue };
         if c.release {
             changed |= open.granted || !open.request.waits || open.verdict != ShardVerdict::ShardOpen;

@@ -28,7 +28,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
     let same = |s: &String| {
         existing.get(s).is_some_and(|x| {
             *x.config == c.config
-                && x.begins_as(c)
+                && x.has_same_start_point(c)
                 && (x.desired == Stage::Stopped) == c.stopped
                 // A paused subtask has not been restarted yet.
                 && (!c.replaces || c.stopped || x.desired == Stage::Running)
@@ -71,7 +71,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
             checkpoint_format: 0,
         };
         if let Some(previous) = previous.remove(source) {
-            subtask.replace(previous);
+            subtask.inherit_from(previous);
         }
         task.subtasks.insert(source.clone(), subtask);
     }

@@ -19,7 +19,7 @@ pub struct Migration {
 }
 
 /// Starts MySQL behind a TiDB stand-in, and returns both with the options for connecting to the stand-in.
-pub async fn stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
+pub async fn start_stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
     let mysql =
         Database::start_target(Flavor::MySql, DatabaseOptions::default().line("local-infile=ON")).await?;
     let stand_in = StandIn::start(mysql.port(), switches).await?;
@@ -29,30 +29,30 @@ pub async fn stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> 
 
 /// Runs `test` against the server in `RAFT_DM_TARGET` or, if that is unset, against stand-ins for TiDB 6.5
 /// and 8.5.
-pub async fn at_any_server(test: impl AsyncFn(&mut Migration) -> Result<()>) -> Result<()> {
+pub async fn with_each_target(test: impl AsyncFn(&mut Migration) -> Result<()>) -> Result<()> {
     if let Ok(url) = std::env::var("RAFT_DM_TARGET") {
         let opts = Opts::from_url(&url)
             .map_err(|_| anyhow!("RAFT_DM_TARGET is not mysql://USER:PASSWORD@HOST:PORT"))?;
-        return at(OptsBuilder::from_opts(opts).prefer_socket(false).into(), &test).await;
+        return with_target(OptsBuilder::from_opts(opts).prefer_socket(false).into(), &test).await;
     }
     for (version, switches) in [("6.5", Switch::tidb_6()), ("8.5", Switch::tidb_8())] {
-        let (_mysql, _stand_in, opts) = stand_in(&switches).await?;
-        at(opts, &test).await.with_context(|| format!("on the stand-in for TiDB {version}"))?;
+        let (_mysql, _stand_in, opts) = start_stand_in(&switches).await?;
+        with_target(opts, &test).await.with_context(|| format!("on the stand-in for TiDB {version}"))?;
     }
     Ok(())
 }
 
 /// Runs `test` with a migration to `target`, then drops its databases there, even if the test fails or
 /// panics.
-pub async fn at(target: Opts, test: impl AsyncFnOnce(&mut Migration) -> Result<()>) -> Result<()> {
-    let mut migration = Migration::to(target.clone(), Flavor::MySql).await?;
+pub async fn with_target(target: Opts, test: impl AsyncFnOnce(&mut Migration) -> Result<()>) -> Result<()> {
+    let mut migration = Migration::new(target.clone(), Flavor::MySql).await?;
     let outcome = AssertUnwindSafe(test(&mut migration)).catch_unwind().await;
-    let (database, log_tails) = (migration.database.clone(), migration.cluster.last_words());
+    let (database, log_tails) = (migration.database.clone(), migration.cluster.log_tails());
     drop(migration);
     for suffix in ["", "_meta"] {
-        rows(&target, &format!("DROP DATABASE IF EXISTS {database}{suffix}")).await?;
+        sorted_rows(&target, &format!("DROP DATABASE IF EXISTS {database}{suffix}")).await?;
     }
-    let left = rows(&target, &format!("SHOW DATABASES LIKE '{database}%'")).await?;
+    let left = sorted_rows(&target, &format!("SHOW DATABASES LIKE '{database}%'")).await?;
     ensure!(left.is_empty(), "left on the target: {left:?}");
     outcome
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -60,7 +60,7 @@ pub async fn at(target: Opts, test: impl AsyncFnOnce(&mut Migration) -> Result<(
 }
 
 /// Runs the query with utf8mb4 and UTC, and returns its rows as sorted lines of SQL literals.
-pub async fn rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
+pub async fn sorted_rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
     let query = async {
         let mut conn = Conn::new(server.clone()).await?;
         conn.query_drop("SET NAMES utf8mb4, time_zone = '+00:00'").await?;
@@ -75,7 +75,7 @@ pub async fn rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
 
 impl Migration {
     /// Starts a source with an empty database, and a cluster without a task.
-    pub async fn to(target: Opts, source: Flavor) -> Result<Self> {
+    pub async fn new(target: Opts, source: Flavor) -> Result<Self> {
         let (source, cluster) =
             tokio::try_join!(Database::start(source, DatabaseOptions::default()), Cluster::start(1, 2))?;
         cluster.create_source(&SourceFile::new("s", &source)).await?;
@@ -85,17 +85,17 @@ impl Migration {
     }
 
     /// Runs `statements` in the migrated database on the source.
-    pub async fn run(&self, statements: &[&str]) -> Result<()> {
+    pub async fn run_on_source(&self, statements: &[&str]) -> Result<()> {
         self.source.run(&[&[format!("USE {}", self.database).as_str()], statements].concat()).await
     }
 
-    pub async fn at_target(&self, sql: &str) -> Result<Vec<String>> {
-        rows(&self.target, &sql.replace('~', &self.database)).await
+    pub async fn query_target(&self, sql: &str) -> Result<Vec<String>> {
+        sorted_rows(&self.target, &sql.replace('~', &self.database)).await
     }
 
     /// Runs `command` (`check-task` or `start-task`) for the task `t`, and returns the output. `instance`
     /// adds keys to the task's instance, and `lines` adds top-level lines.
-    pub async fn task(&self, command: &str, instance: &str, lines: &str) -> Result<String> {
+    pub async fn run_task_command(&self, command: &str, instance: &str, lines: &str) -> Result<String> {
         let to = &self.target;
         let target = json!({ "host": to.ip_or_hostname(), "port": to.tcp_port(), "user": to.user(), "password": to.pass().unwrap_or_default() });
         let rest = format!(
@@ -109,14 +109,14 @@ impl Migration {
     }
 
     /// Starts the task with the additions of `run_task_command`, and waits until it reaches the sync unit.
-    pub async fn start(&self, instance: &str, lines: &str) -> Result<()> {
-        let output = self.task("start-task", instance, lines).await?;
+    pub async fn start_task(&self, instance: &str, lines: &str) -> Result<()> {
+        let output = self.run_task_command("start-task", instance, lines).await?;
         ensure!(output.contains("\"result\": true"), "{output}");
-        self.until_status("\"unit\":\"Sync\"").await
+        self.wait_for_status("\"unit\":\"Sync\"").await
     }
 
     /// Waits until the subtask's status, as compact JSON, contains `part`.
-    pub async fn until_status(&self, part: &str) -> Result<()> {
+    pub async fn wait_for_status(&self, part: &str) -> Result<()> {
         wait_until(TIMEOUT, part, async || {
             let status = self.cluster.subtask("t", "s").await?.unwrap_or_default().to_string();
             ensure!(status.contains(part), "{status}");
@@ -127,11 +127,11 @@ impl Migration {
 
     /// Waits until the task is synced, and checks that the queries `source` and `target` return the same,
     /// non-empty result.
-    pub async fn same(&self, source: &str, target: &str) -> Result<()> {
-        self.until_status("\"synced\":true").await?;
+    pub async fn assert_same_rows(&self, source: &str, target: &str) -> Result<()> {
+        self.wait_for_status("\"synced\":true").await?;
         let (source_rows, target_rows) = (
-            rows(&self.source.opts(), &source.replace('~', &self.database)).await?,
-            self.at_target(target).await?,
+            sorted_rows(&self.source.opts(), &source.replace('~', &self.database)).await?,
+            self.query_target(target).await?,
         );
         let first = source_rows.iter().zip(&target_rows).find(|(a, b)| a != b);
         ensure!(
@@ -143,26 +143,26 @@ impl Migration {
         Ok(())
     }
 
-    pub async fn equal(&self, tables: &[&str]) -> Result<()> {
+    pub async fn assert_tables_equal(&self, tables: &[&str]) -> Result<()> {
         for all in tables.iter().map(|table| format!("SELECT * FROM ~.{table}")) {
-            self.same(&all, &all).await?;
+            self.assert_same_rows(&all, &all).await?;
         }
         Ok(())
     }
 
-    pub async fn worker(&self) -> Result<String> {
+    pub async fn bound_worker(&self) -> Result<String> {
         self.cluster.bound_worker("s").await?.context("no worker has the source")
     }
 
-    pub async fn until_moved_from(&self, worker: &str) -> Result<()> {
-        wait_until(TIMEOUT, "another worker", async || Ok(self.worker().await? != worker)).await
+    pub async fn wait_for_takeover_from(&self, worker: &str) -> Result<()> {
+        wait_until(TIMEOUT, "another worker", async || Ok(self.bound_worker().await? != worker)).await
     }
 
     /// Kills the source's worker, waits until the other worker takes over, and restarts the killed one.
     pub async fn kill_worker(&mut self) -> Result<()> {
-        let worker = self.worker().await?;
+        let worker = self.bound_worker().await?;
         self.cluster.kill9(&worker)?;
-        self.until_moved_from(&worker).await?;
+        self.wait_for_takeover_from(&worker).await?;
         self.cluster.restart(&worker)
     }
 }

@@ -5,13 +5,13 @@ use dm_tests::{StandIn, Switch, wait_until};
 use futures::{StreamExt as _, stream};
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
 
-use super::migration::{TIMEOUT, rows, stand_in};
+use super::migration::{TIMEOUT, sorted_rows, start_stand_in};
 
 const LOAD: &str = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE d.t (id)";
 
 /// Runs `sql`, and returns the first value of the result, the server's error number, or `lost` for any other
 /// error.
-async fn ask(conn: &mut Conn, sql: &str) -> String {
+async fn first_value_or_error(conn: &mut Conn, sql: &str) -> String {
     conn.set_infile_handler(async { Ok(stream::iter([Ok("1\n".into())]).boxed()) });
     let query = async {
         let row: Option<Row> = conn.query_first(sql).await?;
@@ -25,7 +25,7 @@ async fn ask(conn: &mut Conn, sql: &str) -> String {
 
 /// Returns the requests that demonstrate `switch`, and the result of the last one with the switch off and on.
 /// A request that starts with `+` uses a second connection.
-fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
+fn switch_test_case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
     Some(match switch {
         Switch::EagerSubqueries => (vec!["SET @a = IF(1, 1, (SELECT 1 UNION ALL SELECT 2))"], ["", "1242"]),
         Switch::ParseFirst => (vec!["SET @a = 1; nonsense", "SELECT @a"], ["1", ""]),
@@ -137,9 +137,9 @@ fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_switch_changes_what_a_client_sees() -> Result<()> {
-    let (mysql, ..) = stand_in(&[]).await?;
+    let (mysql, ..) = start_stand_in(&[]).await?;
     for (switch, (requests, expected)) in
-        Switch::ALL.iter().filter_map(|switch| Some((*switch, case(*switch)?)))
+        Switch::ALL.iter().filter_map(|switch| Some((*switch, switch_test_case(*switch)?)))
     {
         for (on, expected) in [false, true].into_iter().zip(expected) {
             mysql
@@ -156,9 +156,11 @@ async fn each_switch_changes_what_a_client_sees() -> Result<()> {
             let mut conns = [Conn::new(opts.clone()).await?, Conn::new(opts).await?];
             let mut last = String::new();
             for request in &requests {
-                last =
-                    ask(&mut conns[usize::from(request.starts_with('+'))], request.trim_start_matches('+'))
-                        .await;
+                last = first_value_or_error(
+                    &mut conns[usize::from(request.starts_with('+'))],
+                    request.trim_start_matches('+'),
+                )
+                .await;
             }
             assert_eq!(last, expected, "{switch:?} {on}");
         }
@@ -168,16 +170,16 @@ async fn each_switch_changes_what_a_client_sees() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fence_rejects_a_request_that_outlives_its_worker() -> Result<()> {
-    let (mysql, tidb, opts) = stand_in(&Switch::tidb_8()).await?;
-    super::migration::at(opts, async |m| {
-        m.run(&["CREATE TABLE t (v INT)"]).await?;
-        m.start("", "").await?;
-        m.until_status("\"synced\":true").await?;
+    let (mysql, tidb, opts) = start_stand_in(&Switch::tidb_8()).await?;
+    super::migration::with_target(opts, async |m| {
+        m.run_on_source(&["CREATE TABLE t (v INT)"]).await?;
+        m.start_task("", "").await?;
+        m.wait_for_status("\"synced\":true").await?;
         tidb.hold_statement("`lane` = 0 AND `epoch`");
-        m.run(&["INSERT INTO t VALUES (1)"]).await?;
-        wait_until(TIMEOUT, "the request to reach the target", async || Ok(tidb.holds())).await?;
+        m.run_on_source(&["INSERT INTO t VALUES (1)"]).await?;
+        wait_until(TIMEOUT, "the request to reach the target", async || Ok(tidb.is_holding())).await?;
         m.kill_worker().await?;
-        m.equal(&["t"]).await?;
+        m.assert_tables_equal(&["t"]).await?;
         let before = tidb.hits(Switch::OrphanedPackets);
         tidb.release();
         wait_until(TIMEOUT, "the request's swap and guard", async || {
@@ -185,8 +187,8 @@ async fn the_fence_rejects_a_request_that_outlives_its_worker() -> Result<()> {
         })
         .await?;
         // If the request's transaction has locked the lane's row, this waits until it ends.
-        rows(&mysql.opts(), &format!("SELECT 1 FROM {}_meta.t_lane FOR UPDATE", m.database)).await?;
-        ensure!(m.at_target("SELECT v FROM ~.t").await? == ["'1'"], "the row was applied twice");
+        sorted_rows(&mysql.opts(), &format!("SELECT 1 FROM {}_meta.t_lane FOR UPDATE", m.database)).await?;
+        ensure!(m.query_target("SELECT v FROM ~.t").await? == ["'1'"], "the row was applied twice");
         Ok(())
     })
     .await

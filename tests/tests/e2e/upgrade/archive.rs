@@ -26,7 +26,7 @@ pub const ACCOUNT: (&str, &str) = ("migrator", "fixture-password");
 /// its own source.
 pub const ROUNDS: [u8; 2] = [1, 2];
 /// A kind followed by the round number is the name of a task and of its schema.
-pub const KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
+pub const TASK_KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
 
 /// What the archived master needs besides a `Fixture`: proxies on its fixed ports, and its configuration.
 pub struct ArchiveEnvironment {
@@ -43,7 +43,7 @@ impl ArchiveEnvironment {
         for database in [&source, &target] {
             database.create_user(ACCOUNT.0, ACCOUNT.1, "ALL").await?;
         }
-        for name in ROUNDS.iter().flat_map(|round| KINDS.map(|kind| format!("{kind}{round}"))) {
+        for name in ROUNDS.iter().flat_map(|round| TASK_KINDS.map(|kind| format!("{kind}{round}"))) {
             source.run(&[&format!("CREATE DATABASE {name}")]).await?;
             for id in [1, 2] {
                 let create = format!("CREATE TABLE {name}.t_{id} (id INT PRIMARY KEY)");
@@ -65,7 +65,7 @@ impl ArchiveEnvironment {
     }
 
     /// Configures a secret key, which the master uses from its next start.
-    pub fn give_key(&self) -> Result<()> {
+    pub fn configure_secret_key(&self) -> Result<()> {
         let key = self.scratch.path().join("key");
         std::fs::write(&key, "5".repeat(64))?;
         let line = format!("secret-key-path = \"{}\"\n", key.display());
@@ -88,19 +88,19 @@ impl ArchiveEnvironment {
 }
 
 /// Returns the path of the archive with the data directory of the earliest release.
-pub fn archive() -> Result<PathBuf> {
+pub fn archive_path() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("tests/e2e/upgrade/master-9d37e4f.tar.xz"))
 }
 
 /// Runs `tar` with the arguments that `configure` adds.
-pub fn tar(configure: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
+pub fn run_tar(configure: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
     let output = configure(&mut Command::new("tar")).output()?;
     ensure!(output.status.success(), "tar: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
 /// Calls the HTTP API of `m1` and returns the response. Fails unless the status is 2xx.
-pub async fn ask(cluster: &Cluster, method: &str, path: &str, body: Json) -> Result<Json> {
+pub async fn call_api_ok(cluster: &Cluster, method: &str, path: &str, body: Json) -> Result<Json> {
     let (status, response) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
     ensure!((200..300).contains(&status), "{method} {path}: {status} {response}");
     Ok(response)
@@ -108,10 +108,10 @@ pub async fn ask(cluster: &Cluster, method: &str, path: &str, body: Json) -> Res
 
 /// Returns the API responses and the audit log that the master serves from its own state, without contacting
 /// a worker.
-pub async fn answers(cluster: &Cluster) -> Result<Json> {
+pub async fn master_responses(cluster: &Cluster) -> Result<Json> {
     let mut answers = json!({});
     for path in ["/cluster/info", "/sources", "/tasks", "/tasks/templates"] {
-        answers[path] = ask(cluster, "GET", path, Json::Null).await?;
+        answers[path] = call_api_ok(cluster, "GET", path, Json::Null).await?;
     }
     answers["audit"] = cluster.dmctl(&["audit", "--limit=0"]).await?.success()?;
     Ok(answers)

@@ -7,7 +7,8 @@ use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 
 use super::archive::{
-    ACCOUNT, ArchiveEnvironment, SOURCE_PORT, TARGET_PORT, TIMEOUT, answers, archive, ask, tar,
+    ACCOUNT, ArchiveEnvironment, SOURCE_PORT, TARGET_PORT, TIMEOUT, archive_path, call_api_ok,
+    master_responses, run_tar,
 };
 
 fn account() -> (String, String) {
@@ -20,7 +21,7 @@ async fn create_source(fixture: &Fixture, id: &str) -> Result<()> {
 }
 
 /// Creates one task of each kind for `round`, covering everything that a master stores about tasks.
-async fn round(fixture: &Fixture, round: u8) -> Result<()> {
+async fn create_tasks(fixture: &Fixture, round: u8) -> Result<()> {
     let cluster = &fixture.cluster;
     let source = format!("source{round}");
     let dmctl = async |line: String| {
@@ -69,23 +70,23 @@ async fn round(fixture: &Fixture, round: u8) -> Result<()> {
             "table_migrate_rule": [{ "source": { "source_name": source, "schema": name, "table": "*" } }],
             "source_config": { "source_conf": [{ "source_name": source }] },
         } });
-        ask(cluster, "POST", "/tasks", task).await?;
+        call_api_ok(cluster, "POST", "/tasks", task).await?;
     }
-    ask(cluster, "POST", &format!("/tasks/deleted{round}/start"), Json::Null).await?;
+    call_api_ok(cluster, "POST", &format!("/tasks/deleted{round}/start"), Json::Null).await?;
     cluster.wait_subtask(TIMEOUT, (&format!("deleted{round}"), &source), ("Running", "Sync")).await?;
-    ask(cluster, "DELETE", &format!("/tasks/deleted{round}?force=true"), Json::Null).await?;
-    let template = ask(cluster, "GET", &format!("/tasks/kept{round}"), Json::Null).await?;
-    ask(cluster, "POST", "/tasks/templates", template).await.map(drop)
+    call_api_ok(cluster, "DELETE", &format!("/tasks/deleted{round}?force=true"), Json::Null).await?;
+    let template = call_api_ok(cluster, "GET", &format!("/tasks/kept{round}"), Json::Null).await?;
+    call_api_ok(cluster, "POST", "/tasks/templates", template).await.map(drop)
 }
 
 /// Commits entries until the master writes a snapshot, which the earliest release does after 5000 entries.
-async fn fill(cluster: &Cluster) -> Result<()> {
+async fn fill_log_until_snapshot(cluster: &Cluster) -> Result<()> {
     let snapshots = cluster.dir().join("m1/snapshots");
     let mut port = 0;
     while std::fs::read_dir(&snapshots)?.count() < 2 {
         let notes = (port..port + 16).map(|port| {
             let topology = json!({ "grafana_topology": { "host": "grafana", "port": port + 1 } });
-            ask(cluster, "PUT", "/cluster/info", topology)
+            call_api_ok(cluster, "PUT", "/cluster/info", topology)
         });
         try_join_all(notes).await?;
         port += 16;
@@ -106,23 +107,23 @@ async fn make_fixture() -> Result<()> {
     fixture.cluster.add_worker("w1", &[]).await?;
     // The master has no key yet, so this source is stored in plaintext.
     create_source(&fixture, "source1").await?;
-    environment.give_key()?;
+    environment.configure_secret_key()?;
     // Recovery records a previous cluster in the state.
     fixture.cluster.recover_from("m1").await?;
     fixture.cluster.wait_ready().await?;
-    round(&fixture, 1).await?;
-    fill(&fixture.cluster).await?;
+    create_tasks(&fixture, 1).await?;
+    fill_log_until_snapshot(&fixture.cluster).await?;
     create_source(&fixture, "source2").await?;
-    round(&fixture, 2).await?;
+    create_tasks(&fixture, 2).await?;
 
     let cluster = &mut fixture.cluster;
     let export = cluster.dir().join("export").display().to_string();
     let exported = cluster.dmctl(&["config", "export", "--path", &export]).await?;
     ensure!(exported.code == 0, "{exported:?}");
-    cluster.write("answers.json", &format!("{:#}\n", answers(cluster).await?))?;
+    cluster.write("answers.json", &format!("{:#}\n", master_responses(cluster).await?))?;
     cluster.kill9("m1")?;
-    let archive = archive()?;
-    tar(|tar| {
+    let archive = archive_path()?;
+    run_tar(|tar| {
         let plain = ["--sort=name", "--numeric-owner", "--owner=0", "--group=0", "--mtime=@0", "--sparse"];
         tar.args(plain).arg("-cJf").arg(archive).arg("-C").arg(cluster.dir()).args([
             "m1",

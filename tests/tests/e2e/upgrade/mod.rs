@@ -2,7 +2,7 @@
 //! formats.
 
 mod archive;
-mod fixture;
-mod later;
+mod future_formats;
 mod make_fixture;
 mod rolling;
+mod stored_state;

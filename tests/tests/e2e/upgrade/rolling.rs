@@ -4,8 +4,8 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    ClusterOptions, Fixture, FixtureOptions, Installed, Workload, WorkloadOptions, bin_dir, call_http,
-    check_workload, earlier_programs, wait_until,
+    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Workload, WorkloadOptions, bin_dir,
+    call_http, check_workload, earlier_programs, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Each name is used for a schema, its source and its task.
 const NAMES: [&str; 2] = ["one", "two"];
 /// The cluster version of the earliest release.
-const EARLIEST: u64 = 6;
+const EARLIEST_CLUSTER_VERSION: u64 = 6;
 
 #[derive(Clone, Copy, Debug)]
 enum Build {
@@ -25,9 +25,9 @@ enum Build {
 /// A cluster under write load whose programs can be replaced.
 struct RollingUpgrade {
     fixture: Fixture,
-    installed: Installed,
+    installed: InstalledPrograms,
     earliest: PathBuf,
-    loads: Vec<Workload>,
+    workloads: Vec<Workload>,
     /// The number of tables that were created in each schema since the tasks started.
     tables: u32,
 }
@@ -42,7 +42,7 @@ impl RollingUpgrade {
 
     /// Restarts `member` on `build` as docs/operating.md describes (SIGTERM, then the same arguments), and
     /// checks that replication continues.
-    async fn replace(&mut self, member: &str, build: Build) -> Result<()> {
+    async fn restart_on_build(&mut self, member: &str, build: Build) -> Result<()> {
         println!("{member} becomes {build:?}");
         let master = self.fixture.cluster.member(member)?.is_master();
         self.fixture.cluster.stop(member).await?;
@@ -54,13 +54,13 @@ impl RollingUpgrade {
             wait_until(TIMEOUT, &format!("{member} to be healthy"), healthy).await?;
         }
         self.fixture.cluster.wait_ready().await?;
-        self.goes_on().await.with_context(|| format!("after {member} became {build:?}"))
+        self.assert_replicating().await.with_context(|| format!("after {member} became {build:?}"))
     }
 
     /// Checks that a DDL statement, and rows committed after it, reach the target.
-    async fn goes_on(&mut self) -> Result<()> {
+    async fn assert_replicating(&mut self) -> Result<()> {
         self.tables += 1;
-        for (name, load) in NAMES.iter().zip(&self.loads) {
+        for (name, load) in NAMES.iter().zip(&self.workloads) {
             let table = format!("{name}.step{}", self.tables);
             let (create, insert) = (
                 format!("CREATE TABLE {table} (id INT PRIMARY KEY)"),
@@ -78,7 +78,7 @@ impl RollingUpgrade {
     }
 
     /// Checks that both modifying and read-only commands work with the installed `dmctl`.
-    async fn obeys(&mut self) -> Result<()> {
+    async fn assert_commands_work(&mut self) -> Result<()> {
         for (command, stage) in [("pause-task", "Paused"), ("resume-task", "Running")] {
             self.fixture.cluster.dmctl(&[command, NAMES[0]]).await?.success()?;
             self.fixture.cluster.wait_subtask(TIMEOUT, (NAMES[0], NAMES[0]), (stage, "Sync")).await?;
@@ -87,10 +87,10 @@ impl RollingUpgrade {
             let response = self.fixture.cluster.dmctl(args).await?.success()?;
             ensure!(response.to_string().contains(NAMES[0]), "{args:?}: {response}");
         }
-        self.goes_on().await
+        self.assert_replicating().await
     }
 
-    async fn serve(&self, source: &str, worker: &str) -> Result<()> {
+    async fn move_source(&self, source: &str, worker: &str) -> Result<()> {
         if self.fixture.cluster.bound_worker(source).await?.as_deref() != Some(worker) {
             self.fixture.cluster.dmctl(&["transfer-source", source, worker]).await?.success()?;
         }
@@ -99,7 +99,7 @@ impl RollingUpgrade {
     }
 
     /// Evicts the other masters until `master` is the leader.
-    async fn lead(&self, master: &str) -> Result<()> {
+    async fn transfer_leadership(&self, master: &str) -> Result<()> {
         let others: Vec<String> =
             self.fixture.cluster.names(true).into_iter().filter(|m| m != master).collect();
         for verb in ["evict", "cancel-evict"] {
@@ -112,7 +112,7 @@ impl RollingUpgrade {
         Ok(())
     }
 
-    async fn version(&self, master: &str) -> Result<u64> {
+    async fn cluster_version(&self, master: &str) -> Result<u64> {
         let (_, status) =
             call_http(&self.fixture.cluster.member(master)?.addr(), "GET", "/status", &Json::Null).await?;
         status["cluster_version"].as_u64().with_context(|| format!("no version in {status}"))
@@ -122,37 +122,41 @@ impl RollingUpgrade {
     async fn upgrade(&mut self) -> Result<()> {
         for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
             self.fixture.create_source(name).await?;
-            self.serve(name, worker).await?;
+            self.move_source(name, worker).await?;
             self.fixture.start_task(name, name, &[name]).await?;
         }
         for name in NAMES {
             self.fixture.wait_replicating(TIMEOUT, name, name).await?;
         }
         // From here on, a worker of each build serves a source, whichever build leads.
-        self.replace("w1", Build::Current).await?;
-        self.serve("one", "w1").await?;
-        self.serve("two", "w2").await?;
+        self.restart_on_build("w1", Build::Current).await?;
+        self.move_source("one", "w1").await?;
+        self.move_source("two", "w2").await?;
         self.install("dmctl", Build::Current)?;
-        self.obeys().await.context("the current dmctl and worker with the earliest masters")?;
+        self.assert_commands_work()
+            .await
+            .context("the current dmctl and worker with the earliest masters")?;
         self.install("dmctl", Build::Earliest)?;
 
         let leader = self.fixture.cluster.leader().await?;
         let followers: Vec<String> =
             self.fixture.cluster.names(true).into_iter().filter(|m| *m != leader).collect();
         let first = &followers[0];
-        self.replace(first, Build::Current).await?;
-        self.lead(first).await?;
-        self.obeys().await.context("the current leader with the earliest followers")?;
+        self.restart_on_build(first, Build::Current).await?;
+        self.transfer_leadership(first).await?;
+        self.assert_commands_work().await.context("the current leader with the earliest followers")?;
         // A rollback is still possible, even after the current build has written entries as the leader.
-        self.replace(first, Build::Earliest).await?;
+        self.restart_on_build(first, Build::Earliest).await?;
         for master in [first, &followers[1], &leader] {
-            ensure!(self.version(master).await? == EARLIEST);
-            self.replace(master, Build::Current).await?;
+            ensure!(self.cluster_version(master).await? == EARLIEST_CLUSTER_VERSION);
+            self.restart_on_build(master, Build::Current).await?;
         }
-        let raised = async || Ok(self.version(first).await? == dm_state::CLUSTER_VERSION);
+        let raised = async || Ok(self.cluster_version(first).await? == dm_state::CLUSTER_VERSION);
         wait_until(TIMEOUT, "the current cluster version", raised).await?;
-        self.obeys().await.context("the earliest dmctl and worker with the current masters")?;
-        self.replace("w2", Build::Current).await?;
+        self.assert_commands_work()
+            .await
+            .context("the earliest dmctl and worker with the current masters")?;
+        self.restart_on_build("w2", Build::Current).await?;
 
         // With the cluster version raised, a rollback fails without causing damage.
         self.fixture.cluster.stop(first).await?;
@@ -160,7 +164,7 @@ impl RollingUpgrade {
         self.fixture.cluster.restart(first)?;
         let member = self.fixture.cluster.member_mut(first)?;
         wait_until(TIMEOUT, "the earliest master to exit", || {
-            std::future::ready(member.ended().map(|e| e.is_some()))
+            std::future::ready(member.exit_status().map(|e| e.is_some()))
         })
         .await?;
         let message = member.log_tail(1);
@@ -171,9 +175,9 @@ impl RollingUpgrade {
         self.install("dm-master", Build::Current)?;
         self.fixture.cluster.restart(first)?;
         self.fixture.cluster.wait_ready().await?;
-        self.goes_on().await?;
+        self.assert_replicating().await?;
 
-        for load in self.loads.drain(..) {
+        for load in self.workloads.drain(..) {
             load.stop().await?;
         }
         self.fixture.wait_equal(TIMEOUT, &NAMES).await?;
@@ -188,16 +192,16 @@ impl RollingUpgrade {
 #[tokio::test]
 async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
     let Some(earliest) = earlier_programs()? else { return Ok(()) };
-    let installed = Installed::new(&earliest)?;
+    let installed = InstalledPrograms::new(&earliest)?;
     let programs = Some(installed.path().to_owned());
     let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
     let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
-    let mut loads = Vec::new();
+    let mut workloads = Vec::new();
     for name in NAMES {
         let options = WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
-        loads.push(Workload::start(fixture.source.opts(), options).await?);
+        workloads.push(Workload::start(fixture.source.opts(), options).await?);
     }
-    let mut rolling = RollingUpgrade { fixture, installed, earliest, loads, tables: 0 };
+    let mut rolling = RollingUpgrade { fixture, installed, earliest, workloads, tables: 0 };
     let outcome = rolling.upgrade().await;
     rolling.fixture.cluster.attach_logs(outcome)
 }

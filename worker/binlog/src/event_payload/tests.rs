@@ -32,7 +32,7 @@ fn outer() -> EventHeader {
 }
 
 /// Returns the type codes and the raw bytes of the events in a payload.
-fn walk(payload: &PayloadEvent<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), DecodeError> {
+fn read_all(payload: &PayloadEvent<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), DecodeError> {
     let mut reader = payload.reader(&outer(), 1 << 20)?;
     let (mut types, mut raws) = (Vec::new(), Vec::new());
     while let Some(item) = reader.advance()? {
@@ -58,7 +58,7 @@ fn payload_events_are_valid_stream_events() {
         payload(NONE, plain.len(), &plain),
         PayloadEvent { checksum: ChecksumAlgorithm::None, ..payload(ZSTD, plain.len(), &packed) },
     ] {
-        let (types, raws) = walk(&payload).unwrap();
+        let (types, raws) = read_all(&payload).unwrap();
         assert_eq!(types, expected);
         // A decoder of the enclosing stream accepts the raw events, with or without checksums.
         let mut stream = Decoder::new(Flavor::MySql);
@@ -88,7 +88,7 @@ fn format(checksum: ChecksumAlgorithm) -> Vec<u8> {
 fn several_frames_are_one_payload() {
     let parts = transaction();
     let packed = parts.iter().flat_map(|p| zstd(p)).collect::<Vec<_>>();
-    let (types, _) = walk(&payload(ZSTD, parts.concat().len(), &packed)).unwrap();
+    let (types, _) = read_all(&payload(ZSTD, parts.concat().len(), &packed)).unwrap();
     assert_eq!(types.len(), 3);
 }
 
@@ -98,23 +98,23 @@ fn errors_inside_a_payload_are_reported() {
     let plain = transaction().concat();
     let packed = zstd(&plain);
     for cut in 0..packed.len() {
-        assert!(walk(&payload(ZSTD, plain.len(), &packed[..cut])).is_err(), "cut at {cut}");
+        assert!(read_all(&payload(ZSTD, plain.len(), &packed[..cut])).is_err(), "cut at {cut}");
     }
     for cut in 1..plain.len() {
-        assert!(walk(&payload(NONE, plain.len(), &plain[..cut])).is_err(), "cut at {cut}");
+        assert!(read_all(&payload(NONE, plain.len(), &plain[..cut])).is_err(), "cut at {cut}");
     }
     for size in [0, 1, plain.len() - 1, plain.len() + 1, usize::MAX >> 1] {
-        assert!(walk(&payload(ZSTD, size, &packed)).is_err(), "size {size}");
+        assert!(read_all(&payload(ZSTD, size, &packed)).is_err(), "size {size}");
     }
-    assert!(walk(&payload(ZSTD, plain.len(), &plain)).is_err(), "not compressed at all");
-    assert!(walk(&payload(7, plain.len(), &plain)).is_err(), "unknown compression");
+    assert!(read_all(&payload(ZSTD, plain.len(), &plain)).is_err(), "not compressed at all");
+    assert!(read_all(&payload(7, plain.len(), &plain)).is_err(), "unknown compression");
     let mut damaged = transaction();
     damaged[1].truncate(30);
     damaged[1][9] = 30;
     let damaged = damaged.concat();
-    assert!(walk(&payload(NONE, 0, &damaged)).is_err(), "a damaged event inside");
+    assert!(read_all(&payload(NONE, 0, &damaged)).is_err(), "a damaged event inside");
     for type_code in [code::ROTATE, code::FORMAT_DESCRIPTION, code::TRANSACTION_PAYLOAD, code::GTID] {
-        assert!(walk(&payload(NONE, 0, &event(type_code, &[1; 40]))).is_err(), "type {type_code} inside");
+        assert!(read_all(&payload(NONE, 0, &event(type_code, &[1; 40]))).is_err(), "type {type_code} inside");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::parse::{number, number_u32};
+use super::parse::{parse_u32, parse_u64};
 use super::sid::{Sid, parse_uuid, write_uuid};
 use super::{GtidParseError, Tag};
 use crate::Flavor;
@@ -50,8 +50,8 @@ impl Gtid {
                     .next()
                     .ok_or_else(|| GtidParseError::new(text, "the sequence number is missing"))?;
                 let (tag, gno) = match parts.next() {
-                    Some(third) => (Tag::new(second)?, number(third)?),
-                    None => (Tag::NONE, number(second)?),
+                    Some(third) => (Tag::new(second)?, parse_u64(third)?),
+                    None => (Tag::NONE, parse_u64(second)?),
                 };
                 if parts.next().is_some() || gno == 0 {
                     return Err(GtidParseError::new(
@@ -69,9 +69,9 @@ impl Gtid {
                     return Err(GtidParseError::new(text, "expected the form domain-server-sequence"));
                 };
                 Ok(Self::MariaDb {
-                    domain: number_u32(domain)?,
-                    server: number_u32(server)?,
-                    seq: number(seq)?,
+                    domain: parse_u32(domain)?,
+                    server: parse_u32(server)?,
+                    seq: parse_u64(seq)?,
                 })
             }
         }

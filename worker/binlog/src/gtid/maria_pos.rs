@@ -62,7 +62,7 @@ impl MariaDbGtidPos {
     }
 
     /// Returns the last transaction of a domain.
-    pub fn last_of(&self, domain: u32) -> Option<Gtid> {
+    pub fn last_in_domain(&self, domain: u32) -> Option<Gtid> {
         self.domains.get(&domain).map(|(server, seq)| Gtid::MariaDb { domain, server: *server, seq: *seq })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::parse::number;
+use super::parse::parse_u64;
 use super::sid::{parse_uuid, write_uuid};
 use super::{GtidParseError, Sid, Tag};
 
@@ -35,9 +35,9 @@ impl MySqlGtidSet {
                     continue;
                 }
                 let (first, last) = match part.split_once('-') {
-                    Some((a, b)) => (number(a.trim())?, number(b.trim())?),
+                    Some((a, b)) => (parse_u64(a.trim())?, parse_u64(b.trim())?),
                     None => {
-                        let n = number(part)?;
+                        let n = parse_u64(part)?;
                         (n, n)
                     }
                 };

@@ -17,7 +17,7 @@ impl GtidParseError {
 }
 
 /// Parses a decimal number without a sign or spaces.
-pub(crate) fn number(text: &str) -> Result<u64, GtidParseError> {
+pub(crate) fn parse_u64(text: &str) -> Result<u64, GtidParseError> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(GtidParseError::new(text, "a number was expected"));
     }
@@ -25,6 +25,6 @@ pub(crate) fn number(text: &str) -> Result<u64, GtidParseError> {
 }
 
 /// Parses a number that fits 32 bits.
-pub(crate) fn number_u32(text: &str) -> Result<u32, GtidParseError> {
-    u32::try_from(number(text)?).map_err(|_| GtidParseError::new(text, "the number is too large"))
+pub(crate) fn parse_u32(text: &str) -> Result<u32, GtidParseError> {
+    u32::try_from(parse_u64(text)?).map_err(|_| GtidParseError::new(text, "the number is too large"))
 }

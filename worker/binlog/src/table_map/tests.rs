@@ -48,8 +48,8 @@ fn inconsistent_metadata_is_ignored() {
         let body = format!("41000000000001000263730001710003030f0f041400140007010100{charsets_field}");
         let map = map(Flavor::MySql, &body);
         assert_eq!(map.columns.len(), 3);
-        let error = map.unread_metadata.as_ref().unwrap().to_string();
+        let error = map.metadata_error.as_ref().unwrap().to_string();
         assert!(error.contains(fragment), "{error}");
-        assert!(map.unreadable.is_none() && charsets(&map) == [None; 3]);
+        assert!(map.columns_error.is_none() && charsets(&map) == [None; 3]);
     }
 }

@@ -7,7 +7,7 @@ pub struct Captured {
     /// The raw events, starting with the format description.
     pub events: Vec<Vec<u8>>,
     /// The decompressed contents of the transaction payloads.
-    pub inside: Vec<Vec<u8>>,
+    pub payloads: Vec<Vec<u8>>,
     /// Documents of binary JSON.
     pub json: Vec<Vec<u8>>,
     /// Partial updates: the value before, and the changes.
@@ -24,7 +24,7 @@ impl Captured {
 
     fn read(flavor: Flavor, file: &[u8]) -> Self {
         let mut captured =
-            Self { flavor, events: Vec::new(), inside: Vec::new(), json: Vec::new(), changes: Vec::new() };
+            Self { flavor, events: Vec::new(), payloads: Vec::new(), json: Vec::new(), changes: Vec::new() };
         let mut rest = file.strip_prefix(b"\xFEbin").unwrap();
         while !rest.is_empty() {
             let len = EventHeader::parse(rest).unwrap().event_size as usize;
@@ -68,7 +68,7 @@ impl Captured {
                     inside[start + 9..start + 13].copy_from_slice(&len.to_le_bytes());
                     self.collect(&item.header, &item.event);
                 }
-                self.inside.push(inside);
+                self.payloads.push(inside);
             }
             _ => {}
         }
@@ -76,7 +76,7 @@ impl Captured {
 }
 
 /// Corrects the size in the header of an event and appends a valid checksum.
-pub fn framed(mut bytes: Vec<u8>) -> Vec<u8> {
+pub fn with_size_and_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let len = (bytes.len() + 4) as u32;
     if let Some(size) = bytes.get_mut(9..13) {
         size.copy_from_slice(&len.to_le_bytes());
@@ -87,7 +87,7 @@ pub fn framed(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Decodes and prints every value in an event, and returns the number of errors.
-pub fn walk(header: &EventHeader, event: &Event<'_>) -> usize {
+pub fn count_decode_errors(header: &EventHeader, event: &Event<'_>) -> usize {
     let mut errors = 0;
     match event {
         Event::Rows(rows) => {
@@ -111,7 +111,7 @@ pub fn walk(header: &EventHeader, event: &Event<'_>) -> usize {
         Event::Payload(payload) => match payload.reader(header, 1 << 20) {
             Ok(mut reader) => loop {
                 match reader.advance() {
-                    Ok(Some(item)) => errors += walk(&item.header, &item.event),
+                    Ok(Some(item)) => errors += count_decode_errors(&item.header, &item.event),
                     Ok(None) => break,
                     Err(_) => {
                         errors += 1;

@@ -12,7 +12,7 @@ use dm_binlog::{
 };
 use rand::{RngExt as _, rngs::StdRng};
 
-use crate::captured::{Captured, framed, walk};
+use crate::captured::{Captured, count_decode_errors, with_size_and_checksum};
 use crate::harness::{fuzz, mutate};
 
 /// The largest captured event is smaller than 1 KiB, and decompressed sizes are bounded by the compressed
@@ -20,7 +20,7 @@ use crate::harness::{fuzz, mutate};
 const MIB: usize = 1 << 20;
 
 /// Corrupts a random event of a `wanted` type, and decodes it in order with its neighbours.
-fn damaged(rng: &mut StdRng, streams: &[Captured], wanted: impl Fn(u8) -> bool) {
+fn decode_corrupted(rng: &mut StdRng, streams: &[Captured], wanted: impl Fn(u8) -> bool) {
     let stream = &streams[rng.random_range(0..streams.len())];
     let candidates: Vec<usize> = (0..stream.events.len()).filter(|i| wanted(stream.events[*i][4])).collect();
     if candidates.is_empty() {
@@ -37,10 +37,10 @@ fn damaged(rng: &mut StdRng, streams: &[Captured], wanted: impl Fn(u8) -> bool) 
             // Sometimes corrupt the header too, including the type and the flags.
             let from = if rng.random_bool(0.1) { 0 } else { 19 };
             mutate(rng, &mut bytes, from, others);
-            bytes = framed(bytes);
+            bytes = with_size_and_checksum(bytes);
         }
         if let Ok((header, event)) = decoder.decode(&bytes) {
-            walk(&header, &event);
+            count_decode_errors(&header, &event);
         }
     }
 }
@@ -48,13 +48,13 @@ fn damaged(rng: &mut StdRng, streams: &[Captured], wanted: impl Fn(u8) -> bool) 
 #[test]
 fn events() {
     let streams = Captured::all();
-    fuzz("dm-binlog", "events", 16 * MIB, |rng| damaged(rng, &streams, |_| true));
+    fuzz("dm-binlog", "events", 16 * MIB, |rng| decode_corrupted(rng, &streams, |_| true));
 }
 
 #[test]
 fn table_maps() {
     let streams = Captured::all();
-    fuzz("dm-binlog", "table_maps", 4 * MIB, |rng| damaged(rng, &streams, |t| t == code::TABLE_MAP));
+    fuzz("dm-binlog", "table_maps", 4 * MIB, |rng| decode_corrupted(rng, &streams, |t| t == code::TABLE_MAP));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn rows() {
         matches!(t, code::WRITE_ROWS_V1..=code::DELETE_ROWS_V1 | code::WRITE_ROWS..=code::DELETE_ROWS)
             || matches!(t, code::PARTIAL_UPDATE_ROWS | 166..=171)
     };
-    fuzz("dm-binlog", "rows", 4 * MIB, |rng| damaged(rng, &streams, rows));
+    fuzz("dm-binlog", "rows", 4 * MIB, |rng| decode_corrupted(rng, &streams, rows));
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn payloads() {
     let streams = Captured::all();
     fuzz("dm-binlog", "payloads", 16 * MIB, |rng| {
         if rng.random() {
-            return damaged(rng, &streams, |t| t == code::TRANSACTION_PAYLOAD);
+            return decode_corrupted(rng, &streams, |t| t == code::TRANSACTION_PAYLOAD);
         }
         // Corrupt the decompressed events, and pass them as an uncompressed payload.
-        let inside = &streams[0].inside;
+        let inside = &streams[0].payloads;
         let mut data = inside[rng.random_range(0..inside.len())].clone();
         mutate(rng, &mut data, 0, &inside[0]);
         let payload = dm_binlog::PayloadEvent {
@@ -85,7 +85,7 @@ fn payloads() {
             data: &data,
         };
         let header = dm_binlog::EventHeader::parse(&streams[0].events[0]).unwrap();
-        walk(&header, &Event::Payload(payload));
+        count_decode_errors(&header, &Event::Payload(payload));
     });
 }
 
@@ -147,10 +147,10 @@ fn oversized_lengths() {
                     // A length of eight bytes.
                     bytes[at] = 254;
                 }
-                bytes = framed(bytes);
+                bytes = with_size_and_checksum(bytes);
             }
             if let Ok((header, event)) = decoder.decode(&bytes) {
-                walk(&header, &event);
+                count_decode_errors(&header, &event);
             }
         }
     });
@@ -165,7 +165,7 @@ fn undamaged() {
             let (header, event) = decoder.decode(bytes).unwrap();
             let unknown = matches!(event, Event::Unknown { .. });
             assert!(!unknown, "{:?}: {header:?}", stream.flavor);
-            assert_eq!(walk(&header, &event), 0, "{event:?}");
+            assert_eq!(count_decode_errors(&header, &event), 0, "{event:?}");
         }
     }
     assert_eq!(Captured::all().map(|s| s.flavor), [Flavor::MySql, Flavor::MariaDb]);

@@ -3,19 +3,19 @@
 use std::time::{Duration, Instant};
 
 use dm_binlog::{BinlogPosition, GtidSet};
-use dm_replication::{BinlogClient, Connection, Password, ReplicationErrorKind, StartAt, Verdict};
+use dm_replication::{BinlogClient, Connection, Password, RecoveryAction, ReplicationErrorKind, StartAt};
 use dm_tests::{DatabaseOptions, Flavor, Proxy};
 
-use crate::support::{Stream, config, executed, of, position, source};
+use crate::support::{Stream, binlog_flavor, config, end_position, executed_gtids, start_source};
 
 #[tokio::test]
 async fn authentication_accepts_only_valid_credentials() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default()).await;
+        let db = start_source(flavor, DatabaseOptions::default()).await;
         db.create_user("repl", "p@ss \u{e9}", "REPLICATION SLAVE").await.unwrap();
         db.create_user("open", "", "REPLICATION SLAVE").await.unwrap();
         db.create_user("weak", "w", "SELECT").await.unwrap();
-        let start = StartAt::Gtid(executed(&db).await);
+        let start = StartAt::Gtid(executed_gtids(&db).await);
         let with = |user: &str, password: &str| {
             let mut c = config(&db, start.clone());
             c.user = user.to_owned();
@@ -35,7 +35,7 @@ async fn authentication_accepts_only_valid_credentials() {
         for (user, password) in [("repl", "wrong"), ("repl", ""), ("nobody", "x")] {
             let e = BinlogClient::connect(&with(user, password)).await.unwrap_err();
             assert_eq!(e.kind, ReplicationErrorKind::Auth, "{e}");
-            assert_eq!(e.verdict(), Verdict::NeedsPerson);
+            assert_eq!(e.recovery_action(), RecoveryAction::Manual);
             assert!(!format!("{e} {e:?}").contains("wrong"));
         }
         let e = BinlogClient::connect(&with("weak", "w")).await.unwrap_err();
@@ -54,7 +54,7 @@ async fn authentication_accepts_only_valid_credentials() {
         assert!(!format!("{:?}", with("repl", "hidden")).contains("hidden"));
 
         let mut wrong = with("repl", "p@ss \u{e9}");
-        wrong.flavor = of(if flavor == Flavor::MySql { Flavor::MariaDb } else { Flavor::MySql });
+        wrong.flavor = binlog_flavor(if flavor == Flavor::MySql { Flavor::MariaDb } else { Flavor::MySql });
         let e = BinlogClient::connect(&wrong).await.unwrap_err();
         assert_eq!(e.kind, ReplicationErrorKind::WrongFlavor);
     }
@@ -63,8 +63,8 @@ async fn authentication_accepts_only_valid_credentials() {
 /// `sha256_password` is MySQL's predecessor of `caching_sha2_password`.
 #[tokio::test]
 async fn accounts_with_sha256_password() {
-    let db = source(Flavor::MySql, DatabaseOptions::default()).await;
-    let start = StartAt::Gtid(executed(&db).await);
+    let db = start_source(Flavor::MySql, DatabaseOptions::default()).await;
+    let start = StartAt::Gtid(executed_gtids(&db).await);
     for (user, password) in [("old", "secret"), ("bare", "")] {
         let create = format!("CREATE USER {user} IDENTIFIED WITH sha256_password BY '{password}'");
         db.run(&[&create, &format!("GRANT REPLICATION SLAVE ON *.* TO {user}")]).await.unwrap();
@@ -80,7 +80,7 @@ async fn accounts_with_sha256_password() {
 /// Covers `ed25519` and `parsec`. MariaDB before 11.6 has no `parsec`.
 #[tokio::test]
 async fn accounts_of_mariadb() {
-    let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
+    let db = start_source(Flavor::MariaDb, DatabaseOptions::default()).await;
     for plugin in ["ed25519", "parsec"] {
         if let Err(e) = db.run(&[&format!("INSTALL SONAME 'auth_{plugin}'")]).await {
             assert_eq!(plugin, "parsec", "{e:#}");
@@ -100,9 +100,9 @@ async fn accounts_of_mariadb() {
 
 #[tokio::test]
 async fn read_times_out_unless_heartbeats_arrive() {
-    let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
+    let db = start_source(Flavor::MariaDb, DatabaseOptions::default()).await;
     let proxy = Proxy::start(db.port()).await.unwrap();
-    let mut c = config(&db, StartAt::Gtid(executed(&db).await));
+    let mut c = config(&db, StartAt::Gtid(executed_gtids(&db).await));
     c.port = proxy.port();
     c.heartbeat = Duration::from_millis(200);
     c.read_timeout = Duration::from_secs(2);
@@ -120,7 +120,7 @@ async fn read_times_out_unless_heartbeats_arrive() {
             Err(e) => break e,
         }
     };
-    assert_eq!((e.kind, e.verdict()), (ReplicationErrorKind::Lost, Verdict::Retry), "{e}");
+    assert_eq!((e.kind, e.recovery_action()), (ReplicationErrorKind::Lost, RecoveryAction::Retry), "{e}");
     assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
     // Connecting has a timeout too.
     c.connect_timeout = Duration::from_secs(1);
@@ -131,15 +131,15 @@ async fn read_times_out_unless_heartbeats_arrive() {
 /// MariaDB sends nothing while it searches for a GTID position.
 #[tokio::test]
 async fn gtid_search_extends_the_read_timeout() {
-    let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
+    let db = start_source(Flavor::MariaDb, DatabaseOptions::default()).await;
     let proxy = Proxy::start(db.port()).await.unwrap();
-    let mut c = config(&db, StartAt::Gtid(executed(&db).await));
+    let mut c = config(&db, StartAt::Gtid(executed_gtids(&db).await));
     c.port = proxy.port();
     c.read_timeout = Duration::from_millis(400);
     // The round trip takes longer than the read timeout.
     proxy.delay(Duration::from_millis(300));
     BinlogClient::connect(&c).await.unwrap().next().await.unwrap();
-    c.start = position(&db).await;
+    c.start = end_position(&db).await;
     let e = BinlogClient::connect(&c).await.unwrap().next().await.unwrap_err();
     assert_eq!(e.kind, ReplicationErrorKind::Lost, "{e}");
 }
@@ -147,8 +147,8 @@ async fn gtid_search_extends_the_read_timeout() {
 #[tokio::test]
 async fn source_errors_are_classified() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default()).await;
-        let before = executed(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default()).await;
+        let before = executed_gtids(&db).await;
         db.run(&["CREATE DATABASE a", "FLUSH BINARY LOGS", "CREATE TABLE a.x (a INT)"]).await.unwrap();
         let refused = async |start: StartAt, kind: ReplicationErrorKind| {
             let mut client = BinlogClient::connect(&config(&db, start)).await.unwrap();
@@ -173,13 +173,13 @@ async fn source_errors_are_classified() {
             }
             Flavor::MariaDb => format!("0-{}-1000000", db.server_id()),
         };
-        refused(StartAt::Gtid(GtidSet::parse(of(flavor), &ahead).unwrap()), K::Diverged).await;
+        refused(StartAt::Gtid(GtidSet::parse(binlog_flavor(flavor), &ahead).unwrap()), K::Diverged).await;
 
         // A second replica with the same server id disconnects the first.
         let mut first = Stream::open(&db, StartAt::Gtid(before.clone())).await.unwrap();
-        first.until("a.x").await.unwrap();
+        first.read_until_table("a.x").await.unwrap();
         let mut second = Stream::open(&db, StartAt::Gtid(before.clone())).await.unwrap();
-        second.until("a.x").await.unwrap();
+        second.read_until_table("a.x").await.unwrap();
         let e = loop {
             match first.client.next().await {
                 Ok(_) => {}
@@ -191,10 +191,10 @@ async fn source_errors_are_classified() {
 
         // `KILL` counts as a lost connection.
         let mut killed = Stream::open(&db, StartAt::Gtid(before.clone())).await.unwrap();
-        killed.until("a.x").await.unwrap();
+        killed.read_until_table("a.x").await.unwrap();
         db.run(&[&format!("KILL {}", killed.client.connection_id())]).await.unwrap();
-        let e = killed.until("never").await.unwrap_err();
-        assert_eq!(e.verdict(), Verdict::Retry, "{flavor:?}: {e}");
+        let e = killed.read_until_table("never").await.unwrap_err();
+        assert_eq!(e.recovery_action(), RecoveryAction::Retry, "{flavor:?}: {e}");
 
         db.run(&["FLUSH BINARY LOGS"]).await.unwrap();
         db.run(&["PURGE BINARY LOGS TO 'binlog.000003'"]).await.unwrap();
@@ -206,14 +206,18 @@ async fn source_errors_are_classified() {
 #[tokio::test]
 async fn server_shutdown_is_a_lost_connection() {
     for flavor in Flavor::ALL {
-        let mut db = source(flavor, DatabaseOptions::default()).await;
-        let mut stream = Stream::open(&db, StartAt::Gtid(executed(&db).await)).await.unwrap();
+        let mut db = start_source(flavor, DatabaseOptions::default()).await;
+        let mut stream = Stream::open(&db, StartAt::Gtid(executed_gtids(&db).await)).await.unwrap();
         db.run(&["CREATE DATABASE a", "CREATE TABLE a.x (a INT)"]).await.unwrap();
-        stream.until("a.x").await.unwrap();
-        let (stopped, ended) = tokio::join!(db.stop(), stream.until("never"));
+        stream.read_until_table("a.x").await.unwrap();
+        let (stopped, ended) = tokio::join!(db.stop(), stream.read_until_table("never"));
         stopped.unwrap();
         let e = ended.unwrap_err();
-        assert_eq!((e.kind, e.verdict()), (ReplicationErrorKind::Lost, Verdict::Retry), "{flavor:?}: {e}");
+        assert_eq!(
+            (e.kind, e.recovery_action()),
+            (ReplicationErrorKind::Lost, RecoveryAction::Retry),
+            "{flavor:?}: {e}"
+        );
     }
 }
 
@@ -222,8 +226,8 @@ async fn server_shutdown_is_a_lost_connection() {
 #[tokio::test]
 async fn new_server_id_does_not_wait_for_a_frozen_client() {
     const TIMEOUT: Duration = Duration::from_secs(15);
-    let db = source(Flavor::MariaDb, DatabaseOptions::default()).await;
-    let start = StartAt::Gtid(executed(&db).await);
+    let db = start_source(Flavor::MariaDb, DatabaseOptions::default()).await;
+    let start = StartAt::Gtid(executed_gtids(&db).await);
     db.run(&[
         &format!("SET GLOBAL net_write_timeout = {}", TIMEOUT.as_secs()),
         "CREATE DATABASE a",
@@ -233,7 +237,7 @@ async fn new_server_id_does_not_wait_for_a_frozen_client() {
     ])
     .await
     .unwrap();
-    let end = StartAt::Gtid(executed(&db).await);
+    let end = StartAt::Gtid(executed_gtids(&db).await);
     let frozen = BinlogClient::connect(&config(&db, start)).await.unwrap();
     dm_tests::wait_until(Duration::from_secs(30), "the dump thread sends", || async {
         use mysql_async::prelude::Queryable as _;

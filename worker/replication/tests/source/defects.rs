@@ -8,10 +8,10 @@ use dm_replication::StartAt;
 use dm_tests::{Database, DatabaseOptions, Flavor, Server};
 use mysql_async::prelude::Queryable as _;
 
-use crate::support::{Stream, source};
+use crate::support::{Stream, start_source};
 
 /// Returns statements that make `server` write all of its event and column formats to one binlog file.
-fn history(server: Server) -> Vec<&'static str> {
+fn workload(server: Server) -> Vec<&'static str> {
     let mut sql = vec![
         "CREATE DATABASE d",
         "USE d",
@@ -80,7 +80,7 @@ fn history(server: Server) -> Vec<&'static str> {
 }
 
 /// Returns the name and the path of the binlog file that is being written.
-async fn present_file(db: &Database) -> (String, PathBuf) {
+async fn current_binlog_file(db: &Database) -> (String, PathBuf) {
     let mut conn = db.conn().await.unwrap();
     let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await.unwrap();
     conn.disconnect().await.unwrap();
@@ -91,14 +91,14 @@ async fn present_file(db: &Database) -> (String, PathBuf) {
 
 /// Asserts that the stream equals the source's binlog file byte for byte. MariaDB omits ANNOTATE_ROWS events
 /// unless they are requested. With `RAFT_DM_CAPTURE` set, saves the file as the corpus of the fuzz tests.
-async fn identical(server: Server) {
+async fn assert_stream_equals_file(server: Server) {
     let flavor = server.flavor();
     let options =
         DatabaseOptions::default().line("binlog-row-metadata=FULL").line("sql_mode=NO_ENGINE_SUBSTITUTION");
-    let db = source(server, options).await;
+    let db = start_source(server, options).await;
     db.run(&["FLUSH BINARY LOGS"]).await.unwrap();
-    let (file, path) = present_file(&db).await;
-    db.run(&history(server)).await.unwrap();
+    let (file, path) = current_binlog_file(&db).await;
+    db.run(&workload(server)).await.unwrap();
     let written = std::fs::read(&path).unwrap();
     let mut stream = Stream::open(&db, StartAt::Position(BinlogPosition::new(file, 4))).await.unwrap();
     let mut seen = b"\xFEbin".to_vec();
@@ -142,25 +142,25 @@ async fn identical(server: Server) {
 
 #[tokio::test]
 async fn the_stream_is_the_file_of_mysql() {
-    identical(Server::MySql80).await;
+    assert_stream_equals_file(Server::MySql80).await;
 }
 
 #[tokio::test]
 async fn the_stream_is_the_file_of_mysql_97() {
-    identical(Server::MySql97).await;
+    assert_stream_equals_file(Server::MySql97).await;
 }
 
 #[tokio::test]
 async fn the_stream_is_the_file_of_mariadb() {
-    identical(Server::MariaDb).await;
+    assert_stream_equals_file(Server::MariaDb).await;
 }
 
 /// The table map lists key columns in key order, not in table order, also for a key with a prefix.
 #[tokio::test]
 async fn composite_keys_keep_their_order() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default().line("binlog-row-metadata=FULL")).await;
-        let (file, _) = present_file(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default().line("binlog-row-metadata=FULL")).await;
+        let (file, _) = current_binlog_file(&db).await;
         db.run(&[
             "CREATE DATABASE d",
             "CREATE TABLE d.k (b INT, v VARCHAR(20), a INT, PRIMARY KEY (a, b))",
@@ -172,7 +172,7 @@ async fn composite_keys_keep_their_order() {
         .await
         .unwrap();
         let mut stream = Stream::open(&db, StartAt::Position(BinlogPosition::new(file, 4))).await.unwrap();
-        stream.until("done_1").await.unwrap();
+        stream.read_until_table("done_1").await.unwrap();
         let key = |table: &[u8]| {
             let map = stream.tables.iter().find(|t| *t.table == *table).unwrap();
             map.primary_key.as_deref().unwrap().to_vec()

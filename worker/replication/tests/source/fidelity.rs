@@ -6,7 +6,7 @@ use dm_replication::StartAt;
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable as _;
 
-use crate::support::{Stream, executed, position, source};
+use crate::support::{Stream, end_position, executed_gtids, start_source};
 
 /// The column type, whether it is unsigned, the `SELECT` expression that yields the decoder's text, and four
 /// literals.
@@ -152,7 +152,7 @@ async fn select(db: &Database) -> Vec<Vec<Option<Vec<u8>>>> {
     rows.into_iter().map(|row| row.unwrap().into_iter().map(mysql_async::from_value).collect()).collect()
 }
 
-fn check(what: &str, got: &[Option<Vec<u8>>], want: &[Option<Vec<u8>>]) {
+fn assert_rows_equal(what: &str, got: &[Option<Vec<u8>>], want: &[Option<Vec<u8>>]) {
     assert_eq!(got.len(), want.len());
     for (i, (got, want)) in got.iter().zip(want).enumerate() {
         let name = match i {
@@ -175,9 +175,10 @@ fn check(what: &str, got: &[Option<Vec<u8>>], want: &[Option<Vec<u8>>]) {
     }
 }
 
-async fn every_type(flavor: Flavor, metadata: &str) {
-    let db = source(flavor, DatabaseOptions::default().line(format!("binlog-row-metadata={metadata}"))).await;
-    let (gtid, pos) = (StartAt::Gtid(executed(&db).await), position(&db).await);
+async fn assert_every_type_decodes(flavor: Flavor, metadata: &str) {
+    let db = start_source(flavor, DatabaseOptions::default().line(format!("binlog-row-metadata={metadata}")))
+        .await;
+    let (gtid, pos) = (StartAt::Gtid(executed_gtids(&db).await), end_position(&db).await);
     let sql = setup();
     let sql: Vec<&str> = sql.iter().map(String::as_str).collect();
     db.run(&sql).await.unwrap();
@@ -190,7 +191,7 @@ async fn every_type(flavor: Flavor, metadata: &str) {
             .chain(COLUMNS.iter().map(|c| c.1))
             .map(|unsigned| ColumnHint { unsigned, ..ColumnHint::default() })
             .collect();
-        let changes = stream.until("done_1").await.unwrap();
+        let changes = stream.read_until_table("done_1").await.unwrap();
         let kinds = |k| changes.iter().filter(|c| c.kind == k).count();
         assert_eq!((kinds(RowsKind::Write), kinds(RowsKind::Update), kinds(RowsKind::Delete)), (4, 4, 4));
         for change in &changes {
@@ -198,7 +199,7 @@ async fn every_type(flavor: Flavor, metadata: &str) {
                 let mut image = image.clone();
                 let id: usize = String::from_utf8(image[0].clone().unwrap()).unwrap().parse().unwrap();
                 image[0] = Some((id % 10 + 10).to_string().into_bytes());
-                check(&format!("{:?} of row {}", change.kind, id % 10), &image, &want[id % 10]);
+                assert_rows_equal(&format!("{:?} of row {}", change.kind, id % 10), &image, &want[id % 10]);
             }
         }
         let map = stream.tables.first().unwrap();
@@ -223,29 +224,29 @@ async fn every_type(flavor: Flavor, metadata: &str) {
 
 #[tokio::test]
 async fn every_type_of_mysql() {
-    every_type(Flavor::MySql, "MINIMAL").await;
+    assert_every_type_decodes(Flavor::MySql, "MINIMAL").await;
 }
 
 #[tokio::test]
 async fn every_type_of_mysql_with_full_metadata() {
-    every_type(Flavor::MySql, "FULL").await;
+    assert_every_type_decodes(Flavor::MySql, "FULL").await;
 }
 
 #[tokio::test]
 async fn every_type_of_mariadb() {
-    every_type(Flavor::MariaDb, "NO_LOG").await;
+    assert_every_type_decodes(Flavor::MariaDb, "NO_LOG").await;
 }
 
 #[tokio::test]
 async fn every_type_of_mariadb_with_full_metadata() {
-    every_type(Flavor::MariaDb, "FULL").await;
+    assert_every_type_decodes(Flavor::MariaDb, "FULL").await;
 }
 
 /// Covers opaque values, long strings, and deep and large containers.
 #[tokio::test]
 async fn json_of_mysql() {
-    let db = source(Flavor::MySql, DatabaseOptions::default()).await;
-    let start = StartAt::Gtid(executed(&db).await);
+    let db = start_source(Flavor::MySql, DatabaseOptions::default()).await;
+    let start = StartAt::Gtid(executed_gtids(&db).await);
     let documents = [
         r#"'{"a": [1, -1, 70000, -70000, 5000000000, 18446744073709551615, 1.5, true, false, null, "x\"\\\n\u0001é"]}'"#,
         "JSON_OBJECT('d', CAST('12.340' AS DECIMAL(10,3)), 'n', CAST(-0.5 AS DECIMAL(3,1)))",
@@ -270,7 +271,7 @@ async fn json_of_mysql() {
     db.run(&sql.iter().map(String::as_str).collect::<Vec<_>>()).await.unwrap();
     let want: Vec<(usize, Option<String>)> =
         db.conn().await.unwrap().query("SELECT id, j FROM js.t ORDER BY id").await.unwrap();
-    let changes = Stream::open(&db, start).await.unwrap().until("done_1").await.unwrap();
+    let changes = Stream::open(&db, start).await.unwrap().read_until_table("done_1").await.unwrap();
     assert_eq!(changes.len(), want.len());
     for (change, (_, want)) in changes.iter().zip(&want) {
         let got = change.after.as_ref().unwrap()[1].clone().map(|b| String::from_utf8(b).unwrap());
@@ -285,8 +286,8 @@ async fn formats_specific_to_mariadb() {
         .line("mysql56_temporal_format=OFF")
         .line("log_bin_compress=ON")
         .line("log_bin_compress_min_len=10");
-    let db = source(Flavor::MariaDb, options).await;
-    let start = StartAt::Gtid(executed(&db).await);
+    let db = start_source(Flavor::MariaDb, options).await;
+    let start = StartAt::Gtid(executed_gtids(&db).await);
     let types = [
         "TIME",
         "TIME(2)",
@@ -324,7 +325,7 @@ async fn formats_specific_to_mariadb() {
         .chain(decimals)
         .map(|d| ColumnHint { old_temporal_decimals: d, ..ColumnHint::default() })
         .collect();
-    let changes = stream.until("done_1").await.unwrap();
+    let changes = stream.read_until_table("done_1").await.unwrap();
     assert_eq!(changes.len(), 2);
     for (change, row) in changes.into_iter().zip(rows) {
         let want: Vec<Option<Vec<u8>>> = row.unwrap().into_iter().map(mysql_async::from_value).collect();

@@ -5,33 +5,33 @@ use dm_replication::StartAt;
 use dm_tests::{DatabaseOptions, Flavor, Server};
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::support::{Stream, config, executed, of, source};
+use crate::support::{Stream, binlog_flavor, config, executed_gtids, start_source};
 
 #[tokio::test]
 async fn resumes_from_a_partial_gtid_set() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default()).await;
-        let start = executed(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default()).await;
+        let start = executed_gtids(&db).await;
         let mut sql =
             vec!["CREATE DATABASE m".to_owned(), "CREATE TABLE m.t (id INT PRIMARY KEY)".to_owned()];
         sql.extend((0..20).map(|i| format!("INSERT INTO m.t VALUES ({i})")));
         sql.push("CREATE TABLE m.done_1 (a INT)".to_owned());
         db.run(&sql.iter().map(String::as_str).collect::<Vec<_>>()).await.unwrap();
         let mut stream = Stream::open(&db, StartAt::Gtid(start.clone())).await.unwrap();
-        assert_eq!(stream.until("done_1").await.unwrap().len(), 20);
+        assert_eq!(stream.read_until_table("done_1").await.unwrap().len(), 20);
         assert_eq!(stream.gtids.len(), sql.len());
         let mut all = start.clone();
         for gtid in &stream.gtids {
             assert!(!all.contains(gtid));
             all.add(gtid);
         }
-        assert_eq!(all, executed(&db).await);
+        assert_eq!(all, executed_gtids(&db).await);
 
         let mut middle = start;
         stream.gtids.iter().take(12).for_each(|g| middle.add(g));
-        let middle = GtidSet::parse(of(flavor), &middle.to_string()).unwrap();
+        let middle = GtidSet::parse(binlog_flavor(flavor), &middle.to_string()).unwrap();
         let mut again = Stream::open(&db, StartAt::Gtid(middle)).await.unwrap();
-        assert_eq!(again.until("done_1").await.unwrap().len(), 10);
+        assert_eq!(again.read_until_table("done_1").await.unwrap().len(), 10);
         assert_eq!(again.gtids, stream.gtids[12..]);
     }
 }
@@ -40,8 +40,8 @@ async fn resumes_from_a_partial_gtid_set() {
 #[tokio::test]
 async fn minimal_images_and_xa() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default().line("binlog-row-image=MINIMAL")).await;
-        let start = executed(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default().line("binlog-row-image=MINIMAL")).await;
+        let start = executed_gtids(&db).await;
         db.run(&[
             "CREATE DATABASE x",
             "CREATE TABLE x.t (id INT PRIMARY KEY, a INT, b INT)",
@@ -58,7 +58,7 @@ async fn minimal_images_and_xa() {
         .unwrap();
         let mut client =
             dm_replication::BinlogClient::connect(&config(&db, StartAt::Gtid(start))).await.unwrap();
-        let mut decoder = Decoder::new(of(flavor));
+        let mut decoder = Decoder::new(binlog_flavor(flavor));
         let (mut updates, mut prepared, mut flags) = (0, 0, Vec::new());
         loop {
             let bytes = client.next().await.unwrap();
@@ -104,8 +104,8 @@ async fn minimal_images_and_xa() {
 
 #[tokio::test]
 async fn tagged_gtids_of_mysql() {
-    let db = source(Server::MySql84, DatabaseOptions::default()).await;
-    let start = executed(&db).await;
+    let db = start_source(Server::MySql84, DatabaseOptions::default()).await;
+    let start = executed_gtids(&db).await;
     db.run(&[
         "CREATE DATABASE g",
         "CREATE TABLE g.t (id INT PRIMARY KEY)",
@@ -120,24 +120,24 @@ async fn tagged_gtids_of_mysql() {
     .await
     .unwrap();
     let mut stream = Stream::open(&db, StartAt::Gtid(start.clone())).await.unwrap();
-    assert_eq!(stream.until("done_1").await.unwrap().len(), 3);
+    assert_eq!(stream.read_until_table("done_1").await.unwrap().len(), 3);
     let mut all = start.clone();
     stream.gtids.iter().for_each(|g| all.add(g));
-    assert_eq!(all, executed(&db).await);
+    assert_eq!(all, executed_gtids(&db).await);
     assert!(all.to_string().contains(":tag_one:1-2"), "{all}");
     // Resuming covers the encoding of a tagged set, and its decoding in the PREVIOUS_GTIDS event.
     let mut middle = start;
     stream.gtids.iter().take(3).for_each(|g| middle.add(g));
     let mut again = Stream::open(&db, StartAt::Gtid(middle)).await.unwrap();
-    assert_eq!(again.until("done_1").await.unwrap().len(), 2);
+    assert_eq!(again.read_until_table("done_1").await.unwrap().len(), 2);
     assert_eq!(again.gtids, stream.gtids[3..]);
 }
 
 #[tokio::test]
 async fn checksum_algorithm_can_change_mid_stream() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default().line("binlog-checksum=NONE")).await;
-        let start = executed(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default().line("binlog-checksum=NONE")).await;
+        let start = executed_gtids(&db).await;
         db.run(&[
             "CREATE DATABASE k",
             "CREATE TABLE k.t (id INT PRIMARY KEY)",
@@ -151,7 +151,7 @@ async fn checksum_algorithm_can_change_mid_stream() {
         .await
         .unwrap();
         let mut stream = Stream::open(&db, StartAt::Gtid(start)).await.unwrap();
-        assert_eq!(stream.until("done_1").await.unwrap().len(), 3);
+        assert_eq!(stream.read_until_table("done_1").await.unwrap().len(), 3);
         assert!(stream.checksums.contains(&ChecksumAlgorithm::None), "{:?}", stream.checksums);
         assert!(stream.checksums.contains(&ChecksumAlgorithm::Crc32), "{:?}", stream.checksums);
     }
@@ -160,8 +160,8 @@ async fn checksum_algorithm_can_change_mid_stream() {
 #[tokio::test]
 async fn rows_larger_than_one_packet() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default()).await;
-        let start = executed(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default()).await;
+        let start = executed_gtids(&db).await;
         db.run(&[
             "CREATE DATABASE big",
             "CREATE TABLE big.t (id INT PRIMARY KEY, b LONGBLOB)",
@@ -172,7 +172,7 @@ async fn rows_larger_than_one_packet() {
         .await
         .unwrap();
         let mut stream = Stream::open(&db, StartAt::Gtid(start)).await.unwrap();
-        let changes = stream.until("done_1").await.unwrap();
+        let changes = stream.read_until_table("done_1").await.unwrap();
         let value = |i: usize| changes[i].after.as_ref().unwrap()[1].clone().unwrap();
         assert!(value(0) == b"0123456789".repeat(2_000_000));
         assert!(value(1) == vec![b'x'; 16_777_215]);
@@ -183,8 +183,8 @@ async fn rows_larger_than_one_packet() {
 #[tokio::test]
 async fn damaged_events() {
     for flavor in Flavor::ALL {
-        let db = source(flavor, DatabaseOptions::default().line("binlog-row-metadata=FULL")).await;
-        let start = executed(&db).await;
+        let db = start_source(flavor, DatabaseOptions::default().line("binlog-row-metadata=FULL")).await;
+        let start = executed_gtids(&db).await;
         let json = if flavor == Flavor::MySql { "JSON" } else { "LONGTEXT" };
         let table = format!(
             "CREATE TABLE z.t (id INT PRIMARY KEY, a DECIMAL(30,10), b TIME(3), c DATETIME(6), d VARCHAR(300), \
@@ -203,12 +203,12 @@ async fn damaged_events() {
         .await
         .unwrap();
         let mut stream = Stream::open(&db, StartAt::Gtid(start)).await.unwrap();
-        stream.until("done_1").await.unwrap();
+        stream.read_until_table("done_1").await.unwrap();
         let format = stream.raw.iter().find(|e| e[4] == 15).unwrap().clone();
         // The checksum detects every flipped bit.
         let mut rng = rand::rngs::StdRng::seed_from_u64(20_26);
         for event in stream.raw.iter().filter(|e| e[4] != 15 && e[13..17] != [0; 4] && e.len() < 4096) {
-            let mut decoder = Decoder::new(of(flavor));
+            let mut decoder = Decoder::new(binlog_flavor(flavor));
             decoder.decode(&format).unwrap();
             let mut damaged = event.to_vec();
             let at = rng.random_range(0..damaged.len());
@@ -222,7 +222,7 @@ async fn damaged_events() {
         // If the checksum is recomputed after the corruption, any result is acceptable except a panic or a
         // hang.
         for round in 0..30_000u32 {
-            let mut decoder = Decoder::new(of(flavor));
+            let mut decoder = Decoder::new(binlog_flavor(flavor));
             decoder.decode(&format).unwrap();
             let chosen = rng.random_range(0..stream.raw.len());
             for (i, event) in stream.raw.iter().enumerate().skip(chosen.saturating_sub(3)).take(4) {

@@ -7,14 +7,14 @@ use dm_replication::{BinlogClient, Password, ReplicationConfig, ReplicationError
 use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, ServerChoice};
 use mysql_async::prelude::Queryable as _;
 
-pub fn of(flavor: Flavor) -> dm_binlog::Flavor {
+pub fn binlog_flavor(flavor: Flavor) -> dm_binlog::Flavor {
     match flavor {
         Flavor::MySql => dm_binlog::Flavor::MySql,
         Flavor::MariaDb => dm_binlog::Flavor::MariaDb,
     }
 }
 
-pub async fn source(server: impl ServerChoice, options: DatabaseOptions) -> Database {
+pub async fn start_source(server: impl ServerChoice, options: DatabaseOptions) -> Database {
     Database::start(server, options).await.unwrap()
 }
 
@@ -26,7 +26,7 @@ pub fn config(db: &Database, start: StartAt) -> ReplicationConfig {
         password: Password::from(db.password()),
         tls: None,
         server_id: 77,
-        flavor: of(db.flavor()),
+        flavor: binlog_flavor(db.flavor()),
         heartbeat: Duration::from_millis(500),
         read_timeout: Duration::from_secs(30),
         connect_timeout: Duration::from_secs(30),
@@ -35,17 +35,17 @@ pub fn config(db: &Database, start: StartAt) -> ReplicationConfig {
 }
 
 /// Returns the source's executed GTID set.
-pub async fn executed(db: &Database) -> GtidSet {
+pub async fn executed_gtids(db: &Database) -> GtidSet {
     let sql = match db.flavor() {
         Flavor::MySql => "SELECT @@global.gtid_executed",
         Flavor::MariaDb => "SELECT @@global.gtid_binlog_pos",
     };
     let text: String = db.conn().await.unwrap().query_first(sql).await.unwrap().unwrap();
-    GtidSet::parse(of(db.flavor()), &text).unwrap()
+    GtidSet::parse(binlog_flavor(db.flavor()), &text).unwrap()
 }
 
 /// Returns the position at which the source's binlog ends.
-pub async fn position(db: &Database) -> StartAt {
+pub async fn end_position(db: &Database) -> StartAt {
     let sql = db.server().show_binlog_status();
     let row: mysql_async::Row = db.conn().await.unwrap().query_first(sql).await.unwrap().unwrap();
     StartAt::Position(BinlogPosition { file: row.get(0).unwrap(), pos: row.get(1).unwrap() })
@@ -93,7 +93,7 @@ impl Stream {
     }
 
     /// Reads until a statement that creates table `end`, and returns the changes before.
-    pub async fn until(&mut self, end: &str) -> Result<Vec<Change>, ReplicationError> {
+    pub async fn read_until_table(&mut self, end: &str) -> Result<Vec<Change>, ReplicationError> {
         let mut changes = Vec::new();
         loop {
             let bytes = self.client.next().await?;

@@ -8,10 +8,10 @@ use dm_proto::config::SourceConfig;
 use dm_replication::{BinlogClient, Password, ReplicationErrorKind, StartAt};
 use dm_tests::{Authority, Certificate, Database, DatabaseOptions, Flavor};
 
-use crate::support::{Stream, config, source};
+use crate::support::{Stream, config, start_source};
 
 fn tls(authority: &Authority, own: Option<&Certificate>) -> Tls {
-    let security = authority.security(own, "");
+    let security = authority.security_yaml(own, "");
     let file = format!("source-id: s\nfrom: {{host: h, port: 1, user: u, security: {security}}}\n");
     SourceConfig::parse(&file).unwrap().from.tls.unwrap().client().clone()
 }
@@ -22,7 +22,7 @@ fn beginning() -> StartAt {
 
 async fn secure_source(flavor: Flavor, authority: &Authority, extra: &str) -> Database {
     let certificate = Some(authority.issue("a source").unwrap());
-    source(flavor, DatabaseOptions { certificate, ..DatabaseOptions::default() }.line(extra)).await
+    start_source(flavor, DatabaseOptions { certificate, ..DatabaseOptions::default() }.line(extra)).await
 }
 
 #[tokio::test]
@@ -49,11 +49,11 @@ async fn the_stream_is_the_same_over_tls() {
         secure.tls = Some(tls(&authority, Some(&own)));
         // The first login needs full authentication, because the server has no cached password hash.
         for _ in 0..2 {
-            let changes = Stream::with(secure.clone()).await.unwrap().until("done").await.unwrap();
+            let changes = Stream::with(secure.clone()).await.unwrap().read_until_table("done").await.unwrap();
             assert_eq!(changes.len(), 2);
             assert_eq!(changes[0].after.as_ref().unwrap()[1].as_ref().unwrap().len(), 17_000_000);
         }
-        BinlogClient::park(&secure).await.unwrap().close().await;
+        BinlogClient::connect_to_retain_binlog(&secure).await.unwrap().close().await;
         let other = Authority::new("another one").unwrap();
         let unknown = other.issue("a replica").unwrap();
         for (tls, kind, fragment) in [
@@ -67,7 +67,7 @@ async fn the_stream_is_the_same_over_tls() {
             assert!(e.kind == kind && e.message.contains(fragment), "{:?} {e}", e.kind);
         }
         if flavor == Flavor::MariaDb {
-            let clear = source(flavor, DatabaseOptions::default().line("skip-ssl")).await;
+            let clear = start_source(flavor, DatabaseOptions::default().line("skip-ssl")).await;
             secure.port = clear.port();
             secure.tls = Some(tls(&authority, None));
             let e = BinlogClient::connect(&secure).await.unwrap_err();

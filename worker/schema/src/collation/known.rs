@@ -40,12 +40,12 @@ pub struct KnownCollations {
 /// differ in equality only for characters newer than Unicode 9.
 pub fn same_rules(one: &str, other: &str) -> bool {
     let (one, other) = (normalise_collation(one), normalise_collation(other));
-    Parts::of(&one).is_some_and(|parts| Some(parts) == Parts::of(&other))
+    CollationParts::parse(&one).is_some_and(|parts| Some(parts) == CollationParts::parse(&other))
 }
 
 /// The components of the name of a UCA 9 or later collation, or of a binary NO PAD collation.
 #[derive(PartialEq, Eq)]
-struct Parts<'a> {
+struct CollationParts<'a> {
     charset: &'a str,
     /// The language in MariaDB's spelling, or empty for the language-neutral rules.
     language: &'a str,
@@ -75,14 +75,15 @@ impl KnownCollations {
     }
 
     /// Returns the server's spelling of a collation, or `None` if the server does not support it.
-    pub fn same(&self, name: &str) -> Option<&str> {
+    pub fn server_spelling(&self, name: &str) -> Option<&str> {
         self.names.get(&normalise_collation(name)).map(String::as_str)
     }
 
     /// Returns the server's spelling of a character set, or utf8mb4 if the server lacks it. Returns `None` if
     /// `name` is not a character set.
-    pub fn charset(&self, name: &str) -> Option<&str> {
-        let own = self.same(&format!("{name}_bin")).or_else(|| self.same("utf8mb4_bin"));
+    pub fn supported_charset(&self, name: &str) -> Option<&str> {
+        let own =
+            self.server_spelling(&format!("{name}_bin")).or_else(|| self.server_spelling("utf8mb4_bin"));
         own.filter(|_| is_charset(name))?.strip_suffix("_bin")
     }
 
@@ -90,9 +91,9 @@ impl KnownCollations {
     /// utf8mb4.
     pub fn closest(&self, name: &str) -> Option<&str> {
         let name = normalise_collation(name);
-        let mut candidates = candidates(&name);
+        let mut candidates = replacement_candidates(&name);
         if let Some((charset, rules)) = name.split_once('_')
-            && self.charset(charset) == Some("utf8mb4")
+            && self.supported_charset(charset) == Some("utf8mb4")
         {
             // Unicode collations equate letters that other collations distinguish, so a unique key could
             // reject rows.
@@ -103,8 +104,8 @@ impl KnownCollations {
     }
 }
 
-impl<'a> Parts<'a> {
-    fn of(name: &'a str) -> Option<Self> {
+impl<'a> CollationParts<'a> {
+    fn parse(name: &'a str) -> Option<Self> {
         // MariaDB's short names are valid for every Unicode character set.
         let (charset, rest) =
             if name.starts_with("uca1400") { ("utf8mb4", name) } else { name.split_once('_')? };
@@ -112,7 +113,7 @@ impl<'a> Parts<'a> {
             return Some(Self { charset, language: "", nopad: true, strength: "bin" });
         }
         if let Some(rest) = rest.strip_prefix("uca1400_") {
-            let (rest, strength) = split(rest, &["ai_ci", "ai_cs", "as_ci", "as_cs"])?;
+            let (rest, strength) = split_suffix(rest, &["ai_ci", "ai_cs", "as_ci", "as_cs"])?;
             let (language, nopad) = match rest.strip_suffix("nopad") {
                 Some(language) => (language, true),
                 None => (rest, false),
@@ -131,7 +132,7 @@ impl<'a> Parts<'a> {
 
 /// Splits `text` into the part before one of the suffixes `ends`, without trailing underscores, and that
 /// suffix.
-fn split<'a>(text: &'a str, ends: &[&'a str]) -> Option<(&'a str, &'a str)> {
+fn split_suffix<'a>(text: &'a str, ends: &[&'a str]) -> Option<(&'a str, &'a str)> {
     ends.iter().find_map(|end| Some((text.strip_suffix(end)?.trim_end_matches('_'), *end)))
 }
 
@@ -139,9 +140,9 @@ fn split<'a>(text: &'a str, ends: &[&'a str]) -> Option<(&'a str, &'a str)> {
 ///
 /// A replacement that treats more values as equal could cause duplicate-key errors, so an accent- or
 /// case-sensitive collation without a modern equivalent falls back to a binary collation.
-fn candidates(name: &str) -> Vec<String> {
+fn replacement_candidates(name: &str) -> Vec<String> {
     let Some((charset, rest)) = name.split_once('_') else { return Vec::new() };
-    let Some(Parts { charset, language, nopad, strength }) = Parts::of(name) else {
+    let Some(CollationParts { charset, language, nopad, strength }) = CollationParts::parse(name) else {
         let mut all = Vec::new();
         if rest.contains("nopad_") {
             all.push(format!("{charset}_{}", rest.replace("nopad_", "")));
@@ -218,9 +219,9 @@ mod tests {
             ("gb18030_chinese_ci", mariadb_11, Some("utf8mb4_bin")),
         ] {
             let known = KnownCollations::new(server.split_whitespace().map(str::to_owned));
-            assert_eq!((known.same(name), known.closest(name)), (None, expected), "{name}");
+            assert_eq!((known.server_spelling(name), known.closest(name)), (None, expected), "{name}");
         }
         let old = KnownCollations::new(["utf8_general_ci".to_owned()]);
-        assert_eq!(old.same("utf8mb3_general_ci"), Some("utf8_general_ci"));
+        assert_eq!(old.server_spelling("utf8mb3_general_ci"), Some("utf8_general_ci"));
     }
 }

@@ -12,7 +12,7 @@ mod text;
 use std::sync::OnceLock;
 
 pub use known::{KnownCollations, same_rules};
-pub use text::{Coding, InvalidText};
+pub use text::{CharEncoding, InvalidText};
 
 /// A group of collations that share their folding rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -38,11 +38,11 @@ pub enum Fold {
 }
 
 /// The folds that have a column in `folds.tsv`, in column order.
-const FAMILIES: [Fold; 7] =
+const FOLD_TABLE_COLUMNS: [Fold; 7] =
     [Fold::Uca900, Fold::Uca1400, Fold::Uca520, Fold::Uca400, Fold::General, Fold::Swedish, Fold::German1];
 
 /// The folded forms of the non-ASCII characters that are not dropped, with one column per fold.
-const TABLE: &str = include_str!("folds.tsv");
+const FOLD_TABLE: &str = include_str!("folds.tsv");
 
 /// The collations of each fold, as verified against real servers.
 pub const COLLATIONS: &[(Fold, &[&str])] = &[
@@ -94,17 +94,17 @@ pub const COLLATIONS: &[(Fold, &[&str])] = &[
 
 impl Fold {
     /// Returns the fold for a lower-case collation name, or `None` if no fold is verified for it.
-    pub fn of(collation: &str) -> Option<Self> {
+    pub fn for_collation(collation: &str) -> Option<Self> {
         COLLATIONS.iter().find(|(_, names)| names.contains(&collation)).map(|(fold, _)| *fold)
     }
 
     /// Appends the folded form of a character, which may be empty, to `folded`.
-    pub fn of_char(self, c: char, folded: &mut Vec<u8>) {
+    pub fn push_char(self, c: char, folded: &mut Vec<u8>) {
         match c {
             '0'..='9' | 'a'..='z' | 'A'..='Z' => folded.push((c as u8).to_ascii_lowercase()),
             '~' if self == Fold::Gbk => folded.push(b'y'),
             '\0'..='\x7f' => {}
-            _ if self.keeps_as_it_is(c) => folded.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            _ if self.keeps_unchanged(c) => folded.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
             _ => {
                 let table = self.table();
                 if let Ok(at) = table.binary_search_by_key(&c, |entry| entry.0) {
@@ -116,7 +116,7 @@ impl Fold {
 
     /// Returns whether `c` is an ideograph that this fold keeps unchanged. Every Unicode collation
     /// distinguishes these ideographs.
-    fn keeps_as_it_is(self, c: char) -> bool {
+    fn keeps_unchanged(self, c: char) -> bool {
         use Fold::*;
         ('\u{4e00}'..='\u{9fa5}').contains(&c)
             && matches!(self, Uca900 | Uca1400 | Uca520 | Uca400 | General | Gbk)
@@ -125,15 +125,15 @@ impl Fold {
     /// Returns the folded forms of non-ASCII characters, sorted by character.
     fn table(self) -> &'static [(char, &'static str)] {
         static TABLES: OnceLock<Vec<Vec<(char, &'static str)>>> = OnceLock::new();
-        let Some(column) = FAMILIES.iter().position(|f| *f == self) else { return &[] };
-        &TABLES.get_or_init(|| (0..FAMILIES.len()).map(read_column).collect())[column]
+        let Some(column) = FOLD_TABLE_COLUMNS.iter().position(|f| *f == self) else { return &[] };
+        &TABLES.get_or_init(|| (0..FOLD_TABLE_COLUMNS.len()).map(read_column).collect())[column]
     }
 }
 
 /// Parses one column of `folds.tsv`. The lines are sorted, and each has a hexadecimal code point and one
 /// field per fold, with `-` for a dropped character.
 fn read_column(column: usize) -> Vec<(char, &'static str)> {
-    TABLE
+    FOLD_TABLE
         .lines()
         .filter_map(|line| {
             let mut fields = line.split('\t');
@@ -149,12 +149,15 @@ mod tests {
 
     #[test]
     fn the_fold_table_is_complete_and_sorted() {
-        for fold in FAMILIES {
+        for fold in FOLD_TABLE_COLUMNS {
             let table = fold.table();
             assert!(table.len() > 20 && table.windows(2).all(|w| w[0].0 < w[1].0), "{fold:?}");
         }
-        assert_eq!(TABLE.lines().filter(|l| l.split('\t').count() != 1 + FAMILIES.len()).count(), 0);
-        let whole = TABLE.lines().all(|l| {
+        assert_eq!(
+            FOLD_TABLE.lines().filter(|l| l.split('\t').count() != 1 + FOLD_TABLE_COLUMNS.len()).count(),
+            0
+        );
+        let whole = FOLD_TABLE.lines().all(|l| {
             let code = l.split('\t').next().unwrap_or_default();
             u32::from_str_radix(code, 16).ok().and_then(char::from_u32).is_some()
         });

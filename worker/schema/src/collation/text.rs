@@ -4,7 +4,7 @@ use super::Fold;
 
 /// How a character set encodes characters as bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Coding {
+pub enum CharEncoding {
     /// utf8mb4, utf8mb3 and ascii.
     Utf8,
     /// latin1, which the servers implement as cp1252.
@@ -26,14 +26,14 @@ const CP1252: [u16; 32] = [
     0x153, 0x9d, 0x17e, 0x178,
 ];
 
-impl Coding {
+impl CharEncoding {
     /// Returns the encoding for a normalised character set name, or `None` if it is not supported.
-    pub fn of(charset: &str) -> Option<Self> {
+    pub fn for_charset(charset: &str) -> Option<Self> {
         Some(match charset {
-            "utf8mb4" | "utf8mb3" | "ascii" => Coding::Utf8,
-            "latin1" => Coding::Latin1,
-            "gbk" => Coding::Gbk,
-            "binary" => Coding::Bytes,
+            "utf8mb4" | "utf8mb3" | "ascii" => CharEncoding::Utf8,
+            "latin1" => CharEncoding::Latin1,
+            "gbk" => CharEncoding::Gbk,
+            "binary" => CharEncoding::Bytes,
             _ => return None,
         })
     }
@@ -41,25 +41,25 @@ impl Coding {
     /// Encodes `text`. Returns `None` if a character is not in the character set or cannot be converted.
     pub fn encode(self, text: &str) -> Option<Vec<u8>> {
         match self {
-            Coding::Utf8 | Coding::Bytes => Some(text.as_bytes().to_vec()),
-            Coding::Latin1 => text.chars().map(latin1).collect(),
-            Coding::Gbk => text.is_ascii().then(|| text.as_bytes().to_vec()),
+            CharEncoding::Utf8 | CharEncoding::Bytes => Some(text.as_bytes().to_vec()),
+            CharEncoding::Latin1 => text.chars().map(encode_latin1).collect(),
+            CharEncoding::Gbk => text.is_ascii().then(|| text.as_bytes().to_vec()),
         }
     }
 
     /// Returns the bytes of the first `count` characters.
-    pub fn first(self, bytes: &[u8], count: usize) -> Result<&[u8], InvalidText> {
+    pub fn char_prefix(self, bytes: &[u8], count: usize) -> Result<&[u8], InvalidText> {
         // No character is shorter than a byte.
         if bytes.len() <= count {
             return Ok(bytes);
         }
         let end = match self {
-            Coding::Latin1 | Coding::Bytes => count,
-            Coding::Utf8 => {
+            CharEncoding::Latin1 | CharEncoding::Bytes => count,
+            CharEncoding::Utf8 => {
                 let text = std::str::from_utf8(bytes).map_err(|_| InvalidText)?;
                 text.char_indices().nth(count).map_or(bytes.len(), |(at, _)| at)
             }
-            Coding::Gbk => {
+            CharEncoding::Gbk => {
                 let mut at = 0;
                 for _ in 0..count {
                     at += if bytes.get(at).is_some_and(|b| !b.is_ascii()) { 2 } else { 1 };
@@ -72,7 +72,7 @@ impl Coding {
 }
 
 /// Returns the byte that encodes a character in latin1.
-fn latin1(c: char) -> Option<u8> {
+fn encode_latin1(c: char) -> Option<u8> {
     let code = u32::from(c);
     let special = CP1252.iter().zip(0x80_u8..).find(|(own, _)| u32::from(**own) == code);
     special.map(|(_, byte)| byte).or_else(|| {
@@ -84,30 +84,30 @@ fn latin1(c: char) -> Option<u8> {
 impl Fold {
     /// Appends the folded form of a string to `folded`. Invalid bytes are dropped, which is safe because the
     /// servers treat them as equal only to the same bytes.
-    pub fn push(self, coding: Coding, bytes: &[u8], folded: &mut Vec<u8>) {
+    pub fn push_folded(self, coding: CharEncoding, bytes: &[u8], folded: &mut Vec<u8>) {
         match coding {
-            Coding::Utf8 if bytes.is_ascii() => {
-                bytes.iter().for_each(|b| self.of_char(char::from(*b), folded));
+            CharEncoding::Utf8 if bytes.is_ascii() => {
+                bytes.iter().for_each(|b| self.push_char(char::from(*b), folded));
             }
-            Coding::Utf8 => {
+            CharEncoding::Utf8 => {
                 for chunk in bytes.utf8_chunks() {
-                    chunk.valid().chars().for_each(|c| self.of_char(c, folded));
+                    chunk.valid().chars().for_each(|c| self.push_char(c, folded));
                 }
             }
-            Coding::Latin1 | Coding::Bytes => {
+            CharEncoding::Latin1 | CharEncoding::Bytes => {
                 for byte in bytes {
                     let code = match byte {
                         0x80..=0x9f => CP1252[usize::from(byte - 0x80)],
                         _ => u16::from(*byte),
                     };
-                    char::from_u32(u32::from(code)).into_iter().for_each(|c| self.of_char(c, folded));
+                    char::from_u32(u32::from(code)).into_iter().for_each(|c| self.push_char(c, folded));
                 }
             }
-            Coding::Gbk => {
+            CharEncoding::Gbk => {
                 let mut rest = bytes;
                 while let Some((first, after)) = rest.split_first() {
                     if first.is_ascii() {
-                        self.of_char(char::from(*first), folded);
+                        self.push_char(char::from(*first), folded);
                         rest = after;
                     } else {
                         let (character, after) = rest.split_at(rest.len().min(2));
@@ -124,32 +124,32 @@ impl Fold {
 mod tests {
     use super::*;
 
-    fn fold(fold: Fold, coding: Coding, bytes: &[u8]) -> Vec<u8> {
+    fn fold(fold: Fold, coding: CharEncoding, bytes: &[u8]) -> Vec<u8> {
         let mut folded = Vec::new();
-        fold.push(coding, bytes, &mut folded);
+        fold.push_folded(coding, bytes, &mut folded);
         folded
     }
 
     #[test]
     fn equal_strings_have_the_same_folded_form() {
-        let unicode = |text: &str| fold(Fold::Uca900, Coding::Utf8, text.as_bytes());
+        let unicode = |text: &str| fold(Fold::Uca900, CharEncoding::Utf8, text.as_bytes());
         assert_eq!(unicode("Straße "), unicode("STRASSE"));
         assert_eq!(unicode("\u{ad}á-b_١"), b"ab1");
         assert_ne!(unicode("中文"), unicode("中国"));
         assert_eq!(unicode("㍿"), unicode("株式会社"));
-        let general = |text: &str| fold(Fold::General, Coding::Utf8, text.as_bytes());
+        let general = |text: &str| fold(Fold::General, CharEncoding::Utf8, text.as_bytes());
         assert_eq!(general("Straße"), general("strase"));
-        assert_eq!(fold(Fold::Swedish, Coding::Latin1, b"\xfc\xe4"), b"y");
-        assert_eq!(fold(Fold::Gbk, Coding::Gbk, b"~A\xb0\x61a"), b"ya\xb0\x61a");
-        assert_eq!(fold(Fold::General, Coding::Utf8, b"a\xffb\xf0"), b"ab");
+        assert_eq!(fold(Fold::Swedish, CharEncoding::Latin1, b"\xfc\xe4"), b"y");
+        assert_eq!(fold(Fold::Gbk, CharEncoding::Gbk, b"~A\xb0\x61a"), b"ya\xb0\x61a");
+        assert_eq!(fold(Fold::General, CharEncoding::Utf8, b"a\xffb\xf0"), b"ab");
     }
 
     #[test]
     fn characters_are_counted() {
-        assert_eq!(Coding::Utf8.first("äöü".as_bytes(), 2), Ok("äö".as_bytes()));
-        assert_eq!(Coding::Gbk.first(b"a\xb0\x61bc", 2), Ok(&b"a\xb0\x61"[..]));
-        assert_eq!(Coding::Gbk.first(b"aaa\xb0", 4), Ok(&b"aaa\xb0"[..]));
-        assert_eq!(Coding::Latin1.first(b"\xe4\xf6", 1), Ok(&b"\xe4"[..]));
-        assert_eq!(Coding::Utf8.first(b"\xffab", 2), Err(InvalidText));
+        assert_eq!(CharEncoding::Utf8.char_prefix("äöü".as_bytes(), 2), Ok("äö".as_bytes()));
+        assert_eq!(CharEncoding::Gbk.char_prefix(b"a\xb0\x61bc", 2), Ok(&b"a\xb0\x61"[..]));
+        assert_eq!(CharEncoding::Gbk.char_prefix(b"aaa\xb0", 4), Ok(&b"aaa\xb0"[..]));
+        assert_eq!(CharEncoding::Latin1.char_prefix(b"\xe4\xf6", 1), Ok(&b"\xe4"[..]));
+        assert_eq!(CharEncoding::Utf8.char_prefix(b"\xffab", 2), Err(InvalidText));
     }
 }

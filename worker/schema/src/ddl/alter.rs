@@ -1,19 +1,20 @@
 //! Parses ALTER TABLE and ALTER DATABASE.
 
-use super::canonical::Splicer;
-use super::create::{before_name, before_sequence, is_oracle_value};
-use super::names::{schema_name, table_name};
-use super::source::{DdlError, Source, skip_wait};
-use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences, UnsupportedFeature};
-use crate::lex::Cursor;
-use crate::name::TableName;
+use super::{
+    canonical::Splicer,
+    create::{is_dot_before_identifier, is_oracle_sequence_value, sequence_call_prefix},
+    input::{DdlError, ParserInput, skip_wait},
+    names::{parse_schema_name, parse_table_name},
+    statement::{DdlClass, DdlKind, DdlStatement, NewName, SequenceUse, UnsupportedFeature},
+};
+use crate::{lex::Cursor, name::TableName};
 
 /// The keywords that start an option of ALTER DATABASE. Any other word is the name of the database.
 const DATABASE_OPTIONS: [&str; 8] =
     ["DEFAULT", "CHARACTER", "CHARSET", "COLLATE", "ENCRYPTION", "READ", "COMMENT", "UPGRADE"];
 
-pub(super) fn alter_database(
-    source: &Source<'_, '_>,
+pub(super) fn parse_alter_database(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     c.take();
@@ -22,28 +23,28 @@ pub(super) fn alter_database(
         if source.default_schema.is_empty() {
             return Err(DdlError::syntax(c.offset(), "expected a database name"));
         }
-        splicer.name(c.offset(), c.offset(), TableName::schema_only(source.default_schema));
+        splicer.replace_name(c.offset(), c.offset(), TableName::schema_only(source.default_schema));
     } else {
-        let schema = schema_name(c)?;
-        splicer.name(schema.start, schema.end, schema.name);
+        let schema = parse_schema_name(c)?;
+        splicer.replace_name(schema.start, schema.end, schema.name);
     }
     Ok(vec![splicer.build(DdlKind::AlterDatabase, DdlClass::Repeatable)])
 }
 
-pub(super) fn alter_table(
-    source: &Source<'_, '_>,
+pub(super) fn parse_alter_table(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
-    let subject = table_name(c, source.default_schema)?;
+    let subject = parse_table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
-    let mut summary = Facts { schema: subject.name.schema.clone(), ..Facts::default() };
-    splicer.defines(subject.name.clone());
-    splicer.name(subject.start, subject.end, subject.name);
+    let mut summary = AlterSummary { schema: subject.name.schema.clone(), ..AlterSummary::default() };
+    splicer.set_defined_table(subject.name.clone());
+    splicer.replace_name(subject.start, subject.end, subject.name);
     skip_wait(c);
     while !c.at_end() {
-        summary.specifications += 1;
-        specification(source, c, &mut splicer, &mut summary)?;
+        summary.clause_count += 1;
+        parse_clause(source, c, &mut splicer, &mut summary)?;
         // A partitioning clause has no comma before it, so it was consumed with the previous clause.
         if !c.eat_punct(',') && !c.at_end() {
             return Err(DdlError::syntax(c.offset(), "unbalanced parenthesis"));
@@ -53,35 +54,35 @@ pub(super) fn alter_table(
     let mut statement = splicer.build(kind, summary.class());
     statement.if_exists = if_exists;
     statement.sequences = summary.sequences;
-    let only = summary.specifications == 1;
-    statement.new_name = summary.new_name.map(|name| NewName { name, only });
+    let is_only_change = summary.clause_count == 1;
+    statement.new_name = summary.new_name.map(|name| NewName { name, is_only_change });
     Ok(vec![statement])
 }
 
 /// The properties of an ALTER TABLE that are collected from its clauses.
 #[derive(Default)]
-struct Facts {
+struct AlterSummary {
     /// The database of the table, which is the default database of the parents of its foreign keys.
     schema: String,
-    neither: bool,
+    undecidable: bool,
     repeatable: bool,
     unsupported: Option<UnsupportedFeature>,
-    specifications: usize,
-    sequences: Sequences,
+    clause_count: usize,
+    sequences: SequenceUse,
     /// The name that a RENAME TO clause assigns to the table.
     new_name: Option<TableName>,
     /// The old and the new name of each renamed column, in lower case.
     renamed_columns: Vec<(String, String)>,
 }
 
-impl Facts {
+impl AlterSummary {
     /// Returns how the statement is recovered if its outcome on the target is unknown.
     fn class(&self) -> DdlClass {
         let swapped = self
             .renamed_columns
             .iter()
             .any(|(old, new)| old != new && self.renamed_columns.iter().any(|(other, _)| other == new));
-        if self.neither || swapped {
+        if self.undecidable || swapped {
             DdlClass::Neither
         } else if self.repeatable {
             DdlClass::Repeatable
@@ -92,42 +93,42 @@ impl Facts {
 }
 
 /// Parses one ALTER TABLE clause up to the next comma, and records its table names and properties.
-fn specification(
-    source: &Source<'_, '_>,
+fn parse_clause(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
     splicer: &mut Splicer<'_, '_>,
-    summary: &mut Facts,
+    summary: &mut AlterSummary,
 ) -> Result<(), DdlError> {
     if c.eat_word("RENAME") {
         if c.eat_word("COLUMN") {
             c.eat_words(&["IF", "EXISTS"]);
-            renamed_column(c, summary, true);
+            record_renamed_column(c, summary, true);
         } else if !c.is_any_word(&["INDEX", "KEY"]) || c.peek_at(1).is_none() {
             if !c.eat_any_word(&["TO", "AS"]) {
                 c.eat_punct('=');
             }
-            let name = table_name(c, source.default_schema)?;
+            let name = parse_table_name(c, source.default_schema)?;
             summary.new_name = Some(name.name.clone());
-            splicer.name(name.start, name.end, name.name);
+            splicer.replace_name(name.start, name.end, name.name);
         }
     } else if c.eat_word("CHANGE") {
         c.eat_word("COLUMN");
         c.eat_words(&["IF", "EXISTS"]);
-        renamed_column(c, summary, false);
+        record_renamed_column(c, summary, false);
     } else if c.is_word("ADD") {
-        summary.neither |= adds_unnamed(c);
+        summary.undecidable |= adds_unnamed_key(c);
     } else if c.is_words(&["TRUNCATE", "PARTITION"]) {
         summary.repeatable = true;
     } else if c.is_words(&["EXCHANGE", "PARTITION"]) || c.is_any_word(&["IMPORT", "DISCARD"]) {
-        summary.neither = true;
+        summary.undecidable = true;
     } else if c.is_word("UNION") {
         summary.unsupported = Some(UnsupportedFeature::MergeTable);
     }
-    names_in_item(source, c, splicer, summary)
+    collect_clause_names(source, c, splicer, summary)
 }
 
 /// Parses `old [TO] new` and records the renamed column.
-fn renamed_column(c: &mut Cursor<'_, '_>, summary: &mut Facts, with_to: bool) {
+fn record_renamed_column(c: &mut Cursor<'_, '_>, summary: &mut AlterSummary, with_to: bool) {
     let old = c.eat_identifier();
     if with_to {
         c.eat_word("TO");
@@ -139,7 +140,7 @@ fn renamed_column(c: &mut Cursor<'_, '_>, summary: &mut Facts, with_to: bool) {
 
 /// Returns whether the ADD clause at the cursor adds an index or constraint without a name. The server
 /// generates the name, so a retry would add a duplicate.
-fn adds_unnamed(c: &Cursor<'_, '_>) -> bool {
+fn adds_unnamed_key(c: &Cursor<'_, '_>) -> bool {
     let mut c = c.clone();
     c.take();
     let mut named = false;
@@ -162,11 +163,11 @@ fn adds_unnamed(c: &Cursor<'_, '_>) -> bool {
 }
 
 /// Advances to the end of the clause, and registers the table and sequence names in it with the splicer.
-fn names_in_item(
-    source: &Source<'_, '_>,
+fn collect_clause_names(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
     splicer: &mut Splicer<'_, '_>,
-    summary: &mut Facts,
+    summary: &mut AlterSummary,
 ) -> Result<(), DdlError> {
     let mut depth = 0usize;
     while let Some(token) = c.peek() {
@@ -178,16 +179,16 @@ fn names_in_item(
                 .ok_or_else(|| DdlError::syntax(token.start, "unbalanced parenthesis"))?;
         } else if token.is_punct(',') && depth == 0 {
             return Ok(());
-        } else if let Some((words, opened)) = before_sequence(c) {
-            c.go_to(c.index() + words);
+        } else if let Some((words, opened)) = sequence_call_prefix(c) {
+            c.seek(c.index() + words);
             depth += opened;
-            let sequence = table_name(c, source.default_schema)?;
-            splicer.sequence(token, sequence);
-            summary.sequences = Sequences::Default;
+            let sequence = parse_table_name(c, source.default_schema)?;
+            splicer.replace_sequence(token, sequence);
+            summary.sequences = SequenceUse::Default;
             continue;
-        } else if is_oracle_value(c) {
+        } else if is_oracle_sequence_value(c) {
             summary.unsupported = Some(UnsupportedFeature::OracleSequenceSyntax);
-        } else if before_name(c) {
+        } else if is_dot_before_identifier(c) {
             c.take();
         } else {
             let words: Option<usize> = if c.is_word("REFERENCES") {
@@ -195,16 +196,16 @@ fn names_in_item(
             } else if depth == 0 && (c.is_words(&["WITH", "TABLE"]) || c.is_words(&["TO", "TABLE"])) {
                 Some(2)
             } else if depth == 0 && c.is_words(&["CONVERT", "TABLE"]) {
-                summary.neither = true;
+                summary.undecidable = true;
                 Some(2)
             } else {
                 None
             };
             if let Some(words) = words {
                 let schema = if words == 1 { &summary.schema } else { source.default_schema };
-                c.go_to(c.index() + words);
-                let name = table_name(c, schema)?;
-                splicer.name(name.start, name.end, name.name);
+                c.seek(c.index() + words);
+                let name = parse_table_name(c, schema)?;
+                splicer.replace_name(name.start, name.end, name.name);
                 continue;
             }
         }

@@ -1,10 +1,14 @@
 //! Builds the canonical text of a statement by replacing byte ranges of the original text.
 
-use super::source::Source;
-use super::statement::{DdlClass, DdlKind, DdlStatement, NameSpan};
-use crate::lex::{ExecutableComment, Token, TokenKind, append};
-use crate::name::TableName;
-use crate::quote::{quote_identifier, quote_string};
+use super::{
+    input::ParserInput,
+    statement::{DdlClass, DdlKind, DdlStatement, NameSpan},
+};
+use crate::{
+    lex::{ExecutableComment, Token, TokenKind, append},
+    name::TableName,
+    quote::{quote_identifier, quote_string},
+};
 
 /// A change to the original text.
 enum Splice {
@@ -23,31 +27,31 @@ pub(super) struct Splicer<'t, 'a> {
 }
 
 impl<'t, 'a> Splicer<'t, 'a> {
-    pub fn new(source: &Source<'t, 'a>) -> Self {
-        let Source { sql, tokens, comments, .. } = *source;
+    pub fn new(source: &ParserInput<'t, 'a>) -> Self {
+        let ParserInput { sql, tokens, comments, .. } = *source;
         Splicer { sql, tokens, comments, splices: Vec::new(), table: None }
     }
 
     /// Replaces the table name at `start..end` with its qualified form. An empty range inserts the name.
-    pub fn name(&mut self, start: usize, end: usize, name: TableName) {
+    pub fn replace_name(&mut self, start: usize, end: usize, name: TableName) {
         self.splices.push((start, end, Splice::Name(name)));
     }
 
     /// Records that the statement defines columns of `table`. The table qualifier is removed from their
     /// names, because the table may have a different name on the target.
-    pub fn defines(&mut self, table: TableName) {
+    pub fn set_defined_table(&mut self, table: TableName) {
         self.table = Some(table);
     }
 
     /// Qualifies the name of a sequence in the expression that starts with `first`. `NEXT VALUE FOR s`
     /// becomes `NEXTVAL(s)`, which has no keywords that could be mistaken for identifiers.
-    pub fn sequence(&mut self, first: &Token<'_>, sequence: super::names::Named) {
+    pub fn replace_sequence(&mut self, first: &Token<'_>, sequence: super::names::SpannedName) {
         if first.is_word("NEXT") || first.is_word("PREVIOUS") {
             let function = if first.is_word("NEXT") { "NEXTVAL(" } else { "LASTVAL(" };
             self.splices.push((first.start, sequence.start, Splice::Text(function.to_owned())));
             self.splices.push((sequence.end, sequence.end, Splice::Text(")".to_owned())));
         }
-        self.name(sequence.start, sequence.end, sequence.name);
+        self.replace_name(sequence.start, sequence.end, sequence.name);
     }
 
     /// Removes `start..end`.
@@ -59,10 +63,10 @@ impl<'t, 'a> Splicer<'t, 'a> {
     /// dropped.
     pub fn build(mut self, kind: DdlKind, class: DdlClass) -> DdlStatement {
         self.normalise_quotes();
-        self.unqualify();
+        self.unqualify_columns();
         self.splices.sort_by_key(|s| (s.0, s.1));
         let (begin, end) = self.extent();
-        let (mut text, mut names, mut tables) = (self.opening(begin), Vec::new(), Vec::new());
+        let (mut text, mut names, mut tables) = (self.comment_opening(begin), Vec::new(), Vec::new());
         let mut at = begin;
         for (start, stop, splice) in std::mem::take(&mut self.splices) {
             if start < at || start > end {
@@ -91,7 +95,7 @@ impl<'t, 'a> Splicer<'t, 'a> {
             }
         }
         append(&mut text, &self.sql[at..end]);
-        text.push_str(&self.closing(end));
+        text.push_str(&self.comment_closing(end));
         DdlStatement::new(kind, class, tables, text.trim_end().to_owned(), names)
     }
 
@@ -113,21 +117,22 @@ impl<'t, 'a> Splicer<'t, 'a> {
 
     /// Returns the opening marker of the executable comment in which the statement starts, or an empty
     /// string.
-    fn opening(&self, begin: usize) -> String {
+    fn comment_opening(&self, begin: usize) -> String {
         self.comment_at(begin).map_or_else(String::new, |ExecutableComment { open, .. }| {
-            [&self.sql[open.clone()], blanks(&self.sql[open.end..begin])].concat()
+            [&self.sql[open.clone()], whitespace_or_space(&self.sql[open.end..begin])].concat()
         })
     }
 
     /// Returns the closing marker of the executable comment in which the statement ends, or an empty string.
-    fn closing(&self, end: usize) -> String {
-        self.comment_at(end)
-            .map_or_else(String::new, |comment| [blanks(&self.sql[end..comment.close.start]), "*/"].concat())
+    fn comment_closing(&self, end: usize) -> String {
+        self.comment_at(end).map_or_else(String::new, |comment| {
+            [whitespace_or_space(&self.sql[end..comment.close.start]), "*/"].concat()
+        })
     }
 
     /// Replaces `t.a`, `d.t.a` and MariaDB's `.a` with the quoted column name. The quotes are needed because
     /// a reserved word is a valid identifier after a dot.
-    fn unqualify(&mut self) {
+    fn unqualify_columns(&mut self) {
         let Some(table) = self.table.take() else { return };
         let is = |at: usize, name: &str| {
             self.tokens.get(at).and_then(Token::identifier).is_some_and(|own| own.eq_ignore_ascii_case(name))
@@ -198,13 +203,13 @@ impl<'t, 'a> Splicer<'t, 'a> {
 }
 
 /// Returns `gap` if it contains only whitespace, and a single space otherwise.
-fn blanks(gap: &str) -> &str {
+fn whitespace_or_space(gap: &str) -> &str {
     if gap.trim_ascii().is_empty() { gap } else { " " }
 }
 
 /// Builds a statement by appending each of `tables` to the text in `parts` with the same index. An example is
 /// the statement for one table of a multi-table DROP TABLE.
-pub(super) fn compose(
+pub(super) fn compose_statement(
     kind: DdlKind,
     class: DdlClass,
     parts: &[&str],
@@ -223,6 +228,6 @@ pub(super) fn compose(
 }
 
 /// Builds a statement that keeps its original text and names no tables.
-pub(super) fn plain(kind: DdlKind, sql: &str) -> DdlStatement {
+pub(super) fn verbatim_statement(kind: DdlKind, sql: &str) -> DdlStatement {
     DdlStatement::new(kind, DdlClass::Neither, Vec::new(), sql.to_owned(), Vec::new())
 }

@@ -1,47 +1,49 @@
 //! Parses CREATE DATABASE, CREATE TABLE, CREATE INDEX and DROP INDEX.
 
-use super::canonical::Splicer;
-use super::names::{schema_name, table_name};
-use super::source::{DdlError, Source, expect_end};
-use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences, UnsupportedFeature};
+use super::{
+    canonical::Splicer,
+    input::{DdlError, ParserInput, expect_end},
+    names::{parse_schema_name, parse_table_name},
+    statement::{DdlClass, DdlKind, DdlStatement, SequenceUse, UnsupportedFeature},
+};
 use crate::lex::Cursor;
 
-pub(super) fn create_database(
-    source: &Source<'_, '_>,
+pub(super) fn parse_create_database(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
     replace: bool,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     c.take();
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
-    let schema = schema_name(c)?;
+    let schema = parse_schema_name(c)?;
     let mut splicer = Splicer::new(source);
-    splicer.name(schema.start, schema.end, schema.name);
+    splicer.replace_name(schema.start, schema.end, schema.name);
     let class = if replace || if_not_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
     let mut statement = splicer.build(DdlKind::CreateDatabase, class);
     statement.if_not_exists = if_not_exists;
     Ok(vec![statement])
 }
 
-pub(super) fn create_table(
-    source: &Source<'_, '_>,
+pub(super) fn parse_create_table(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
     replace: bool,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
-    let subject = table_name(c, source.default_schema)?;
+    let subject = parse_table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
     // An unqualified parent of a foreign key is in the database of the child table.
     let schema = subject.name.schema.clone();
-    splicer.defines(subject.name.clone());
-    splicer.name(subject.start, subject.end, subject.name);
+    splicer.set_defined_table(subject.name.clone());
+    splicer.replace_name(subject.start, subject.end, subject.name);
     let class = if replace { DdlClass::Repeatable } else { DdlClass::Decidable };
 
     let like = c.is_word("LIKE") || (c.is_punct('(') && c.peek_at(1).is_some_and(|t| t.is_word("LIKE")));
     if like {
         c.eat_punct('(');
         c.take();
-        let model = table_name(c, source.default_schema)?;
-        splicer.name(model.start, model.end, model.name);
+        let model = parse_table_name(c, source.default_schema)?;
+        splicer.replace_name(model.start, model.end, model.name);
         c.eat_punct(')');
         expect_end(c)?;
         let mut statement = splicer.build(DdlKind::CreateTableLike, class);
@@ -53,7 +55,7 @@ pub(super) fn create_table(
     let mut kind = DdlKind::CreateTable;
     let mut rows_follow = false;
     let mut depth = 0usize;
-    let mut sequences = Sequences::None;
+    let mut sequences = SequenceUse::None;
     while let Some(token) = c.peek() {
         if token.is_punct('(') {
             depth += 1;
@@ -68,8 +70,8 @@ pub(super) fn create_table(
             kind = DdlKind::CreateTableSelect;
         } else if token.is_word("REFERENCES") {
             c.take();
-            let parent = table_name(c, &schema)?;
-            splicer.name(parent.start, parent.end, parent.name);
+            let parent = parse_table_name(c, &schema)?;
+            splicer.replace_name(parent.start, parent.end, parent.name);
             continue;
         } else if depth == 0 && c.is_words(&["START", "TRANSACTION"]) {
             if c.index() == first || c.peek_at(2).is_some_and(|t| t.is_punct('.')) {
@@ -84,16 +86,16 @@ pub(super) fn create_table(
             c.take();
         } else if depth == 0 && token.is_word("UNION") && kind == DdlKind::CreateTable {
             kind = DdlKind::Unsupported(UnsupportedFeature::MergeTable);
-        } else if let Some((words, opened)) = before_sequence(c) {
-            c.go_to(c.index() + words);
+        } else if let Some((words, opened)) = sequence_call_prefix(c) {
+            c.seek(c.index() + words);
             depth += opened;
-            let sequence = table_name(c, source.default_schema)?;
-            splicer.sequence(token, sequence);
-            sequences = Sequences::Default;
+            let sequence = parse_table_name(c, source.default_schema)?;
+            splicer.replace_sequence(token, sequence);
+            sequences = SequenceUse::Default;
             continue;
-        } else if is_oracle_value(c) {
+        } else if is_oracle_sequence_value(c) {
             kind = DdlKind::Unsupported(UnsupportedFeature::OracleSequenceSyntax);
-        } else if before_name(c) {
+        } else if is_dot_before_identifier(c) {
             c.take();
         }
         c.take();
@@ -110,7 +112,7 @@ pub(super) fn create_table(
 
 /// Recognises a sequence expression such as `NEXTVAL(s)` or `NEXT VALUE FOR s` at the cursor. Returns the
 /// number of tokens before the sequence name, and how many of them are opening parentheses.
-pub(super) fn before_sequence(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
+pub(super) fn sequence_call_prefix(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
     let keyword_form = c.is_words(&["NEXT", "VALUE", "FOR"]) || c.is_words(&["PREVIOUS", "VALUE", "FOR"]);
     let function_form =
         c.is_any_word(&["NEXTVAL", "LASTVAL", "SETVAL"]) && c.peek_at(1).is_some_and(|t| t.is_punct('('));
@@ -118,42 +120,42 @@ pub(super) fn before_sequence(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
 }
 
 /// Returns whether a dot and a word follow. After a dot, even a reserved word is an identifier.
-pub(super) fn before_name(c: &Cursor<'_, '_>) -> bool {
+pub(super) fn is_dot_before_identifier(c: &Cursor<'_, '_>) -> bool {
     c.is_punct('.') && c.peek_at(1).is_some_and(|t| t.identifier().is_some())
 }
 
 /// Returns whether `.NEXTVAL` or `.CURRVAL` follows, which is the sequence syntax of `sql_mode=ORACLE`.
-pub(super) fn is_oracle_value(c: &Cursor<'_, '_>) -> bool {
+pub(super) fn is_oracle_sequence_value(c: &Cursor<'_, '_>) -> bool {
     c.is_punct('.')
         && c.peek_at(1).is_some_and(|t| t.is_word("NEXTVAL") || t.is_word("CURRVAL"))
         && !c.peek_at(2).is_some_and(|t| t.is_punct('('))
 }
 
-pub(super) fn create_index(
-    source: &Source<'_, '_>,
+pub(super) fn parse_create_index(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
     replace: bool,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let class = if replace { DdlClass::Repeatable } else { DdlClass::Decidable };
-    let mut statement = index_of_table(source, c, DdlKind::CreateIndex, class)?;
+    let mut statement = parse_index_on_table(source, c, DdlKind::CreateIndex, class)?;
     statement.if_not_exists = if_not_exists;
     Ok(vec![statement])
 }
 
-pub(super) fn drop_index(
-    source: &Source<'_, '_>,
+pub(super) fn parse_drop_index(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
-    let mut statement = index_of_table(source, c, DdlKind::DropIndex, DdlClass::Decidable)?;
+    let mut statement = parse_index_on_table(source, c, DdlKind::DropIndex, DdlClass::Decidable)?;
     statement.if_exists = if_exists;
     Ok(vec![statement])
 }
 
 /// Parses the `index_name ... ON table_name` part of CREATE INDEX or DROP INDEX.
-fn index_of_table(
-    source: &Source<'_, '_>,
+fn parse_index_on_table(
+    source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
     kind: DdlKind,
     class: DdlClass,
@@ -167,8 +169,8 @@ fn index_of_table(
     if !c.eat_word("ON") {
         return Err(DdlError::syntax(c.offset(), "expected ON"));
     }
-    let table = table_name(c, source.default_schema)?;
+    let table = parse_table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
-    splicer.name(table.start, table.end, table.name);
+    splicer.replace_name(table.start, table.end, table.name);
     Ok(splicer.build(kind, class))
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::specifications::skip_definition;
 use crate::lex::{Cursor, Token, tokenize};
-use crate::model::{Column, TableDefaults, TableModel, definitions};
+use crate::model::{Column, TableDefaults, TableModel, defined_column_tokens};
 use crate::sql_mode::SqlMode;
 
 /// One column definition of a statement.
@@ -24,7 +24,7 @@ pub fn defined_columns(sql: &str) -> Vec<DefinedColumn> {
     let tokens = tokenize(sql, mode).unwrap_or_default();
     let read = |name: usize| {
         let mut c = Cursor::new(&tokens);
-        c.go_to(name);
+        c.seek(name);
         let start = c.offset();
         skip_definition(&mut c);
         let span = start..c.end_of_last();
@@ -33,7 +33,7 @@ pub fn defined_columns(sql: &str) -> Vec<DefinedColumn> {
             TableModel::parse_create(&create, mode, "", &TableDefaults::default()).ok()?.columns.pop()?;
         Some(DefinedColumn { previous: previous_name(tokens.get(..name)?, &column), column, span })
     };
-    definitions(&tokens).into_iter().filter_map(read).collect()
+    defined_column_tokens(&tokens).into_iter().filter_map(read).collect()
 }
 
 /// Returns the name of the existing column that a MODIFY or CHANGE redefines. `before` holds the tokens that

@@ -1,13 +1,14 @@
 //! Finds the tables that DML in statement format modifies. Tables that it only reads are ignored.
 
-use super::names::table_name;
-use super::source::Source;
-use crate::lex::{Cursor, tokenize};
-use crate::name::TableName;
-use crate::sql_mode::SqlMode;
+use super::{input::ParserInput, names::parse_table_name};
+use crate::{
+    lex::{Cursor, tokenize},
+    name::TableName,
+    sql_mode::SqlMode,
+};
 
 /// Keywords that can follow a table name and are not an alias.
-const AFTER_TABLE: [&str; 19] = [
+const NON_ALIAS_KEYWORDS: [&str; 19] = [
     "SET",
     "WHERE",
     "ON",
@@ -30,22 +31,22 @@ const AFTER_TABLE: [&str; 19] = [
 ];
 
 /// A table in a statement, with its alias.
-struct Reference {
+struct TableReference {
     table: TableName,
     alias: Option<String>,
 }
 
 /// Returns the tables that the DML statement at the cursor modifies, or an empty list if they cannot be
 /// determined.
-pub(super) fn changed(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Vec<TableName> {
-    tables(source, c).unwrap_or_default()
+pub(super) fn modified_tables(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Vec<TableName> {
+    parse_modified_tables(source, c).unwrap_or_default()
 }
 
-fn tables(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
+fn parse_modified_tables(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
     if c.eat_word("WITH") {
-        common_tables(c)?;
+        skip_common_table_expressions(c)?;
     }
-    let one = |c: &mut Cursor<'_, '_>| Some(vec![table_name(c, source.default_schema).ok()?.name]);
+    let one = |c: &mut Cursor<'_, '_>| Some(vec![parse_table_name(c, source.default_schema).ok()?.name]);
     if c.eat_any_word(&["INSERT", "REPLACE"]) {
         while c.eat_any_word(&["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE"]) {}
         c.eat_word("INTO");
@@ -59,26 +60,26 @@ fn tables(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableNa
     }
     if c.eat_word("UPDATE") {
         while c.eat_any_word(&["LOW_PRIORITY", "IGNORE"]) {}
-        let references = references(source, c, "SET")?;
-        return assigned(&references, c);
+        let references = parse_table_references(source, c, "SET")?;
+        return updated_tables(&references, c);
     }
     if c.eat_word("DELETE") {
         while c.eat_any_word(&["LOW_PRIORITY", "QUICK", "IGNORE", "HISTORY"]) {}
-        return deleted(source, c);
+        return delete_targets(source, c);
     }
     None
 }
 
 /// Returns the lower-case names of the functions that a statement may call: every identifier before a
 /// parenthesis.
-pub fn called(sql: &str, mode: SqlMode) -> Vec<String> {
+pub fn called_functions(sql: &str, mode: SqlMode) -> Vec<String> {
     let tokens = tokenize(sql, mode).unwrap_or_default();
     let calls = tokens.windows(2).filter(|pair| pair[1].is_punct('('));
     calls.filter_map(|pair| pair[0].identifier()).map(|name| name.to_lowercase()).collect()
 }
 
 /// Skips the common table expressions after WITH: `[RECURSIVE] name [(...)] AS (...), ...`.
-fn common_tables(c: &mut Cursor<'_, '_>) -> Option<()> {
+fn skip_common_table_expressions(c: &mut Cursor<'_, '_>) -> Option<()> {
     c.eat_word("RECURSIVE");
     loop {
         c.eat_identifier()?;
@@ -98,7 +99,11 @@ fn common_tables(c: &mut Cursor<'_, '_>) -> Option<()> {
 
 /// Parses the joined tables up to the keyword `end` or the end of the statement. Derived tables are skipped
 /// because they cannot be modified.
-fn references(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, end: &str) -> Option<Vec<Reference>> {
+fn parse_table_references(
+    source: &ParserInput<'_, '_>,
+    c: &mut Cursor<'_, '_>,
+    end: &str,
+) -> Option<Vec<TableReference>> {
     let mut found = Vec::new();
     let mut expects_table = true;
     while !c.at_end() && !c.is_word(end) {
@@ -126,7 +131,7 @@ fn references(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, end: &str) -> Opt
             expects_table = false;
             continue;
         }
-        let table = table_name(c, source.default_schema).ok()?.name;
+        let table = parse_table_name(c, source.default_schema).ok()?.name;
         expects_table = false;
         if c.is_punct('(') {
             // This is a table function, such as JSON_TABLE.
@@ -135,15 +140,15 @@ fn references(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, end: &str) -> Opt
         if c.eat_word("PARTITION") && !c.skip_parens() {
             return None;
         }
-        let named = c.eat_word("AS") || !c.is_any_word(&AFTER_TABLE);
+        let named = c.eat_word("AS") || !c.is_any_word(&NON_ALIAS_KEYWORDS);
         let alias = if named { c.eat_identifier().map(|a| a.into_owned()) } else { None };
-        found.push(Reference { table, alias });
+        found.push(TableReference { table, alias });
     }
     Some(found)
 }
 
 /// Returns the tables whose columns a SET clause assigns: `SET a = ..., t.b = ..., s.t.c = ...`.
-fn assigned(references: &[Reference], c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
+fn updated_tables(references: &[TableReference], c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
     if !c.eat_word("SET") {
         return None;
     }
@@ -154,7 +159,7 @@ fn assigned(references: &[Reference], c: &mut Cursor<'_, '_>) -> Option<Vec<Tabl
             path.push(c.eat_identifier()?.into_owned());
         }
         path.pop();
-        changed.extend(meant(references, &path)?);
+        changed.extend(resolve_qualifier(references, &path)?);
         loop {
             if c.at_end() || c.is_any_word(&["WHERE", "ORDER", "LIMIT", "RETURNING"]) {
                 changed.sort();
@@ -177,7 +182,7 @@ fn assigned(references: &[Reference], c: &mut Cursor<'_, '_>) -> Option<Vec<Tabl
 
 /// Returns the tables from which a DELETE removes rows. Accepts `FROM t ...`, `t1, t2 FROM ...` and `FROM t1,
 /// t2 USING ...`.
-fn deleted(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
+fn delete_targets(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableName>> {
     let from = c.eat_word("FROM");
     let start = c.index();
     let mut targets = Vec::new();
@@ -194,13 +199,13 @@ fn deleted(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableN
         }
     }
     if !(if from { c.eat_word("USING") } else { c.eat_word("FROM") }) {
-        c.go_to(start);
-        return from.then(|| table_name(c, source.default_schema).ok().map(|n| vec![n.name]))?;
+        c.seek(start);
+        return from.then(|| parse_table_name(c, source.default_schema).ok().map(|n| vec![n.name]))?;
     }
-    let references = references(source, c, "WHERE")?;
+    let references = parse_table_references(source, c, "WHERE")?;
     let mut changed = Vec::new();
     for path in targets {
-        changed.extend(meant(&references, &path)?);
+        changed.extend(resolve_qualifier(&references, &path)?);
     }
     changed.sort();
     changed.dedup();
@@ -209,9 +214,9 @@ fn deleted(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Option<Vec<TableN
 
 /// Returns the tables to which a qualifier (`alias`, `table` or `schema.table`) may refer. An empty qualifier
 /// matches all tables.
-fn meant(references: &[Reference], path: &[String]) -> Option<Vec<TableName>> {
+fn resolve_qualifier(references: &[TableReference], path: &[String]) -> Option<Vec<TableName>> {
     let same = |a: &str, b: &str| a.to_lowercase() == b.to_lowercase();
-    let hit = |r: &&Reference| match path {
+    let hit = |r: &&TableReference| match path {
         [] => true,
         [name] => same(r.alias.as_ref().unwrap_or(&r.table.table), name),
         [schema, table] => same(&r.table.schema, schema) && same(&r.table.table, table),
@@ -231,7 +236,7 @@ mod tests {
     #[test]
     fn called_functions_are_found() {
         let sql = "INSERT INTO o.t VALUES (`o`.`F`(1), now(), 'g(1)')";
-        assert_eq!(super::called(sql, SqlMode::default()), ["values", "f", "now"]);
+        assert_eq!(super::called_functions(sql, SqlMode::default()), ["values", "f", "now"]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod create;
 mod defined_columns;
 mod dml;
 mod empty_strings;
+mod input;
 mod name_walker;
 mod name_walker_alter;
 mod names;
@@ -15,7 +16,6 @@ mod operands;
 mod parse;
 mod quoted;
 mod references;
-mod source;
 mod specifications;
 mod statement;
 mod stored_objects;
@@ -25,16 +25,17 @@ mod tests;
 mod unknown;
 
 pub use defined_columns::{DefinedColumn, defined_columns};
-pub use dml::called;
+pub use dml::called_functions;
 pub use empty_strings::empty_strings_as_null;
-pub use name_walker::Reference;
+pub use input::DdlError;
+pub use name_walker::ReferencesClause;
 pub use parse::parse;
 pub use quoted::quote_names;
-pub use references::references;
-pub use source::DdlError;
+pub use references::references_clauses;
 pub use specifications::Rewritten;
 pub use statement::{
-    DdlClass, DdlKind, DdlStatement, NewName, Sequences, SkipReason, StoredObject, UnsupportedFeature, XaVerb,
+    DdlClass, DdlKind, DdlStatement, NewName, SequenceUse, SkipReason, StoredObject, UnsupportedFeature,
+    XaVerb,
 };
 pub use table_objects::{TableObjects, drop_checks_as_constraints, without_condition};
 pub use unknown::UnknownDecision;

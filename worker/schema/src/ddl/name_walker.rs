@@ -6,11 +6,11 @@ use crate::lex::{Cursor, Token, TokenKind};
 
 /// A REFERENCES clause. Positions are byte offsets in the statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reference {
+pub struct ReferencesClause {
     /// The referencing columns of the child table.
     pub columns: Vec<String>,
     /// Whether the clause is part of a column definition rather than of a FOREIGN KEY.
-    pub of_column: bool,
+    pub is_inline: bool,
     /// The start of the keyword REFERENCES.
     pub start: usize,
     /// The end of the parent table's name.
@@ -18,266 +18,273 @@ pub struct Reference {
     /// The end of the clause, including MATCH, ON DELETE and ON UPDATE.
     pub end: usize,
     /// Whether the clause lists the columns of the parent table.
-    pub named: bool,
+    pub has_parent_columns: bool,
     /// Whether the clause is the last part of its column or key definition.
-    pub last: bool,
+    pub ends_definition: bool,
     /// The prefix that a definition inserted after this one needs: `ADD ` or nothing.
-    pub verb: &'static str,
+    pub item_prefix: &'static str,
 }
 
 /// Keywords that may precede INDEX in CREATE INDEX.
 const KEY_KINDS: [&str; 4] = ["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"];
 /// Keywords by which the parser recognises a table name. Every source reserves them, and quoting them would
 /// hide the table from the parser.
-const BEFORE_TABLES: [&str; 6] = ["REFERENCES", "WITH", "TO", "CONVERT", "TABLE", "RENAME"];
+const TABLE_NAME_KEYWORDS: [&str; 6] = ["REFERENCES", "WITH", "TO", "CONVERT", "TABLE", "RENAME"];
 
 /// A parser that records the unquoted identifiers and the REFERENCES clauses of a statement.
 pub(super) struct NameWalker<'t, 'a> {
-    pub c: Cursor<'t, 'a>,
+    pub cursor: Cursor<'t, 'a>,
     /// The token indexes of the unquoted identifiers.
-    pub found: Vec<usize>,
+    pub unquoted_names: Vec<usize>,
     /// The column that is being defined, or the columns of the key that is being defined.
-    subject: Vec<String>,
-    of_column: bool,
+    current_columns: Vec<String>,
+    in_column_definition: bool,
     /// `ADD ` if each definition in the current list needs that prefix, and empty otherwise.
-    pub verb: &'static str,
-    pub references: Vec<Reference>,
+    pub item_prefix: &'static str,
+    pub references: Vec<ReferencesClause>,
 }
 
 impl<'t, 'a> NameWalker<'t, 'a> {
     pub fn new(tokens: &'t [Token<'a>]) -> Self {
-        let c = Cursor::new(tokens);
-        Self { c, found: Vec::new(), subject: Vec::new(), of_column: false, verb: "", references: Vec::new() }
+        let cursor = Cursor::new(tokens);
+        Self {
+            cursor,
+            unquoted_names: Vec::new(),
+            current_columns: Vec::new(),
+            in_column_definition: false,
+            item_prefix: "",
+            references: Vec::new(),
+        }
     }
 
     /// Consumes and returns the next token if it is an identifier, and records it if it is unquoted.
-    pub fn name(&mut self) -> Option<String> {
-        let token = self.c.peek()?;
+    pub fn eat_name(&mut self) -> Option<String> {
+        let token = self.cursor.peek()?;
         match token.kind {
-            TokenKind::Word if self.c.is_any_word(&BEFORE_TABLES) => return None,
-            TokenKind::Word | TokenKind::Introducer => self.found.push(self.c.index()),
+            TokenKind::Word if self.cursor.is_any_word(&TABLE_NAME_KEYWORDS) => return None,
+            TokenKind::Word | TokenKind::Introducer => self.unquoted_names.push(self.cursor.index()),
             TokenKind::QuotedIdent => {}
             _ => return None,
         }
-        self.c.take();
+        self.cursor.take();
         token.identifier().map(Cow::into_owned)
     }
 
     /// Consumes an identifier, unless the next token is one of the keywords in `unless`.
-    pub(super) fn optional_name(&mut self, unless: &[&str]) {
-        if !self.c.is_any_word(unless) {
-            self.name();
+    pub(super) fn eat_optional_name(&mut self, unless: &[&str]) {
+        if !self.cursor.is_any_word(unless) {
+            self.eat_name();
         }
     }
 
-    pub(super) fn if_exists(&mut self) {
-        if !self.c.eat_words(&["IF", "NOT", "EXISTS"]) {
-            self.c.eat_words(&["IF", "EXISTS"]);
+    pub(super) fn skip_if_exists(&mut self) {
+        if !self.cursor.eat_words(&["IF", "NOT", "EXISTS"]) {
+            self.cursor.eat_words(&["IF", "EXISTS"]);
         }
     }
 
     /// Skips `[schema.]table`, which is already quoted, and a following `WAIT n` or `NOWAIT`.
-    pub(super) fn table(&mut self) {
-        self.c.take();
-        if self.c.eat_punct('.') {
-            self.c.take();
+    pub(super) fn skip_table_name(&mut self) {
+        self.cursor.take();
+        if self.cursor.eat_punct('.') {
+            self.cursor.take();
         }
-        if self.c.eat_word("WAIT") {
-            self.c.take();
+        if self.cursor.eat_word("WAIT") {
+            self.cursor.take();
         }
-        self.c.eat_word("NOWAIT");
+        self.cursor.eat_word("NOWAIT");
     }
 
     /// Records the names in a CREATE TABLE, ALTER TABLE, CREATE INDEX or DROP INDEX. Other statements are
     /// ignored.
-    pub fn statement(&mut self) {
-        let create = self.c.eat_word("CREATE");
-        let drop = !create && self.c.eat_word("DROP");
-        let alter = !create && !drop && self.c.eat_word("ALTER");
-        self.c.eat_words(&["OR", "REPLACE"]);
-        self.c.eat_any_word(&["ONLINE", "OFFLINE"]);
-        self.c.eat_word("IGNORE");
-        if (create || alter) && self.c.eat_word("TABLE") {
-            self.if_exists();
-            self.table();
-            if create { self.create() } else { self.alter() }
+    pub fn walk_statement(&mut self) {
+        let create = self.cursor.eat_word("CREATE");
+        let drop = !create && self.cursor.eat_word("DROP");
+        let alter = !create && !drop && self.cursor.eat_word("ALTER");
+        self.cursor.eat_words(&["OR", "REPLACE"]);
+        self.cursor.eat_any_word(&["ONLINE", "OFFLINE"]);
+        self.cursor.eat_word("IGNORE");
+        if (create || alter) && self.cursor.eat_word("TABLE") {
+            self.skip_if_exists();
+            self.skip_table_name();
+            if create { self.walk_create_table() } else { self.walk_alter_table() }
         } else if create || drop {
-            self.c.eat_any_word(&KEY_KINDS);
-            if self.c.eat_word("INDEX") {
-                self.if_exists();
-                self.name();
-                while !self.c.at_end() && !self.c.eat_word("ON") {
-                    self.c.take();
+            self.cursor.eat_any_word(&KEY_KINDS);
+            if self.cursor.eat_word("INDEX") {
+                self.skip_if_exists();
+                self.eat_name();
+                while !self.cursor.at_end() && !self.cursor.eat_word("ON") {
+                    self.cursor.take();
                 }
-                self.table();
-                self.columns();
+                self.skip_table_name();
+                self.walk_column_list();
             }
         }
     }
 
-    fn create(&mut self) {
-        if self.c.is_punct('(')
-            && !self.c.peek_at(1).is_some_and(|t| t.is_word("LIKE") || t.is_word("SELECT"))
+    fn walk_create_table(&mut self) {
+        if self.cursor.is_punct('(')
+            && !self.cursor.peek_at(1).is_some_and(|t| t.is_word("LIKE") || t.is_word("SELECT"))
         {
-            self.items();
+            self.walk_definition_list();
         }
-        while !self.c.at_end() {
-            if !self.partitioned() {
-                self.c.take();
+        while !self.cursor.at_end() {
+            if !self.walk_partition_by() {
+                self.cursor.take();
             }
         }
     }
 
     /// Records the names in a parenthesised list of column, key and constraint definitions.
-    pub(super) fn items(&mut self) {
-        self.c.eat_punct('(');
-        while !self.c.at_end() {
-            self.item();
-            if !self.c.eat_punct(',') {
+    pub(super) fn walk_definition_list(&mut self) {
+        self.cursor.eat_punct('(');
+        while !self.cursor.at_end() {
+            self.walk_definition();
+            if !self.cursor.eat_punct(',') {
                 break;
             }
         }
-        self.c.eat_punct(')');
+        self.cursor.eat_punct(')');
     }
 
     /// Records the names in one column, key or constraint definition of a CREATE TABLE or an ADD clause.
-    pub(super) fn item(&mut self) {
-        if self.c.eat_word("CONSTRAINT") {
-            self.if_exists();
-            self.optional_name(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
+    pub(super) fn walk_definition(&mut self) {
+        if self.cursor.eat_word("CONSTRAINT") {
+            self.skip_if_exists();
+            self.eat_optional_name(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
         }
-        let next = |word: &str| self.c.peek_at(1).is_some_and(|t| t.is_word(word));
+        let next = |word: &str| self.cursor.peek_at(1).is_some_and(|t| t.is_word(word));
         let key =
-            self.c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "INDEX", "KEY"])
-                || (self.c.is_word("VECTOR") && (next("INDEX") || next("KEY")));
+            self.cursor.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "INDEX", "KEY"])
+                || (self.cursor.is_word("VECTOR") && (next("INDEX") || next("KEY")));
         if key {
-            if !self.c.is_any_word(&["INDEX", "KEY"]) {
-                self.c.take();
+            if !self.cursor.is_any_word(&["INDEX", "KEY"]) {
+                self.cursor.take();
             }
-            self.c.eat_any_word(&["INDEX", "KEY"]);
-            self.if_exists();
-            if !self.index_type() {
-                self.name();
-                self.index_type();
+            self.cursor.eat_any_word(&["INDEX", "KEY"]);
+            self.skip_if_exists();
+            if !self.eat_index_type() {
+                self.eat_name();
+                self.eat_index_type();
             }
-            self.subject = self.columns();
-            self.of_column = false;
-            self.definition();
-        } else if self.c.is_word("CHECK") {
-            self.definition();
-        } else if self.c.is_words(&["PERIOD", "FOR"]) {
-            self.c.go_to(self.c.index() + 2);
-            self.optional_name(&["SYSTEM_TIME"]);
-            self.c.eat_word("SYSTEM_TIME");
-            self.columns();
+            self.current_columns = self.walk_column_list();
+            self.in_column_definition = false;
+            self.walk_attributes();
+        } else if self.cursor.is_word("CHECK") {
+            self.walk_attributes();
+        } else if self.cursor.is_words(&["PERIOD", "FOR"]) {
+            self.cursor.seek(self.cursor.index() + 2);
+            self.eat_optional_name(&["SYSTEM_TIME"]);
+            self.cursor.eat_word("SYSTEM_TIME");
+            self.walk_column_list();
         } else {
-            self.if_exists();
-            self.subject = self.name().into_iter().collect();
-            self.of_column = true;
-            self.definition();
+            self.skip_if_exists();
+            self.current_columns = self.eat_name().into_iter().collect();
+            self.in_column_definition = true;
+            self.walk_attributes();
         }
     }
 
     /// Consumes an index type such as `USING BTREE` or `TYPE BTREE`, and returns whether there was one.
     /// `type` alone may be the name of an index.
-    fn index_type(&mut self) -> bool {
-        let typed = self.c.is_word("USING")
-            || (self.c.is_word("TYPE")
+    fn eat_index_type(&mut self) -> bool {
+        let typed = self.cursor.is_word("USING")
+            || (self.cursor.is_word("TYPE")
                 && self
-                    .c
+                    .cursor
                     .peek_at(1)
                     .is_some_and(|t| ["BTREE", "HASH", "RTREE"].iter().any(|w| t.is_word(w))));
         if typed {
-            self.c.go_to(self.c.index() + 2);
+            self.cursor.seek(self.cursor.index() + 2);
         }
         typed
     }
 
     /// Records the names in a list such as `(a, b(9) DESC, (expression))`, and returns the listed columns.
-    pub(super) fn columns(&mut self) -> Vec<String> {
+    pub(super) fn walk_column_list(&mut self) -> Vec<String> {
         let mut names = Vec::new();
-        if !self.c.eat_punct('(') {
+        if !self.cursor.eat_punct('(') {
             return names;
         }
-        while !self.c.at_end() {
-            if self.c.is_punct('(') {
-                self.expression();
+        while !self.cursor.at_end() {
+            if self.cursor.is_punct('(') {
+                self.walk_expression();
             } else {
-                names.extend(self.name());
+                names.extend(self.eat_name());
             }
-            self.c.skip_item();
-            if !self.c.eat_punct(',') {
+            self.cursor.skip_item();
+            if !self.cursor.eat_punct(',') {
                 break;
             }
         }
-        self.c.eat_punct(')');
+        self.cursor.eat_punct(')');
         names
     }
 
     /// Records the names in the attributes that follow a column name or key parts, up to the next definition.
-    pub(super) fn definition(&mut self) {
-        while let Some(token) = self.c.peek() {
-            if token.is_punct(',') || token.is_punct(')') || self.c.is_words(&["PARTITION", "BY"]) {
+    pub(super) fn walk_attributes(&mut self) {
+        while let Some(token) = self.cursor.peek() {
+            if token.is_punct(',') || token.is_punct(')') || self.cursor.is_words(&["PARTITION", "BY"]) {
                 return;
             }
             if token.is_punct('(') {
-                self.c.skip_parens();
+                self.cursor.skip_parens();
                 continue;
             }
-            self.c.take();
+            self.cursor.take();
             if token.is_word("AS") || token.is_word("CHECK") {
-                self.expression();
+                self.walk_expression();
             } else if token.is_word("DEFAULT") {
                 // The default may be `(expression)` or a function call.
-                if self.c.peek_at(1).is_some_and(|t| t.is_punct('(')) && !self.c.is_punct('(') {
-                    self.c.take();
+                if self.cursor.peek_at(1).is_some_and(|t| t.is_punct('(')) && !self.cursor.is_punct('(') {
+                    self.cursor.take();
                 }
-                self.expression();
+                self.walk_expression();
             } else if token.is_word("CONSTRAINT") {
-                self.optional_name(&["CHECK"]);
+                self.eat_optional_name(&["CHECK"]);
             } else if token.is_word("REFERENCES") {
-                self.reference(token.start);
+                self.walk_references_clause(token.start);
             } else if token.is_word("AFTER") {
-                self.name();
+                self.eat_name();
             }
         }
     }
 
     /// Records a REFERENCES clause. Its keyword starts at byte `start` and is already consumed.
-    fn reference(&mut self, start: usize) {
-        let columns = self.subject.clone();
-        self.table();
-        let table_end = self.c.end_of_last();
-        let named = self.c.is_punct('(');
-        self.columns();
+    fn walk_references_clause(&mut self, start: usize) {
+        let columns = self.current_columns.clone();
+        self.skip_table_name();
+        let table_end = self.cursor.end_of_last();
+        let has_parent_columns = self.cursor.is_punct('(');
+        self.walk_column_list();
         loop {
-            if self.c.eat_word("MATCH") {
-                self.c.take();
-            } else if self.c.is_words(&["ON", "DELETE"]) || self.c.is_words(&["ON", "UPDATE"]) {
-                self.c.go_to(self.c.index() + 2);
-                let two = self.c.is_any_word(&["SET", "NO"]);
-                self.c.go_to(self.c.index() + 1 + usize::from(two));
+            if self.cursor.eat_word("MATCH") {
+                self.cursor.take();
+            } else if self.cursor.is_words(&["ON", "DELETE"]) || self.cursor.is_words(&["ON", "UPDATE"]) {
+                self.cursor.seek(self.cursor.index() + 2);
+                let two = self.cursor.is_any_word(&["SET", "NO"]);
+                self.cursor.seek(self.cursor.index() + 1 + usize::from(two));
             } else {
                 break;
             }
         }
-        let last = self.c.peek().is_none_or(|t| t.is_punct(',') || t.is_punct(')'));
-        self.references.push(Reference {
+        let ends_definition = self.cursor.peek().is_none_or(|t| t.is_punct(',') || t.is_punct(')'));
+        self.references.push(ReferencesClause {
             columns,
-            of_column: self.of_column,
+            is_inline: self.in_column_definition,
             start,
             table_end,
-            end: self.c.end_of_last(),
-            named,
-            last,
-            verb: self.verb,
+            end: self.cursor.end_of_last(),
+            has_parent_columns,
+            ends_definition,
+            item_prefix: self.item_prefix,
         });
     }
 
     /// Records the names in a parenthesised expression, if one follows.
-    pub(super) fn expression(&mut self) {
-        if self.c.is_punct('(') {
-            self.operands();
+    pub(super) fn walk_expression(&mut self) {
+        if self.cursor.is_punct('(') {
+            self.walk_operands();
         }
     }
 }

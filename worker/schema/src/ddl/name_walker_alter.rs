@@ -3,7 +3,7 @@
 use super::name_walker::NameWalker;
 
 /// The keywords of the operations that are followed by PARTITION.
-const OF_PARTITIONS: [&str; 12] = [
+const PARTITION_OPERATIONS: [&str; 12] = [
     "COALESCE",
     "TRUNCATE",
     "ANALYZE",
@@ -17,163 +17,164 @@ const OF_PARTITIONS: [&str; 12] = [
     "EXCHANGE",
     "CONVERT",
 ];
-const NOT_LOGGED: [&str; 2] = ["NO_WRITE_TO_BINLOG", "LOCAL"];
+const NO_BINLOG_KEYWORDS: [&str; 2] = ["NO_WRITE_TO_BINLOG", "LOCAL"];
 
 impl NameWalker<'_, '_> {
-    pub(super) fn alter(&mut self) {
-        while !self.c.at_end() {
-            let before = self.c.index();
-            self.specification();
-            if !self.c.eat_punct(',') && self.c.index() == before {
-                self.c.take();
+    pub(super) fn walk_alter_table(&mut self) {
+        while !self.cursor.at_end() {
+            let before = self.cursor.index();
+            self.walk_alter_clause();
+            if !self.cursor.eat_punct(',') && self.cursor.index() == before {
+                self.cursor.take();
             }
         }
     }
 
-    fn specification(&mut self) {
-        if self.partitioned() {
-        } else if self.c.eat_word("ADD") {
-            let column = self.c.eat_word("COLUMN");
-            self.verb = "ADD ";
-            if self.c.is_punct('(') {
-                self.verb = "";
-                self.items();
-                self.definition();
-            } else if !column && self.c.eat_word("PARTITION") {
-                self.if_exists();
-                self.c.eat_any_word(&NOT_LOGGED);
-                self.partitions();
-            } else if column || !self.c.is_words(&["SYSTEM", "VERSIONING"]) {
-                self.item();
+    fn walk_alter_clause(&mut self) {
+        if self.walk_partition_by() {
+        } else if self.cursor.eat_word("ADD") {
+            let column = self.cursor.eat_word("COLUMN");
+            self.item_prefix = "ADD ";
+            if self.cursor.is_punct('(') {
+                self.item_prefix = "";
+                self.walk_definition_list();
+                self.walk_attributes();
+            } else if !column && self.cursor.eat_word("PARTITION") {
+                self.skip_if_exists();
+                self.cursor.eat_any_word(&NO_BINLOG_KEYWORDS);
+                self.walk_partition_definitions();
+            } else if column || !self.cursor.is_words(&["SYSTEM", "VERSIONING"]) {
+                self.walk_definition();
             } else {
-                self.definition();
+                self.walk_attributes();
             }
-        } else if self.c.is_any_word(&["CHANGE", "MODIFY"]) {
-            let change = self.c.take().is_some_and(|t| t.is_word("CHANGE"));
-            self.c.eat_word("COLUMN");
-            self.if_exists();
-            self.name();
+        } else if self.cursor.is_any_word(&["CHANGE", "MODIFY"]) {
+            let change = self.cursor.take().is_some_and(|t| t.is_word("CHANGE"));
+            self.cursor.eat_word("COLUMN");
+            self.skip_if_exists();
+            self.eat_name();
             if change {
-                self.name();
+                self.eat_name();
             }
-            self.definition();
-        } else if self.c.eat_any_word(&["ALTER", "DROP"]) {
-            self.named();
-        } else if self.c.eat_word("RENAME") {
-            if self.c.eat_any_word(&["COLUMN", "INDEX", "KEY"]) {
-                self.if_exists();
-                self.name();
-                self.c.eat_word("TO");
-                self.name();
+            self.walk_attributes();
+        } else if self.cursor.eat_any_word(&["ALTER", "DROP"]) {
+            self.walk_altered_object();
+        } else if self.cursor.eat_word("RENAME") {
+            if self.cursor.eat_any_word(&["COLUMN", "INDEX", "KEY"]) {
+                self.skip_if_exists();
+                self.eat_name();
+                self.cursor.eat_word("TO");
+                self.eat_name();
             }
-            self.definition();
-        } else if self.c.eat_words(&["ORDER", "BY"]) {
+            self.walk_attributes();
+        } else if self.cursor.eat_words(&["ORDER", "BY"]) {
             // Every comma after ORDER BY separates columns, not clauses.
-            while !self.c.at_end() {
-                self.name();
-                self.c.skip_item();
-                self.c.take();
+            while !self.cursor.at_end() {
+                self.eat_name();
+                self.cursor.skip_item();
+                self.cursor.take();
             }
-        } else if self.c.is_any_word(&OF_PARTITIONS)
-            && self.c.peek_at(1).is_some_and(|t| t.is_word("PARTITION"))
+        } else if self.cursor.is_any_word(&PARTITION_OPERATIONS)
+            && self.cursor.peek_at(1).is_some_and(|t| t.is_word("PARTITION"))
         {
-            self.c.go_to(self.c.index() + 2);
-            self.partition_names();
+            self.cursor.seek(self.cursor.index() + 2);
+            self.walk_partition_names();
         } else {
-            if self.c.eat_words(&["CONVERT", "TABLE"]) {
-                self.table();
-                if self.c.eat_words(&["TO", "PARTITION"]) {
-                    self.name();
+            if self.cursor.eat_words(&["CONVERT", "TABLE"]) {
+                self.skip_table_name();
+                if self.cursor.eat_words(&["TO", "PARTITION"]) {
+                    self.eat_name();
                 }
             }
-            self.definition();
+            self.walk_attributes();
         }
     }
 
     /// Records the column, key, constraint or partitions that an ALTER or DROP clause names.
-    fn named(&mut self) {
-        if self.c.eat_word("PARTITION") {
-            self.if_exists();
-            return self.partition_names();
+    fn walk_altered_object(&mut self) {
+        if self.cursor.eat_word("PARTITION") {
+            self.skip_if_exists();
+            return self.walk_partition_names();
         }
-        let other = self.c.is_words(&["PRIMARY", "KEY"])
-            || self.c.is_words(&["SYSTEM", "VERSIONING"])
-            || self.c.is_words(&["PERIOD", "FOR"]);
+        let other = self.cursor.is_words(&["PRIMARY", "KEY"])
+            || self.cursor.is_words(&["SYSTEM", "VERSIONING"])
+            || self.cursor.is_words(&["PERIOD", "FOR"]);
         if !other {
-            self.c.eat_word("FOREIGN");
-            self.c.eat_any_word(&["COLUMN", "INDEX", "KEY", "CHECK", "CONSTRAINT"]);
-            self.if_exists();
-            self.name();
+            self.cursor.eat_word("FOREIGN");
+            self.cursor.eat_any_word(&["COLUMN", "INDEX", "KEY", "CHECK", "CONSTRAINT"]);
+            self.skip_if_exists();
+            self.eat_name();
         }
-        self.definition();
+        self.walk_attributes();
     }
 
     /// Records a list of partition names, and the names in a following `INTO (...)`.
-    fn partition_names(&mut self) {
-        self.c.eat_any_word(&NOT_LOGGED);
-        if !self.c.eat_word("ALL") && !self.c.is_word("INTO") {
-            self.name();
-            while self.c.eat_punct(',') {
-                self.name();
+    fn walk_partition_names(&mut self) {
+        self.cursor.eat_any_word(&NO_BINLOG_KEYWORDS);
+        if !self.cursor.eat_word("ALL") && !self.cursor.is_word("INTO") {
+            self.eat_name();
+            while self.cursor.eat_punct(',') {
+                self.eat_name();
             }
         }
-        if self.c.eat_word("INTO") {
-            self.partitions();
+        if self.cursor.eat_word("INTO") {
+            self.walk_partition_definitions();
         }
-        self.definition();
+        self.walk_attributes();
     }
 
     /// Records the names in a PARTITION BY clause, and returns whether the cursor was at such a clause.
-    pub(super) fn partitioned(&mut self) -> bool {
-        if !self.c.eat_words(&["PARTITION", "BY"]) {
+    pub(super) fn walk_partition_by(&mut self) -> bool {
+        if !self.cursor.eat_words(&["PARTITION", "BY"]) {
             return false;
         }
-        self.partition_rule();
-        while let Some(token) = self.c.peek() {
+        self.walk_partition_function();
+        while let Some(token) = self.cursor.peek() {
             if token.is_punct(',') {
                 break;
             } else if token.is_punct('(') {
-                self.partitions();
-            } else if self.c.eat_words(&["SUBPARTITION", "BY"]) {
-                self.partition_rule();
+                self.walk_partition_definitions();
+            } else if self.cursor.eat_words(&["SUBPARTITION", "BY"]) {
+                self.walk_partition_function();
             } else {
-                self.c.take();
+                self.cursor.take();
             }
         }
         true
     }
 
     /// Records the columns of a partitioning function, such as `HASH (expression)` or `RANGE COLUMNS (a, b)`.
-    fn partition_rule(&mut self) {
-        self.c.eat_word("LINEAR");
-        let names = self.c.eat_word("KEY");
+    fn walk_partition_function(&mut self) {
+        self.cursor.eat_word("LINEAR");
+        let names = self.cursor.eat_word("KEY");
         if !names {
-            self.c.eat_any_word(&["HASH", "RANGE", "LIST"]);
+            self.cursor.eat_any_word(&["HASH", "RANGE", "LIST"]);
         }
-        if self.c.eat_word("ALGORITHM") {
-            self.c.go_to(self.c.index() + 2);
+        if self.cursor.eat_word("ALGORITHM") {
+            self.cursor.seek(self.cursor.index() + 2);
         }
-        if names || self.c.eat_word("COLUMNS") {
-            self.columns();
+        if names || self.cursor.eat_word("COLUMNS") {
+            self.walk_column_list();
         } else {
-            self.expression();
+            self.walk_expression();
         }
     }
 
     /// Records the partition and subpartition names in `(PARTITION p0 VALUES ..., ...)`.
-    fn partitions(&mut self) {
-        if !self.c.eat_punct('(') {
+    fn walk_partition_definitions(&mut self) {
+        if !self.cursor.eat_punct('(') {
             return;
         }
-        while let Some(token) = self.c.peek() {
-            if self.c.eat_any_word(&["PARTITION", "SUBPARTITION"]) {
-                self.name();
-            } else if token.is_punct('(') && self.c.peek_at(1).is_some_and(|t| t.is_word("SUBPARTITION")) {
-                self.partitions();
+        while let Some(token) = self.cursor.peek() {
+            if self.cursor.eat_any_word(&["PARTITION", "SUBPARTITION"]) {
+                self.eat_name();
+            } else if token.is_punct('(') && self.cursor.peek_at(1).is_some_and(|t| t.is_word("SUBPARTITION"))
+            {
+                self.walk_partition_definitions();
             } else if token.is_punct('(') {
-                self.c.skip_parens();
+                self.cursor.skip_parens();
             } else {
-                self.c.take();
+                self.cursor.take();
                 if token.is_punct(')') {
                     break;
                 }

@@ -1,19 +1,21 @@
 //! Parses table and database names.
 
-use super::source::DdlError;
-use crate::lex::Cursor;
-use crate::name::TableName;
+use super::input::DdlError;
+use crate::{lex::Cursor, name::TableName};
 
 /// A table name and its byte range in the statement.
 #[derive(Debug, Clone)]
-pub(super) struct Named {
+pub(super) struct SpannedName {
     pub name: TableName,
     pub start: usize,
     pub end: usize,
 }
 
 /// Parses `[schema.]table` or MariaDB's `.table`. An unqualified table is in `default_schema`.
-pub(super) fn table_name(cursor: &mut Cursor<'_, '_>, default_schema: &str) -> Result<Named, DdlError> {
+pub(super) fn parse_table_name(
+    cursor: &mut Cursor<'_, '_>,
+    default_schema: &str,
+) -> Result<SpannedName, DdlError> {
     let start = cursor.offset();
     cursor.eat_punct('.');
     let first = cursor.eat_identifier().ok_or_else(|| DdlError::syntax(start, "expected a table name"))?;
@@ -27,18 +29,18 @@ pub(super) fn table_name(cursor: &mut Cursor<'_, '_>, default_schema: &str) -> R
         end = end_of_previous(cursor);
         parts = (parts.1, second.into_owned());
     }
-    Ok(Named { name: TableName::new(parts.0, parts.1), start, end })
+    Ok(SpannedName { name: TableName::new(parts.0, parts.1), start, end })
 }
 
-pub(super) fn schema_name(cursor: &mut Cursor<'_, '_>) -> Result<Named, DdlError> {
+pub(super) fn parse_schema_name(cursor: &mut Cursor<'_, '_>) -> Result<SpannedName, DdlError> {
     let start = cursor.offset();
     let name = cursor.eat_identifier().ok_or_else(|| DdlError::syntax(start, "expected a database name"))?;
-    Ok(Named { name: TableName::schema_only(name.into_owned()), start, end: end_of_previous(cursor) })
+    Ok(SpannedName { name: TableName::schema_only(name.into_owned()), start, end: end_of_previous(cursor) })
 }
 
 /// Returns the byte offset at which the last consumed token ends.
 fn end_of_previous(cursor: &Cursor<'_, '_>) -> usize {
     let mut before = cursor.clone();
-    before.go_to(cursor.index().saturating_sub(1));
+    before.seek(cursor.index().saturating_sub(1));
     before.peek().map_or(0, |t| t.end)
 }

@@ -1,17 +1,21 @@
 //! The entry point of the parser, which converts the text of a QUERY event to classified statements.
 
-use super::admin;
-use super::alter::{alter_database, alter_table};
-use super::canonical::{compose, plain};
-use super::create::{create_database, create_index, create_table};
-use super::names::{schema_name, table_name};
-use super::source::{DdlError, Source, expect_end, skip_wait};
-use super::statement::{
-    DdlClass, DdlKind, DdlStatement, NewName, Sequences, SkipReason, UnsupportedFeature, XaVerb,
+use super::{
+    admin,
+    alter::{parse_alter_database, parse_alter_table},
+    canonical::{compose_statement, verbatim_statement},
+    create::{parse_create_database, parse_create_index, parse_create_table},
+    input::{DdlError, ParserInput, expect_end, skip_wait},
+    names::{parse_schema_name, parse_table_name},
+    statement::{
+        DdlClass, DdlKind, DdlStatement, NewName, SequenceUse, SkipReason, UnsupportedFeature, XaVerb,
+    },
 };
-use crate::lex::{Cursor, Token, tokens_and_comments};
-use crate::name::TableName;
-use crate::sql_mode::SqlMode;
+use crate::{
+    lex::{Cursor, Token, tokens_and_comments},
+    name::TableName,
+    sql_mode::SqlMode,
+};
 
 /// Classifies one binlog statement. A DROP, RENAME or TRUNCATE of several tables becomes one statement per
 /// table.
@@ -22,8 +26,11 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
     while tokens.last().is_some_and(|t| t.is_punct(';')) {
         tokens.pop();
     }
-    if tokens.iter().any(|t| t.is_punct(';')) && !has_body(&tokens) {
-        return Ok(vec![plain(DdlKind::Unsupported(UnsupportedFeature::MultipleStatements), sql)]);
+    if tokens.iter().any(|t| t.is_punct(';')) && !has_routine_body(&tokens) {
+        return Ok(vec![verbatim_statement(
+            DdlKind::Unsupported(UnsupportedFeature::MultipleStatements),
+            sql,
+        )]);
     }
     let mut cursor = Cursor::new(&tokens);
     // MariaDB logs SET STATEMENT .. FOR as written; the variables concern the source only.
@@ -37,29 +44,32 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
         }
     }
     let first = cursor.index();
-    let source = Source { sql, tokens: &tokens[first..], comments: &comments, default_schema };
+    let source = ParserInput { sql, tokens: &tokens[first..], comments: &comments, default_schema };
     let mut cursor = Cursor::new(source.tokens);
-    statement(&source, &mut cursor)
+    parse_statement(&source, &mut cursor)
 }
 
 /// Returns whether the statement may define a trigger, routine or event, whose body can contain semicolons.
-fn has_body(tokens: &[Token<'_>]) -> bool {
+fn has_routine_body(tokens: &[Token<'_>]) -> bool {
     tokens.iter().take(24).any(|t| {
         ["TRIGGER", "PROCEDURE", "FUNCTION", "EVENT", "PACKAGE", "LIBRARY"].iter().any(|w| t.is_word(w))
     })
 }
 
-fn statement(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
+fn parse_statement(
+    source: &ParserInput<'_, '_>,
+    c: &mut Cursor<'_, '_>,
+) -> Result<Vec<DdlStatement>, DdlError> {
     let Some(first) = c.take() else {
-        return Ok(vec![plain(DdlKind::Skip(SkipReason::Other("empty statement")), source.sql)]);
+        return Ok(vec![verbatim_statement(DdlKind::Skip(SkipReason::Other("empty statement")), source.sql)]);
     };
-    let one = |kind| Ok(vec![plain(kind, source.sql)]);
+    let one = |kind| Ok(vec![verbatim_statement(kind, source.sql)]);
     match first.text.to_ascii_uppercase().as_str() {
-        "CREATE" => create(source, c),
-        "ALTER" => alter(source, c),
-        "DROP" => drop_object(source, c),
-        "RENAME" => rename(source, c),
-        "TRUNCATE" => truncate(source, c),
+        "CREATE" => parse_create(source, c),
+        "ALTER" => parse_alter(source, c),
+        "DROP" => parse_drop(source, c),
+        "RENAME" => parse_rename(source, c),
+        "TRUNCATE" => parse_truncate(source, c),
         "BEGIN" => one(DdlKind::Begin),
         "START" if c.is_word("TRANSACTION") => one(DdlKind::Begin),
         "COMMIT" => one(DdlKind::Commit),
@@ -68,12 +78,12 @@ fn statement(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlS
             c.eat_word("WORK");
             one(if c.is_word("TO") { DdlKind::Savepoint } else { DdlKind::Rollback })
         }
-        "XA" => one(xa(c)),
-        _ => match admin::other(first, c) {
-            DdlKind::Unknown => Ok(vec![admin::unknown(source)]),
+        "XA" => one(classify_xa(c)),
+        _ => match admin::classify_by_first_keyword(first, c) {
+            DdlKind::Unknown => Ok(vec![admin::unknown_statement(source)]),
             DdlKind::StatementDml => {
-                let mut statement = plain(DdlKind::StatementDml, source.sql);
-                statement.tables = super::dml::changed(source, &mut Cursor::new(source.tokens));
+                let mut statement = verbatim_statement(DdlKind::StatementDml, source.sql);
+                statement.tables = super::dml::modified_tables(source, &mut Cursor::new(source.tokens));
                 Ok(vec![statement])
             }
             kind => one(kind),
@@ -81,7 +91,7 @@ fn statement(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlS
     }
 }
 
-fn xa(c: &Cursor<'_, '_>) -> DdlKind {
+fn classify_xa(c: &Cursor<'_, '_>) -> DdlKind {
     const VERBS: [(&str, XaVerb); 6] = [
         ("START", XaVerb::Start),
         ("BEGIN", XaVerb::Start),
@@ -96,50 +106,50 @@ fn xa(c: &Cursor<'_, '_>) -> DdlKind {
         .map_or(DdlKind::Unsupported(UnsupportedFeature::XaStatement), |(_, verb)| DdlKind::Xa(*verb))
 }
 
-fn create(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
+fn parse_create(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
     let replace = c.eat_words(&["OR", "REPLACE"]);
     if c.is_any_word(&["DATABASE", "SCHEMA"]) {
-        return create_database(source, c, replace);
+        return parse_create_database(source, c, replace);
     }
     if c.eat_word("TABLE") {
-        return create_table(source, c, replace);
+        return parse_create_table(source, c, replace);
     }
-    if let Some(index) = index_keyword(c) {
-        c.go_to(index + 1);
-        return create_index(source, c, replace);
+    if let Some(index) = find_index_keyword(c) {
+        c.seek(index + 1);
+        return parse_create_index(source, c, replace);
     }
-    Ok(vec![admin::object(source, c, "CREATE")])
+    Ok(vec![admin::parse_other_object(source, c, "CREATE")])
 }
 
 /// Returns the token index of INDEX in `CREATE [ONLINE|OFFLINE] [UNIQUE|FULLTEXT|SPATIAL|VECTOR] INDEX`.
-fn index_keyword(c: &Cursor<'_, '_>) -> Option<usize> {
+fn find_index_keyword(c: &Cursor<'_, '_>) -> Option<usize> {
     let mut c = c.clone();
     c.eat_any_word(&["ONLINE", "OFFLINE"]);
     c.eat_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"]);
     c.is_word("INDEX").then(|| c.index())
 }
 
-fn alter(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
+fn parse_alter(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
     if c.is_any_word(&["DATABASE", "SCHEMA"]) {
-        return alter_database(source, c);
+        return parse_alter_database(source, c);
     }
     let mut table = c.clone();
     table.eat_any_word(&["ONLINE", "OFFLINE"]);
     table.eat_word("IGNORE");
     if table.eat_word("TABLE") {
         *c = table;
-        return alter_table(source, c);
+        return parse_alter_table(source, c);
     }
-    Ok(vec![admin::object(source, c, "ALTER")])
+    Ok(vec![admin::parse_other_object(source, c, "ALTER")])
 }
 
-fn drop_object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
+fn parse_drop(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
     if c.eat_any_word(&["DATABASE", "SCHEMA"]) {
         let if_exists = c.eat_words(&["IF", "EXISTS"]);
-        let schema = schema_name(c)?.name;
+        let schema = parse_schema_name(c)?.name;
         let class = if if_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
         let text = if if_exists { "DROP DATABASE IF EXISTS " } else { "DROP DATABASE " };
-        let mut statement = compose(DdlKind::DropDatabase, class, &[text], vec![schema]);
+        let mut statement = compose_statement(DdlKind::DropDatabase, class, &[text], vec![schema]);
         statement.if_exists = if_exists;
         return Ok(vec![statement]);
     }
@@ -153,16 +163,16 @@ fn drop_object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<Dd
             (true, false) => "DROP SEQUENCE ",
             (true, true) => "DROP SEQUENCE IF EXISTS ",
         };
-        let names = name_list(source, c)?;
+        let names = parse_table_names(source, c)?;
         c.eat_any_word(&["RESTRICT", "CASCADE"]);
         skip_wait(c);
         expect_end(c)?;
         return Ok(names
             .into_iter()
             .map(|name| {
-                let mut statement = compose(DdlKind::DropTable, class, &[text], vec![name]);
+                let mut statement = compose_statement(DdlKind::DropTable, class, &[text], vec![name]);
                 statement.if_exists = if_exists;
-                statement.sequences = if sequence { Sequences::Subject } else { Sequences::None };
+                statement.sequences = if sequence { SequenceUse::Subject } else { SequenceUse::None };
                 statement
             })
             .collect());
@@ -171,30 +181,34 @@ fn drop_object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<Dd
     index.eat_any_word(&["ONLINE", "OFFLINE"]);
     if index.eat_word("INDEX") {
         *c = index;
-        return super::create::drop_index(source, c);
+        return super::create::parse_drop_index(source, c);
     }
-    Ok(vec![admin::object(source, c, "DROP")])
+    Ok(vec![admin::parse_other_object(source, c, "DROP")])
 }
 
-fn rename(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
+fn parse_rename(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
     if !c.eat_any_word(&["TABLE", "TABLES"]) {
-        return Ok(vec![admin::object(source, c, "RENAME")]);
+        return Ok(vec![admin::parse_other_object(source, c, "RENAME")]);
     }
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
     let text = if if_exists { "RENAME TABLE IF EXISTS " } else { "RENAME TABLE " };
     let mut out = Vec::new();
     loop {
-        let old = table_name(c, source.default_schema)?.name;
+        let old = parse_table_name(c, source.default_schema)?.name;
         skip_wait(c);
         if !c.eat_word("TO") {
             return Err(DdlError::syntax(c.offset(), "expected TO"));
         }
-        let new = table_name(c, source.default_schema)?.name;
+        let new = parse_table_name(c, source.default_schema)?.name;
         // Each pair is decidable on its own: before it runs, the old name exists and the new name does not.
-        let mut statement =
-            compose(DdlKind::RenameTable, DdlClass::Decidable, &[text, " TO ", ""], vec![old, new.clone()]);
+        let mut statement = compose_statement(
+            DdlKind::RenameTable,
+            DdlClass::Decidable,
+            &[text, " TO ", ""],
+            vec![old, new.clone()],
+        );
         statement.if_exists = if_exists;
-        statement.new_name = Some(NewName { name: new, only: true });
+        statement.new_name = Some(NewName { name: new, is_only_change: true });
         out.push(statement);
         if !c.eat_punct(',') {
             break;
@@ -204,21 +218,29 @@ fn rename(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStat
     Ok(out)
 }
 
-fn truncate(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
+fn parse_truncate(
+    source: &ParserInput<'_, '_>,
+    c: &mut Cursor<'_, '_>,
+) -> Result<Vec<DdlStatement>, DdlError> {
     c.eat_word("TABLE");
-    let names = name_list(source, c)?;
+    let names = parse_table_names(source, c)?;
     skip_wait(c);
     expect_end(c)?;
     Ok(names
         .into_iter()
-        .map(|n| compose(DdlKind::TruncateTable, DdlClass::Repeatable, &["TRUNCATE TABLE "], vec![n]))
+        .map(|n| {
+            compose_statement(DdlKind::TruncateTable, DdlClass::Repeatable, &["TRUNCATE TABLE "], vec![n])
+        })
         .collect())
 }
 
-fn name_list(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<TableName>, DdlError> {
-    let mut names = vec![table_name(c, source.default_schema)?.name];
+fn parse_table_names(
+    source: &ParserInput<'_, '_>,
+    c: &mut Cursor<'_, '_>,
+) -> Result<Vec<TableName>, DdlError> {
+    let mut names = vec![parse_table_name(c, source.default_schema)?.name];
     while c.eat_punct(',') {
-        names.push(table_name(c, source.default_schema)?.name);
+        names.push(parse_table_name(c, source.default_schema)?.name);
     }
     Ok(names)
 }

@@ -12,13 +12,13 @@ use crate::sql_mode::SqlMode;
 pub fn quote_names(sql: &str) -> Cow<'_, str> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
     let mut names = NameWalker::new(&tokens);
-    names.statement();
-    if names.found.is_empty() {
+    names.walk_statement();
+    if names.unquoted_names.is_empty() {
         return Cow::Borrowed(sql);
     }
-    let mut out = String::with_capacity(sql.len() + 2 * names.found.len());
+    let mut out = String::with_capacity(sql.len() + 2 * names.unquoted_names.len());
     let mut at = 0;
-    for index in names.found {
+    for index in names.unquoted_names {
         let Some(token) = tokens.get(index) else { continue };
         append(&mut out, &sql[at..token.start]);
         append(&mut out, &quote_identifier(token.text));

@@ -1,14 +1,14 @@
 //! Finds the foreign keys in DDL text. Servers differ in how they interpret `b INT REFERENCES p`.
 
-use super::name_walker::{NameWalker, Reference};
+use super::name_walker::{NameWalker, ReferencesClause};
 use crate::lex::tokenize;
 use crate::sql_mode::SqlMode;
 
 /// Returns the REFERENCES clauses of a canonical statement, in order.
-pub fn references(sql: &str) -> Vec<Reference> {
+pub fn references_clauses(sql: &str) -> Vec<ReferencesClause> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
     let mut names = NameWalker::new(&tokens);
-    names.statement();
+    names.walk_statement();
     names.references
 }
 
@@ -20,12 +20,12 @@ mod tests {
     #[test]
     fn clauses_are_found_with_their_columns() {
         let found = |sql: &str| -> Vec<String> {
-            let show = |r: Reference| {
-                let kind = if r.of_column { "column" } else { "key" };
-                let rest = (r.named, r.last, r.verb);
+            let show = |r: ReferencesClause| {
+                let kind = if r.is_inline { "column" } else { "key" };
+                let rest = (r.has_parent_columns, r.ends_definition, r.item_prefix);
                 format!("{kind} {} [{}] {rest:?}", r.columns.join(","), &sql[r.start..r.end])
             };
-            references(sql).into_iter().map(show).collect()
+            references_clauses(sql).into_iter().map(show).collect()
         };
         assert_eq!(
             found(
@@ -51,8 +51,8 @@ mod tests {
     fn removing_a_range_removes_its_table_names() {
         let sql = "CREATE TABLE t (a INT REFERENCES p (id), b INT, FOREIGN KEY (b) REFERENCES q (id))";
         let mut statement = parse(sql, SqlMode::default(), "d").unwrap().remove(0);
-        let first = references(statement.canonical()).remove(0);
-        statement.cut(first.start..first.end);
+        let first = references_clauses(statement.canonical()).remove(0);
+        statement.remove_text(first.start..first.end);
         assert_eq!(
             statement.rewrite(|name| crate::TableName::new("e", &name.table)),
             "CREATE TABLE `e`.`t` (a INT , b INT, FOREIGN KEY (b) REFERENCES `e`.`q` (id))"

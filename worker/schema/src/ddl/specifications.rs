@@ -20,7 +20,9 @@ pub(super) fn rewrite_specifications(
     sql: &str,
     mut rewrite: impl FnMut(&str) -> Option<String>,
 ) -> Rewritten {
-    let Some((head, specifications, partitioning)) = split(sql) else { return Rewritten::Unchanged };
+    let Some((head, specifications, partitioning)) = split_alter_table(sql) else {
+        return Rewritten::Unchanged;
+    };
     let kept: Vec<String> = specifications.iter().filter_map(|text| rewrite(text)).collect();
     if kept == specifications {
         return Rewritten::Unchanged;
@@ -36,7 +38,7 @@ pub(super) fn rewrite_specifications(
 }
 
 /// Returns `ALTER TABLE name`, the specifications, and the partitioning clause that follows them without a comma.
-fn split(sql: &str) -> Option<(&str, Vec<&str>, &str)> {
+fn split_alter_table(sql: &str) -> Option<(&str, Vec<&str>, &str)> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
     if !c.eat_word("ALTER") {
@@ -52,14 +54,14 @@ fn split(sql: &str) -> Option<(&str, Vec<&str>, &str)> {
     if c.eat_punct('.') {
         c.eat_identifier()?;
     }
-    super::source::skip_wait(&mut c);
+    super::input::skip_wait(&mut c);
     let head = sql.get(..c.end_of_last())?;
     let mut specifications = Vec::new();
     while !c.at_end() && !is_partitioning(&c) {
         let start = c.offset();
         // These specifications come last, and their commas separate names.
         if c.is_words(&["ORDER", "BY"]) || c.peek_at(1).is_some_and(|t| t.is_word("PARTITION")) {
-            c.go_to(tokens.len());
+            c.seek(tokens.len());
         }
         skip_definition(&mut c);
         specifications.push(sql.get(start..c.end_of_last())?);

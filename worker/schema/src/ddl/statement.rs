@@ -166,12 +166,12 @@ pub struct NewName {
     /// The name after the statement.
     pub name: TableName,
     /// Whether renaming the table is the only effect of the statement.
-    pub only: bool,
+    pub is_only_change: bool,
 }
 
 /// How a statement uses sequences, which only MariaDB has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Sequences {
+pub enum SequenceUse {
     /// The statement uses no sequence.
     #[default]
     None,
@@ -207,14 +207,14 @@ pub struct DdlStatement {
     /// Whether the statement itself has `IF NOT EXISTS`.
     pub if_not_exists: bool,
     /// Whether the statement is known to have created its object on the source, despite `IF NOT EXISTS`.
-    pub makes: bool,
+    pub known_to_create: bool,
     /// MySQL's atomic CREATE TABLE .. SELECT: the rows follow as row events in the same transaction. The canonical
     /// text is without the `START TRANSACTION` clause, which only a replica may use.
     pub rows_follow: bool,
     /// The name that a RENAME TABLE, or an ALTER TABLE with RENAME TO, gives to the subject.
     pub new_name: Option<NewName>,
     /// How the statement uses sequences.
-    pub sequences: Sequences,
+    pub sequences: SequenceUse,
     pub(super) text: String,
     pub(super) names: Vec<NameSpan>,
 }
@@ -234,10 +234,10 @@ impl DdlStatement {
             class,
             if_exists: false,
             if_not_exists: false,
-            makes: false,
+            known_to_create: false,
             rows_follow: false,
             new_name: None,
-            sequences: Sequences::None,
+            sequences: SequenceUse::None,
             text,
             names,
         }
@@ -252,11 +252,11 @@ impl DdlStatement {
     /// Returns the canonical text with every table or database name replaced by the result of `map`. A
     /// database name is passed with an empty table.
     pub fn rewrite(&self, map: impl FnMut(&TableName) -> TableName) -> String {
-        self.renamed(map).0
+        self.rewrite_with_spans(map).0
     }
 
     /// Works like [`Self::rewrite`], and also returns the positions of the new names.
-    fn renamed(&self, mut map: impl FnMut(&TableName) -> TableName) -> (String, Vec<NameSpan>) {
+    fn rewrite_with_spans(&self, mut map: impl FnMut(&TableName) -> TableName) -> (String, Vec<NameSpan>) {
         let mut out = String::with_capacity(self.text.len() + 32);
         let mut names = Vec::with_capacity(self.names.len());
         let mut at = 0;
@@ -273,9 +273,9 @@ impl DdlStatement {
 
     /// Converts the table and database names to lower case, as a server with `lower_case_table_names=1` does.
     #[must_use]
-    pub fn in_lower_case(mut self) -> Self {
+    pub fn with_lower_case_names(mut self) -> Self {
         let lower = |name: &TableName| TableName::new(name.schema.to_lowercase(), name.table.to_lowercase());
-        (self.text, self.names) = self.renamed(lower);
+        (self.text, self.names) = self.rewrite_with_spans(lower);
         self.tables = self.tables.iter().map(lower).collect();
         if let Some(new) = &mut self.new_name {
             new.name = lower(&new.name);
@@ -284,7 +284,7 @@ impl DdlStatement {
     }
 
     /// Inserts strings into the canonical text. The byte offsets must be ascending and outside table names.
-    pub fn insert(&mut self, texts: &[(usize, String)]) {
+    pub fn insert_text(&mut self, texts: &[(usize, String)]) {
         for (at, new) in texts.iter().rev() {
             self.text.insert_str(*at, new);
             for span in self.names.iter_mut().filter(|span| span.start >= *at) {
@@ -295,13 +295,13 @@ impl DdlStatement {
 
     /// Returns whether the statement is a `CREATE OR REPLACE`, which drops an existing object of the same
     /// name.
-    pub fn replaces(&self) -> bool {
+    pub fn is_create_or_replace(&self) -> bool {
         let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
         Cursor::new(&tokens).eat_words(&["CREATE", "OR", "REPLACE"])
     }
 
     /// Removes a byte range from the canonical text, including the table names in it.
-    pub fn cut(&mut self, part: std::ops::Range<usize>) {
+    pub fn remove_text(&mut self, part: std::ops::Range<usize>) {
         let length = part.len();
         self.names.retain(|span| span.end <= part.start || span.start >= part.end);
         for span in self.names.iter_mut().filter(|span| span.start >= part.end) {

@@ -1,6 +1,6 @@
 //! Statements about views, triggers, routines and events, which are not replicated.
 
-use super::names::table_name;
+use super::names::parse_table_name;
 use super::statement::{DdlKind, DdlStatement, SkipReason, StoredObject};
 use crate::lex::{Cursor, tokenize};
 use crate::name::TableName;
@@ -13,7 +13,7 @@ impl DdlStatement {
         let tokens = tokenize(self.canonical(), mode).ok()?;
         let mut c = Cursor::new(&tokens);
         if !c.eat_words(&["RENAME", "TABLE"]) {
-            c.go_to(tokens.iter().position(|token| token.is_word(object.name()))? + 1);
+            c.seek(tokens.iter().position(|token| token.is_word(object.name()))? + 1);
         }
         if object == StoredObject::Package {
             c.eat_word("BODY");
@@ -21,11 +21,11 @@ impl DdlStatement {
         if !c.eat_words(&["IF", "EXISTS"]) {
             c.eat_words(&["IF", "NOT", "EXISTS"]);
         }
-        Some((object, table_name(&mut c, default_schema).ok()?.name))
+        Some((object, parse_table_name(&mut c, default_schema).ok()?.name))
     }
 
     /// Turns the statement into one that is not replicated.
     pub fn skip(&mut self, reason: SkipReason) {
-        *self = super::canonical::plain(DdlKind::Skip(reason), self.canonical());
+        *self = super::canonical::verbatim_statement(DdlKind::Skip(reason), self.canonical());
     }
 }

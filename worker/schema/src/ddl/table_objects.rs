@@ -17,7 +17,7 @@ pub struct TableObjects {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ObjectKind {
     Column,
     Index,
     ForeignKey,
@@ -34,14 +34,14 @@ enum Action {
 }
 
 /// The action of one specification, and the kind and name of its object.
-type Subject = (Action, Kind, String);
+type ObjectChange = (Action, ObjectKind, String);
 
 impl TableObjects {
     /// Reads the output of `SHOW CREATE TABLE`.
-    pub fn of_definition(create: &str) -> Option<Self> {
+    pub fn from_definition(create: &str) -> Option<Self> {
         let mode = SqlMode::default();
         let model = TableModel::parse_create(create, mode, "", &TableDefaults::default()).ok()?;
-        let mut objects = Self::of_model(model);
+        let mut objects = Self::from_model(model);
         for window in tokenize(create, mode).ok()?.windows(3) {
             let Some(name) = window[1].identifier() else { continue };
             if window[0].is_word("CONSTRAINT") && window[2].is_word("CHECK") {
@@ -54,32 +54,34 @@ impl TableObjects {
     }
 
     /// Describes a table without CHECK constraints and partitions, which a model does not track.
-    pub fn of_model(model: TableModel) -> Self {
+    pub fn from_model(model: TableModel) -> Self {
         Self { model, checks: Vec::new(), partitions: Vec::new() }
     }
 
     /// Returns whether the table has an index of this name.
     pub fn has_index(&self, name: &str) -> bool {
-        self.has(Kind::Index, name)
+        self.has_object(ObjectKind::Index, name)
     }
 
     /// Returns whether the definition lists a partition (not a subpartition) of this name.
     pub fn has_partition(&self, name: &str) -> bool {
-        self.has(Kind::Partition, name)
+        self.has_object(ObjectKind::Partition, name)
     }
 
-    fn has(&self, kind: Kind, name: &str) -> bool {
+    fn has_object(&self, kind: ObjectKind, name: &str) -> bool {
         let named = |own: &String| same_name(own, name);
         match kind {
-            Kind::Column => self.model.column(name).is_some(),
-            Kind::Index => self.model.keys.iter().any(|key| named(&key.name)),
-            Kind::ForeignKey => self.model.foreign_keys.iter().filter_map(|key| key.name.as_ref()).any(named),
-            Kind::Constraint => {
+            ObjectKind::Column => self.model.column(name).is_some(),
+            ObjectKind::Index => self.model.keys.iter().any(|key| named(&key.name)),
+            ObjectKind::ForeignKey => {
+                self.model.foreign_keys.iter().filter_map(|key| key.name.as_ref()).any(named)
+            }
+            ObjectKind::Constraint => {
                 self.checks.iter().any(named)
-                    || self.has(Kind::ForeignKey, name)
+                    || self.has_object(ObjectKind::ForeignKey, name)
                     || self.model.unique_keys().any(|key| named(&key.name))
             }
-            Kind::Partition => self.partitions.iter().any(named),
+            ObjectKind::Partition => self.partitions.iter().any(named),
         }
     }
 
@@ -89,7 +91,7 @@ impl TableObjects {
         let mut earlier = Vec::new();
         rewrite_specifications(sql, |text| {
             let Some(plain) = without_condition(text) else {
-                earlier.extend(subject(text));
+                earlier.extend(parse_object_change(text));
                 return Some(text.to_owned());
             };
             if let Some(names) = dropped_partitions(&plain) {
@@ -97,20 +99,20 @@ impl TableObjects {
                 let existing: Vec<String> = existing.map(|name| quote_identifier(name)).collect();
                 return (!existing.is_empty()).then(|| format!("DROP PARTITION {}", existing.join(", ")));
             }
-            let mut items = added_list(&plain).unwrap_or_else(|| vec![plain]);
-            items.retain(|item| self.applies(item, &mut earlier));
+            let mut items = split_add_list(&plain).unwrap_or_else(|| vec![plain]);
+            items.retain(|item| self.condition_holds(item, &mut earlier));
             (!items.is_empty()).then(|| items.join(", "))
         })
     }
 
     /// Returns whether the condition of a specification holds. `earlier` are the statement's previous specifications.
-    fn applies(&self, text: &str, earlier: &mut Vec<Subject>) -> bool {
-        let Some((action, kind, name)) = subject(text) else { return true };
+    fn condition_holds(&self, text: &str, earlier: &mut Vec<ObjectChange>) -> bool {
+        let Some((action, kind, name)) = parse_object_change(text) else { return true };
         let repeated = earlier.iter().any(|(a, k, n)| (*a, *k) == (action, kind) && same_name(n, &name));
         let applies = match action {
-            Action::Add => !self.has(kind, &name) && !repeated,
-            Action::Drop => self.has(kind, &name) && !repeated,
-            Action::Change => self.has(kind, &name),
+            Action::Add => !self.has_object(kind, &name) && !repeated,
+            Action::Drop => self.has_object(kind, &name) && !repeated,
+            Action::Change => self.has_object(kind, &name),
         };
         earlier.push((action, kind, name));
         applies
@@ -124,9 +126,9 @@ impl TableObjects {
             let quoted = quote_identifier(&name);
             if self.checks.iter().any(|check| same_name(check, &name)) {
                 Some(format!("DROP CHECK {quoted}"))
-            } else if only_check || !self.has(Kind::Constraint, &name) {
+            } else if only_check || !self.has_object(ObjectKind::Constraint, &name) {
                 keeps_checks.then(|| text.to_owned())
-            } else if self.has(Kind::ForeignKey, &name) {
+            } else if self.has_object(ObjectKind::ForeignKey, &name) {
                 Some(format!("DROP FOREIGN KEY {quoted}"))
             } else if same_name(&name, "PRIMARY") {
                 Some("DROP PRIMARY KEY".to_owned())
@@ -175,7 +177,7 @@ fn dropped_partitions(text: &str) -> Option<Vec<String>> {
 }
 
 /// Splits `ADD [COLUMN] (a INT, b INT)` into one specification per item.
-fn added_list(text: &str) -> Option<Vec<String>> {
+fn split_add_list(text: &str) -> Option<Vec<String>> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
     let adds = c.eat_word("ADD");
@@ -195,7 +197,7 @@ fn added_list(text: &str) -> Option<Vec<String>> {
 }
 
 /// Returns the action of an ALTER TABLE clause and the object on which it operates.
-fn subject(text: &str) -> Option<Subject> {
+fn parse_object_change(text: &str) -> Option<ObjectChange> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let c = &mut Cursor::new(&tokens);
     let verb = c.take()?;
@@ -203,37 +205,37 @@ fn subject(text: &str) -> Option<Subject> {
         return None;
     }
     if verb.is_word("ADD") {
-        let (kind, name) = added(c)?;
+        let (kind, name) = parse_added_object(c)?;
         return Some((Action::Add, kind, name));
     }
     let kind = if c.eat_words(&["FOREIGN", "KEY"]) {
-        Kind::ForeignKey
+        ObjectKind::ForeignKey
     } else if c.eat_any_word(&["INDEX", "KEY"]) {
-        Kind::Index
+        ObjectKind::Index
     } else if c.eat_word("CONSTRAINT") {
-        Kind::Constraint
+        ObjectKind::Constraint
     } else {
         c.eat_word("COLUMN");
-        Kind::Column
+        ObjectKind::Column
     };
     let action = if verb.is_word("DROP") { Action::Drop } else { Action::Change };
     Some((action, kind, c.eat_identifier()?.into_owned()))
 }
 
 /// Returns the kind and name of the object that is defined after `ADD`.
-fn added(c: &mut Cursor<'_, '_>) -> Option<(Kind, String)> {
+fn parse_added_object(c: &mut Cursor<'_, '_>) -> Option<(ObjectKind, String)> {
     let named = c.eat_word("CONSTRAINT") && !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
     let constraint = if named { c.eat_identifier() } else { None };
     let (kind, name) = if c.is_word("CHECK") {
-        (Kind::Constraint, constraint?)
+        (ObjectKind::Constraint, constraint?)
     } else if c.is_word("PRIMARY") {
-        (Kind::Index, "PRIMARY".into())
+        (ObjectKind::Index, "PRIMARY".into())
     } else if c.eat_words(&["FOREIGN", "KEY"]) {
-        (Kind::ForeignKey, constraint.or_else(|| c.eat_identifier())?)
+        (ObjectKind::ForeignKey, constraint.or_else(|| c.eat_identifier())?)
     } else if c.eat_word("PARTITION") {
         c.eat_punct('(');
         c.eat_word("PARTITION");
-        (Kind::Partition, c.eat_identifier()?)
+        (ObjectKind::Partition, c.eat_identifier()?)
     } else if c.is_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL", "INDEX", "KEY"]) {
         c.take();
         c.eat_any_word(&["INDEX", "KEY"]);
@@ -242,10 +244,10 @@ fn added(c: &mut Cursor<'_, '_>) -> Option<(Kind, String)> {
             c.take();
         }
         // An unnamed index is named after its first column.
-        (Kind::Index, own.or(constraint).or_else(|| c.eat_identifier())?)
+        (ObjectKind::Index, own.or(constraint).or_else(|| c.eat_identifier())?)
     } else {
         c.eat_word("COLUMN");
-        (Kind::Column, c.eat_identifier()?)
+        (ObjectKind::Column, c.eat_identifier()?)
     };
     Some((kind, name.into_owned()))
 }

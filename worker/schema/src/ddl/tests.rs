@@ -32,7 +32,7 @@ fn name_texts(statement: &DdlStatement) -> Vec<String> {
 #[test]
 fn only_table_names_become_lower_case() {
     let sql = "ALTER TABLE Shop.`Tab\u{130}` ADD Col INT COMMENT 'Shop', ADD FOREIGN KEY (Col) REFERENCES Parent (Id), RENAME TO New";
-    let lower = parse(sql, SqlMode::default(), "Shop").unwrap().remove(0).in_lower_case();
+    let lower = parse(sql, SqlMode::default(), "Shop").unwrap().remove(0).with_lower_case_names();
     let expected = "ALTER TABLE `shop`.`tabi\u{307}` ADD Col INT COMMENT 'Shop', ADD FOREIGN KEY (Col) REFERENCES \
                     `shop`.`parent` (Id), RENAME TO `shop`.`new`";
     assert_eq!(lower.canonical(), expected);

@@ -2,7 +2,7 @@
 use std::ops::Range;
 
 use super::{
-    checks::{self, Check},
+    checks::{self, CheckConstraint},
     columns::INVISIBLE_COLUMNS,
     defaults::{self, TypeClass, ZERO_TIMESTAMP},
     edits::Edits,
@@ -12,16 +12,16 @@ use super::{
 use crate::{lex::TokenKind, model::same_name, quote::quote_identifier};
 
 /// The target's table, as SHOW CREATE TABLE prints it.
-pub(super) struct Table<'t, 'a> {
+pub(super) struct TargetTable<'t, 'a> {
     text: Edits<'t, 'a>,
     outline: Outline,
-    checks: Vec<Check>,
+    checks: Vec<CheckConstraint>,
 }
 
-impl<'t, 'a> Table<'t, 'a> {
-    pub fn of(text: Edits<'t, 'a>) -> Option<Self> {
-        let outline = Outline::of(&text)?;
-        let checks = checks::find(&text, &outline);
+impl<'t, 'a> TargetTable<'t, 'a> {
+    pub fn parse(text: Edits<'t, 'a>) -> Option<Self> {
+        let outline = Outline::parse(&text)?;
+        let checks = checks::find_checks(&text, &outline);
         Some(Self { text, outline, checks })
     }
 
@@ -32,8 +32,14 @@ impl<'t, 'a> Table<'t, 'a> {
     /// Returns the target's name for a CHECK constraint of the source. Generated names differ between the
     /// families, and contain the table's name, which a route may change.
     fn check_name(&self, name: &str) -> Option<&str> {
-        let suffix = if checks::is_numbered(name) { Some(name) } else { checks::suffix(name) };
-        let same_suffix = || self.check_names().find(|own| suffix.is_some() && checks::suffix(own) == suffix);
+        let suffix = if checks::is_mariadb_generated_name(name) {
+            Some(name)
+        } else {
+            checks::generated_name_suffix(name)
+        };
+        let same_suffix = || {
+            self.check_names().find(|own| suffix.is_some() && checks::generated_name_suffix(own) == suffix)
+        };
         self.check_names().find(|own| same_name(own, name)).or_else(same_suffix)
     }
 
@@ -41,45 +47,54 @@ impl<'t, 'a> Table<'t, 'a> {
     fn has_key_constraint(&self, name: &str) -> bool {
         let text = &self.text;
         self.outline.clauses.iter().map(|clause| clause.range.start).any(|at| {
-            (text.is(at, &["PRIMARY"]) && same_name(name, "PRIMARY"))
-                || (text.is(at, &["UNIQUE"]) && same_name(name, &text.name(at + 2)))
-                || (text.is(at + 2, &["FOREIGN"]) && same_name(name, &text.name(at + 1)))
+            (text.is_words(at, &["PRIMARY"]) && same_name(name, "PRIMARY"))
+                || (text.is_words(at, &["UNIQUE"]) && same_name(name, &text.name(at + 2)))
+                || (text.is_words(at + 2, &["FOREIGN"]) && same_name(name, &text.name(at + 1)))
         })
     }
 }
 
 /// Translates the clauses of an ALTER TABLE that depend on the target's table. The table-independent rules
 /// must already have been applied.
-pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline, table: &Table<'_, '_>) {
+pub(super) fn adapt_alter_table(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    outline: &Outline,
+    table: &TargetTable<'_, '_>,
+) {
     let (mut dropped, mut renames) = (Vec::new(), Vec::new());
     for range in outline.clauses.iter().filter(|clause| !clause.listed).map(|clause| clause.range.clone()) {
         let at = range.start;
-        if edits.is_any(at, &["DROP", "ALTER"]) && edits.is_any(at + 1, &["CHECK", "CONSTRAINT"]) {
-            dropped.extend(constraint(edits, servers, table, range));
-        } else if edits.is(at, &["ALTER"]) && !edits.is_any(at + 1, &["INDEX", "KEY"]) {
-            alter_column(edits, servers, outline, table, range);
-        } else if edits.is(at, &["RENAME", "COLUMN"]) {
+        if edits.is_any_word(at, &["DROP", "ALTER"]) && edits.is_any_word(at + 1, &["CHECK", "CONSTRAINT"]) {
+            dropped.extend(adapt_constraint_clause(edits, servers, table, range));
+        } else if edits.is_words(at, &["ALTER"]) && !edits.is_any_word(at + 1, &["INDEX", "KEY"]) {
+            adapt_alter_column(edits, servers, outline, table, range);
+        } else if edits.is_words(at, &["RENAME", "COLUMN"]) {
             renames.push((edits.name(range.end - 3), edits.name(range.end - 1)));
-            if !servers.target.has(Syntax::RenameColumn) {
+            if !servers.target.supports(Syntax::RenameColumn) {
                 rename_as_change(edits, outline, table, range);
             }
         }
     }
-    if !servers.source.has(Syntax::Checks) || !servers.target.has(Syntax::Checks) {
+    if !servers.source.supports(Syntax::Checks) || !servers.target.supports(Syntax::Checks) {
         return;
     }
     let existing = table.check_names().filter(|name| !dropped.contains(name));
     let existing: Vec<String> = existing.map(str::to_owned).collect();
-    checks::between_families(edits, servers, outline, &existing);
+    checks::adapt_between_families(edits, servers, outline, &existing);
     if servers.is_to_mysql() {
-        follow_columns(edits, outline, table, &existing, renames);
+        update_checks_of_changed_columns(edits, outline, table, &existing, renames);
     }
 }
 
 /// Explains why a statement would change other columns on the target than it has changed on the source.
-pub(super) fn refusal(edits: &Edits<'_, '_>, servers: &Servers, table: &Table<'_, '_>) -> Option<String> {
-    let convert = (0..edits.tokens.len()).find(|at| edits.is(*at, &["CONVERT", "TO"]))?;
-    let charset = edits.name(convert + 3 + usize::from(edits.is(convert + 3, &["SET"])));
+pub(super) fn rejection_reason(
+    edits: &Edits<'_, '_>,
+    servers: &Servers,
+    table: &TargetTable<'_, '_>,
+) -> Option<String> {
+    let convert = (0..edits.tokens.len()).find(|at| edits.is_words(*at, &["CONVERT", "TO"]))?;
+    let charset = edits.name(convert + 3 + usize::from(edits.is_words(convert + 3, &["SET"])));
     if !servers.is_to_mariadb() || charset.eq_ignore_ascii_case("utf8mb4") {
         return None;
     }
@@ -92,22 +107,22 @@ pub(super) fn refusal(edits: &Edits<'_, '_>, servers: &Servers, table: &Table<'_
 }
 
 /// Translates a clause that drops or alters a constraint. Returns the name of a CHECK constraint that it drops.
-fn constraint<'n>(
+fn adapt_constraint_clause<'n>(
     edits: &mut Edits<'_, '_>,
     servers: &Servers,
-    table: &'n Table<'_, '_>,
+    table: &'n TargetTable<'_, '_>,
     range: Range<usize>,
 ) -> Option<&'n str> {
-    let drops = edits.is(range.start, &["DROP"]);
+    let drops = edits.is_words(range.start, &["DROP"]);
     let at = if drops { range.end - 1 } else { range.start + 2 };
     let name = edits.name(at);
-    let enables = edits.is(at + 1, &["ENFORCED"]);
-    if edits.is(range.start + 1, &["CONSTRAINT"]) && table.has_key_constraint(&name) {
+    let enables = edits.is_words(at + 1, &["ENFORCED"]);
+    if edits.is_words(range.start + 1, &["CONSTRAINT"]) && table.has_key_constraint(&name) {
         return None;
     }
     let Some(own) = table.check_name(&name) else {
         // The translation has left the constraint out.
-        if !servers.target.has(Syntax::Checks) || (servers.is_to_mariadb() && !enables) {
+        if !servers.target.supports(Syntax::Checks) || (servers.is_to_mariadb() && !enables) {
             edits.remove(range);
         }
         return None;
@@ -128,23 +143,23 @@ fn constraint<'n>(
 }
 
 /// Translates `ALTER [COLUMN] name {SET DEFAULT | DROP DEFAULT | SET VISIBLE | SET INVISIBLE}`.
-fn alter_column(
+fn adapt_alter_column(
     edits: &mut Edits<'_, '_>,
     servers: &Servers,
     outline: &Outline,
-    table: &Table<'_, '_>,
+    table: &TargetTable<'_, '_>,
     range: Range<usize>,
 ) {
-    let Some(verb) = range.clone().find(|at| edits.is_any(*at, &["SET", "DROP"])) else { return };
-    if edits.is_any(verb + 1, &["VISIBLE", "INVISIBLE"]) {
-        if servers.is_to_mariadb() || !servers.target.has(Syntax::InvisibleColumns) {
+    let Some(verb) = range.clone().find(|at| edits.is_any_word(*at, &["SET", "DROP"])) else { return };
+    if edits.is_any_word(verb + 1, &["VISIBLE", "INVISIBLE"]) {
+        if servers.is_to_mariadb() || !servers.target.supports(Syntax::InvisibleColumns) {
             edits.omit(range, INVISIBLE_COLUMNS);
         }
         return;
     }
     let Some(column) = table.outline.column(&table.text, &edits.name(verb - 1)) else { return };
-    let class = TypeClass::of(&table.text, column);
-    let is_timestamp = table.text.is(column.name + 1, &["TIMESTAMP"]);
+    let class = TypeClass::for_column(&table.text, column);
+    let is_timestamp = table.text.is_words(column.name + 1, &["TIMESTAMP"]);
     let redefined = outline.column(edits, &edits.name(verb - 1));
     let is_generated =
         redefined.map_or_else(|| column.is_generated(&table.text), |new| new.is_generated(edits));
@@ -153,17 +168,17 @@ fn alter_column(
         edits.remove(range);
     } else if redefined.is_none()
         && let Some(definition) =
-            defaults::redefine_automatic(edits, servers, (&table.text, column), verb + 2..range.end)
+            defaults::redefine_auto_updated_column(edits, servers, (&table.text, column), verb + 2..range.end)
     {
         edits.replace(range, format!("MODIFY COLUMN {definition}"));
-    } else if edits.is(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
-        defaults::in_set_default(edits, servers, class, verb + 2..range.end);
+    } else if edits.is_words(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
+        defaults::adapt_set_default(edits, servers, class, verb + 2..range.end);
     } else if servers.implicit_timestamps && is_timestamp && column.is_not_null(&table.text) {
         // Without a default, the target would add ON UPDATE CURRENT_TIMESTAMP.
         edits.replace(verb..range.end, format!("SET DEFAULT {ZERO_TIMESTAMP}"));
     } else if class == TypeClass::LargeObject
         && servers.target != ServerVersion::TiDb
-        && !servers.target.has(Syntax::ExpressionDefaults)
+        && !servers.target.supports(Syntax::ExpressionDefaults)
     {
         // The column cannot have a default, and MySQL 5.7 rejects the clause.
         edits.remove(range);
@@ -175,7 +190,7 @@ fn alter_column(
 fn rename_as_change(
     edits: &mut Edits<'_, '_>,
     outline: &Outline,
-    table: &Table<'_, '_>,
+    table: &TargetTable<'_, '_>,
     range: Range<usize>,
 ) {
     let (old, new, text) = (edits.name(range.end - 3), edits.name(range.end - 1), &table.text);
@@ -185,11 +200,13 @@ fn rename_as_change(
     let is_lossy = (start..end).any(|at| {
         matches!(text.tokens[at].kind, TokenKind::Str { .. })
             && text.tokens[at].text.contains(['?', char::REPLACEMENT_CHARACTER])
-            && !text.is(at - 1, &["COMMENT"])
+            && !text.is_words(at - 1, &["COMMENT"])
     });
     // The printed definition leaves out a character set that is the table's default.
-    let changes_charset =
-        outline.options(edits).into_iter().any(|at| edits.is_any(at, &["CHARSET", "CHARACTER", "COLLATE"]));
+    let changes_charset = outline
+        .options(edits)
+        .into_iter()
+        .any(|at| edits.is_any_word(at, &["CHARSET", "CHARACTER", "COLLATE"]));
     let (Some(first), Some(separator)) = (text.tokens.get(start), text.tokens.get(end)) else { return };
     if !is_lossy && !changes_charset {
         let definition = text.sql[first.start..separator.start].trim_end();
@@ -200,10 +217,10 @@ fn rename_as_change(
 
 /// Makes MySQL's constraints follow the columns as MariaDB's do: a new definition of a column replaces the column's
 /// constraint, and a new name is written into every constraint.
-fn follow_columns(
+fn update_checks_of_changed_columns(
     edits: &mut Edits<'_, '_>,
     outline: &Outline,
-    table: &Table<'_, '_>,
+    table: &TargetTable<'_, '_>,
     existing: &[String],
     mut renames: Vec<(String, String)>,
 ) {
@@ -232,7 +249,7 @@ fn follow_columns(
         // MySQL prints a four-byte character in an expression as `????`. Such a constraint stays, and blocks the rename.
         if expression != text.text(check.expression.clone()) && !expression.contains("????") {
             let owner = renames.iter().find(|(old, _)| check.belongs_to(text, old));
-            let new_name = owner.and_then(|(_, new)| checks::prefixed(&outline.table, new));
+            let new_name = owner.and_then(|(_, new)| checks::mysql_generated_name(&outline.table, new));
             let new_name = quote_identifier(new_name.as_ref().unwrap_or(name));
             edits.insert_before(
                 outline.tail,

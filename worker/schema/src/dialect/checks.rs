@@ -19,12 +19,12 @@ use super::{
 use crate::{lex::TokenKind, model::same_name, quote::quote_identifier};
 
 const MAX_NAME_CHARS: usize = 64;
-const INFIX: &str = "_chk_";
+const GENERATED_NAME_INFIX: &str = "_chk_";
 pub(super) const NOT_ENFORCED: &str = "CHECK constraints that are not enforced";
 
 /// A constraint that a statement defines.
 #[derive(Debug, Clone)]
-pub(super) struct Check {
+pub(super) struct CheckConstraint {
     /// The tokens from CONSTRAINT or CHECK to the end of the constraint.
     range: Range<usize>,
     pub name: Option<String>,
@@ -36,9 +36,9 @@ pub(super) struct Check {
     column: Option<ColumnClause>,
 }
 
-impl Check {
+impl CheckConstraint {
     /// Returns the tokens to remove in order to drop the constraint from the statement.
-    fn extent(&self) -> Range<usize> {
+    fn removal_range(&self) -> Range<usize> {
         if self.column.is_some() { self.range.clone() } else { self.clause.range.clone() }
     }
 
@@ -51,12 +51,12 @@ impl Check {
     /// column.
     pub fn json_column(&self, edits: &Edits<'_, '_>) -> Option<String> {
         let at = self.expression.start;
-        (self.expression.len() == 6 && edits.is(at + 1, &["json_valid"])).then(|| edits.name(at + 3))
+        (self.expression.len() == 6 && edits.is_words(at + 1, &["json_valid"])).then(|| edits.name(at + 3))
     }
 
     /// Returns whether a MySQL table has this constraint in place of the one in the definition of a MariaDB column.
     pub fn belongs_to(&self, edits: &Edits<'_, '_>, column: &str) -> bool {
-        let Some(suffix) = self.name.as_deref().and_then(suffix) else { return false };
+        let Some(suffix) = self.name.as_deref().and_then(generated_name_suffix) else { return false };
         // CREATE TABLE ... LIKE numbers the constraints, and so did earlier releases.
         let is_json = self.json_column(edits).is_some_and(|json| same_name(&json, column));
         same_name(suffix, column) || (is_json && suffix.parse::<u32>().is_ok())
@@ -64,26 +64,26 @@ impl Check {
 }
 
 /// Finds the CHECK constraints that a statement defines.
-pub(super) fn find(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<Check> {
+pub(super) fn find_checks(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<CheckConstraint> {
     let mut checks = Vec::new();
     for clause in &outline.clauses {
         for at in edits.top_level(clause.range.clone()) {
-            if !edits.is(at, &["CHECK"]) || !edits.is_punct(at + 1, '(') {
+            if !edits.is_words(at, &["CHECK"]) || !edits.is_punct(at + 1, '(') {
                 continue;
             }
-            let keyword =
-                (at.saturating_sub(2).max(clause.range.start)..at).find(|at| edits.is(*at, &["CONSTRAINT"]));
-            let is_named = keyword == Some(at - 2) || edits.is(at - 2, &["EXISTS"]);
+            let keyword = (at.saturating_sub(2).max(clause.range.start)..at)
+                .find(|at| edits.is_words(*at, &["CONSTRAINT"]));
+            let is_named = keyword == Some(at - 2) || edits.is_words(at - 2, &["EXISTS"]);
             let expression = at + 1..edits.after_parens(at + 1);
             let mut c = edits.cursor(expression.end);
             let enforced = c.eat_word("ENFORCED") || !c.eat_words(&["NOT", "ENFORCED"]);
-            checks.push(Check {
+            checks.push(CheckConstraint {
                 range: keyword.unwrap_or(at)..c.index(),
                 name: is_named.then(|| edits.name(at - 1)),
                 expression,
                 enforced,
                 clause: clause.clone(),
-                column: outline.column_of(clause).cloned(),
+                column: outline.column_defined_by(clause).cloned(),
             });
         }
     }
@@ -93,65 +93,70 @@ pub(super) fn find(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<Check> {
 
 /// Removes the constraints if the source or the target discards them. Returns whether both servers keep constraints.
 pub(super) fn remove_unsupported(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) -> bool {
-    let (on_source, on_target) = (servers.source.has(Syntax::Checks), servers.target.has(Syntax::Checks));
+    let (on_source, on_target) =
+        (servers.source.supports(Syntax::Checks), servers.target.supports(Syntax::Checks));
     if on_source && on_target {
         return true;
     }
-    for check in find(edits, outline) {
+    for check in find_checks(edits, outline) {
         match on_source {
-            true => edits.omit(check.extent(), "CHECK constraints"),
+            true => edits.omit(check.removal_range(), "CHECK constraints"),
             // The source does not enforce the constraint, so its rows may violate it.
-            false => edits.remove(check.extent()),
+            false => edits.remove(check.removal_range()),
         }
     }
     false
 }
 
 /// Translates new constraints between the families. `existing` names the constraints of the target's table.
-pub(super) fn between_families(
+pub(super) fn adapt_between_families(
     edits: &mut Edits<'_, '_>,
     servers: &Servers,
     outline: &Outline,
     existing: &[String],
 ) {
     if servers.is_to_mariadb() {
-        to_mariadb(edits, outline, existing);
+        adapt_for_mariadb(edits, outline, existing);
     } else if servers.is_to_mysql() {
-        to_mysql(edits, outline, existing);
+        adapt_for_mysql(edits, outline, existing);
     }
 }
 
 /// Gives new CHECK constraints MySQL's names, moves them out of column definitions, and removes those that
 /// are not enforced.
-fn to_mariadb(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
-    let mut number = existing.iter().filter_map(|name| suffix(name)?.parse::<u32>().ok()).max().unwrap_or(0);
-    for check in find(edits, outline) {
+fn adapt_for_mariadb(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
+    let mut number = existing
+        .iter()
+        .filter_map(|name| generated_name_suffix(name)?.parse::<u32>().ok())
+        .max()
+        .unwrap_or(0);
+    for check in find_checks(edits, outline) {
         // Use the name that MySQL generates, because a later statement may drop the constraint by that name.
         let name = check.name.clone().or_else(|| {
             number = number.saturating_add(1);
-            prefixed(&outline.table, &number.to_string())
+            mysql_generated_name(&outline.table, &number.to_string())
         });
         if check.enforced {
             regexp_as_operator(edits, &check.expression);
-            rewrite(edits, &check, name.as_deref(), check.column.is_some());
+            rewrite_check(edits, &check, name.as_deref(), check.column.is_some());
         } else {
-            edits.omit(check.extent(), NOT_ENFORCED);
+            edits.omit(check.removal_range(), NOT_ENFORCED);
         }
     }
 }
 
 /// Prefixes MariaDB's implicit constraint names with the table name, and moves constraints that use other
 /// columns out of column definitions.
-fn to_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
-    let checks = find(edits, outline);
+fn adapt_for_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
+    let checks = find_checks(edits, outline);
     let mut taken: Vec<String> =
-        existing.iter().map(|name| suffix(name).unwrap_or(name).to_owned()).collect();
+        existing.iter().map(|name| generated_name_suffix(name).unwrap_or(name).to_owned()).collect();
     taken.extend(checks.iter().filter_map(|check| check.name.clone()));
     for check in checks {
         let column = check.column.as_ref().map(|column| edits.name(column.name));
         let implicit = match (&column, &check.name) {
             (Some(column), _) => column.clone(),
-            (None, Some(name)) if is_numbered(name) => name.clone(),
+            (None, Some(name)) if is_mariadb_generated_name(name) => name.clone(),
             (None, Some(_)) => continue,
             (None, None) => {
                 let mut names = (1..=taken.len() + 1).map(|number| format!("CONSTRAINT_{number}"));
@@ -161,13 +166,18 @@ fn to_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
         let names_others = column.is_some_and(|column| {
             check.column_names(edits).into_iter().any(|at| !same_name(&edits.name(at), &column))
         });
-        rewrite(edits, &check, prefixed(&outline.table, &implicit).as_deref(), names_others);
+        rewrite_check(
+            edits,
+            &check,
+            mysql_generated_name(&outline.table, &implicit).as_deref(),
+            names_others,
+        );
         taken.push(implicit);
     }
 }
 
 /// Sets the name of a CHECK constraint. With `moves`, the column constraint becomes a table constraint.
-fn rewrite(edits: &mut Edits<'_, '_>, check: &Check, name: Option<&str>, moves: bool) {
+fn rewrite_check(edits: &mut Edits<'_, '_>, check: &CheckConstraint, name: Option<&str>, moves: bool) {
     let head = name
         .map_or_else(|| "CHECK".to_owned(), |name| format!("CONSTRAINT {} CHECK", quote_identifier(name)));
     if moves {
@@ -193,7 +203,7 @@ fn rewrite(edits: &mut Edits<'_, '_>, check: &Check, name: Option<&str>, moves: 
 /// lacks.
 fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
     for at in expression.clone() {
-        if !edits.is(at, &["regexp_like"]) {
+        if !edits.is_words(at, &["regexp_like"]) {
             continue;
         }
         let close = edits.after_parens(at + 1) - 1;
@@ -208,16 +218,17 @@ fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
 }
 
 /// Returns whether MariaDB has generated this name.
-pub(super) fn is_numbered(name: &str) -> bool {
+pub(super) fn is_mariadb_generated_name(name: &str) -> bool {
     name.strip_prefix("CONSTRAINT_").is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 /// Returns the constraint name `<table>_chk_<suffix>`, or `None` if it would be too long.
-pub(super) fn prefixed(table: &str, suffix: &str) -> Option<String> {
-    Some(format!("{table}{INFIX}{suffix}")).filter(|name| name.chars().count() <= MAX_NAME_CHARS)
+pub(super) fn mysql_generated_name(table: &str, suffix: &str) -> Option<String> {
+    Some(format!("{table}{GENERATED_NAME_INFIX}{suffix}"))
+        .filter(|name| name.chars().count() <= MAX_NAME_CHARS)
 }
 
 /// Returns the part of a generated constraint name after `_chk_`, which does not depend on the table's name.
-pub(super) fn suffix(name: &str) -> Option<&str> {
-    name.rsplit_once(INFIX).map(|(_, suffix)| suffix)
+pub(super) fn generated_name_suffix(name: &str) -> Option<&str> {
+    name.rsplit_once(GENERATED_NAME_INFIX).map(|(_, suffix)| suffix)
 }

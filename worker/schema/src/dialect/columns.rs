@@ -10,10 +10,10 @@ use crate::quote::quote_identifier;
 pub(super) const INVISIBLE_COLUMNS: &str = "the INVISIBLE attribute of columns";
 
 /// Translates one column definition.
-pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
+pub(super) fn adapt_column(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
     let target = servers.target;
     for &at in &column.attributes {
-        let (word, with_value) = (at..at + 1, at..edits.value_of(at) + 1);
+        let (word, with_value) = (at..at + 1, at..edits.option_value_index(at) + 1);
         match edits.tokens[at].text.to_ascii_uppercase().as_str() {
             "PERSISTENT" if servers.is_to_mysql() => edits.replace(word, "STORED"),
             "COMPRESSED" if servers.is_to_mysql() => {
@@ -22,11 +22,13 @@ pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, column: &Colum
             }
             // MariaDB does not enforce it, and MySQL would enforce an SRID.
             "REF_SYSTEM_ID" if servers.is_to_mysql() => edits.remove(with_value),
-            "SRID" if !target.has(Syntax::Srid) => edits.omit(with_value, "the SRID attribute of columns"),
+            "SRID" if !target.supports(Syntax::Srid) => {
+                edits.omit(with_value, "the SRID attribute of columns")
+            }
             // Only NDB Cluster uses these.
             "COLUMN_FORMAT" | "STORAGE" if servers.is_to_mariadb() => edits.remove(with_value),
-            "SECONDARY" if !target.has(Syntax::EngineAttributes) => edits.remove(at - 1..at + 1),
-            "VISIBLE" if servers.is_to_mariadb() || !target.has(Syntax::InvisibleColumns) => {
+            "SECONDARY" if !target.supports(Syntax::EngineAttributes) => edits.remove(at - 1..at + 1),
+            "VISIBLE" if servers.is_to_mariadb() || !target.supports(Syntax::InvisibleColumns) => {
                 edits.remove(word)
             }
             "INVISIBLE" if !can_be_invisible(edits, servers, column) => edits.omit(word, INVISIBLE_COLUMNS),
@@ -43,26 +45,30 @@ pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, column: &Colum
             false => edits.remove(words),
         }
     }
-    defaults::in_definition(edits, servers, column);
+    defaults::adapt_column_default(edits, servers, column);
 }
 
 fn can_be_invisible(edits: &Edits<'_, '_>, servers: &Servers, column: &ColumnClause) -> bool {
     // MariaDB requires that an INSERT can leave the column out.
-    let is_optional =
-        !column.is_not_null(edits) || column.find(edits, &["DEFAULT", "AUTO_INCREMENT", "AS"]).is_some();
-    servers.target.has(Syntax::InvisibleColumns) && (is_optional || !servers.is_to_mariadb())
+    let is_optional = !column.is_not_null(edits)
+        || column.find_attribute(edits, &["DEFAULT", "AUTO_INCREMENT", "AS"]).is_some();
+    servers.target.supports(Syntax::InvisibleColumns) && (is_optional || !servers.is_to_mariadb())
 }
 
 /// Explains why the target would accept a column and then store other values in it than the source.
-pub(super) fn refusal(edits: &Edits<'_, '_>, servers: &Servers, outline: &Outline) -> Option<String> {
+pub(super) fn rejection_reason(
+    edits: &Edits<'_, '_>,
+    servers: &Servers,
+    outline: &Outline,
+) -> Option<String> {
     if !servers.implicit_timestamps || !matches!(servers.target, ServerVersion::MySql(_)) {
         return None;
     }
     // A source that prints no NULL here may have the same implicit NOT NULL as the target.
-    let nullable_by_default = servers.source.has(Syntax::ExpressionDefaults);
+    let nullable_by_default = servers.source.supports(Syntax::ExpressionDefaults);
     let column = outline.columns.iter().find(|column| {
         let nullable = column.nullability(edits).map_or(nullable_by_default, |words| words.len() == 1);
-        nullable && edits.is(column.name + 1, &["TIMESTAMP"]) && column.is_generated(edits)
+        nullable && edits.is_words(column.name + 1, &["TIMESTAMP"]) && column.is_generated(edits)
     })?;
     Some(format!(
         "with explicit_defaults_for_timestamp=OFF, the target makes the generated TIMESTAMP column {} NOT NULL and stores \

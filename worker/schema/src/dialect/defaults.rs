@@ -37,11 +37,11 @@ pub(super) enum TypeClass {
 }
 
 impl TypeClass {
-    pub fn of(edits: &Edits<'_, '_>, column: &ColumnClause) -> Self {
+    pub fn for_column(edits: &Edits<'_, '_>, column: &ColumnClause) -> Self {
         let ty = column.name + 1;
-        if edits.is_any(ty, &LARGE_OBJECTS) {
+        if edits.is_any_word(ty, &LARGE_OBJECTS) {
             Self::LargeObject
-        } else if edits.is_any(ty, &["DATETIME", "TIMESTAMP"]) {
+        } else if edits.is_any_word(ty, &["DATETIME", "TIMESTAMP"]) {
             let mut c = edits.cursor(ty + 1);
             Self::DateTime(if c.eat_punct('(') { c.eat_number().unwrap_or(0) } else { 0 })
         } else {
@@ -51,24 +51,31 @@ impl TypeClass {
 }
 
 /// Returns the tokens of a column's default value, without the keyword DEFAULT.
-pub(super) fn default_of(edits: &Edits<'_, '_>, column: &ColumnClause) -> Option<Range<usize>> {
+pub(super) fn default_value_range(edits: &Edits<'_, '_>, column: &ColumnClause) -> Option<Range<usize>> {
     const TAKE_DEFAULT: [&str; 4] = ["COLUMN_FORMAT", "STORAGE", "SERIAL", "COLLATE"];
-    let is_keyword = |at: &usize| edits.is(*at, &["DEFAULT"]) && !edits.is_any(at - 1, &TAKE_DEFAULT);
-    column.attributes.iter().copied().rfind(is_keyword).map(|keyword| value_from(edits, column, keyword + 1))
+    let is_keyword =
+        |at: &usize| edits.is_words(*at, &["DEFAULT"]) && !edits.is_any_word(at - 1, &TAKE_DEFAULT);
+    column
+        .attributes
+        .iter()
+        .copied()
+        .rfind(is_keyword)
+        .map(|keyword| attribute_value_range(edits, column, keyword + 1))
 }
 
 /// Returns the tokens from `start` up to the next attribute of the column.
-fn value_from(edits: &Edits<'_, '_>, column: &ColumnClause, start: usize) -> Range<usize> {
-    let next = column.attributes.iter().copied().find(|at| *at > start && edits.is_any(*at, &ATTRIBUTES));
+fn attribute_value_range(edits: &Edits<'_, '_>, column: &ColumnClause, start: usize) -> Range<usize> {
+    let next =
+        column.attributes.iter().copied().find(|at| *at > start && edits.is_any_word(*at, &ATTRIBUTES));
     start..next.unwrap_or(column.end).max(start)
 }
 
 /// Translates the DEFAULT and ON UPDATE attributes of a column definition.
-pub(super) fn in_definition(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
-    let class = TypeClass::of(edits, column);
-    let default = default_of(edits, column).filter(|value| !value.is_empty());
+pub(super) fn adapt_column_default(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
+    let class = TypeClass::for_column(edits, column);
+    let default = default_value_range(edits, column).filter(|value| !value.is_empty());
     if let Some(value) = default.clone() {
-        match (class, now_digits(edits, &value)) {
+        match (class, current_timestamp_precision(edits, &value)) {
             // MariaDB uses the column's precision if the default has none or a higher one.
             (TypeClass::DateTime(own), Some(digits))
                 if servers.is_to_mysql() && (digits == 0 || digits >= own) =>
@@ -78,25 +85,27 @@ pub(super) fn in_definition(edits: &mut Edits<'_, '_>, servers: &Servers, column
                 }
             }
             (TypeClass::DateTime(own), Some(digits))
-                if digits == own && !servers.target.has(Syntax::ExpressionDefaults) =>
+                if digits == own && !servers.target.supports(Syntax::ExpressionDefaults) =>
             {
                 if is_parenthesized(edits, &value) {
                     edits.replace(value, current_timestamp(own));
                 }
             }
             _ if servers.is_to_mariadb() && is_blob(edits, column) => string_as_bytes(edits, value),
-            _ => adapt_value(edits, servers, class, value),
+            _ => adapt_parentheses(edits, servers, class, value),
         }
     }
-    if let (Some(update), TypeClass::DateTime(own)) = (column.find(edits, &["UPDATE"]), class) {
-        let value = value_from(edits, column, update + 1);
-        if servers.is_to_mysql() && now_digits(edits, &value).is_some_and(|digits| digits != own) {
+    if let (Some(update), TypeClass::DateTime(own)) = (column.find_attribute(edits, &["UPDATE"]), class) {
+        let value = attribute_value_range(edits, column, update + 1);
+        if servers.is_to_mysql()
+            && current_timestamp_precision(edits, &value).is_some_and(|digits| digits != own)
+        {
             edits.replace(value, current_timestamp(own));
         }
     }
     // Without a default, the target would add DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP.
     let is_nullable = column.nullability(edits).is_some() && !column.is_not_null(edits);
-    let is_plain_timestamp = edits.is(column.name + 1, &["TIMESTAMP"]) && !column.is_generated(edits);
+    let is_plain_timestamp = edits.is_words(column.name + 1, &["TIMESTAMP"]) && !column.is_generated(edits);
     if servers.implicit_timestamps && is_plain_timestamp && !is_nullable && default.is_none() {
         let type_end = edits.after_parens(column.name + 2);
         edits.insert_after(type_end - 1, &format!(" DEFAULT {ZERO_TIMESTAMP}"));
@@ -104,26 +113,26 @@ pub(super) fn in_definition(edits: &mut Edits<'_, '_>, servers: &Servers, column
 }
 
 /// Translates the value of `ALTER COLUMN ... SET DEFAULT`.
-pub(super) fn in_set_default(
+pub(super) fn adapt_set_default(
     edits: &mut Edits<'_, '_>,
     servers: &Servers,
     class: TypeClass,
     value: Range<usize>,
 ) {
-    let wraps = servers.is_to_mysql() && servers.target.has(Syntax::ExpressionDefaults);
+    let wraps = servers.is_to_mysql() && servers.target.supports(Syntax::ExpressionDefaults);
     if wraps && class == TypeClass::LargeObject && is_literal(edits, &value) && !is_null(edits, &value) {
         // In this clause MySQL rejects a literal even in parentheses.
         edits.insert_before(value.start, "(CONCAT(");
         edits.insert_after(value.end - 1, "))");
     } else {
-        adapt_value(edits, servers, class, value);
+        adapt_parentheses(edits, servers, class, value);
     }
 }
 
 /// When ALTER COLUMN changes the default of a `DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP` column, MariaDB
 /// also removes ON UPDATE, and MySQL keeps it. Between the families, this returns the definition that gives the target's
 /// `column` the source's result. `new_default` is empty for DROP DEFAULT.
-pub(super) fn redefine_automatic(
+pub(super) fn redefine_auto_updated_column(
     edits: &Edits<'_, '_>,
     servers: &Servers,
     (table, column): (&Edits<'_, '_>, &ColumnClause),
@@ -134,13 +143,14 @@ pub(super) fn redefine_automatic(
     if servers.source.flavor() == servers.target.flavor() || !is_constant {
         return None;
     }
-    let default = default_of(table, column).filter(|value| now_digits(table, value).is_some())?;
-    let update = column.find(table, &["UPDATE"])?;
+    let default = default_value_range(table, column)
+        .filter(|value| current_timestamp_precision(table, value).is_some())?;
+    let update = column.find_attribute(table, &["UPDATE"])?;
     let mut definition = Edits::new(table.sql, table.tokens);
     if !new_default.is_empty() {
         definition.replace(default, edits.text(new_default));
     } else if servers.implicit_timestamps
-        && table.is(column.name + 1, &["TIMESTAMP"])
+        && table.is_words(column.name + 1, &["TIMESTAMP"])
         && column.is_not_null(table)
     {
         definition.replace(default, ZERO_TIMESTAMP);
@@ -148,7 +158,7 @@ pub(super) fn redefine_automatic(
         definition.remove(default.start - 1..default.end);
     }
     if servers.is_to_mysql() {
-        definition.remove(update - 1..value_from(table, column, update + 1).end);
+        definition.remove(update - 1..attribute_value_range(table, column, update + 1).end);
     }
     // The text includes the end of an executable comment, such as the one around INVISIBLE.
     let end = column.clause.range.end;
@@ -157,7 +167,7 @@ pub(super) fn redefine_automatic(
 }
 
 fn is_blob(edits: &Edits<'_, '_>, column: &ColumnClause) -> bool {
-    edits.is_any(column.name + 1, &["TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB"])
+    edits.is_any_word(column.name + 1, &["TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB"])
 }
 
 /// Rewrites the string default of a BLOB as a hexadecimal literal, because MariaDB would convert the string
@@ -177,9 +187,9 @@ fn string_as_bytes(edits: &mut Edits<'_, '_>, value: Range<usize>) {
 }
 
 /// Adds or removes the parentheses around a default value, as the target requires.
-fn adapt_value(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {
+fn adapt_parentheses(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {
     let is_plain = is_null(edits, &value) || (is_literal(edits, &value) && class != TypeClass::LargeObject);
-    if !servers.target.has(Syntax::ExpressionDefaults) {
+    if !servers.target.supports(Syntax::ExpressionDefaults) {
         let tokens = edits.tokens;
         for paren in value.filter(|at| is_plain && is_paren(&tokens[*at])) {
             edits.remove(paren..paren + 1);
@@ -223,7 +233,7 @@ fn is_literal(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
 
 /// Returns the fractional digits of a value that is CURRENT_TIMESTAMP or a synonym, and `None` for any other
 /// value.
-fn now_digits(edits: &Edits<'_, '_>, value: &Range<usize>) -> Option<u64> {
+fn current_timestamp_precision(edits: &Edits<'_, '_>, value: &Range<usize>) -> Option<u64> {
     const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
     let tokens = without_parens(edits, value);
     let (function, arguments) = tokens.split_first()?;

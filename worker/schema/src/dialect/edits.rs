@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::lex::{Cursor, Token, append};
 
 #[derive(Debug, Default)]
-struct Change {
+struct TokenEdit {
     before: String,
     /// `None` keeps the token, and an empty string removes it.
     text: Option<String>,
@@ -17,7 +17,7 @@ struct Change {
 pub(super) struct Edits<'t, 'a> {
     pub sql: &'a str,
     pub tokens: &'t [Token<'a>],
-    changes: BTreeMap<usize, Change>,
+    changes: BTreeMap<usize, TokenEdit>,
     /// Descriptions of the features that the target's definition loses, for warnings to the user.
     pub omitted: Vec<String>,
 }
@@ -29,17 +29,17 @@ impl<'t, 'a> Edits<'t, 'a> {
 
     pub fn cursor(&self, at: usize) -> Cursor<'t, 'a> {
         let mut cursor = Cursor::new(self.tokens);
-        cursor.go_to(at);
+        cursor.seek(at);
         cursor
     }
 
     /// Returns whether these keywords begin at a token.
-    pub fn is(&self, at: usize, words: &[&str]) -> bool {
+    pub fn is_words(&self, at: usize, words: &[&str]) -> bool {
         self.cursor(at).is_words(words)
     }
 
     /// Returns whether a token is one of these keywords.
-    pub fn is_any(&self, at: usize, words: &[&str]) -> bool {
+    pub fn is_any_word(&self, at: usize, words: &[&str]) -> bool {
         self.cursor(at).is_any_word(words)
     }
 
@@ -62,7 +62,7 @@ impl<'t, 'a> Edits<'t, 'a> {
     }
 
     /// Returns the index of the value of the option `NAME [=] value` that starts at token `option`.
-    pub fn value_of(&self, option: usize) -> usize {
+    pub fn option_value_index(&self, option: usize) -> usize {
         option + 1 + usize::from(self.is_punct(option + 1, '='))
     }
 
@@ -112,7 +112,7 @@ impl<'t, 'a> Edits<'t, 'a> {
     }
 
     /// Returns whether a token is this character and has not been replaced.
-    fn keeps(&self, at: usize, punct: char) -> bool {
+    fn is_unchanged_punct(&self, at: usize, punct: char) -> bool {
         self.is_punct(at, punct) && self.changes.get(&at).is_none_or(|change| change.text.is_none())
     }
 
@@ -126,10 +126,13 @@ impl<'t, 'a> Edits<'t, 'a> {
         for comma in (0..tokens.len()).filter(|at| tokens[*at].is_punct(',')) {
             let previous = (0..comma).rfind(|at| !self.is_removed(*at));
             let next = (comma + 1..tokens.len()).find(|at| !self.is_removed(*at));
-            let is_first =
-                previous.is_none_or(|at| self.keeps(at, '(') || (at < list_start && list_start <= comma));
+            let is_first = previous.is_none_or(|at| {
+                self.is_unchanged_punct(at, '(') || (at < list_start && list_start <= comma)
+            });
             let is_last = next.is_none_or(|at| {
-                let ends_list = self.keeps(at, ',') || self.keeps(at, ')') || self.is_partitioning(at);
+                let ends_list = self.is_unchanged_punct(at, ',')
+                    || self.is_unchanged_punct(at, ')')
+                    || self.is_partitioning(at);
                 at > comma + 1 && ends_list
             });
             if is_first || is_last {
@@ -140,7 +143,7 @@ impl<'t, 'a> Edits<'t, 'a> {
 
     /// Returns whether a clause begins here that follows the last clause of an ALTER TABLE without a comma.
     pub fn is_partitioning(&self, at: usize) -> bool {
-        self.is(at, &["PARTITION", "BY"]) || self.is(at, &["REMOVE", "PARTITIONING"])
+        self.is_words(at, &["PARTITION", "BY"]) || self.is_words(at, &["REMOVE", "PARTITIONING"])
     }
 
     /// Returns the text of a range of tokens, with the edits applied.

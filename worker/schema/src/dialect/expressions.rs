@@ -9,7 +9,7 @@ use crate::lex::TokenKind;
 fn tokens_of_expressions(edits: &Edits<'_, '_>, keywords: &[&str]) -> Vec<usize> {
     let (mut found, mut at) = (Vec::new(), 0);
     while at < edits.tokens.len() {
-        let has_expression = edits.is_any(at, keywords);
+        let has_expression = edits.is_any_word(at, keywords);
         at += 1;
         if has_expression {
             let end = edits.after_parens(at);
@@ -59,7 +59,7 @@ pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
 pub(super) fn add_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     const NO_INTRODUCER_AFTER: [&str; 7] =
         ["DATE", "TIME", "TIMESTAMP", "COLLATE", "CHARSET", "SET", "USING"];
-    if servers.target.has(Syntax::StoredLiteralCharsets) {
+    if servers.target.supports(Syntax::StoredLiteralCharsets) {
         return;
     }
     let tokens = edits.tokens;
@@ -67,7 +67,10 @@ pub(super) fn add_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     for at in tokens_of_expressions(edits, &["AS"]) {
         let has_charset =
             tokens[at].text.starts_with(['n', 'N']) || tokens[at - 1].kind == TokenKind::Introducer;
-        if is_string(at) && !has_charset && !is_string(at - 1) && !edits.is_any(at - 1, &NO_INTRODUCER_AFTER)
+        if is_string(at)
+            && !has_charset
+            && !is_string(at - 1)
+            && !edits.is_any_word(at - 1, &NO_INTRODUCER_AFTER)
         {
             edits.insert_before(at, "_utf8mb4");
         }

@@ -8,14 +8,16 @@ use super::{
 };
 
 /// Translates the indexes that a CREATE TABLE or ALTER TABLE defines or alters.
-pub(super) fn in_table(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
-    for clause in outline.clauses.iter().filter(|clause| outline.column_of(clause).is_none()) {
+pub(super) fn adapt_table_indexes(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
+    for clause in outline.clauses.iter().filter(|clause| outline.column_defined_by(clause).is_none()) {
         let range = clause.range.clone();
-        if clause.listed || edits.is(range.start, &["ADD"]) {
-            definition(edits, servers, range);
-        } else if edits.is(range.start, &["ALTER"]) && edits.is_any(range.start + 1, &["INDEX", "KEY"]) {
-            match servers.target.has(Syntax::InvisibleIndexes) {
-                true => definition(edits, servers, range),
+        if clause.listed || edits.is_words(range.start, &["ADD"]) {
+            adapt_index_definition(edits, servers, range);
+        } else if edits.is_words(range.start, &["ALTER"])
+            && edits.is_any_word(range.start + 1, &["INDEX", "KEY"])
+        {
+            match servers.target.supports(Syntax::InvisibleIndexes) {
+                true => adapt_index_definition(edits, servers, range),
                 false => edits.remove(range),
             }
         }
@@ -23,7 +25,7 @@ pub(super) fn in_table(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &O
 }
 
 /// Translates a CREATE INDEX or DROP INDEX, and leaves any other statement unchanged.
-pub(super) fn in_statement(edits: &mut Edits<'_, '_>, servers: &Servers) {
+pub(super) fn adapt_index_statement(edits: &mut Edits<'_, '_>, servers: &Servers) {
     let mut c = edits.cursor(0);
     if !c.eat_any_word(&["CREATE", "DROP"]) {
         return;
@@ -33,17 +35,17 @@ pub(super) fn in_statement(edits: &mut Edits<'_, '_>, servers: &Servers) {
         return;
     }
     let all = 0..edits.tokens.len();
-    definition(edits, servers, all.clone());
+    adapt_index_definition(edits, servers, all.clone());
     let words = edits.top_level(all);
     for &at in words.iter().filter(|_| servers.source != servers.target) {
-        if edits.is_any(at, &["ALGORITHM", "LOCK"]) {
-            edits.remove(at..edits.value_of(at) + 1);
+        if edits.is_any_word(at, &["ALGORITHM", "LOCK"]) {
+            edits.remove(at..edits.option_value_index(at) + 1);
         }
     }
     // TiDB rejects this statement, but accepts and ignores the same index in an ALTER TABLE.
     if servers.target == ServerVersion::TiDb
-        && edits.is(0, &["CREATE", "FULLTEXT", "INDEX"])
-        && let Some(on) = words.into_iter().find(|at| edits.is(*at, &["ON"]))
+        && edits.is_words(0, &["CREATE", "FULLTEXT", "INDEX"])
+        && let Some(on) = words.into_iter().find(|at| edits.is_words(*at, &["ON"]))
         && let Some(parts) = (on..edits.tokens.len()).find(|at| edits.is_punct(*at, '('))
     {
         let (index, table) = (edits.text(3..on), edits.text(on + 1..parts));
@@ -52,21 +54,21 @@ pub(super) fn in_statement(edits: &mut Edits<'_, '_>, servers: &Servers) {
 }
 
 /// Translates DESC and the visibility of one index.
-fn definition(edits: &mut Edits<'_, '_>, servers: &Servers, range: Range<usize>) {
+fn adapt_index_definition(edits: &mut Edits<'_, '_>, servers: &Servers, range: Range<usize>) {
     // A source without descending indexes ignored DESC and built an ascending index.
-    for at in range.clone().filter(|_| !servers.source.has(Syntax::DescendingIndexes)) {
-        if edits.is(at, &["DESC"]) {
+    for at in range.clone().filter(|_| !servers.source.supports(Syntax::DescendingIndexes)) {
+        if edits.is_words(at, &["DESC"]) {
             edits.remove(at..at + 1);
         }
     }
     for at in edits.top_level(range) {
-        let negated = edits.is(at, &["IGNORED"]) && edits.is(at - 1, &["NOT"]);
-        if !edits.is_any(at, &["VISIBLE", "INVISIBLE", "IGNORED"]) {
+        let negated = edits.is_words(at, &["IGNORED"]) && edits.is_words(at - 1, &["NOT"]);
+        if !edits.is_any_word(at, &["VISIBLE", "INVISIBLE", "IGNORED"]) {
             continue;
         }
         let words = at - usize::from(negated)..at + 1;
-        let hidden = !negated && !edits.is(at, &["VISIBLE"]);
-        match (servers.target.has(Syntax::InvisibleIndexes), hidden) {
+        let hidden = !negated && !edits.is_words(at, &["VISIBLE"]);
+        match (servers.target.supports(Syntax::InvisibleIndexes), hidden) {
             (false, true) => edits.omit(words, "the invisibility of indexes"),
             (false, false) => edits.remove(words),
             _ if servers.is_to_mariadb() => {

@@ -9,15 +9,15 @@ use crate::{lex::TokenKind, quote::quote_identifier};
 const PAGE_COMPRESSION: &str = "page compression";
 
 /// Translates the table options. Encryption is never dropped: a target that cannot encrypt has to reject the table.
-pub(super) fn in_table(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
+pub(super) fn adapt_table_options(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
     let (to_mysql, to_mariadb) = (servers.is_to_mysql(), servers.is_to_mariadb());
-    let has_attributes = servers.target.has(Syntax::EngineAttributes);
+    let has_attributes = servers.target.supports(Syntax::EngineAttributes);
     for at in outline.options(edits) {
         // MariaDB prints the options that InnoDB defines in backticks.
         if edits.tokens[at].kind != TokenKind::Word && !edits.is_punct(at + 1, '=') {
             continue;
         }
-        let option = at..edits.value_of(at) + 1;
+        let option = at..edits.option_value_index(at) + 1;
         let value = edits.name(option.end - 1).to_ascii_uppercase();
         match (edits.name(at).to_ascii_uppercase().as_str(), value.as_str()) {
             ("PAGE_COMPRESSED", _) if to_mysql => edits.omit(option, PAGE_COMPRESSION),
@@ -39,18 +39,18 @@ pub(super) fn in_table(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &O
     }
     // Columns, indexes and partitions have these too.
     for at in 1..edits.tokens.len() {
-        if !has_attributes && edits.is_any(at, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"]) {
-            edits.omit(at..edits.value_of(at) + 1, "engine attributes");
-        } else if edits.is(at, &["TABLESPACE"]) && !edits.is_any(at - 1, &["DISCARD", "IMPORT"]) {
-            tablespace(edits, servers, at);
+        if !has_attributes && edits.is_any_word(at, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"]) {
+            edits.omit(at..edits.option_value_index(at) + 1, "engine attributes");
+        } else if edits.is_words(at, &["TABLESPACE"]) && !edits.is_any_word(at - 1, &["DISCARD", "IMPORT"]) {
+            adapt_tablespace(edits, servers, at);
         }
     }
 }
 
 /// Removes the TABLESPACE option at token `at` if the source ignored it or the target cannot use the
 /// tablespace.
-fn tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
-    let option = at..edits.value_of(at) + 1;
+fn adapt_tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
+    let option = at..edits.option_value_index(at) + 1;
     let name = edits.name(option.end - 1);
     // MariaDB parses the option and ignores it.
     if matches!(servers.source, ServerVersion::MariaDb(_)) {
@@ -62,27 +62,27 @@ fn tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
     let is_mysql = matches!(servers.target, ServerVersion::MySql(_));
     let exists = is_mysql && (name == "innodb_system" || servers.tablespaces.contains(&name));
     let is_partitioned = edits.tokens.iter().any(|token| token.is_word("PARTITION"));
-    if !exists || (is_partitioned && !servers.target.has(Syntax::PartitionsInSharedTablespaces)) {
+    if !exists || (is_partitioned && !servers.target.supports(Syntax::PartitionsInSharedTablespaces)) {
         edits.omit(option, &format!("tablespace {}", quote_identifier(&name)));
     }
 }
 
 /// Translates a CREATE DATABASE or ALTER DATABASE, and leaves any other statement unchanged.
-pub(super) fn in_database(edits: &mut Edits<'_, '_>, servers: &Servers) {
+pub(super) fn adapt_database_options(edits: &mut Edits<'_, '_>, servers: &Servers) {
     let mut c = edits.cursor(0);
     while c.eat_any_word(&["CREATE", "ALTER", "OR", "REPLACE"]) {}
     if !c.eat_any_word(&["DATABASE", "SCHEMA"]) {
         return;
     }
     for at in c.index()..edits.tokens.len() {
-        let end = edits.value_of(at) + 1;
-        if edits.is(at, &["COMMENT"]) && servers.is_to_mysql() {
+        let end = edits.option_value_index(at) + 1;
+        if edits.is_words(at, &["COMMENT"]) && servers.is_to_mysql() {
             edits.omit(at..end, "the comment of a database");
-        } else if edits.is(at, &["ENCRYPTION"])
+        } else if edits.is_words(at, &["ENCRYPTION"])
             && edits.name(end - 1).eq_ignore_ascii_case("N")
-            && !servers.target.has(Syntax::DatabaseEncryption)
+            && !servers.target.supports(Syntax::DatabaseEncryption)
         {
-            edits.remove(at - usize::from(edits.is(at - 1, &["DEFAULT"]))..end);
+            edits.remove(at - usize::from(edits.is_words(at - 1, &["DEFAULT"]))..end);
         }
     }
 }

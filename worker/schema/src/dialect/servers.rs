@@ -58,7 +58,7 @@ impl ServerVersion {
         }
     }
 
-    pub(super) fn has(self, syntax: Syntax) -> bool {
+    pub(super) fn supports(self, syntax: Syntax) -> bool {
         // The first version of MySQL, the first version of MariaDB, and whether TiDB has it.
         let (mysql, mariadb, tidb) = match syntax {
             Syntax::Checks => ([8, 0, 16], Some([10, 2, 1]), true),

@@ -83,7 +83,7 @@ fn no_prefix_of_a_statement_causes_a_panic() {
                 for prefix in (0..=sql.len()).map(|end| &sql[..end]) {
                     dialect.adapt(prefix, |_| {});
                     dialect.adapt_to_table(prefix, create, |_| {});
-                    dialect.refusal(prefix);
+                    dialect.rejection_reason(prefix);
                 }
             }
         }

@@ -11,11 +11,13 @@ use super::{
     outline::Outline,
     servers::{ServerVersion, Servers, Syntax},
 };
-use crate::charset::{default_collation, is_charset, normalise_charset};
-use crate::collation::KnownCollations;
-use crate::lex::{Token, TokenKind, tokenize};
-use crate::sql_mode::SqlMode;
-use crate::unnamed::{Unnamed, charset_name};
+use crate::{
+    charset::{default_collation, is_charset, normalise_charset},
+    collation::KnownCollations,
+    default_collations::{DefaultCollations, charset_name},
+    lex::{Token, TokenKind, tokenize},
+    sql_mode::SqlMode,
+};
 
 /// Translates the DDL of a source for a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +27,9 @@ pub struct Dialect {
     /// The collations of the target. If the set is empty, they are unknown and no collation is replaced.
     collations: Arc<KnownCollations>,
     /// Whether the default collations of the target's character sets differ from those of MySQL and MariaDB.
-    pub other_defaults: bool,
+    pub different_default_collations: bool,
     /// Whether the target's ALTER TABLE algorithms differ from InnoDB's.
-    pub other_algorithms: bool,
+    pub different_alter_algorithms: bool,
     /// The target does not know the type names that MySQL prints since 8.0.
     pub old_type_names: bool,
 }
@@ -43,28 +45,28 @@ impl Dialect {
                 tablespaces: Arc::default(),
             },
             collations: Arc::new(collations),
-            other_defaults: false,
-            other_algorithms: false,
+            different_default_collations: false,
+            different_alter_algorithms: false,
             old_type_names: target == Flavor::MariaDb,
         }
     }
 
     /// Returns whether the source and the target belong to the same server family.
-    pub fn is_same(&self) -> bool {
+    pub fn is_same_family(&self) -> bool {
         self.servers.source.flavor() == self.servers.target.flavor()
     }
 
     /// Returns the target's replacement for a collation, and whether its comparison rules differ. Returns
     /// `None` if the name is not replaced.
-    fn collation(&self, name: &str) -> Option<(&str, bool)> {
-        match self.collations.same(name) {
+    fn replacement_collation(&self, name: &str) -> Option<(&str, bool)> {
+        match self.collations.server_spelling(name) {
             Some(own) => (!own.eq_ignore_ascii_case(name)).then_some((own, false)),
             None => Some((self.collations.closest(name)?, true)),
         }
     }
 
     /// Returns the type names that the source prints and the target lacks, each with its replacement.
-    fn types(&self) -> &'static [(&'static str, &'static str)] {
+    fn type_replacements(&self) -> &'static [(&'static str, &'static str)] {
         match (self.servers.source.flavor(), self.old_type_names) {
             (Flavor::MySql, true) => &[("geomcollection", "geometrycollection")],
             _ => &[],
@@ -81,28 +83,28 @@ impl Dialect {
     pub fn adapt<'s>(&self, sql: &'s str, omitted: impl FnMut(&str)) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
         let (mut edits, servers) = (Edits::new(sql, &tokens), &self.servers);
-        if let Some(outline) = Outline::of(&edits) {
+        if let Some(outline) = Outline::parse(&edits) {
             expressions::remove_introducers(&mut edits, servers);
             expressions::add_introducers(&mut edits, servers);
             // Where IGNORE has deleted or changed a row on the source, MySQL fails instead.
             if let Some(ignore) =
-                (1..3).find(|at| servers.is_to_mysql() && edits.is(*at, &["IGNORE", "TABLE"]))
+                (1..3).find(|at| servers.is_to_mysql() && edits.is_words(*at, &["IGNORE", "TABLE"]))
             {
                 edits.remove(ignore..ignore + 1);
             }
             for column in &outline.columns {
-                columns::adapt(&mut edits, servers, column);
+                columns::adapt_column(&mut edits, servers, column);
             }
-            keys::in_table(&mut edits, servers, &outline);
-            options::in_table(&mut edits, servers, &outline);
+            keys::adapt_table_indexes(&mut edits, servers, &outline);
+            options::adapt_table_options(&mut edits, servers, &outline);
             // The names of the constraints that an ALTER TABLE adds depend on the table.
-            if checks::remove_unsupported(&mut edits, servers, &outline) && outline.creates {
-                checks::between_families(&mut edits, servers, &outline, &[]);
+            if checks::remove_unsupported(&mut edits, servers, &outline) && outline.is_create {
+                checks::adapt_between_families(&mut edits, servers, &outline, &[]);
             }
             edits.remove_stray_commas(outline.tail);
         } else {
-            keys::in_statement(&mut edits, servers);
-            options::in_database(&mut edits, servers);
+            keys::adapt_index_statement(&mut edits, servers);
+            options::adapt_database_options(&mut edits, servers);
         }
         edits.omitted.iter().map(String::as_str).for_each(omitted);
         edits.finish().map_or(Cow::Borrowed(sql), Cow::Owned)
@@ -112,13 +114,13 @@ impl Dialect {
     pub fn depends_on_table(&self, sql: &str) -> bool {
         let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
         let edits = Edits::new(sql, &tokens);
-        let Some(outline) = Outline::of(&edits).filter(|outline| !outline.creates) else { return false };
+        let Some(outline) = Outline::parse(&edits).filter(|outline| !outline.is_create) else { return false };
         let mut words = outline.tail..tokens.len();
         words.any(|at| {
-            edits.is_any(at, &["CHECK", "CONSTRAINT", "ALTER"])
-                || edits.is(at, &["RENAME", "COLUMN"])
-                || (self.is_to_mariadb() && edits.is(at, &["CONVERT", "TO"]))
-                || (self.servers.is_to_mysql() && edits.is_any(at, &["MODIFY", "CHANGE"]))
+            edits.is_any_word(at, &["CHECK", "CONSTRAINT", "ALTER"])
+                || edits.is_words(at, &["RENAME", "COLUMN"])
+                || (self.is_to_mariadb() && edits.is_words(at, &["CONVERT", "TO"]))
+                || (self.servers.is_to_mysql() && edits.is_any_word(at, &["MODIFY", "CHANGE"]))
         })
     }
 
@@ -127,35 +129,35 @@ impl Dialect {
     pub fn adapt_to_table(&self, sql: &str, create: &str, omitted: impl FnMut(&str)) -> Option<String> {
         let (tokens, printed) =
             (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
-        let table = alter::Table::of(Edits::new(create, &printed))?;
+        let table = alter::TargetTable::parse(Edits::new(create, &printed))?;
         let mut edits = Edits::new(sql, &tokens);
-        let outline = Outline::of(&edits).filter(|outline| !outline.creates)?;
-        alter::adapt(&mut edits, &self.servers, &outline, &table);
+        let outline = Outline::parse(&edits).filter(|outline| !outline.is_create)?;
+        alter::adapt_alter_table(&mut edits, &self.servers, &outline, &table);
         edits.remove_stray_commas(outline.tail);
         edits.omitted.iter().map(String::as_str).for_each(omitted);
         edits.finish()
     }
 
     /// Explains why a translated statement must not run although the target would accept it.
-    pub fn refusal(&self, sql: &str) -> Option<String> {
+    pub fn rejection_reason(&self, sql: &str) -> Option<String> {
         let tokens = self.servers.implicit_timestamps.then(|| tokenize(sql, SqlMode::default()).ok())??;
         let edits = Edits::new(sql, &tokens);
-        columns::refusal(&edits, &self.servers, &Outline::of(&edits)?)
+        columns::rejection_reason(&edits, &self.servers, &Outline::parse(&edits)?)
     }
 
     /// Explains why an ALTER TABLE must not run on the target's table, whose SHOW CREATE TABLE is `create`.
-    pub fn refusal_for_table(&self, sql: &str, create: &str) -> Option<String> {
+    pub fn rejection_reason_for_table(&self, sql: &str, create: &str) -> Option<String> {
         let (tokens, printed) =
             (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
-        alter::refusal(
+        alter::rejection_reason(
             &Edits::new(sql, &tokens),
             &self.servers,
-            &alter::Table::of(Edits::new(create, &printed))?,
+            &alter::TargetTable::parse(Edits::new(create, &printed))?,
         )
     }
 
     /// Returns the statement, if any, that must follow the session's `SET sql_mode`. NO_ZERO_DATE would
-    /// reject the zero default that [`Self::adapt`] adds to TIMESTAMP columns, also in every later ALTER
+    /// reject the zero default that [`Self::adapt_column`] adds to TIMESTAMP columns, also in every later ALTER
     /// TABLE.
     pub fn session_setting(&self) -> Option<&'static str> {
         self.servers
@@ -167,15 +169,21 @@ impl Dialect {
     /// only per table on the source.
     pub fn database_wide_names(&self, create: &str) -> Vec<String> {
         let Servers { source, target, .. } = self.servers;
-        let differ = self.servers.is_to_mysql() && source.has(Syntax::Checks) && target.has(Syntax::Checks);
+        let differ =
+            self.servers.is_to_mysql() && source.supports(Syntax::Checks) && target.supports(Syntax::Checks);
         // TiDB stores no CHECK constraints by default.
         if !differ || target == ServerVersion::TiDb || !create.contains("CONSTRAINT") {
             return Vec::new();
         }
         let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
         let edits = Edits::new(create, &tokens);
-        let checks = Outline::of(&edits).map(|outline| checks::find(&edits, &outline)).unwrap_or_default();
-        checks.into_iter().filter_map(|check| check.name).filter(|name| !checks::is_numbered(name)).collect()
+        let checks =
+            Outline::parse(&edits).map(|outline| checks::find_checks(&edits, &outline)).unwrap_or_default();
+        checks
+            .into_iter()
+            .filter_map(|check| check.name)
+            .filter(|name| !checks::is_mariadb_generated_name(name))
+            .collect()
     }
 
     /// Replaces the collations, type names, operators and ALTER TABLE algorithms that the target lacks with
@@ -185,19 +193,20 @@ impl Dialect {
     /// Comments and literals are unchanged. `sql` must come from [`crate::ddl::DdlStatement::canonical`].
     pub fn translate<'s>(&self, sql: &'s str, replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
         let default = |charset: &str| {
-            let differs = is_charset(charset) && (self.other_defaults || self.lacks(charset));
+            let differs =
+                is_charset(charset) && (self.different_default_collations || self.replaces_charset(charset));
             differs.then(|| {
                 default_collation(charset).map_or_else(|| format!("{charset}_general_ci"), str::to_owned)
             })
         };
-        match Unnamed::default().write_by(sql, SqlMode::default(), default) {
+        match DefaultCollations::default().make_explicit_with(sql, SqlMode::default(), default) {
             named if named == sql => self.replace_words(sql, replaced),
             named => self.replace_words(&named, replaced).into_owned().into(),
         }
     }
 
-    fn lacks(&self, charset: &str) -> bool {
-        self.collations.charset(charset).is_some_and(|own| normalise_charset(own) != charset)
+    fn replaces_charset(&self, charset: &str) -> bool {
+        self.collations.supported_charset(charset).is_some_and(|own| normalise_charset(own) != charset)
     }
 
     /// Replaces the character sets, collations, type names, JSON operators and ALTER TABLE hints that the
@@ -207,7 +216,7 @@ impl Dialect {
         let mut changes: Vec<(usize, usize, String)> = Vec::new();
         for (index, token) in tokens.iter().enumerate() {
             if let Some(name) = charset_name(tokens[..index].iter(), token)
-                && let Some(own) = self.collations.charset(&name)
+                && let Some(own) = self.collations.supported_charset(&name)
                 // Older servers know utf8mb3 only as utf8, and MariaDB's old_mode can make utf8 mean utf8mb4.
                 && (own != name
                     || (self.servers.target.flavor() == Flavor::MariaDb && !token.text.to_ascii_lowercase().contains(own)))
@@ -217,13 +226,13 @@ impl Dialect {
             }
             let to = match collation_name(&tokens[..index], token) {
                 Some(name) => {
-                    let Some((to, rules_differ)) = self.collation(&name) else { continue };
+                    let Some((to, rules_differ)) = self.replacement_collation(&name) else { continue };
                     if rules_differ {
                         replaced(&name, to);
                     }
                     to
                 }
-                None => match self.types().iter().find(|(from, _)| token.is_word(from)) {
+                None => match self.type_replacements().iter().find(|(from, _)| token.is_word(from)) {
                     Some((_, to)) => to,
                     None => continue,
                 },
@@ -231,11 +240,11 @@ impl Dialect {
             changes.push((token.start, token.end, to.to_owned()));
         }
         // The operators take no introducer, which `adapt` has added for MySQL 5.7.
-        if self.is_to_mariadb() || !self.servers.target.has(Syntax::StoredLiteralCharsets) {
-            changes.extend(json_paths(&tokens));
+        if self.is_to_mariadb() || !self.servers.target.supports(Syntax::StoredLiteralCharsets) {
+            changes.extend(json_operator_edits(&tokens));
         }
         if tokens.first().is_some_and(|t| t.is_word("ALTER")) {
-            changes.extend(self.ways_to_alter(&tokens));
+            changes.extend(self.algorithm_and_lock_edits(&tokens));
         }
         if changes.is_empty() {
             return Cow::Borrowed(sql);
@@ -254,15 +263,15 @@ impl Dialect {
     /// Returns the text edits that let the target choose `ALGORITHM` and `LOCK`, or that force a table copy.
     /// MySQL's InnoDB needs a copy to add several FULLTEXT indexes at once, and MariaDB to add another
     /// unnamed foreign key.
-    fn ways_to_alter(&self, tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
+    fn algorithm_and_lock_edits(&self, tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
         let added =
             |what: &str| tokens.windows(2).filter(|t| t[0].is_word("ADD") && t[1].is_word(what)).count();
         let needs_copy = match self.servers.target.flavor() {
-            Flavor::MySql => added("FULLTEXT") > 1 && !self.other_algorithms,
+            Flavor::MySql => added("FULLTEXT") > 1 && !self.different_alter_algorithms,
             // Without a copy, MariaDB assigns the name of the first unnamed foreign key to the second.
             Flavor::MariaDb => added("FOREIGN") > 0,
         };
-        if self.servers.source == self.servers.target && !needs_copy && !self.other_algorithms {
+        if self.servers.source == self.servers.target && !needs_copy && !self.different_alter_algorithms {
             return Vec::new();
         }
         let (mut changes, mut has_algorithm, mut depth) = (Vec::new(), false, 0_u32);
@@ -295,7 +304,7 @@ impl Dialect {
 }
 
 /// Returns the text edits that replace `column->'path'` and `column->>'path'` with the equivalent functions.
-fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
+fn json_operator_edits(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
     let mut changes = Vec::new();
     for (index, token) in tokens.iter().enumerate().skip(1) {
         let arrow = token.is_punct('-') && tokens.get(index + 1).is_some_and(|t| t.is_punct('>'));

@@ -1,11 +1,11 @@
 //! Arithmetic with the range limits of the servers' numeric types.
-use super::number::Exact;
-use super::scalar::{DAMAGED, Scalar};
-use super::tree::Arithmetic;
+use super::number::ExactNumber;
+use super::scalar::{Scalar, TYPE_MISMATCH};
+use super::tree::ArithmeticOp;
 
 /// The type in which the servers perform an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum NumericType {
     /// BIGINT or BIGINT UNSIGNED.
     Int {
         unsigned: bool,
@@ -18,96 +18,104 @@ pub(super) enum Form {
     Double,
 }
 
-const RANGE: &str =
+const BIGINT_OUT_OF_RANGE: &str =
     "the result is out of the range of BIGINT (or BIGINT UNSIGNED), which is also an error on the source";
-const DOUBLE_RANGE: &str = "the result is out of the range of DOUBLE, which is also an error on the source";
+const DOUBLE_OUT_OF_RANGE: &str =
+    "the result is out of the range of DOUBLE, which is also an error on the source";
 const NEGATIVE_ZERO: &str =
     "the result is a negative DECIMAL zero, which is less than zero in MariaDB but not in MySQL";
-const DIGITS: &str = "the result has too many digits";
+const TOO_MANY_DIGITS: &str = "the result has too many digits";
 
-type Value = Result<Scalar<'static>, &'static str>;
+type NumericResult = Result<Scalar<'static>, &'static str>;
 
 /// Applies an arithmetic operator to two non-NULL numbers. Fails if the result is out of range or differs
 /// between servers.
-pub(super) fn compute(operator: Arithmetic, form: Form, a: &Scalar<'_>, b: &Scalar<'_>) -> Value {
+pub(super) fn compute(
+    operator: ArithmeticOp,
+    form: NumericType,
+    a: &Scalar<'_>,
+    b: &Scalar<'_>,
+) -> NumericResult {
     match form {
-        Form::Int { unsigned } => {
-            match whole(operator, units(a, 0)?, units(b, 0)?)? {
+        NumericType::Int { unsigned } => {
+            match compute_integers(operator, scaled_integer(a, 0)?, scaled_integer(b, 0)?)? {
                 // MySQL 9.7 reports the minimum BIGINT as out of range when it results from DIV.
-                Some(n) if operator == Arithmetic::Divide && n == i128::from(i64::MIN) => Err(RANGE),
-                Some(n) => in_range(n, unsigned),
+                Some(n) if operator == ArithmeticOp::Divide && n == i128::from(i64::MIN) => {
+                    Err(BIGINT_OUT_OF_RANGE)
+                }
+                Some(n) => checked_bigint(n, unsigned),
                 None => Ok(Scalar::Null),
             }
         }
-        Form::Decimal { scales: [scale, other] } => {
-            let (a, b) = (units(a, scale)?, units(b, other)?);
-            let Some(n) = whole(operator, a, b)? else { return Ok(Scalar::Null) };
-            if operator == Arithmetic::Remainder && n == 0 && a < 0 {
+        NumericType::Decimal { scales: [scale, other] } => {
+            let (a, b) = (scaled_integer(a, scale)?, scaled_integer(b, other)?);
+            let Some(n) = compute_integers(operator, a, b)? else { return Ok(Scalar::Null) };
+            if operator == ArithmeticOp::Remainder && n == 0 && a < 0 {
                 return Err(NEGATIVE_ZERO);
             }
-            let scale = if operator == Arithmetic::Multiply { scale + other } else { scale };
-            decimal(n, scale)
+            let scale = if operator == ArithmeticOp::Multiply { scale + other } else { scale };
+            decimal_from_scaled(n, scale)
         }
-        Form::Double => {
-            let (a, b) = (a.double()?, b.double()?);
-            double(match operator {
-                Arithmetic::Add => a + b,
-                Arithmetic::Subtract => a - b,
-                Arithmetic::Multiply => a * b,
-                Arithmetic::Remainder if b == 0.0 => return Ok(Scalar::Null),
-                Arithmetic::Remainder => a % b,
-                Arithmetic::Divide => return Err(DAMAGED),
+        NumericType::Double => {
+            let (a, b) = (a.to_double()?, b.to_double()?);
+            checked_double(match operator {
+                ArithmeticOp::Add => a + b,
+                ArithmeticOp::Subtract => a - b,
+                ArithmeticOp::Multiply => a * b,
+                ArithmeticOp::Remainder if b == 0.0 => return Ok(Scalar::Null),
+                ArithmeticOp::Remainder => a % b,
+                ArithmeticOp::Divide => return Err(TYPE_MISMATCH),
             })
         }
     }
 }
 
 /// Applies an operator to two integers. Returns `None`, which stands for NULL, for a division by zero.
-fn whole(operator: Arithmetic, a: i128, b: i128) -> Result<Option<i128>, &'static str> {
+fn compute_integers(operator: ArithmeticOp, a: i128, b: i128) -> Result<Option<i128>, &'static str> {
     let result = match operator {
-        Arithmetic::Add => a.checked_add(b),
-        Arithmetic::Subtract => a.checked_sub(b),
-        Arithmetic::Multiply => a.checked_mul(b),
-        Arithmetic::Divide | Arithmetic::Remainder if b == 0 => return Ok(None),
-        Arithmetic::Divide => a.checked_div(b),
-        Arithmetic::Remainder => a.checked_rem(b),
+        ArithmeticOp::Add => a.checked_add(b),
+        ArithmeticOp::Subtract => a.checked_sub(b),
+        ArithmeticOp::Multiply => a.checked_mul(b),
+        ArithmeticOp::Divide | ArithmeticOp::Remainder if b == 0 => return Ok(None),
+        ArithmeticOp::Divide => a.checked_div(b),
+        ArithmeticOp::Remainder => a.checked_rem(b),
     };
-    result.map(Some).ok_or(RANGE)
+    result.map(Some).ok_or(BIGINT_OUT_OF_RANGE)
 }
 
 /// Returns the exact number `value` multiplied by 10 to the power of `scale`.
-fn units(value: &Scalar<'_>, scale: usize) -> Result<i128, &'static str> {
+fn scaled_integer(value: &Scalar<'_>, scale: usize) -> Result<i128, &'static str> {
     match value {
         Scalar::Int(n) if scale == 0 => Ok(*n),
-        other => other.exact()?.units(scale).ok_or(DIGITS),
+        other => other.to_exact()?.to_scaled(scale).ok_or(TOO_MANY_DIGITS),
     }
 }
 
-fn in_range(n: i128, unsigned: bool) -> Value {
+fn checked_bigint(n: i128, unsigned: bool) -> NumericResult {
     let fits = if unsigned { u64::try_from(n).is_ok() } else { i64::try_from(n).is_ok() };
-    if fits { Ok(Scalar::Int(n)) } else { Err(RANGE) }
+    if fits { Ok(Scalar::Int(n)) } else { Err(BIGINT_OUT_OF_RANGE) }
 }
 
 /// Returns the DECIMAL that is `units` divided by 10 to the power of `scale`.
-fn decimal(units: i128, scale: usize) -> Value {
+fn decimal_from_scaled(units: i128, scale: usize) -> NumericResult {
     // Trailing zeros do not count towards the limit on digits.
     let (mut units, mut scale) = (units, scale);
     while scale > 0 && units % 10 == 0 {
         (units, scale) = (units / 10, scale - 1);
     }
-    Exact::of_units(units, scale).map(Scalar::Exact).ok_or(DIGITS)
+    ExactNumber::from_scaled(units, scale).map(Scalar::Exact).ok_or(TOO_MANY_DIGITS)
 }
 
-fn double(x: f64) -> Value {
-    if x.is_finite() { Ok(Scalar::Double(x)) } else { Err(DOUBLE_RANGE) }
+fn checked_double(x: f64) -> NumericResult {
+    if x.is_finite() { Ok(Scalar::Double(x)) } else { Err(DOUBLE_OUT_OF_RANGE) }
 }
 
 /// Returns the absolute value of a non-NULL number.
-pub(super) fn absolute(form: Form, value: &Scalar<'_>) -> Value {
+pub(super) fn absolute(form: NumericType, value: &Scalar<'_>) -> NumericResult {
     match form {
-        Form::Int { unsigned } => in_range(units(value, 0)?.abs(), unsigned),
-        Form::Decimal { .. } => Ok(Scalar::Exact(value.exact()?.absolute())),
-        Form::Double => double(value.double()?.abs()),
+        NumericType::Int { unsigned } => checked_bigint(scaled_integer(value, 0)?.abs(), unsigned),
+        NumericType::Decimal { .. } => Ok(Scalar::Exact(value.to_exact()?.absolute())),
+        NumericType::Double => checked_double(value.to_double()?.abs()),
     }
 }
 
@@ -121,13 +129,15 @@ pub(super) enum Rounding {
 }
 
 /// Rounds a non-NULL exact number of at most 38 digits.
-pub(super) fn rounded(rounding: Rounding, value: &Scalar<'_>) -> Value {
-    let n = value.exact()?;
+pub(super) fn round_exact(rounding: Rounding, value: &Scalar<'_>) -> NumericResult {
+    let n = value.to_exact()?;
     let scale = n.scale();
     let kept = if let Rounding::Nearest(digits) = rounding { digits } else { 0 };
-    let units = n.units(scale).ok_or(DIGITS)?;
-    let Some(dropped) = scale.checked_sub(kept).filter(|d| *d > 0) else { return decimal(units, scale) };
-    let unit = u32::try_from(dropped).ok().and_then(|d| 10_i128.checked_pow(d)).ok_or(DIGITS)?;
+    let units = n.to_scaled(scale).ok_or(TOO_MANY_DIGITS)?;
+    let Some(dropped) = scale.checked_sub(kept).filter(|d| *d > 0) else {
+        return decimal_from_scaled(units, scale);
+    };
+    let unit = u32::try_from(dropped).ok().and_then(|d| 10_i128.checked_pow(d)).ok_or(TOO_MANY_DIGITS)?;
     let down = units.div_euclid(unit);
     let rest = units.rem_euclid(unit);
     let up = match rounding {
@@ -138,5 +148,5 @@ pub(super) fn rounded(rounding: Rounding, value: &Scalar<'_>) -> Value {
             rest > other || rest == other && !n.is_negative()
         }
     };
-    decimal(if up { down + 1 } else { down }, kept)
+    decimal_from_scaled(if up { down + 1 } else { down }, kept)
 }

@@ -1,49 +1,56 @@
 //! Binds function calls.
 use std::cmp::Ordering;
 
-use crate::collation::Coding;
+use crate::collation::CharEncoding;
 
 use super::arithmetic::Rounding;
-use super::bind::{Binder, Bound};
-use super::bind_number::{MOST_SCALE, form};
+use super::bind::{BindResult, Binder};
+use super::bind_number::{MAX_SCALE, numeric_type};
 use super::error::ExpressionError;
-use super::function::{Function, Part};
+use super::function::{Function, TemporalPart};
 use super::node::{Call, Node};
-use super::operand::{How, Sort, pair};
+use super::operand::{ComparisonType, OperandType, comparison_type};
 use super::operation::Operation;
-use super::tree::{Arithmetic, Kind, Tree};
+use super::tree::{ArithmeticOp, SyntaxKind, SyntaxNode};
 
 impl Binder<'_> {
     /// Builds the node for an operation with bound arguments and the result type `sort`.
-    pub(super) fn made(&self, tree: &Tree, what: Operation, list: Vec<Node>, sort: Sort) -> Bound {
-        Ok((Node::Call(Box::new(Call { what, list, part: self.part(tree) })), sort))
+    pub(super) fn call_node(
+        &self,
+        tree: &SyntaxNode,
+        operation: Operation,
+        arguments: Vec<Node>,
+        sort: OperandType,
+    ) -> BindResult {
+        Ok((Node::Call(Box::new(Call { operation, arguments, part: self.source_text(tree) })), sort))
     }
 
     /// Binds the arguments of a function call, checks their types and determines the result type.
-    pub(super) fn call(&self, tree: &Tree, function: Function, list: &[Tree]) -> Bound {
-        let count = Sort::Int { unsigned: false, digits: 10 };
+    pub(super) fn bind_call(&self, tree: &SyntaxNode, function: Function, list: &[SyntaxNode]) -> BindResult {
+        let count = OperandType::Int { unsigned: false, digits: 10 };
         match (function, list) {
-            (Function::Remainder, [a, b]) => self.arithmetic(tree, Arithmetic::Remainder, a, b),
+            (Function::Remainder, [a, b]) => self.bind_arithmetic(tree, ArithmeticOp::Remainder, a, b),
             (Function::Absolute, [argument]) => {
-                let (node, sort) = self.number(argument)?;
-                self.made(tree, Operation::Absolute(form(&sort)), vec![node], sort)
+                let (node, sort) = self.bind_number(argument)?;
+                self.call_node(tree, Operation::Absolute(numeric_type(&sort)), vec![node], sort)
             }
             (Function::Floor | Function::Ceiling, [argument]) => {
                 let rounding = if function == Function::Floor { Rounding::Down } else { Rounding::Up };
-                let (node, sort) = self.rounds(argument)?;
-                let sort = if sort == Sort::Double { sort } else { Sort::Exact };
-                self.made(tree, Operation::Rounded(rounding), vec![node], sort)
+                let (node, sort) = self.bind_rounding_operand(argument)?;
+                let sort = if sort == OperandType::Double { sort } else { OperandType::Exact };
+                self.call_node(tree, Operation::Rounded(rounding), vec![node], sort)
             }
             (Function::Round, [argument, rest @ ..]) => {
-                let digits = rest.first().map_or(Ok(0), |t| self.whole(t))?;
-                let (node, sort) = self.rounds(argument)?;
+                let digits = rest.first().map_or(Ok(0), |t| self.integer_literal(t))?;
+                let (node, sort) = self.bind_rounding_operand(argument)?;
                 match usize::try_from(digits) {
-                    Ok(digits) if digits <= MOST_SCALE as usize && sort != Sort::Double => self.made(
-                        tree,
-                        Operation::Rounded(Rounding::Nearest(digits)),
-                        vec![node],
-                        Sort::Exact,
-                    ),
+                    Ok(digits) if digits <= MAX_SCALE as usize && sort != OperandType::Double => self
+                        .call_node(
+                            tree,
+                            Operation::Rounded(Rounding::Nearest(digits)),
+                            vec![node],
+                            OperandType::Exact,
+                        ),
                     _ => Self::fail(
                         tree,
                         "ROUND supports only exact numbers and 0 to 30 decimal places".to_owned(),
@@ -51,49 +58,50 @@ impl Binder<'_> {
                 }
             }
             (Function::Length, [argument]) => {
-                let (node, ..) = self.string(argument)?;
-                self.made(tree, Operation::Bytes, vec![node], count)
+                let (node, ..) = self.bind_string(argument)?;
+                self.call_node(tree, Operation::ByteLength, vec![node], count)
             }
             (Function::CharLength, [argument]) => {
-                let (node, _, coding) = self.string(argument)?;
-                self.made(tree, Operation::Characters(coding), vec![node], count)
+                let (node, _, coding) = self.bind_string(argument)?;
+                self.call_node(tree, Operation::CharLength(coding), vec![node], count)
             }
-            (Function::Concat, list) => self.concat(tree, list),
+            (Function::Concat, list) => self.bind_concat(tree, list),
             (Function::If, [test, yes, no]) => {
-                let (mut nodes, sort) = self.alike(tree, &[yes, no])?;
-                nodes.insert(0, self.truth(test)?);
-                self.made(tree, Operation::If, nodes, sort)
+                let (mut nodes, sort) = self.bind_same_type(tree, &[yes, no])?;
+                nodes.insert(0, self.bind_condition(test)?);
+                self.call_node(tree, Operation::If, nodes, sort)
             }
-            (Function::First, list) => {
-                let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
-                self.made(tree, Operation::First, nodes, sort)
+            (Function::Coalesce, list) => {
+                let (nodes, sort) = self.bind_same_type(tree, &list.iter().collect::<Vec<_>>())?;
+                self.call_node(tree, Operation::Coalesce, nodes, sort)
             }
             (Function::NullIf, [a, b]) => {
-                let (nodes, sort) = self.alike(tree, &[a, b])?;
-                let how = pair(&sort, &sort).map_err(|what| ExpressionError { at: tree.start, what })?;
-                self.made(tree, Operation::NullIf(how), nodes, sort)
+                let (nodes, sort) = self.bind_same_type(tree, &[a, b])?;
+                let how =
+                    comparison_type(&sort, &sort).map_err(|what| ExpressionError { at: tree.start, what })?;
+                self.call_node(tree, Operation::NullIf(how), nodes, sort)
             }
             (Function::IsNull, [argument]) => {
-                self.made(tree, Operation::IsNull, vec![self.any(argument)?], count)
+                self.call_node(tree, Operation::IsNull, vec![self.bind_null_test_operand(argument)?], count)
             }
             (Function::Greatest | Function::Least, list) => {
-                let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
+                let (nodes, sort) = self.bind_same_type(tree, &list.iter().collect::<Vec<_>>())?;
                 let how = match sort {
-                    Sort::Double => How::Double,
-                    ref exact if exact.is_exact() => How::Exact,
+                    OperandType::Double => ComparisonType::Double,
+                    ref exact if exact.is_exact() => ComparisonType::Exact,
                     _ => return Self::fail(tree, "GREATEST and LEAST support numbers only".to_owned()),
                 };
                 let side = if function == Function::Least { Ordering::Less } else { Ordering::Greater };
-                self.made(tree, Operation::Extreme(side, how), nodes, sort)
+                self.call_node(tree, Operation::Extreme(side, how), nodes, sort)
             }
             (Function::Part(part), [argument]) => {
-                let (node, sort) = self.node(argument)?;
-                let day = matches!(part, Part::Year | Part::Month | Part::Day);
+                let (node, sort) = self.bind_node(argument)?;
+                let day = matches!(part, TemporalPart::Year | TemporalPart::Month | TemporalPart::Day);
                 let part = match sort {
-                    Sort::Date if day => part,
-                    Sort::DateTime(_) => part,
-                    Sort::Time(_) if part == Part::Hour => Part::HourOfTime,
-                    Sort::Time(_) if !day => part,
+                    OperandType::Date if day => part,
+                    OperandType::DateTime(_) => part,
+                    OperandType::Time(_) if part == TemporalPart::Hour => TemporalPart::HourOfTime,
+                    OperandType::Time(_) if !day => part,
                     _ => {
                         return Self::fail(
                             argument,
@@ -102,22 +110,30 @@ impl Binder<'_> {
                         );
                     }
                 };
-                self.made(tree, Operation::Part(part), vec![node], Sort::Exact)
+                self.call_node(tree, Operation::Part(part), vec![node], OperandType::Exact)
             }
-            (Function::Date, [argument]) => match self.node(argument)? {
-                (node, Sort::DateTime(_)) => self.made(tree, Operation::Date, vec![node], Sort::Date),
+            (Function::Date, [argument]) => match self.bind_node(argument)? {
+                (node, OperandType::DateTime(_)) => {
+                    self.call_node(tree, Operation::Date, vec![node], OperandType::Date)
+                }
                 _ => Self::fail(argument, "the argument of DATE() must be a DATETIME".to_owned()),
             },
-            (_, [argument, rest @ ..]) => self.text_call(tree, function, argument, rest),
+            (_, [argument, rest @ ..]) => self.bind_string_function(tree, function, argument, rest),
             (_, []) => Self::fail(tree, "an argument is missing".to_owned()),
         }
     }
 
     /// Binds a function that changes the case of a string, trims it or extracts a substring.
-    fn text_call(&self, tree: &Tree, function: Function, argument: &Tree, rest: &[Tree]) -> Bound {
-        let (node, sort, coding) = self.string(argument)?;
-        let text = matches!(sort, Sort::Text { .. });
-        let numbers = rest.iter().map(|t| self.whole(t)).collect::<Result<Vec<_>, _>>()?;
+    fn bind_string_function(
+        &self,
+        tree: &SyntaxNode,
+        function: Function,
+        argument: &SyntaxNode,
+        rest: &[SyntaxNode],
+    ) -> BindResult {
+        let (node, sort, coding) = self.bind_string(argument)?;
+        let text = matches!(sort, OperandType::Text { .. });
+        let numbers = rest.iter().map(|t| self.integer_literal(t)).collect::<Result<Vec<_>, _>>()?;
         let what = match (function, numbers.as_slice()) {
             (Function::Lower | Function::Upper, []) if text => {
                 Operation::Case { upper: function == Function::Upper, coding }
@@ -126,11 +142,11 @@ impl Binder<'_> {
                 left: function != Function::TrimRight,
                 right: function != Function::TrimLeft,
             },
-            (Function::Left, [length]) => Operation::Slice { coding, from: 0, length: Some(*length) },
-            (Function::Right, [length]) => Operation::Last { coding, length: *length },
+            (Function::Left, [length]) => Operation::Substring { coding, from: 0, length: Some(*length) },
+            (Function::Right, [length]) => Operation::Right { coding, length: *length },
             // Positions start at 1, and position 0 yields an empty string.
-            (Function::Substring, [0, ..]) => Operation::Slice { coding, from: 0, length: Some(0) },
-            (Function::Substring, [from, length @ ..]) => Operation::Slice {
+            (Function::Substring, [0, ..]) => Operation::Substring { coding, from: 0, length: Some(0) },
+            (Function::Substring, [from, length @ ..]) => Operation::Substring {
                 coding,
                 from: if *from > 0 { from - 1 } else { *from },
                 length: length.first().copied(),
@@ -143,21 +159,21 @@ impl Binder<'_> {
             }
         };
         // A substring of a BINARY value is not padded.
-        let sort = if text { sort } else { Sort::Bytes(0) };
-        self.made(tree, what, vec![node], sort)
+        let sort = if text { sort } else { OperandType::Bytes(0) };
+        self.call_node(tree, what, vec![node], sort)
     }
 
     /// Binds a string argument and returns its encoding. ENUM columns are rejected.
-    fn string(&self, tree: &Tree) -> Result<(Node, Sort, Coding), ExpressionError> {
-        let (node, sort) = self.node(tree)?;
+    fn bind_string(&self, tree: &SyntaxNode) -> Result<(Node, OperandType, CharEncoding), ExpressionError> {
+        let (node, sort) = self.bind_node(tree)?;
         let coding = match &sort {
-            Sort::Text { collation, .. } => collation.coding(),
-            Sort::Bytes(_) => Some(Coding::Bytes),
+            OperandType::Text { collation, .. } => collation.coding(),
+            OperandType::Bytes(_) => Some(CharEncoding::Bytes),
             _ => None,
         };
         let member = matches!(&node, Node::Column { labels, .. } if !labels.is_empty());
         match coding {
-            Some(coding @ (Coding::Utf8 | Coding::Latin1 | Coding::Bytes)) if !member => {
+            Some(coding @ (CharEncoding::Utf8 | CharEncoding::Latin1 | CharEncoding::Bytes)) if !member => {
                 Ok((node, sort, coding))
             }
             _ => Self::fail(tree, "the function is not supported for this type or character set".to_owned()),
@@ -165,9 +181,9 @@ impl Binder<'_> {
     }
 
     /// Returns the value of an argument that must be an integer literal.
-    fn whole(&self, tree: &Tree) -> Result<i64, ExpressionError> {
+    fn integer_literal(&self, tree: &SyntaxNode) -> Result<i64, ExpressionError> {
         match &tree.kind {
-            Kind::Number(text) if text.len() <= 10 => match text.parse() {
+            SyntaxKind::Number(text) if text.len() <= 10 => match text.parse() {
                 Ok(n) => Ok(n),
                 Err(_) => Self::fail(tree, "only an integer literal is supported here".to_owned()),
             },
@@ -175,13 +191,13 @@ impl Binder<'_> {
         }
     }
 
-    fn concat(&self, tree: &Tree, list: &[Tree]) -> Bound {
-        for item in list.iter().filter(|t| !matches!(t.kind, Kind::Text(_))) {
-            if let (_, Sort::Bytes(_), _) = self.string(item)? {
+    fn bind_concat(&self, tree: &SyntaxNode, list: &[SyntaxNode]) -> BindResult {
+        for item in list.iter().filter(|t| !matches!(t.kind, SyntaxKind::Text(_))) {
+            if let (_, OperandType::Bytes(_), _) = self.bind_string(item)? {
                 return Self::fail(item, "CONCAT supports text only, not binary strings".to_owned());
             }
         }
-        let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
-        self.made(tree, Operation::Concat, nodes, sort)
+        let (nodes, sort) = self.bind_same_type(tree, &list.iter().collect::<Vec<_>>())?;
+        self.call_node(tree, Operation::Concat, nodes, sort)
     }
 }

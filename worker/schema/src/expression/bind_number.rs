@@ -1,34 +1,34 @@
 //! Binds arithmetic expressions.
-use super::arithmetic::Form;
-use super::bind::{Binder, Bound};
+use super::arithmetic::NumericType;
+use super::bind::{BindResult, Binder};
 use super::node::Node;
-use super::operand::Sort;
+use super::operand::OperandType;
 use super::operation::Operation;
 use super::scalar::Scalar;
-use super::tree::{Arithmetic, Kind, Tree};
+use super::tree::{ArithmeticOp, SyntaxKind, SyntaxNode};
 
 /// The maximum precision of exact arithmetic.
-const MOST_DIGITS: u32 = 38;
+const MAX_EXACT_DIGITS: u32 = 38;
 /// The maximum scale of a DECIMAL.
-pub(super) const MOST_SCALE: u32 = 30;
+pub(super) const MAX_SCALE: u32 = 30;
 /// The servers may treat a longer integer literal as unsigned or as DECIMAL.
-pub(super) const LONGEST_INT: usize = 18;
+pub(super) const MAX_INTEGER_LITERAL_DIGITS: usize = 18;
 
 impl Binder<'_> {
     /// Binds an arithmetic operand. The resulting type is `Int`, `Decimal` or `Double`.
-    pub(super) fn number(&self, tree: &Tree) -> Bound {
-        let (node, sort) = self.node(tree)?;
+    pub(super) fn bind_number(&self, tree: &SyntaxNode) -> BindResult {
+        let (node, sort) = self.bind_node(tree)?;
         let sort = match (&sort, &tree.kind) {
-            (Sort::Int { .. } | Sort::Decimal { .. } | Sort::Double, _) => sort,
-            (Sort::Number(_), Kind::Bool(_)) => Sort::Int { unsigned: false, digits: 1 },
-            (Sort::Number(_), Kind::Number(text)) => {
+            (OperandType::Int { .. } | OperandType::Decimal { .. } | OperandType::Double, _) => sort,
+            (OperandType::Number(_), SyntaxKind::Bool(_)) => OperandType::Int { unsigned: false, digits: 1 },
+            (OperandType::Number(_), SyntaxKind::Number(text)) => {
                 let digits = text.trim_start_matches('-');
                 match digits.split_once('.') {
                     Some((whole, scale)) => {
-                        Sort::Decimal { whole: whole.len() as u32, scale: scale.len() as u32 }
+                        OperandType::Decimal { whole: whole.len() as u32, scale: scale.len() as u32 }
                     }
-                    None if digits.len() <= LONGEST_INT => {
-                        Sort::Int { unsigned: false, digits: digits.len() as u32 }
+                    None if digits.len() <= MAX_INTEGER_LITERAL_DIGITS => {
+                        OperandType::Int { unsigned: false, digits: digits.len() as u32 }
                     }
                     None => {
                         return Self::fail(
@@ -42,7 +42,7 @@ impl Binder<'_> {
                 let what = format!(
                     "arithmetic on `{}` is not supported: it is not numeric, or its exact type on the \
                      source is unknown",
-                    self.part(tree)
+                    self.source_text(tree)
                 );
                 return Self::fail(tree, what);
             }
@@ -51,25 +51,33 @@ impl Binder<'_> {
     }
 
     /// Binds a binary arithmetic operation and determines the type in which the source computes it.
-    pub(super) fn arithmetic(&self, tree: &Tree, what: Arithmetic, left: &Tree, right: &Tree) -> Bound {
-        let ((a, one), (b, two)) = (self.number(left)?, self.number(right)?);
+    pub(super) fn bind_arithmetic(
+        &self,
+        tree: &SyntaxNode,
+        what: ArithmeticOp,
+        left: &SyntaxNode,
+        right: &SyntaxNode,
+    ) -> BindResult {
+        let ((a, one), (b, two)) = (self.bind_number(left)?, self.bind_number(right)?);
         let (form, sort) = match (&one, &two) {
-            (Sort::Int { unsigned: first, .. }, Sort::Int { unsigned: second, .. }) => {
-                let unsigned = *first || *second && what != Arithmetic::Remainder;
-                (Form::Int { unsigned }, Sort::Int { unsigned, digits: 20 })
+            (OperandType::Int { unsigned: first, .. }, OperandType::Int { unsigned: second, .. }) => {
+                let unsigned = *first || *second && what != ArithmeticOp::Remainder;
+                (NumericType::Int { unsigned }, OperandType::Int { unsigned, digits: 20 })
             }
-            (_, _) if what == Arithmetic::Divide => {
+            (_, _) if what == ArithmeticOp::Divide => {
                 return Self::fail(tree, "DIV supports integers only".to_owned());
             }
-            (Sort::Double, _) | (_, Sort::Double) => (Form::Double, Sort::Double),
+            (OperandType::Double, _) | (_, OperandType::Double) => (NumericType::Double, OperandType::Double),
             _ => {
-                let ((whole, scale), (other_whole, other_scale)) = (widths(&one), widths(&two));
+                let ((whole, scale), (other_whole, other_scale)) = (digit_counts(&one), digit_counts(&two));
                 let both = scale.max(other_scale);
                 let (whole, scale, scales) = match what {
-                    Arithmetic::Multiply => (whole + other_whole, scale + other_scale, [scale, other_scale]),
+                    ArithmeticOp::Multiply => {
+                        (whole + other_whole, scale + other_scale, [scale, other_scale])
+                    }
                     _ => (whole.max(other_whole) + 1, both, [both; 2]),
                 };
-                if whole + scale > MOST_DIGITS || scale > MOST_SCALE {
+                if whole + scale > MAX_EXACT_DIGITS || scale > MAX_SCALE {
                     let what = format!(
                         "the result may have {} digits, including {scale} decimal places",
                         whole + scale
@@ -77,35 +85,40 @@ impl Binder<'_> {
                     return Self::fail(
                         tree,
                         format!(
-                            "{what}; at most {MOST_DIGITS} digits and {MOST_SCALE} decimal places are supported"
+                            "{what}; at most {MAX_EXACT_DIGITS} digits and {MAX_SCALE} decimal places are supported"
                         ),
                     );
                 }
-                (Form::Decimal { scales: scales.map(|s| s as usize) }, Sort::Decimal { whole, scale })
+                (
+                    NumericType::Decimal { scales: scales.map(|s| s as usize) },
+                    OperandType::Decimal { whole, scale },
+                )
             }
         };
-        self.made(tree, Operation::Arithmetic(what, form), vec![a, b], sort)
+        self.call_node(tree, Operation::Arithmetic(what, form), vec![a, b], sort)
     }
 
     /// Binds `-x` as `0 - x`, except that an integer result is always signed.
-    pub(super) fn minus(&self, tree: &Tree, operand: &Tree) -> Bound {
-        let (node, sort) = self.number(operand)?;
+    pub(super) fn bind_negation(&self, tree: &SyntaxNode, operand: &SyntaxNode) -> BindResult {
+        let (node, sort) = self.bind_number(operand)?;
         let (form, sort) = match sort {
-            Sort::Int { .. } => (Form::Int { unsigned: false }, Sort::Int { unsigned: false, digits: 20 }),
-            other => (form(&other), other),
+            OperandType::Int { .. } => {
+                (NumericType::Int { unsigned: false }, OperandType::Int { unsigned: false, digits: 20 })
+            }
+            other => (numeric_type(&other), other),
         };
         let zero = Node::Literal(Scalar::Int(0));
-        self.made(tree, Operation::Arithmetic(Arithmetic::Subtract, form), vec![zero, node], sort)
+        self.call_node(tree, Operation::Arithmetic(ArithmeticOp::Subtract, form), vec![zero, node], sort)
     }
 
     /// Binds the argument of FLOOR, CEIL or ROUND, and rejects a type with too many digits.
-    pub(super) fn rounds(&self, tree: &Tree) -> Bound {
-        let (node, sort) = self.number(tree)?;
-        let (whole, scale) = widths(&sort);
-        if whole + scale > MOST_DIGITS {
+    pub(super) fn bind_rounding_operand(&self, tree: &SyntaxNode) -> BindResult {
+        let (node, sort) = self.bind_number(tree)?;
+        let (whole, scale) = digit_counts(&sort);
+        if whole + scale > MAX_EXACT_DIGITS {
             return Self::fail(
                 tree,
-                format!("a number of more than {MOST_DIGITS} digits is not supported here"),
+                format!("a number of more than {MAX_EXACT_DIGITS} digits is not supported here"),
             );
         }
         Ok((node, sort))
@@ -113,19 +126,19 @@ impl Binder<'_> {
 }
 
 /// Returns the number of digits of a type before and after the decimal point.
-fn widths(sort: &Sort) -> (u32, u32) {
+fn digit_counts(sort: &OperandType) -> (u32, u32) {
     match sort {
-        Sort::Int { digits, .. } => (*digits, 0),
-        Sort::Decimal { whole, scale } => (*whole, *scale),
+        OperandType::Int { digits, .. } => (*digits, 0),
+        OperandType::Decimal { whole, scale } => (*whole, *scale),
         _ => (0, 0),
     }
 }
 
 /// Returns the numeric type in which the servers compute with an operand of this type.
-pub(super) fn form(sort: &Sort) -> Form {
+pub(super) fn numeric_type(sort: &OperandType) -> NumericType {
     match sort {
-        Sort::Int { unsigned, .. } => Form::Int { unsigned: *unsigned },
-        Sort::Decimal { scale, .. } => Form::Decimal { scales: [*scale as usize; 2] },
-        _ => Form::Double,
+        OperandType::Int { unsigned, .. } => NumericType::Int { unsigned: *unsigned },
+        OperandType::Decimal { scale, .. } => NumericType::Decimal { scales: [*scale as usize; 2] },
+        _ => NumericType::Double,
     }
 }

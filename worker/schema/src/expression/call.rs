@@ -1,64 +1,65 @@
 //! Evaluates functions and arithmetic for one row.
-use crate::collation::Coding;
+use crate::collation::CharEncoding;
 use crate::row::RowImage;
 
-use super::arithmetic::{Rounding, absolute, compute, rounded};
+use super::arithmetic::{Rounding, absolute, compute, round_exact};
 use super::error::EvaluationError;
 use super::node::Call;
 use super::operation::Operation;
-use super::scalar::{DAMAGED, Scalar};
-use super::temporal::{day, part};
+use super::scalar::{Scalar, TYPE_MISMATCH};
+use super::temporal::{extract_part, truncate_to_date};
 
-const NO_TEXT: &str = "the value is not valid in the column's character set";
-const LETTER: &str = "the value contains a letter whose case conversion on the source is not known exactly";
+const INVALID_TEXT: &str = "the value is not valid in the column's character set";
+const UNKNOWN_CASE_MAPPING: &str =
+    "the value contains a letter whose case conversion on the source is not known exactly";
 const ZERO_DATE: &str = "the result of DATE() for a zero day or month depends on the source's sql_mode";
 
 impl Call {
-    pub fn value<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
+    pub fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         let inexact = |why| EvaluationError { part: self.part.clone(), why };
-        match (&self.what, self.list.as_slice()) {
+        match (&self.operation, self.arguments.as_slice()) {
             // Like the servers, evaluate only the arguments that are needed.
             (Operation::If, [test, yes, no]) => {
-                if test.truth(row)? == Some(true) { yes } else { no }.value(row)
+                if test.evaluate_condition(row)? == Some(true) { yes } else { no }.evaluate(row)
             }
-            (Operation::First, list) => {
+            (Operation::Coalesce, list) => {
                 for item in list {
-                    let value = item.value(row)?;
+                    let value = item.evaluate(row)?;
                     if value != Scalar::Null {
                         return Ok(value);
                     }
                 }
                 Ok(Scalar::Null)
             }
-            (Operation::IsNull, [of]) => Ok(Scalar::Int((of.value(row)? == Scalar::Null).into())),
+            (Operation::IsNull, [of]) => Ok(Scalar::Int((of.evaluate(row)? == Scalar::Null).into())),
             (Operation::NullIf(how), [a, b]) => {
-                let (a, b) = (a.value(row)?, b.value(row)?);
+                let (a, b) = (a.evaluate(row)?, b.evaluate(row)?);
                 let equal = a != Scalar::Null && b != Scalar::Null && a.equal(&b, *how).map_err(inexact)?;
                 Ok(if equal { Scalar::Null } else { a })
             }
             (what, list) => {
                 let mut values = Vec::with_capacity(list.len());
                 for item in list {
-                    match item.value(row)? {
+                    match item.evaluate(row)? {
                         Scalar::Null => return Ok(Scalar::Null),
                         value => values.push(value),
                     }
                 }
-                of_values(what, values).map_err(inexact)
+                apply_operation(what, values).map_err(inexact)
             }
         }
     }
 }
 
 /// Applies a function or operator to arguments that are all non-NULL.
-fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar<'v>, &'static str> {
+fn apply_operation<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar<'v>, &'static str> {
     let bytes = |value: &Scalar<'v>| match value {
         Scalar::Bytes(bytes) => Ok(bytes.clone()),
-        _ => Err(DAMAGED),
+        _ => Err(TYPE_MISMATCH),
     };
     let packed = |value: &Scalar<'v>| match value {
         Scalar::Packed(n) => Ok(*n),
-        _ => Err(DAMAGED),
+        _ => Err(TYPE_MISMATCH),
     };
     match (what, values.as_slice()) {
         (Operation::Arithmetic(what, form), [a, b]) => compute(*what, *form, a, b),
@@ -66,13 +67,15 @@ fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar
         (Operation::Rounded(how), [Scalar::Double(x)]) => match how {
             Rounding::Down => Ok(Scalar::Double(x.floor())),
             Rounding::Up => Ok(Scalar::Double(x.ceil())),
-            Rounding::Nearest(_) => Err(DAMAGED),
+            Rounding::Nearest(_) => Err(TYPE_MISMATCH),
         },
-        (Operation::Rounded(how), [argument]) => rounded(*how, argument),
-        (Operation::Bytes, [argument]) => count(bytes(argument)?.len()),
-        (Operation::Characters(coding), [argument]) => count(ends(*coding, &bytes(argument)?)?.len() - 1),
+        (Operation::Rounded(how), [argument]) => round_exact(*how, argument),
+        (Operation::ByteLength, [argument]) => length_to_scalar(bytes(argument)?.len()),
+        (Operation::CharLength(coding), [argument]) => {
+            length_to_scalar(char_boundaries(*coding, &bytes(argument)?)?.len() - 1)
+        }
         (Operation::Case { upper, coding }, [argument]) => {
-            Ok(Scalar::Bytes(cased(*upper, *coding, &bytes(argument)?)?.into()))
+            Ok(Scalar::Bytes(convert_case(*upper, *coding, &bytes(argument)?)?.into()))
         }
         (Operation::Trim { left, right }, [argument]) => {
             let bytes = bytes(argument)?;
@@ -85,19 +88,19 @@ fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar
             }
             Ok(Scalar::Bytes(kept.to_vec().into()))
         }
-        (Operation::Slice { coding, from, length }, [argument]) => {
+        (Operation::Substring { coding, from, length }, [argument]) => {
             let bytes = bytes(argument)?;
-            let ends = ends(*coding, &bytes)?;
-            let all = i64::try_from(ends.len() - 1).map_err(|_| DAMAGED)?;
+            let ends = char_boundaries(*coding, &bytes)?;
+            let all = i64::try_from(ends.len() - 1).map_err(|_| TYPE_MISMATCH)?;
             let from = if *from < 0 { all + from } else { *from };
             let to = length.map_or(all, |l| from.saturating_add(l.max(0)).min(all));
-            slice(&bytes, &ends, from, to)
+            substring(&bytes, &ends, from, to)
         }
-        (Operation::Last { coding, length }, [argument]) => {
+        (Operation::Right { coding, length }, [argument]) => {
             let bytes = bytes(argument)?;
-            let ends = ends(*coding, &bytes)?;
-            let all = i64::try_from(ends.len() - 1).map_err(|_| DAMAGED)?;
-            slice(&bytes, &ends, (all - (*length).max(0)).max(0), all)
+            let ends = char_boundaries(*coding, &bytes)?;
+            let all = i64::try_from(ends.len() - 1).map_err(|_| TYPE_MISMATCH)?;
+            substring(&bytes, &ends, (all - (*length).max(0)).max(0), all)
         }
         (Operation::Concat, list) => {
             let parts = list.iter().map(bytes).collect::<Result<Vec<_>, _>>()?;
@@ -112,21 +115,25 @@ fn of_values<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar
             }
             Ok(values.swap_remove(best))
         }
-        (Operation::Part(which), [argument]) => Ok(Scalar::Int(part(packed(argument)?, *which).into())),
-        (Operation::Date, [argument]) => day(packed(argument)?).map(Scalar::Packed).ok_or(ZERO_DATE),
-        _ => Err(DAMAGED),
+        (Operation::Part(which), [argument]) => {
+            Ok(Scalar::Int(extract_part(packed(argument)?, *which).into()))
+        }
+        (Operation::Date, [argument]) => {
+            truncate_to_date(packed(argument)?).map(Scalar::Packed).ok_or(ZERO_DATE)
+        }
+        _ => Err(TYPE_MISMATCH),
     }
 }
 
-fn count(n: usize) -> Result<Scalar<'static>, &'static str> {
-    i128::try_from(n).map(Scalar::Int).map_err(|_| DAMAGED)
+fn length_to_scalar(n: usize) -> Result<Scalar<'static>, &'static str> {
+    i128::try_from(n).map(Scalar::Int).map_err(|_| TYPE_MISMATCH)
 }
 
 /// Returns the byte offset of every character, followed by the length of the string.
-fn ends(coding: Coding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
+fn char_boundaries(coding: CharEncoding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
     let mut ends: Vec<usize> = match coding {
-        Coding::Utf8 => {
-            let text = std::str::from_utf8(bytes).map_err(|_| NO_TEXT)?;
+        CharEncoding::Utf8 => {
+            let text = std::str::from_utf8(bytes).map_err(|_| INVALID_TEXT)?;
             text.char_indices().map(|(at, _)| at).collect()
         }
         _ => (0..bytes.len()).collect(),
@@ -137,7 +144,7 @@ fn ends(coding: Coding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
 
 /// Returns the characters `from..to` of a string with the character boundaries `ends`. The result is empty if
 /// the range is out of bounds.
-fn slice(bytes: &[u8], ends: &[usize], from: i64, to: i64) -> Result<Scalar<'static>, &'static str> {
+fn substring(bytes: &[u8], ends: &[usize], from: i64, to: i64) -> Result<Scalar<'static>, &'static str> {
     let at = |n: i64| usize::try_from(n).ok().and_then(|n| ends.get(n)).copied();
     match (at(from), at(to)) {
         (Some(from), Some(to)) if from < to => Ok(Scalar::Bytes(bytes[from..to].to_vec().into())),
@@ -147,14 +154,14 @@ fn slice(bytes: &[u8], ends: &[usize], from: i64, to: i64) -> Result<Scalar<'sta
 
 /// Converts a string to upper or lower case. Fails for cased letters outside ASCII and Latin-1, for which the
 /// servers' tables differ.
-fn cased(upper: bool, coding: Coding, bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
+fn convert_case(upper: bool, coding: CharEncoding, bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
     if bytes.is_ascii() {
         return Ok(if upper { bytes.to_ascii_uppercase() } else { bytes.to_ascii_lowercase() });
     }
-    if coding != Coding::Utf8 {
-        return Err(LETTER);
+    if coding != CharEncoding::Utf8 {
+        return Err(UNKNOWN_CASE_MAPPING);
     }
-    let text = std::str::from_utf8(bytes).map_err(|_| NO_TEXT)?;
+    let text = std::str::from_utf8(bytes).map_err(|_| INVALID_TEXT)?;
     let mut kept = String::with_capacity(text.len());
     for c in text.chars() {
         let caseless = c.to_lowercase().eq(std::iter::once(c)) && c.to_uppercase().eq(std::iter::once(c));
@@ -163,7 +170,7 @@ fn cased(upper: bool, coding: Coding, bytes: &[u8]) -> Result<Vec<u8>, &'static 
             () if caseless => kept.push(c),
             () if known && upper => kept.extend(c.to_uppercase()),
             () if known => kept.extend(c.to_lowercase()),
-            () => return Err(LETTER),
+            () => return Err(UNKNOWN_CASE_MAPPING),
         }
     }
     Ok(kept.into_bytes())

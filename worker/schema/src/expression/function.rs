@@ -17,7 +17,7 @@ pub(super) enum Function {
     Absolute,
     If,
     /// `COALESCE` and `IFNULL`.
-    First,
+    Coalesce,
     NullIf,
     IsNull,
     Greatest,
@@ -26,13 +26,13 @@ pub(super) enum Function {
     Ceiling,
     Round,
     Remainder,
-    Part(Part),
+    Part(TemporalPart),
     Date,
 }
 
 /// A part of a date or time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum TemporalPart {
     Year,
     Month,
     Day,
@@ -44,18 +44,18 @@ pub(super) enum Part {
 }
 
 /// Functions whose result depends on the time or the session.
-const CHANGING: &str = "RAND NOW SYSDATE CURDATE CURTIME CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP LOCALTIME LOCALTIMESTAMP \
+const NONDETERMINISTIC_FUNCTIONS: &str = "RAND NOW SYSDATE CURDATE CURTIME CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP LOCALTIME LOCALTIMESTAMP \
      UTC_DATE UTC_TIME UTC_TIMESTAMP UNIX_TIMESTAMP UUID UUID_SHORT CONNECTION_ID USER CURRENT_USER SESSION_USER SYSTEM_USER \
      CURRENT_ROLE DATABASE SCHEMA VERSION LAST_INSERT_ID ROW_COUNT FOUND_ROWS SLEEP GET_LOCK RANDOM_BYTES";
 
 /// Returns whether the result of the function `name` depends on the time or the session.
-pub(super) fn changes(name: &str) -> bool {
-    CHANGING.split(' ').any(|word| word.eq_ignore_ascii_case(name))
+pub(super) fn is_nondeterministic(name: &str) -> bool {
+    NONDETERMINISTIC_FUNCTIONS.split(' ').any(|word| word.eq_ignore_ascii_case(name))
 }
 
 /// Returns `Some(true)` for CURDATE and its synonyms, `Some(false)` for NOW and its synonyms, and `None` for
 /// other names.
-pub(super) fn now(name: &str, has_parentheses: bool) -> Option<bool> {
+pub(super) fn current_time_is_date_only(name: &str, has_parentheses: bool) -> Option<bool> {
     match name.to_ascii_uppercase().as_str() {
         "CURRENT_TIMESTAMP" | "LOCALTIME" | "LOCALTIMESTAMP" => Some(false),
         "CURRENT_DATE" => Some(true),
@@ -67,7 +67,7 @@ pub(super) fn now(name: &str, has_parentheses: bool) -> Option<bool> {
 
 impl Function {
     /// Looks up a function, ignoring case, and returns it with its minimum and maximum number of arguments.
-    pub fn of(name: &str) -> Option<(Self, usize, usize)> {
+    pub fn from_name(name: &str) -> Option<(Self, usize, usize)> {
         Some(match name.to_ascii_uppercase().as_str() {
             "LENGTH" | "OCTET_LENGTH" => (Self::Length, 1, 1),
             "CHAR_LENGTH" | "CHARACTER_LENGTH" => (Self::CharLength, 1, 1),
@@ -82,8 +82,8 @@ impl Function {
             "CONCAT" => (Self::Concat, 1, 100),
             "ABS" => (Self::Absolute, 1, 1),
             "IF" => (Self::If, 3, 3),
-            "IFNULL" => (Self::First, 2, 2),
-            "COALESCE" => (Self::First, 1, 100),
+            "IFNULL" => (Self::Coalesce, 2, 2),
+            "COALESCE" => (Self::Coalesce, 1, 100),
             "NULLIF" => (Self::NullIf, 2, 2),
             "ISNULL" => (Self::IsNull, 1, 1),
             "GREATEST" => (Self::Greatest, 2, 100),
@@ -92,12 +92,12 @@ impl Function {
             "CEIL" | "CEILING" => (Self::Ceiling, 1, 1),
             "ROUND" => (Self::Round, 1, 2),
             "MOD" => (Self::Remainder, 2, 2),
-            "YEAR" => (Self::Part(Part::Year), 1, 1),
-            "MONTH" => (Self::Part(Part::Month), 1, 1),
-            "DAY" | "DAYOFMONTH" => (Self::Part(Part::Day), 1, 1),
-            "HOUR" => (Self::Part(Part::Hour), 1, 1),
-            "MINUTE" => (Self::Part(Part::Minute), 1, 1),
-            "SECOND" => (Self::Part(Part::Second), 1, 1),
+            "YEAR" => (Self::Part(TemporalPart::Year), 1, 1),
+            "MONTH" => (Self::Part(TemporalPart::Month), 1, 1),
+            "DAY" | "DAYOFMONTH" => (Self::Part(TemporalPart::Day), 1, 1),
+            "HOUR" => (Self::Part(TemporalPart::Hour), 1, 1),
+            "MINUTE" => (Self::Part(TemporalPart::Minute), 1, 1),
+            "SECOND" => (Self::Part(TemporalPart::Second), 1, 1),
             "DATE" => (Self::Date, 1, 1),
             _ => return None,
         })

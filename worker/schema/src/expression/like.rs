@@ -1,14 +1,14 @@
 //! Evaluates `LIKE` character by character, as both server families do: 'ß' does not match 'ss', and trailing
 //! spaces are significant.
 
-use crate::collation::Coding;
+use crate::collation::CharEncoding;
 
-use super::text::{Collation, EQUALITY};
+use super::text::{Collation, UNCERTAIN_EQUALITY};
 
-const LONGEST: usize = 1000;
+const MAX_PATTERN_CHARS: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Item {
+enum PatternItem {
     /// `%`
     Any,
     /// `_`
@@ -19,22 +19,22 @@ enum Item {
 
 /// A pattern for strings of one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Pattern {
-    items: Vec<Item>,
+pub(super) struct LikePattern {
+    items: Vec<PatternItem>,
     collation: Collation,
-    coding: Coding,
+    coding: CharEncoding,
 }
 
-impl Pattern {
+impl LikePattern {
     /// Compiles a LIKE pattern for a column with this collation. The column's character set must be able to
     /// encode `text`.
     pub fn new(text: &str, escape: char, collation: Collation) -> Result<Self, String> {
         let coding = match collation.coding() {
-            Some(coding @ (Coding::Utf8 | Coding::Latin1 | Coding::Bytes)) => coding,
+            Some(coding @ (CharEncoding::Utf8 | CharEncoding::Latin1 | CharEncoding::Bytes)) => coding,
             _ => return Err("LIKE is not supported for the column's character set".to_owned()),
         };
-        if text.chars().count() > LONGEST {
-            return Err(format!("a pattern of more than {LONGEST} characters is not supported"));
+        if text.chars().count() > MAX_PATTERN_CHARS {
+            return Err(format!("a pattern of more than {MAX_PATTERN_CHARS} characters is not supported"));
         }
         let mut items = Vec::new();
         let mut chars = text.chars();
@@ -49,21 +49,21 @@ impl Pattern {
                     }
                 },
                 '%' => {
-                    items.push(Item::Any);
+                    items.push(PatternItem::Any);
                     continue;
                 }
                 '_' => {
-                    items.push(Item::One);
+                    items.push(PatternItem::One);
                     continue;
                 }
                 c => c,
             };
-            let bytes = collation.encoded(c.encode_utf8(&mut [0; 4]));
+            let bytes = collation.encode(c.encode_utf8(&mut [0; 4]));
             let bytes = bytes.ok_or_else(|| format!("the column's character set cannot represent `{c}`"))?;
             match coding {
                 // In a binary string, every byte is a character.
-                Coding::Bytes => items.extend(bytes.into_iter().map(|b| Item::Char(vec![b]))),
-                _ => items.push(Item::Char(bytes)),
+                CharEncoding::Bytes => items.extend(bytes.into_iter().map(|b| PatternItem::Char(vec![b]))),
+                _ => items.push(PatternItem::Char(bytes)),
             }
         }
         Ok(Self { items, collation, coding })
@@ -76,7 +76,7 @@ impl Pattern {
     /// match.
     pub fn matches(&self, bytes: &[u8]) -> Result<bool, &'static str> {
         let text: Vec<&[u8]> = match self.coding {
-            Coding::Utf8 => {
+            CharEncoding::Utf8 => {
                 let text = std::str::from_utf8(bytes)
                     .map_err(|_| "the value is not valid in the column's character set")?;
                 text.char_indices().map(|(at, c)| &bytes[at..at + c.len_utf8()]).collect()
@@ -91,30 +91,30 @@ impl Pattern {
                 assume_equal
             }
         };
-        if !self.found(&text, &mut |a, b| equal(a, b, true)) {
+        if !self.matches_with(&text, &mut |a, b| equal(a, b, true)) {
             return Ok(false);
         }
-        if uncertainty.get().is_none() || self.found(&text, &mut |a, b| equal(a, b, false)) {
+        if uncertainty.get().is_none() || self.matches_with(&text, &mut |a, b| equal(a, b, false)) {
             return Ok(true);
         }
-        Err(uncertainty.get().unwrap_or(EQUALITY))
+        Err(uncertainty.get().unwrap_or(UNCERTAIN_EQUALITY))
     }
 
     /// Matches the characters in `text` against the pattern, comparing them with `equal`. The part between
     /// two `%` is matched at its earliest position, which leaves the most text for the rest.
-    fn found(&self, text: &[&[u8]], equal: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> bool {
+    fn matches_with(&self, text: &[&[u8]], equal: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> bool {
         let (mut at, mut item) = (0, 0);
         // The index of the last `%`, and the end of the text that it has consumed.
         let mut back: Option<(usize, usize)> = None;
         while at < text.len() {
             let step = match self.items.get(item) {
-                Some(Item::Any) => {
+                Some(PatternItem::Any) => {
                     back = Some((item, at));
                     item += 1;
                     continue;
                 }
-                Some(Item::One) => true,
-                Some(Item::Char(bytes)) => equal(text[at], bytes),
+                Some(PatternItem::One) => true,
+                Some(PatternItem::Char(bytes)) => equal(text[at], bytes),
                 None => false,
             };
             match (step, &mut back) {
@@ -130,6 +130,6 @@ impl Pattern {
                 (false, None) => return false,
             }
         }
-        self.items.iter().skip(item).all(|i| *i == Item::Any)
+        self.items.iter().skip(item).all(|i| *i == PatternItem::Any)
     }
 }

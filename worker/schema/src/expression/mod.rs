@@ -6,9 +6,9 @@
 
 mod arithmetic;
 mod bind;
-mod bind_alike;
 mod bind_call;
 mod bind_number;
+mod bind_same_type;
 mod call;
 mod error;
 mod function;
@@ -42,7 +42,7 @@ pub const SUPPORTED_EXPRESSIONS: &str = "columns, numbers, strings, NULL, TRUE, 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Expression {
     text: String,
-    tree: tree::Tree,
+    tree: tree::SyntaxNode,
 }
 
 impl Expression {

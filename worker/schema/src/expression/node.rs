@@ -5,12 +5,12 @@ use std::sync::Arc;
 use crate::row::RowImage;
 
 use super::error::EvaluationError;
-use super::like::Pattern;
+use super::like::LikePattern;
 use super::now::{Clock, Now};
-use super::operand::{How, Sort};
+use super::operand::{ComparisonType, OperandType};
 use super::operation::Operation;
 use super::scalar::Scalar;
-use super::tree::{Is, Logic, Op};
+use super::tree::{ComparisonOp, IsTest, LogicalOp};
 
 /// A bound subexpression. The `part` fields hold its text for error messages.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub(super) enum Node {
     Column {
         index: usize,
         name: String,
-        sort: Sort,
+        sort: OperandType,
         labels: Vec<String>,
     },
     Literal(Scalar<'static>),
@@ -30,26 +30,26 @@ pub(super) enum Node {
     },
     Call(Box<Call>),
     Compare {
-        op: Op,
-        how: How,
+        op: ComparisonOp,
+        how: ComparisonType,
         sides: Box<[Node; 2]>,
         part: String,
     },
     /// `IN` with a list of literals.
     In {
         of: Box<Node>,
-        list: Vec<(How, Scalar<'static>)>,
+        list: Vec<(ComparisonType, Scalar<'static>)>,
         part: String,
     },
     Like {
         of: Box<Node>,
-        pattern: Pattern,
+        pattern: LikePattern,
         part: String,
     },
-    Logic(Logic, Box<[Node; 2]>),
+    Logic(LogicalOp, Box<[Node; 2]>),
     Not(Box<Node>),
     Is {
-        what: Is,
+        what: IsTest,
         not: bool,
         of: Box<Node>,
     },
@@ -58,13 +58,13 @@ pub(super) enum Node {
 /// A call with its arguments.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
-    pub what: Operation,
-    pub list: Vec<Node>,
+    pub operation: Operation,
+    pub arguments: Vec<Node>,
     pub part: String,
 }
 
 impl Node {
-    pub fn value<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
+    pub fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         match self {
             Node::Column { index, name, sort, labels } => {
                 let inexact = |why| EvaluationError { part: name.clone(), why };
@@ -73,17 +73,17 @@ impl Node {
                         "the row image lacks the column; set binlog_row_image=FULL on the source",
                     )),
                     // The column is only tested for NULL.
-                    Some(value) if *sort == Sort::Null => Ok(match value {
+                    Some(value) if *sort == OperandType::Null => Ok(match value {
                         dm_binlog::Value::Null => Scalar::Null,
                         _ => Scalar::Int(1),
                     }),
-                    Some(value) => Scalar::of(sort, labels, value).map_err(inexact),
+                    Some(value) => Scalar::from_value(sort, labels, value).map_err(inexact),
                 }
             }
             Node::Literal(scalar) => Ok(scalar.clone()),
-            Node::Now { now, clock, utc } => Ok(Scalar::Packed(now.value(clock, *utc))),
-            Node::Call(call) => call.value(row),
-            _ => Ok(match self.truth(row)? {
+            Node::Now { now, clock, utc } => Ok(Scalar::Packed(now.evaluate(clock, *utc))),
+            Node::Call(call) => call.evaluate(row),
+            _ => Ok(match self.evaluate_condition(row)? {
                 None => Scalar::Null,
                 Some(value) => Scalar::Int(value.into()),
             }),
@@ -91,21 +91,21 @@ impl Node {
     }
 
     /// Evaluates the node as a condition. `None` stands for NULL.
-    pub fn truth(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
+    pub fn evaluate_condition(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
         match self {
             Node::Column { .. } | Node::Literal(_) | Node::Now { .. } | Node::Call(_) => {
-                let value = self.value(row)?;
-                value.truth().map_err(|why| EvaluationError { part: "a value".to_owned(), why })
+                let value = self.evaluate(row)?;
+                value.to_bool().map_err(|why| EvaluationError { part: "a value".to_owned(), why })
             }
             Node::Compare { op, how, sides, part } => {
-                let (a, b) = (sides[0].value(row)?, sides[1].value(row)?);
+                let (a, b) = (sides[0].evaluate(row)?, sides[1].evaluate(row)?);
                 compare(*op, *how, &a, &b).map_err(|why| EvaluationError { part: part.clone(), why })
             }
             Node::In { of, list, part } => {
-                let value = of.value(row)?;
+                let value = of.evaluate(row)?;
                 let mut result = Some(false);
                 for (how, literal) in list {
-                    match compare(Op::Equal, *how, &value, literal) {
+                    match compare(ComparisonOp::Equal, *how, &value, literal) {
                         Ok(Some(true)) => return Ok(Some(true)),
                         Ok(Some(false)) => {}
                         Ok(None) => result = None,
@@ -114,7 +114,7 @@ impl Node {
                 }
                 Ok(result)
             }
-            Node::Like { of, pattern, part } => match of.value(row)? {
+            Node::Like { of, pattern, part } => match of.evaluate(row)? {
                 Scalar::Null => Ok(None),
                 Scalar::Bytes(bytes) => {
                     let found = pattern.matches(&bytes);
@@ -122,13 +122,13 @@ impl Node {
                 }
                 _ => Err(EvaluationError { part: part.clone(), why: "the value is not a string" }),
             },
-            Node::Logic(logic, sides) => logic_of(*logic, &sides[0], &sides[1], row),
-            Node::Not(of) => Ok(of.truth(row)?.map(|v| !v)),
+            Node::Logic(logic, sides) => evaluate_logic(*logic, &sides[0], &sides[1], row),
+            Node::Not(of) => Ok(of.evaluate_condition(row)?.map(|v| !v)),
             Node::Is { what, not, of } => {
                 let is = match what {
-                    Is::Null => of.value(row)? == Scalar::Null,
-                    Is::True => of.truth(row)? == Some(true),
-                    Is::False => of.truth(row)? == Some(false),
+                    IsTest::Null => of.evaluate(row)? == Scalar::Null,
+                    IsTest::True => of.evaluate_condition(row)? == Some(true),
+                    IsTest::False => of.evaluate_condition(row)? == Some(false),
                 };
                 Ok(Some(is != *not))
             }
@@ -137,40 +137,45 @@ impl Node {
 }
 
 /// Applies a comparison operator to two values. `None` stands for NULL.
-fn compare(op: Op, how: How, a: &Scalar<'_>, b: &Scalar<'_>) -> Result<Option<bool>, &'static str> {
+fn compare(
+    op: ComparisonOp,
+    how: ComparisonType,
+    a: &Scalar<'_>,
+    b: &Scalar<'_>,
+) -> Result<Option<bool>, &'static str> {
     if *a == Scalar::Null || *b == Scalar::Null {
-        return Ok((op == Op::NullSafe).then_some(a == b));
+        return Ok((op == ComparisonOp::NullSafe).then_some(a == b));
     }
     Ok(Some(match op {
-        Op::Equal | Op::NullSafe => a.equal(b, how)?,
-        Op::NotEqual => !a.equal(b, how)?,
-        Op::Less => a.order(b, how)? == Ordering::Less,
-        Op::LessEqual => a.order(b, how)? != Ordering::Greater,
-        Op::Greater => a.order(b, how)? == Ordering::Greater,
-        Op::GreaterEqual => a.order(b, how)? != Ordering::Less,
+        ComparisonOp::Equal | ComparisonOp::NullSafe => a.equal(b, how)?,
+        ComparisonOp::NotEqual => !a.equal(b, how)?,
+        ComparisonOp::Less => a.order(b, how)? == Ordering::Less,
+        ComparisonOp::LessEqual => a.order(b, how)? != Ordering::Greater,
+        ComparisonOp::Greater => a.order(b, how)? == Ordering::Greater,
+        ComparisonOp::GreaterEqual => a.order(b, how)? != Ordering::Less,
     }))
 }
 
 /// Evaluates AND, OR or XOR. If one operand determines the result, an error in the other is ignored.
-fn logic_of(
-    logic: Logic,
+fn evaluate_logic(
+    logic: LogicalOp,
     left: &Node,
     right: &Node,
     row: RowImage<'_, '_>,
 ) -> Result<Option<bool>, EvaluationError> {
     let decisive_value = match logic {
-        Logic::And => Some(false),
-        Logic::Or => Some(true),
-        Logic::Xor => None,
+        LogicalOp::And => Some(false),
+        LogicalOp::Or => Some(true),
+        LogicalOp::Xor => None,
     };
-    let (a, b) = (left.truth(row), right.truth(row));
-    if logic != Logic::Xor && (a == Ok(decisive_value) || b == Ok(decisive_value)) {
+    let (a, b) = (left.evaluate_condition(row), right.evaluate_condition(row));
+    if logic != LogicalOp::Xor && (a == Ok(decisive_value) || b == Ok(decisive_value)) {
         return Ok(decisive_value);
     }
     Ok(match (logic, a?, b?) {
         (_, None, _) | (_, _, None) => None,
-        (Logic::And, Some(a), Some(b)) => Some(a && b),
-        (Logic::Or, Some(a), Some(b)) => Some(a || b),
-        (Logic::Xor, Some(a), Some(b)) => Some(a != b),
+        (LogicalOp::And, Some(a), Some(b)) => Some(a && b),
+        (LogicalOp::Or, Some(a), Some(b)) => Some(a || b),
+        (LogicalOp::Xor, Some(a), Some(b)) => Some(a != b),
     })
 }

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use chrono::{DateTime, Datelike, Months, Timelike, Utc};
 
-use super::temporal::packed;
+use super::temporal::pack;
 
 const DAY: i64 = 86_400;
 /// About 190,000 years: far beyond MySQL's dates, and within the range of `chrono` and of a packed DATETIME.
@@ -20,15 +20,15 @@ pub(super) struct Clock {
 
 /// A unit of `INTERVAL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(super) enum IntervalUnit {
     /// A unit of this many seconds.
     Seconds(i64),
     /// A unit of this many months.
     Months(i64),
 }
 
-impl Unit {
-    pub fn of(name: &str) -> Option<Self> {
+impl IntervalUnit {
+    pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
             "SECOND" => Self::Seconds(1),
             "MINUTE" => Self::Seconds(60),
@@ -47,8 +47,8 @@ impl Unit {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Now {
     /// Whether the time of day is dropped, as by `CURDATE()`.
-    pub day: bool,
-    pub shifts: Vec<(i64, Unit)>,
+    pub date_only: bool,
+    pub intervals: Vec<(i64, IntervalUnit)>,
     /// The byte offset of the call in the expression.
     pub start: usize,
     pub end: usize,
@@ -64,27 +64,27 @@ impl Clock {
 impl Now {
     /// Returns the clock's time plus the intervals as a packed DATETIME, in UTC if `utc` is set and in local
     /// time otherwise.
-    pub fn value(&self, clock: &Clock, utc: bool) -> i64 {
+    pub fn evaluate(&self, clock: &Clock, utc: bool) -> i64 {
         let utc_offset = if utc { 0 } else { clock.utc_offset.load(Ordering::Relaxed) };
         let mut seconds = clock.utc.load(Ordering::Relaxed) + utc_offset;
-        if self.day {
+        if self.date_only {
             seconds -= seconds.rem_euclid(DAY);
         }
-        for &(amount, unit) in &self.shifts {
+        for &(amount, unit) in &self.intervals {
             seconds = match unit {
-                Unit::Seconds(size) => seconds.saturating_add(amount.saturating_mul(size)),
-                Unit::Months(size) => add_months(seconds, amount.saturating_mul(size)),
+                IntervalUnit::Seconds(size) => seconds.saturating_add(amount.saturating_mul(size)),
+                IntervalUnit::Months(size) => add_months(seconds, amount.saturating_mul(size)),
             };
         }
-        moment_of(seconds, 0)
+        pack_timestamp(seconds, 0)
     }
 }
 
 /// Converts a Unix timestamp to a packed DATETIME.
-pub(super) fn moment_of(seconds: i64, micros: i64) -> i64 {
+pub(super) fn pack_timestamp(seconds: i64, micros: i64) -> i64 {
     let time = clamped_datetime(seconds);
     let date = [time.year().into(), time.month().into(), time.day().into()];
-    packed(date, [time.hour(), time.minute(), time.second()].map(i64::from), micros)
+    pack(date, [time.hour(), time.minute(), time.second()].map(i64::from), micros)
 }
 
 /// Adds months to a Unix timestamp, within MySQL's years 0 to 9999. A day that the resulting month lacks
@@ -117,8 +117,8 @@ mod tests {
     fn huge_intervals_saturate() {
         assert_eq!(add_months(0, i64::MAX), midnight([9999, 12, 1]));
         assert_eq!(add_months(0, i64::MIN), midnight([0, 1, 1]));
-        assert!(moment_of(i64::MAX, 0) > packed([9999, 12, 31], [23, 59, 59], 999_999));
-        assert!(moment_of(i64::MIN, 0) < packed([0; 3], [0; 3], 0));
+        assert!(pack_timestamp(i64::MAX, 0) > pack([9999, 12, 31], [23, 59, 59], 999_999));
+        assert!(pack_timestamp(i64::MIN, 0) < pack([0; 3], [0; 3], 0));
     }
 
     #[test]
@@ -132,7 +132,7 @@ mod tests {
             (47_540, [2100, 2, 28]),
             (47_541, [2100, 3, 1]),
         ] {
-            assert_eq!((moment_of(days * DAY, 0), midnight(date)), (packed(date, [0; 3], 0), days * DAY));
+            assert_eq!((pack_timestamp(days * DAY, 0), midnight(date)), (pack(date, [0; 3], 0), days * DAY));
         }
         let leap = 19_782 * DAY + 5;
         assert_eq!(add_months(leap, 12), midnight([2025, 2, 28]) + 5);

@@ -1,24 +1,24 @@
 //! The operations to which functions and operators are bound.
 use std::cmp::Ordering;
 
-use crate::collation::Coding;
+use crate::collation::CharEncoding;
 
-use super::arithmetic::{Form, Rounding};
-use super::function::Part;
-use super::operand::How;
-use super::tree::Arithmetic;
+use super::arithmetic::{NumericType, Rounding};
+use super::function::TemporalPart;
+use super::operand::ComparisonType;
+use super::tree::ArithmeticOp;
 
 /// An operation on the values of a call's arguments.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Operation {
-    Arithmetic(Arithmetic, Form),
-    Absolute(Form),
+    Arithmetic(ArithmeticOp, NumericType),
+    Absolute(NumericType),
     Rounded(Rounding),
-    Bytes,
-    Characters(Coding),
+    ByteLength,
+    CharLength(CharEncoding),
     Case {
         upper: bool,
-        coding: Coding,
+        coding: CharEncoding,
     },
     Trim {
         left: bool,
@@ -26,24 +26,24 @@ pub(super) enum Operation {
     },
     /// At most `length` characters from the zero-based position `from`, which counts from the end if
     /// negative.
-    Slice {
-        coding: Coding,
+    Substring {
+        coding: CharEncoding,
         from: i64,
         length: Option<i64>,
     },
     /// The last `length` characters.
-    Last {
-        coding: Coding,
+    Right {
+        coding: CharEncoding,
         length: i64,
     },
     Concat,
     If,
     /// The first argument that is not NULL.
-    First,
-    NullIf(How),
+    Coalesce,
+    NullIf(ComparisonType),
     IsNull,
     /// LEAST or GREATEST, depending on the ordering.
-    Extreme(Ordering, How),
-    Part(Part),
+    Extreme(Ordering, ComparisonType),
+    Part(TemporalPart),
     Date,
 }

@@ -4,38 +4,38 @@ use crate::sql_mode::SqlMode;
 
 use super::error::ExpressionError;
 use super::function;
-use super::tree::{Is, Kind, Logic, Op, Tree};
+use super::tree::{ComparisonOp, IsTest, LogicalOp, SyntaxKind, SyntaxNode};
 
 /// Keywords that are not accepted as unquoted column names.
-const NO_COLUMNS: &str = "AND OR XOR NOT IN BETWEEN IS LIKE REGEXP RLIKE DIV MOD CASE WHEN THEN ELSE BINARY INTERVAL \
+const RESERVED_WORDS: &str = "AND OR XOR NOT IN BETWEEN IS LIKE REGEXP RLIKE DIV MOD CASE WHEN THEN ELSE BINARY INTERVAL \
      EXISTS COLLATE MATCH ESCAPE CURRENT_DATE CURRENT_TIME CURRENT_TIMESTAMP CURRENT_USER \
      CURRENT_ROLE LOCALTIME LOCALTIMESTAMP UTC_DATE UTC_TIME UTC_TIMESTAMP ROW DEFAULT VALUES SELECT \
      ANY ALL SOME UNKNOWN CAST CONVERT IF";
 /// The maximum nesting depth of parentheses and NOT.
-const DEEPEST: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// The maximum number of operators and function calls in an expression.
-const MOST_OPERATORS: usize = 1000;
+const MAX_OPERATORS: usize = 1000;
 
 /// Parses an expression, which must extend to the end of `text`.
-pub(super) fn parse(text: &str) -> Result<Tree, ExpressionError> {
+pub(super) fn parse(text: &str) -> Result<SyntaxNode, ExpressionError> {
     let tokens = tokenize(text, SqlMode::default())
         .map_err(|e| ExpressionError { at: e.offset, what: e.what.to_owned() })?;
-    let mut parser = Parser { c: Cursor::new(&tokens), tokens: &tokens, depth: 0, operators: 0 };
-    let tree = parser.or()?;
-    match parser.c.peek() {
+    let mut parser = Parser { cursor: Cursor::new(&tokens), tokens: &tokens, depth: 0, operators: 0 };
+    let tree = parser.parse_or()?;
+    match parser.cursor.peek() {
         None => Ok(tree),
         Some(token) => Err(parser.unexpected(token)),
     }
 }
 
 pub(super) struct Parser<'t, 'a> {
-    pub(super) c: Cursor<'t, 'a>,
+    pub(super) cursor: Cursor<'t, 'a>,
     tokens: &'t [Token<'a>],
     depth: usize,
     operators: usize,
 }
 
-pub(super) type Parsed = Result<Tree, ExpressionError>;
+pub(super) type Parsed = Result<SyntaxNode, ExpressionError>;
 
 impl Parser<'_, '_> {
     fn unexpected(&self, token: &Token<'_>) -> ExpressionError {
@@ -43,116 +43,116 @@ impl Parser<'_, '_> {
     }
 
     fn missing(&self, what: &str) -> ExpressionError {
-        ExpressionError { at: self.c.offset(), what: format!("{what} is missing") }
+        ExpressionError { at: self.cursor.offset(), what: format!("{what} is missing") }
     }
 
     /// Builds a syntax node that spans from byte `start` to the last consumed token.
-    pub(super) fn tree(&self, kind: Kind, start: usize) -> Tree {
-        let last = self.c.index().checked_sub(1).and_then(|i| self.tokens.get(i));
-        Tree { kind, start, end: last.map_or(start, |t| t.end) }
+    pub(super) fn finish_node(&self, kind: SyntaxKind, start: usize) -> SyntaxNode {
+        let last = self.cursor.index().checked_sub(1).and_then(|i| self.tokens.get(i));
+        SyntaxNode { kind, start, end: last.map_or(start, |t| t.end) }
     }
 
     /// Consumes an operator of two adjacent characters, and returns whether it was present.
-    fn two(&mut self, first: char, second: char) -> bool {
-        let adjacent = match (self.c.peek(), self.c.peek_at(1)) {
+    fn eat_punct_pair(&mut self, first: char, second: char) -> bool {
+        let adjacent = match (self.cursor.peek(), self.cursor.peek_at(1)) {
             (Some(a), Some(b)) => a.is_punct(first) && b.is_punct(second) && a.end == b.start,
             _ => false,
         };
         if adjacent {
-            self.c.go_to(self.c.index() + 2);
+            self.cursor.seek(self.cursor.index() + 2);
         }
         adjacent
     }
 
     /// Parses a complete subexpression, starting with OR, which has the lowest precedence.
-    pub(super) fn or(&mut self) -> Parsed {
+    pub(super) fn parse_or(&mut self) -> Parsed {
         self.depth += 1;
-        if self.depth > DEEPEST {
+        if self.depth > MAX_DEPTH {
             return Err(ExpressionError {
-                at: self.c.offset(),
-                what: format!("more than {DEEPEST} levels of parentheses and NOT are not supported"),
+                at: self.cursor.offset(),
+                what: format!("more than {MAX_DEPTH} levels of parentheses and NOT are not supported"),
             });
         }
-        let mut left = self.xor()?;
-        while self.c.eat_word("OR") || self.two('|', '|') {
-            let right = self.xor()?;
-            left = self.logic(Logic::Or, left, right)?;
+        let mut left = self.parse_xor()?;
+        while self.cursor.eat_word("OR") || self.eat_punct_pair('|', '|') {
+            let right = self.parse_xor()?;
+            left = self.logic_node(LogicalOp::Or, left, right)?;
         }
         self.depth -= 1;
         Ok(left)
     }
 
-    fn logic(&mut self, logic: Logic, left: Tree, right: Tree) -> Parsed {
-        self.count()?;
+    fn logic_node(&mut self, logic: LogicalOp, left: SyntaxNode, right: SyntaxNode) -> Parsed {
+        self.count_operator()?;
         let start = left.start;
-        Ok(self.tree(Kind::Logic(logic, Box::new(left), Box::new(right)), start))
+        Ok(self.finish_node(SyntaxKind::Logic(logic, Box::new(left), Box::new(right)), start))
     }
 
     /// Counts one operator, and fails if the expression has too many.
-    pub(super) fn count(&mut self) -> Result<(), ExpressionError> {
+    pub(super) fn count_operator(&mut self) -> Result<(), ExpressionError> {
         self.operators += 1;
-        if self.operators <= MOST_OPERATORS {
+        if self.operators <= MAX_OPERATORS {
             return Ok(());
         }
-        let what = format!("more than {MOST_OPERATORS} operators are not supported; use IN");
-        Err(ExpressionError { at: self.c.offset(), what })
+        let what = format!("more than {MAX_OPERATORS} operators are not supported; use IN");
+        Err(ExpressionError { at: self.cursor.offset(), what })
     }
 
-    fn xor(&mut self) -> Parsed {
-        let mut left = self.and()?;
-        while self.c.eat_word("XOR") {
-            let right = self.and()?;
-            left = self.logic(Logic::Xor, left, right)?;
+    fn parse_xor(&mut self) -> Parsed {
+        let mut left = self.parse_and()?;
+        while self.cursor.eat_word("XOR") {
+            let right = self.parse_and()?;
+            left = self.logic_node(LogicalOp::Xor, left, right)?;
         }
         Ok(left)
     }
 
-    fn and(&mut self) -> Parsed {
-        let mut left = self.not()?;
-        while self.c.eat_word("AND") || self.two('&', '&') {
-            let right = self.not()?;
-            left = self.logic(Logic::And, left, right)?;
+    fn parse_and(&mut self) -> Parsed {
+        let mut left = self.parse_not()?;
+        while self.cursor.eat_word("AND") || self.eat_punct_pair('&', '&') {
+            let right = self.parse_not()?;
+            left = self.logic_node(LogicalOp::And, left, right)?;
         }
         Ok(left)
     }
 
     /// Parses a comparison with any number of leading `NOT`s. Unlike `!`, `NOT` has a lower precedence than a
     /// comparison.
-    fn not(&mut self) -> Parsed {
-        let start = self.c.offset();
+    fn parse_not(&mut self) -> Parsed {
+        let start = self.cursor.offset();
         let mut nots = 0;
-        while self.c.eat_word("NOT") {
+        while self.cursor.eat_word("NOT") {
             nots += 1;
         }
-        if nots > DEEPEST {
+        if nots > MAX_DEPTH {
             return Err(ExpressionError { at: start, what: "too many consecutive NOT operators".to_owned() });
         }
-        let mut tree = self.comparison()?;
+        let mut tree = self.parse_comparison()?;
         for _ in 0..nots {
-            tree = self.tree(Kind::Not(Box::new(tree)), start);
+            tree = self.finish_node(SyntaxKind::Not(Box::new(tree)), start);
         }
         Ok(tree)
     }
 
-    fn comparison(&mut self) -> Parsed {
-        let mut left = self.predicate()?;
+    fn parse_comparison(&mut self) -> Parsed {
+        let mut left = self.parse_predicate()?;
         loop {
             let start = left.start;
-            if let Some(op) = self.op() {
-                let right = self.predicate()?;
-                self.count()?;
-                left = self.tree(Kind::Compare(op, Box::new(left), Box::new(right)), start);
-            } else if self.c.eat_word("IS") {
-                self.count()?;
-                let not = self.c.eat_word("NOT");
+            if let Some(op) = self.eat_comparison_operator() {
+                let right = self.parse_predicate()?;
+                self.count_operator()?;
+                left = self.finish_node(SyntaxKind::Compare(op, Box::new(left), Box::new(right)), start);
+            } else if self.cursor.eat_word("IS") {
+                self.count_operator()?;
+                let not = self.cursor.eat_word("NOT");
                 let what = match () {
-                    () if self.c.eat_word("NULL") || self.c.eat_word("UNKNOWN") => Is::Null,
-                    () if self.c.eat_word("TRUE") => Is::True,
-                    () if self.c.eat_word("FALSE") => Is::False,
+                    () if self.cursor.eat_word("NULL") || self.cursor.eat_word("UNKNOWN") => IsTest::Null,
+                    () if self.cursor.eat_word("TRUE") => IsTest::True,
+                    () if self.cursor.eat_word("FALSE") => IsTest::False,
                     () => return Err(self.missing("NULL, TRUE or FALSE")),
                 };
-                left = self.tree(Kind::Is { what, not, of: Box::new(left) }, start);
-                if what != Is::Null {
+                left = self.finish_node(SyntaxKind::Is { what, not, of: Box::new(left) }, start);
+                if what != IsTest::Null {
                     return Ok(left);
                 }
             } else {
@@ -161,71 +161,75 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn op(&mut self) -> Option<Op> {
+    fn eat_comparison_operator(&mut self) -> Option<ComparisonOp> {
         let third = |c: &Cursor<'_, '_>| matches!((c.peek_at(1), c.peek_at(2)), (Some(b), Some(t)) if t.is_punct('>') && t.start == b.end);
-        if self.c.is_punct('<') && third(&self.c) && self.two('<', '=') {
-            self.c.take();
-            return Some(Op::NullSafe);
+        if self.cursor.is_punct('<') && third(&self.cursor) && self.eat_punct_pair('<', '=') {
+            self.cursor.take();
+            return Some(ComparisonOp::NullSafe);
         }
         Some(match () {
-            () if self.two('<', '=') => Op::LessEqual,
-            () if self.two('<', '>') || self.two('!', '=') => Op::NotEqual,
-            () if self.two('>', '=') => Op::GreaterEqual,
+            () if self.eat_punct_pair('<', '=') => ComparisonOp::LessEqual,
+            () if self.eat_punct_pair('<', '>') || self.eat_punct_pair('!', '=') => ComparisonOp::NotEqual,
+            () if self.eat_punct_pair('>', '=') => ComparisonOp::GreaterEqual,
             // Shifts are not comparisons.
-            () if self.c.is_punct('<') && !self.next_is('<') && self.c.eat_punct('<') => Op::Less,
-            () if self.c.is_punct('>') && !self.next_is('>') && self.c.eat_punct('>') => Op::Greater,
-            () if self.c.eat_punct('=') => Op::Equal,
+            () if self.cursor.is_punct('<') && !self.second_token_is('<') && self.cursor.eat_punct('<') => {
+                ComparisonOp::Less
+            }
+            () if self.cursor.is_punct('>') && !self.second_token_is('>') && self.cursor.eat_punct('>') => {
+                ComparisonOp::Greater
+            }
+            () if self.cursor.eat_punct('=') => ComparisonOp::Equal,
             () => return None,
         })
     }
 
-    fn next_is(&self, c: char) -> bool {
-        self.c.peek_at(1).is_some_and(|t| t.is_punct(c))
+    fn second_token_is(&self, c: char) -> bool {
+        self.cursor.peek_at(1).is_some_and(|t| t.is_punct(c))
     }
 
     /// Parses an arithmetic expression with an optional `[NOT] IN`, `LIKE` or `BETWEEN`.
-    fn predicate(&mut self) -> Parsed {
-        let of = self.sum()?;
+    fn parse_predicate(&mut self) -> Parsed {
+        let of = self.parse_sum()?;
         let start = of.start;
-        let not = self.c.is_word("NOT")
+        let not = self.cursor.is_word("NOT")
             && self
-                .c
+                .cursor
                 .peek_at(1)
                 .is_some_and(|t| t.is_word("IN") || t.is_word("BETWEEN") || t.is_word("LIKE"))
-            && self.c.eat_word("NOT");
+            && self.cursor.eat_word("NOT");
         let of = Box::new(of);
-        if self.c.eat_word("IN") {
-            if !self.c.eat_punct('(') {
+        if self.cursor.eat_word("IN") {
+            if !self.cursor.eat_punct('(') {
                 return Err(self.missing("`(`"));
             }
-            let mut list = vec![self.operand()?];
-            while self.c.eat_punct(',') {
-                list.push(self.operand()?);
+            let mut list = vec![self.parse_operand()?];
+            while self.cursor.eat_punct(',') {
+                list.push(self.parse_operand()?);
             }
-            self.close()?;
-            return Ok(self.tree(Kind::In { not, of, list }, start));
+            self.expect_closing_paren()?;
+            return Ok(self.finish_node(SyntaxKind::In { not, of, list }, start));
         }
-        if self.c.eat_word("LIKE") {
-            self.count()?;
-            let pattern = self.pattern()?;
-            let escape = if self.c.eat_word("ESCAPE") { self.escape()? } else { '\\' };
-            return Ok(self.tree(Kind::Like { not, of, pattern, escape }, start));
+        if self.cursor.eat_word("LIKE") {
+            self.count_operator()?;
+            let pattern = self.parse_pattern()?;
+            let escape = if self.cursor.eat_word("ESCAPE") { self.parse_escape()? } else { '\\' };
+            return Ok(self.finish_node(SyntaxKind::Like { not, of, pattern, escape }, start));
         }
-        if self.c.eat_word("BETWEEN") {
-            let low = Box::new(self.sum()?);
-            if !self.c.eat_word("AND") {
+        if self.cursor.eat_word("BETWEEN") {
+            let low = Box::new(self.parse_sum()?);
+            if !self.cursor.eat_word("AND") {
                 return Err(self.missing("AND"));
             }
-            let high = Box::new(self.sum()?);
-            return Ok(self.tree(Kind::Between { not, of, low, high }, start));
+            let high = Box::new(self.parse_sum()?);
+            return Ok(self.finish_node(SyntaxKind::Between { not, of, low, high }, start));
         }
         Ok(*of)
     }
 
     /// Parses the string literal after LIKE or ESCAPE.
-    fn pattern(&mut self) -> Result<String, ExpressionError> {
-        match self.operand()? {
-            Tree { kind: Kind::Text(text), .. } => Ok(text),
+    fn parse_pattern(&mut self) -> Result<String, ExpressionError> {
+        match self.parse_operand()? {
+            SyntaxNode { kind: SyntaxKind::Text(text), .. } => Ok(text),
             other => Err(ExpressionError {
                 at: other.start,
                 what: "LIKE and ESCAPE require a string literal".to_owned(),
@@ -235,9 +239,9 @@ impl Parser<'_, '_> {
 
     /// Parses the ESCAPE character, which must not be a wildcard. An empty string is rejected because the
     /// servers treat it differently.
-    fn escape(&mut self) -> Result<char, ExpressionError> {
-        let at = self.c.offset();
-        let text = self.pattern()?;
+    fn parse_escape(&mut self) -> Result<char, ExpressionError> {
+        let at = self.cursor.offset();
+        let text = self.parse_pattern()?;
         let mut chars = text.chars();
         match (chars.next(), chars.next()) {
             (Some(c), None) if c.is_ascii() && !matches!(c, '%' | '_') => Ok(c),
@@ -248,67 +252,71 @@ impl Parser<'_, '_> {
         }
     }
 
-    pub(super) fn close(&mut self) -> Result<(), ExpressionError> {
-        match self.c.peek() {
-            _ if self.c.eat_punct(')') => Ok(()),
+    pub(super) fn expect_closing_paren(&mut self) -> Result<(), ExpressionError> {
+        match self.cursor.peek() {
+            _ if self.cursor.eat_punct(')') => Ok(()),
             Some(token) => Err(self.unexpected(token)),
             None => Err(self.missing("`)`")),
         }
     }
 
     /// Parses a column, a literal, a function call, a unary operation or a parenthesised expression.
-    pub(super) fn operand(&mut self) -> Parsed {
-        let Some(token) = self.c.take() else { return Err(self.missing("a column or literal")) };
+    pub(super) fn parse_operand(&mut self) -> Parsed {
+        let Some(token) = self.cursor.take() else { return Err(self.missing("a column or literal")) };
         let start = token.start;
         let kind = match token.kind {
             TokenKind::Punct('(') => {
-                let inner = self.or()?;
-                self.close()?;
+                let inner = self.parse_or()?;
+                self.expect_closing_paren()?;
                 inner.kind
             }
             TokenKind::Punct('!') => {
                 self.depth += 1;
-                if self.depth > DEEPEST {
+                if self.depth > MAX_DEPTH {
                     return Err(self.unexpected(token));
                 }
-                let of = self.operand()?;
+                let of = self.parse_operand()?;
                 self.depth -= 1;
-                Kind::Not(Box::new(of))
+                SyntaxKind::Not(Box::new(of))
             }
-            TokenKind::Punct('-') => match self.c.peek() {
+            TokenKind::Punct('-') => match self.cursor.peek() {
                 Some(number) if number.kind == TokenKind::Number => {
                     let number = format!("-{}", number.text);
-                    self.c.take();
-                    Kind::Number(number)
+                    self.cursor.take();
+                    SyntaxKind::Number(number)
                 }
-                Some(_) if self.depth < DEEPEST => {
+                Some(_) if self.depth < MAX_DEPTH => {
                     self.depth += 1;
-                    let of = self.operand()?;
+                    let of = self.parse_operand()?;
                     self.depth -= 1;
-                    Kind::Minus(Box::new(of))
+                    SyntaxKind::Minus(Box::new(of))
                 }
                 _ => return Err(self.unexpected(token)),
             },
-            TokenKind::Number => Kind::Number(token.text.to_owned()),
+            TokenKind::Number => SyntaxKind::Number(token.text.to_owned()),
             TokenKind::Str { .. } if token.text.starts_with(['\'', '"']) => {
-                Kind::Text(token.string_value().unwrap_or_default().into_owned())
+                SyntaxKind::Text(token.string_value().unwrap_or_default().into_owned())
             }
-            TokenKind::Word if token.is_word("NULL") => Kind::Null,
-            TokenKind::Word if token.is_word("TRUE") => Kind::Bool(true),
-            TokenKind::Word if token.is_word("FALSE") => Kind::Bool(false),
-            TokenKind::Word if function::now(token.text, self.c.is_punct('(')).is_some() => {
-                self.now(token)?
+            TokenKind::Word if token.is_word("NULL") => SyntaxKind::Null,
+            TokenKind::Word if token.is_word("TRUE") => SyntaxKind::Bool(true),
+            TokenKind::Word if token.is_word("FALSE") => SyntaxKind::Bool(false),
+            TokenKind::Word
+                if function::current_time_is_date_only(token.text, self.cursor.is_punct('(')).is_some() =>
+            {
+                self.parse_now(token)?
             }
-            TokenKind::Word if self.c.is_punct('(') => self.call(token)?,
-            TokenKind::Word if function::changes(token.text) => return Err(Self::changing(token)),
-            TokenKind::Word if NO_COLUMNS.split(' ').any(|w| token.is_word(w)) => {
+            TokenKind::Word if self.cursor.is_punct('(') => self.parse_call(token)?,
+            TokenKind::Word if function::is_nondeterministic(token.text) => {
+                return Err(Self::nondeterministic_error(token));
+            }
+            TokenKind::Word if RESERVED_WORDS.split(' ').any(|w| token.is_word(w)) => {
                 return Err(self.unexpected(token));
             }
             TokenKind::Word | TokenKind::QuotedIdent => {
-                Kind::Column(token.identifier().unwrap_or_default().into_owned())
+                SyntaxKind::Column(token.identifier().unwrap_or_default().into_owned())
             }
             _ => return Err(self.unexpected(token)),
         };
-        Ok(self.tree(kind, start))
+        Ok(self.finish_node(kind, start))
     }
 }

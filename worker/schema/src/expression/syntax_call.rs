@@ -3,76 +3,76 @@ use crate::lex::Token;
 
 use super::error::ExpressionError;
 use super::function::{self, Function};
-use super::now::{Now, Unit};
+use super::now::{IntervalUnit, Now};
 use super::syntax::{Parsed, Parser};
-use super::tree::{Arithmetic, Kind, Tree};
+use super::tree::{ArithmeticOp, SyntaxKind, SyntaxNode};
 
 impl Parser<'_, '_> {
-    pub(super) fn sum(&mut self) -> Parsed {
-        let mut left = self.product()?;
+    pub(super) fn parse_sum(&mut self) -> Parsed {
+        let mut left = self.parse_product()?;
         loop {
             let what = match () {
-                () if self.c.eat_punct('+') => Arithmetic::Add,
-                () if self.c.eat_punct('-') => Arithmetic::Subtract,
+                () if self.cursor.eat_punct('+') => ArithmeticOp::Add,
+                () if self.cursor.eat_punct('-') => ArithmeticOp::Subtract,
                 () => return Ok(left),
             };
-            if self.c.is_word("INTERVAL") {
-                left = self.interval(what == Arithmetic::Subtract, left)?;
+            if self.cursor.is_word("INTERVAL") {
+                left = self.parse_interval(what == ArithmeticOp::Subtract, left)?;
                 continue;
             }
-            let right = self.product()?;
-            left = self.arithmetic(what, left, right)?;
+            let right = self.parse_product()?;
+            left = self.arithmetic_node(what, left, right)?;
         }
     }
 
     /// Parses `INTERVAL n unit` after `+` or `-`, and adds it to `left`, which must be `NOW()` or
     /// `CURDATE()`.
-    fn interval(&mut self, subtract: bool, left: Tree) -> Parsed {
+    fn parse_interval(&mut self, subtract: bool, left: SyntaxNode) -> Parsed {
         let fail = |at, what: &str| ExpressionError { at, what: what.to_owned() };
-        let at = self.c.offset();
-        self.c.take();
-        self.count()?;
-        let Kind::Now(mut now) = left.kind else {
+        let at = self.cursor.offset();
+        self.cursor.take();
+        self.count_operator()?;
+        let SyntaxKind::Now(mut now) = left.kind else {
             return Err(fail(at, "an INTERVAL can only be added to NOW() or CURDATE()"));
         };
-        let amount = match self.operand()?.kind {
-            Kind::Number(text) | Kind::Text(text) => text.parse::<i32>().ok(),
+        let amount = match self.parse_operand()?.kind {
+            SyntaxKind::Number(text) | SyntaxKind::Text(text) => text.parse::<i32>().ok(),
             _ => None,
         };
         let amount = amount.ok_or_else(|| fail(at, "the value of an INTERVAL must be an integer literal"))?;
-        let unit = self.c.take().and_then(|token| Unit::of(token.text));
+        let unit = self.cursor.take().and_then(|token| IntervalUnit::from_name(token.text));
         let unit = unit.ok_or_else(|| {
             fail(
                 at,
                 "the unit of an INTERVAL must be SECOND, MINUTE, HOUR, DAY, WEEK, MONTH, QUARTER or YEAR",
             )
         })?;
-        now.shifts.push((if subtract { -i64::from(amount) } else { i64::from(amount) }, unit));
+        now.intervals.push((if subtract { -i64::from(amount) } else { i64::from(amount) }, unit));
         let start = left.start;
-        Ok(self.tree(Kind::Now(now), start))
+        Ok(self.finish_node(SyntaxKind::Now(now), start))
     }
 
     /// Parses the rest of `NOW()`, `CURDATE()` or a synonym, whose name is already consumed.
-    pub(super) fn now(&mut self, name: &Token<'_>) -> Result<Kind, ExpressionError> {
-        if self.c.eat_punct('(') {
+    pub(super) fn parse_now(&mut self, name: &Token<'_>) -> Result<SyntaxKind, ExpressionError> {
+        if self.cursor.eat_punct('(') {
             // Ignore the precision, because binlog timestamps have no fractional seconds.
-            if !self.c.is_punct(')') {
-                self.operand()?;
+            if !self.cursor.is_punct(')') {
+                self.parse_operand()?;
             }
-            self.close()?;
+            self.expect_closing_paren()?;
         }
-        let day = function::now(name.text, true) == Some(true);
-        let end = self.tree(Kind::Null, name.start).end;
-        Ok(Kind::Now(Now { day, shifts: Vec::new(), start: name.start, end }))
+        let date_only = function::current_time_is_date_only(name.text, true) == Some(true);
+        let end = self.finish_node(SyntaxKind::Null, name.start).end;
+        Ok(SyntaxKind::Now(Now { date_only, intervals: Vec::new(), start: name.start, end }))
     }
 
-    fn product(&mut self) -> Parsed {
-        let mut left = self.operand()?;
+    fn parse_product(&mut self) -> Parsed {
+        let mut left = self.parse_operand()?;
         loop {
-            let what = match self.c.peek() {
-                _ if self.c.eat_punct('*') => Arithmetic::Multiply,
-                _ if self.c.eat_punct('%') || self.c.eat_word("MOD") => Arithmetic::Remainder,
-                _ if self.c.eat_word("DIV") => Arithmetic::Divide,
+            let what = match self.cursor.peek() {
+                _ if self.cursor.eat_punct('*') => ArithmeticOp::Multiply,
+                _ if self.cursor.eat_punct('%') || self.cursor.eat_word("MOD") => ArithmeticOp::Remainder,
+                _ if self.cursor.eat_word("DIV") => ArithmeticOp::Divide,
                 Some(token) if token.is_punct('/') => {
                     let what = "`/` is not supported because the servers round its result; use DIV, or multiply the \
                      other side";
@@ -80,40 +80,40 @@ impl Parser<'_, '_> {
                 }
                 _ => return Ok(left),
             };
-            let right = self.operand()?;
-            left = self.arithmetic(what, left, right)?;
+            let right = self.parse_operand()?;
+            left = self.arithmetic_node(what, left, right)?;
         }
     }
 
-    fn arithmetic(&mut self, what: Arithmetic, left: Tree, right: Tree) -> Parsed {
-        self.count()?;
+    fn arithmetic_node(&mut self, what: ArithmeticOp, left: SyntaxNode, right: SyntaxNode) -> Parsed {
+        self.count_operator()?;
         let start = left.start;
-        Ok(self.tree(Kind::Arithmetic(what, Box::new(left), Box::new(right)), start))
+        Ok(self.finish_node(SyntaxKind::Arithmetic(what, Box::new(left), Box::new(right)), start))
     }
 
-    pub(super) fn changing(name: &Token<'_>) -> ExpressionError {
+    pub(super) fn nondeterministic_error(name: &Token<'_>) -> ExpressionError {
         let what = format!("`{}` is nondeterministic, and a filter must depend on the row alone", name.text);
         ExpressionError { at: name.start, what }
     }
 
     /// Parses the arguments of a function whose name is already consumed.
-    pub(super) fn call(&mut self, name: &Token<'_>) -> Result<Kind, ExpressionError> {
-        if function::changes(name.text) {
-            return Err(Self::changing(name));
+    pub(super) fn parse_call(&mut self, name: &Token<'_>) -> Result<SyntaxKind, ExpressionError> {
+        if function::is_nondeterministic(name.text) {
+            return Err(Self::nondeterministic_error(name));
         }
-        let Some((function, min_arguments, max_arguments)) = Function::of(name.text) else {
+        let Some((function, min_arguments, max_arguments)) = Function::from_name(name.text) else {
             let what = format!("the function `{}` is not supported", name.text);
             return Err(ExpressionError { at: name.start, what });
         };
-        self.count()?;
-        self.c.eat_punct('(');
-        let mut list = vec![self.or()?];
-        while self.c.eat_punct(',') {
-            list.push(self.or()?);
+        self.count_operator()?;
+        self.cursor.eat_punct('(');
+        let mut list = vec![self.parse_or()?];
+        while self.cursor.eat_punct(',') {
+            list.push(self.parse_or()?);
         }
-        self.close()?;
+        self.expect_closing_paren()?;
         if (min_arguments..=max_arguments).contains(&list.len()) {
-            return Ok(Kind::Call(function, list));
+            return Ok(SyntaxKind::Call(function, list));
         }
         let what = format!("`{}` with {} arguments is not supported", name.text, list.len());
         Err(ExpressionError { at: name.start, what })

@@ -2,93 +2,93 @@
 use chrono::NaiveDate;
 use dm_binlog::Value;
 
-use super::function::Part;
+use super::function::TemporalPart;
 
 /// Packs `[year, month, day]` and `[hour, minute, second]` into an integer that sorts chronologically. The
 /// result is not a duration, and can represent MySQL's zero dates.
-pub(super) fn packed(date: [i64; 3], time: [i64; 3], micros: i64) -> i64 {
+pub(super) fn pack(date: [i64; 3], time: [i64; 3], micros: i64) -> i64 {
     let days = (date[0] * 16 + date[1]) * 32 + date[2];
     ((days * 24 + time[0]) * 3600 + time[1] * 60 + time[2]) * 1_000_000 + micros
 }
 
 /// Extracts one part of a packed date or time. As on the servers, the result has no sign.
-pub(super) fn part(packed: i64, part: Part) -> i64 {
+pub(super) fn extract_part(packed: i64, part: TemporalPart) -> i64 {
     let seconds = packed.abs() / 1_000_000;
     let days = seconds / 86400;
     match part {
-        Part::Year => days / 512,
-        Part::Month => days / 32 % 16,
-        Part::Day => days % 32,
-        Part::Hour => seconds / 3600 % 24,
-        Part::HourOfTime => seconds / 3600,
-        Part::Minute => seconds / 60 % 60,
-        Part::Second => seconds % 60,
+        TemporalPart::Year => days / 512,
+        TemporalPart::Month => days / 32 % 16,
+        TemporalPart::Day => days % 32,
+        TemporalPart::Hour => seconds / 3600 % 24,
+        TemporalPart::HourOfTime => seconds / 3600,
+        TemporalPart::Minute => seconds / 60 % 60,
+        TemporalPart::Second => seconds % 60,
     }
 }
 
 /// Truncates a packed DATETIME to its date. Returns `None` if the month or day is zero.
-pub(super) fn day(packed: i64) -> Option<i64> {
-    let zero = part(packed, Part::Month) == 0 || part(packed, Part::Day) == 0;
+pub(super) fn truncate_to_date(packed: i64) -> Option<i64> {
+    let zero = extract_part(packed, TemporalPart::Month) == 0 || extract_part(packed, TemporalPart::Day) == 0;
     (!zero).then_some(packed / 86_400_000_000 * 86_400_000_000)
 }
 
 /// Packs a DATE or DATETIME value. Returns `None` for other types.
-pub(super) fn moment(value: &Value<'_>) -> Option<i64> {
+pub(super) fn pack_datetime(value: &Value<'_>) -> Option<i64> {
     match *value {
-        Value::Date { y, m, d } => Some(packed([y.into(), m.into(), d.into()], [0; 3], 0)),
+        Value::Date { y, m, d } => Some(pack([y.into(), m.into(), d.into()], [0; 3], 0)),
         Value::DateTime { y, mo, d, h, mi, s, micros, .. } => {
-            Some(packed([y.into(), mo.into(), d.into()], [h.into(), mi.into(), s.into()], micros.into()))
+            Some(pack([y.into(), mo.into(), d.into()], [h.into(), mi.into(), s.into()], micros.into()))
         }
         _ => None,
     }
 }
 
 /// Packs a TIME value. Returns `None` for other types.
-pub(super) fn time(value: &Value<'_>) -> Option<i64> {
+pub(super) fn pack_time(value: &Value<'_>) -> Option<i64> {
     let Value::Time { negative, h, m, s, micros, .. } = *value else { return None };
-    let size = packed([0; 3], [h.into(), m.into(), s.into()], micros.into());
+    let size = pack([0; 3], [h.into(), m.into(), s.into()], micros.into());
     Some(if negative { -size } else { size })
 }
 
 /// Parses and packs a valid `YYYY-MM-DD [hh:mm:ss[.f]]`. `fraction` limits the fractional digits, and `None`
 /// allows only a date.
-pub(super) fn moment_literal(text: &str, fraction: Option<u32>) -> Option<i64> {
+pub(super) fn parse_datetime_literal(text: &str, fraction: Option<u32>) -> Option<i64> {
     let (date, rest) = match text.split_once(' ') {
         Some((date, rest)) => (date, Some(rest)),
         None => (text, None),
     };
-    let [year, month, day] = numbers(date, '-', [4, 2, 2])?;
+    let [year, month, day] = parse_fixed_width_fields(date, '-', [4, 2, 2])?;
     let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?);
     if year == 0 || date.is_none() {
         return None;
     }
     let (clock, micros) = match (rest, fraction) {
         (None, _) => ([0; 3], 0),
-        (Some(rest), Some(digits)) => clock(rest, digits, 2)?,
+        (Some(rest), Some(digits)) => parse_time_fields(rest, digits, 2)?,
         (Some(_), None) => return None,
     };
-    (clock[0] < 24).then(|| packed([year, month, day], clock, micros))
+    (clock[0] < 24).then(|| pack([year, month, day], clock, micros))
 }
 
 /// Parses and packs `[-][h]hh:mm:ss[.f]` with at most `fraction` fractional digits.
-pub(super) fn time_literal(text: &str, fraction: u32) -> Option<i64> {
+pub(super) fn parse_time_literal(text: &str, fraction: u32) -> Option<i64> {
     let (negative, text) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text),
     };
     let hours = text.find(':').filter(|n| (2..=3).contains(n))?;
-    let (clock, micros) = clock(text, fraction, hours)?;
-    let size = packed([0; 3], clock, micros);
+    let (clock, micros) = parse_time_fields(text, fraction, hours)?;
+    let size = pack([0; 3], clock, micros);
     (clock[0] <= 838).then_some(if negative { -size } else { size })
 }
 
 /// Parses `hh:mm:ss[.f]` into `[hour, minute, second]` and microseconds.
-fn clock(text: &str, max_fraction_digits: u32, hour_digits: usize) -> Option<([i64; 3], i64)> {
+fn parse_time_fields(text: &str, max_fraction_digits: u32, hour_digits: usize) -> Option<([i64; 3], i64)> {
     let (whole, fraction) = match text.split_once('.') {
         Some((whole, fraction)) => (whole, Some(fraction)),
         None => (text, None),
     };
-    let clock = numbers(whole, ':', [hour_digits, 2, 2])?;
+    let clock = parse_fixed_width_fields(whole, ':', [hour_digits, 2, 2])?;
     let micros = match fraction {
         None => 0,
         Some(f)
@@ -104,7 +104,7 @@ fn clock(text: &str, max_fraction_digits: u32, hour_digits: usize) -> Option<([i
 }
 
 /// Parses three numbers with exactly the given numbers of digits.
-fn numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
+fn parse_fixed_width_fields(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
     let mut parts = text.split(separator);
     let mut all = [0; 3];
     for (to, width) in all.iter_mut().zip(widths) {
@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn only_canonical_date_and_time_literals_are_accepted() {
         let day = Value::Date { y: 2024, m: 2, d: 29 };
-        assert_eq!(moment_literal("2024-02-29", None), moment(&day));
-        assert_eq!(moment_literal("2024-02-29 00:00:00", Some(0)), moment(&day));
+        assert_eq!(parse_datetime_literal("2024-02-29", None), pack_datetime(&day));
+        assert_eq!(parse_datetime_literal("2024-02-29 00:00:00", Some(0)), pack_datetime(&day));
         for bad in [
             "2023-02-29",
             "2024-2-29",
@@ -132,12 +132,12 @@ mod tests {
             "2024-02-29T10:00:00",
             "",
         ] {
-            assert_eq!(moment_literal(bad, Some(6)), None, "{bad}");
+            assert_eq!(parse_datetime_literal(bad, Some(6)), None, "{bad}");
         }
-        assert_eq!(moment_literal("2024-02-29 00:00:00.5", Some(0)), None);
-        assert!(time_literal("-838:59:59", 0) < time_literal("-00:00:01", 0));
+        assert_eq!(parse_datetime_literal("2024-02-29 00:00:00.5", Some(0)), None);
+        assert!(parse_time_literal("-838:59:59", 0) < parse_time_literal("-00:00:01", 0));
         for bad in ["1:00:00", "839:00:00", "10:60:00", "10:00", "1000:00:00"] {
-            assert_eq!(time_literal(bad, 6), None, "{bad}");
+            assert_eq!(parse_time_literal(bad, 6), None, "{bad}");
         }
     }
 }

@@ -29,7 +29,7 @@ fn row() -> Vec<Option<Value<'static>>> {
 }
 
 fn value(text: &str) -> Result<Option<bool>, EvaluationError> {
-    Expression::parse(text).unwrap().bind(&table()).unwrap_or_else(|e| panic!("{text}: {e}")).value(&row())
+    Expression::parse(text).unwrap().bind(&table()).unwrap_or_else(|e| panic!("{text}: {e}")).evaluate(&row())
 }
 
 #[test]
@@ -95,12 +95,12 @@ fn now_is_the_moment_that_was_set() {
         ("ts < NOW() + INTERVAL '1' WEEK AND at <= NOW()", true, vec!["NOW()"]),
     ] {
         let bound = Expression::parse(text).unwrap().bind(&table).unwrap_or_else(|e| panic!("{text}: {e}"));
-        assert!(bound.asks_time());
+        assert!(bound.uses_now());
         bound.set_now(AT, 7200);
-        assert_eq!(bound.value(&row), Ok(Some(expected)), "{text}");
+        assert_eq!(bound.evaluate(&row), Ok(Some(expected)), "{text}");
         assert_eq!(bound.local_times().iter().map(|r| &text[r.clone()]).collect::<Vec<_>>(), local);
     }
-    assert!(!Expression::parse("d IS NULL").unwrap().bind(&table).unwrap().asks_time());
+    assert!(!Expression::parse("d IS NULL").unwrap().bind(&table).unwrap().uses_now());
 }
 
 /// The row holds latin1 bytes.
@@ -117,7 +117,7 @@ fn text_is_compared_in_the_columns_own_bytes() {
         ("s = '€'", false),
     ] {
         let bound = Expression::parse(text).unwrap().bind(&table).unwrap_or_else(|e| panic!("{text}: {e}"));
-        assert_eq!(bound.value(&row), Ok(Some(expected)), "{text}");
+        assert_eq!(bound.evaluate(&row), Ok(Some(expected)), "{text}");
     }
     assert!(Expression::parse("s = '中'").unwrap().bind(&table).is_err());
 }

@@ -3,7 +3,7 @@ use super::function::Function;
 use super::now::Now;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Op {
+pub(super) enum ComparisonOp {
     Equal,
     NotEqual,
     Less,
@@ -15,7 +15,7 @@ pub(super) enum Op {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Logic {
+pub(super) enum LogicalOp {
     And,
     Or,
     Xor,
@@ -23,14 +23,14 @@ pub(super) enum Logic {
 
 /// The value for which `IS` tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Is {
+pub(super) enum IsTest {
     Null,
     True,
     False,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Arithmetic {
+pub(super) enum ArithmeticOp {
     Add,
     Subtract,
     Multiply,
@@ -41,48 +41,48 @@ pub(super) enum Arithmetic {
 
 /// A subexpression and its byte range in the text.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Tree {
-    pub kind: Kind,
+pub(super) struct SyntaxNode {
+    pub kind: SyntaxKind,
     pub start: usize,
     pub end: usize,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum SyntaxKind {
     Column(String),
     /// A numeric literal as written, including its sign.
     Number(String),
     Text(String),
     Null,
     Bool(bool),
-    Arithmetic(Arithmetic, Box<Tree>, Box<Tree>),
-    Minus(Box<Tree>),
-    Call(Function, Vec<Tree>),
+    Arithmetic(ArithmeticOp, Box<SyntaxNode>, Box<SyntaxNode>),
+    Minus(Box<SyntaxNode>),
+    Call(Function, Vec<SyntaxNode>),
     Now(Now),
-    Compare(Op, Box<Tree>, Box<Tree>),
-    Logic(Logic, Box<Tree>, Box<Tree>),
-    Not(Box<Tree>),
+    Compare(ComparisonOp, Box<SyntaxNode>, Box<SyntaxNode>),
+    Logic(LogicalOp, Box<SyntaxNode>, Box<SyntaxNode>),
+    Not(Box<SyntaxNode>),
     Is {
-        what: Is,
+        what: IsTest,
         not: bool,
-        of: Box<Tree>,
+        of: Box<SyntaxNode>,
     },
     In {
         not: bool,
-        of: Box<Tree>,
-        list: Vec<Tree>,
+        of: Box<SyntaxNode>,
+        list: Vec<SyntaxNode>,
     },
     /// `LIKE` with a literal pattern.
     Like {
         not: bool,
-        of: Box<Tree>,
+        of: Box<SyntaxNode>,
         pattern: String,
         escape: char,
     },
     Between {
         not: bool,
-        of: Box<Tree>,
-        low: Box<Tree>,
-        high: Box<Tree>,
+        of: Box<SyntaxNode>,
+        low: Box<SyntaxNode>,
+        high: Box<SyntaxNode>,
     },
 }

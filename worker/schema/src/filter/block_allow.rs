@@ -70,7 +70,7 @@ impl AllowReason {
 
 /// An entry of the block-allow list that affects no existing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IdleEntry {
+pub struct UnusedEntry {
     /// The list's key in the file.
     pub list: &'static str,
     /// The position of the entry in its list.
@@ -111,7 +111,7 @@ impl BlockAllowList {
     }
 
     /// Returns whether `do-dbs` and `ignore-dbs` allow a database. Use [`BlockAllowList::allows_table`] for
-    /// its tables, and [`super::databases`] for statements on the database itself.
+    /// its tables, and [`super::target_databases`] for statements on the database itself.
     pub fn allows_schema(&self, schema: &str) -> bool {
         if is_system_schema(schema) {
             return false;
@@ -134,17 +134,17 @@ impl BlockAllowList {
     }
 
     /// Returns an example table name for each table rule that applies to a database.
-    pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
+    pub(super) fn sample_table_names(&self, schema: &str) -> impl Iterator<Item = String> {
         let lists = self.do_tables.iter().chain(&self.ignore_tables);
         lists.filter(move |(s, _)| s.matches(schema)).filter_map(|(_, table)| table.sample())
     }
 
     /// Returns the entries that affect none of these source tables.
-    pub fn idle(&self, tables: &[TableName]) -> Vec<IdleEntry> {
+    pub fn unused_entries(&self, tables: &[TableName]) -> Vec<UnusedEntry> {
         let mut idle = Vec::new();
         let mut note = |list: &'static str, index: usize, matched: bool, by: Option<&'static str>| {
             if !matched || by.is_some() {
-                idle.push(IdleEntry { list, index, overruled_by: by });
+                idle.push(UnusedEntry { list, index, overruled_by: by });
             }
         };
         let schemas =
@@ -260,7 +260,7 @@ mod tests {
         let tables =
             [TableName::new("shop", "t1"), TableName::new("log", "t2"), TableName::new("mysql", "user")];
         let found = |l: BlockAllowList| {
-            let all = l.idle(&tables).into_iter();
+            let all = l.unused_entries(&tables).into_iter();
             all.map(|e| format!("{}[{}] {}", e.list, e.index, e.overruled_by.unwrap_or("-")))
                 .collect::<Vec<_>>()
         };

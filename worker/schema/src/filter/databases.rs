@@ -7,14 +7,18 @@ use super::pattern::{FilterError, Pattern};
 use super::router::Router;
 
 /// Unrelated table names. A rule that matches all of them is assumed to match every table.
-const ANY: [&str; 4] = ["orders", "T1", "_x9_y", "zz-top"];
+const ARBITRARY_TABLE_NAMES: [&str; 4] = ["orders", "T1", "_x9_y", "zz-top"];
 
 /// Returns the target databases to which the rules route the tables of a source database. A statement on the
 /// source database applies to these. The result is empty if none of its tables is migrated.
-pub fn databases(allow: &BlockAllowList, router: &Router, schema: &str) -> Result<Vec<String>, FilterError> {
-    let mut names: BTreeSet<String> = ANY.iter().map(ToString::to_string).collect();
-    names.extend(allow.samples(schema));
-    names.extend(router.samples(schema));
+pub fn target_databases(
+    allow: &BlockAllowList,
+    router: &Router,
+    schema: &str,
+) -> Result<Vec<String>, FilterError> {
+    let mut names: BTreeSet<String> = ARBITRARY_TABLE_NAMES.iter().map(ToString::to_string).collect();
+    names.extend(allow.sample_table_names(schema));
+    names.extend(router.sample_table_names(schema));
     let (mut found, mut ambiguous) = (BTreeSet::new(), None);
     for name in names.iter().filter(|name| allow.allows_table(schema, name)) {
         match router.route(schema, name) {
@@ -30,8 +34,8 @@ pub fn databases(allow: &BlockAllowList, router: &Router, schema: &str) -> Resul
 }
 
 /// Returns whether a `table-pattern` matches every table, as `*` does.
-pub(super) fn is_about_all(pattern: &Pattern) -> bool {
-    ANY.iter().all(|name| pattern.matches(name))
+pub(super) fn matches_every_table(pattern: &Pattern) -> bool {
+    ARBITRARY_TABLE_NAMES.iter().all(|name| pattern.matches(name))
 }
 
 #[cfg(test)]
@@ -41,7 +45,13 @@ mod tests {
 
     /// Returns the target databases, or the error, as text. Table rules have the form `schema.table`, and
     /// routes `schema.table > schema`.
-    fn of(schema: &str, allow: &[&str], ignore: &[&str], routes: &[&str], case_sensitive: bool) -> String {
+    fn routed_databases(
+        schema: &str,
+        allow: &[&str],
+        ignore: &[&str],
+        routes: &[&str],
+        case_sensitive: bool,
+    ) -> String {
         let tables = |list: &[&str]| {
             list.iter()
                 .map(|entry| entry.split_once('.').unwrap())
@@ -67,7 +77,7 @@ mod tests {
             })
             .collect();
         let allow = BlockAllowList::new(&rules, case_sensitive).unwrap();
-        match databases(&allow, &Router::new(&routes, case_sensitive).unwrap(), schema) {
+        match target_databases(&allow, &Router::new(&routes, case_sensitive).unwrap(), schema) {
             Ok(found) => found.join(" "),
             Err(error) => error.to_string(),
         }
@@ -97,18 +107,20 @@ mod tests {
             ("shop_07", &[], &[], &["shop_*.* > shop"], "shop"),
         ] {
             assert_eq!(
-                of(schema, allow, ignore, routes, false),
+                routed_databases(schema, allow, ignore, routes, false),
                 want,
                 "{schema} {allow:?} {ignore:?} {routes:?}"
             );
         }
-        assert_eq!(of("A", &["a.t"], &[], &[], true), "");
-        assert_eq!(of("Zoo", &[], &[], &["zoo.* > copy"], true), "Zoo");
+        assert_eq!(routed_databases("A", &["a.t"], &[], &[], true), "");
+        assert_eq!(routed_databases("Zoo", &[], &[], &["zoo.* > copy"], true), "Zoo");
     }
 
     #[test]
     fn two_rules_for_every_table_are_an_error() {
-        assert!(of("zoo", &[], &[], &["zoo > a", "z* > b"], false).contains("more than one route"));
-        assert_eq!(of("zoo", &[], &[], &["zoo.t* > a", "zoo.*1 > b"], false), "a b zoo");
+        assert!(
+            routed_databases("zoo", &[], &[], &["zoo > a", "z* > b"], false).contains("more than one route")
+        );
+        assert_eq!(routed_databases("zoo", &[], &[], &["zoo.t* > a", "zoo.*1 > b"], false), "a b zoo");
     }
 }

@@ -2,8 +2,8 @@
 
 use regex::{RegexSet, RegexSetBuilder};
 
-use super::databases::is_about_all;
-use super::events::{COMPARED, EVENT_NAMES, EventTypes};
+use super::databases::matches_every_table;
+use super::events::{DEFINITION_DEPENDENT_EVENTS, EVENT_NAMES, EventTypes};
 use super::pattern::{FilterError, Pattern};
 use crate::ddl::DdlKind;
 
@@ -37,19 +37,19 @@ pub struct EventRule {
 
 /// The result of filtering an event. The string is the name of the deciding rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict<'a> {
+pub enum FilterDecision<'a> {
     /// The event is replicated.
     Keep,
     /// The event is not replicated.
     Skip(&'a str),
     /// The event stops the task.
-    Refuse(&'a str),
+    Reject(&'a str),
     /// The rule lists event types that depend on the table definition, which is unknown.
     Unknown(&'a str),
 }
 
 #[derive(Debug, Clone)]
-struct Compiled {
+struct CompiledRule {
     schema: Pattern,
     table: Option<Pattern>,
     sql: Option<RegexSet>,
@@ -59,7 +59,7 @@ struct Compiled {
 /// Compiled rules in their order.
 #[derive(Debug, Clone, Default)]
 pub struct EventFilter {
-    rules: Vec<Compiled>,
+    rules: Vec<CompiledRule>,
 }
 
 impl EventFilter {
@@ -80,7 +80,7 @@ impl EventFilter {
                 "" => None,
                 pattern => Some(Pattern::new(pattern, case_sensitive)?),
             };
-            Ok(Compiled {
+            Ok(CompiledRule {
                 schema: Pattern::new(&rule.schema_pattern, case_sensitive)?,
                 table,
                 sql: (!rule.sql_patterns.is_empty()).then_some(sql),
@@ -96,11 +96,11 @@ impl EventFilter {
     }
 
     /// Returns the names of the rules that match a table, or a database if `table` is empty, in order.
-    pub fn about(&self, schema: &str, table: &str) -> impl Iterator<Item = &str> {
-        self.matching(schema, table).map(|c| c.rule.name.as_str())
+    pub fn matching_rule_names(&self, schema: &str, table: &str) -> impl Iterator<Item = &str> {
+        self.matching_rules(schema, table).map(|c| c.rule.name.as_str())
     }
 
-    fn matching(&self, schema: &str, table: &str) -> impl Iterator<Item = &Compiled> {
+    fn matching_rules(&self, schema: &str, table: &str) -> impl Iterator<Item = &CompiledRule> {
         self.rules.iter().filter(move |c| {
             let tables = c.table.as_ref().is_none_or(|p| !table.is_empty() && p.matches(table));
             c.schema.matches(schema) && tables
@@ -117,14 +117,14 @@ impl EventFilter {
         table: &str,
         event: Option<&EventTypes>,
         texts: &[&str],
-    ) -> Verdict<'_> {
-        let verdict = self.matching(schema, table).find_map(|rule| rule.verdict(event, texts));
-        verdict.unwrap_or(Verdict::Keep)
+    ) -> FilterDecision<'_> {
+        let verdict = self.matching_rules(schema, table).find_map(|rule| rule.decide(event, texts));
+        verdict.unwrap_or(FilterDecision::Keep)
     }
 
     /// Decides whether a CREATE, ALTER or DROP DATABASE is replicated. A rule with a `table-pattern` also
     /// applies if it matches every table or mentions database statements.
-    pub fn decide_schema(&self, schema: &str, kind: DdlKind, texts: &[&str]) -> Verdict<'_> {
+    pub fn decide_schema(&self, schema: &str, kind: DdlKind, texts: &[&str]) -> FilterDecision<'_> {
         let event = |name| EventTypes::ddl(&[name]);
         let (event, table_event) = match kind {
             DdlKind::CreateDatabase => {
@@ -133,8 +133,10 @@ impl EventFilter {
             DdlKind::DropDatabase => (event("drop database"), Some((event("drop table"), "DROP TABLE"))),
             _ => (EventTypes::ddl(&["alter database", "modify schema charset and collation"]), None),
         };
-        for rule in self.rules.iter().filter(|rule| rule.schema.matches(schema) && rule.is_about_schemas()) {
-            let verdict = rule.verdict(Some(&event), texts);
+        for rule in
+            self.rules.iter().filter(|rule| rule.schema.matches(schema) && rule.applies_to_databases())
+        {
+            let verdict = rule.decide(Some(&event), texts);
             let table_event = table_event.as_ref().filter(|_| match rule.rule.action {
                 // A rule that allows CREATE TABLE also needs the database to be created.
                 FilterAction::Do => kind == DdlKind::CreateDatabase && verdict.is_some(),
@@ -144,40 +146,40 @@ impl EventFilter {
                 }
             });
             let verdict = match table_event {
-                Some((event, text)) => rule.verdict(Some(event), &[*text]),
+                Some((event, text)) => rule.decide(Some(event), &[*text]),
                 None => verdict,
             };
             if let Some(verdict) = verdict {
                 return verdict;
             }
         }
-        Verdict::Keep
+        FilterDecision::Keep
     }
 }
 
-impl Compiled {
+impl CompiledRule {
     /// Returns whether the rule applies to database DDL: it matches every table, or mentions `database` or
     /// `schema`.
-    fn is_about_schemas(&self) -> bool {
+    fn applies_to_databases(&self) -> bool {
         let names = |text: &String| {
             let text = text.to_lowercase();
             text.contains("database") || text.contains("schema")
         };
-        self.table.as_ref().is_none_or(is_about_all)
+        self.table.as_ref().is_none_or(matches_every_table)
             || self.rule.events.iter().chain(&self.rule.sql_patterns).any(names)
     }
 
     /// Applies the rule to a change. Returns `None` if the change passes, so that the next rule is checked.
-    fn verdict(&self, event: Option<&EventTypes>, texts: &[&str]) -> Option<Verdict<'_>> {
+    fn decide(&self, event: Option<&EventTypes>, texts: &[&str]) -> Option<FilterDecision<'_>> {
         let (rule, name) = (&self.rule, self.rule.name.as_str());
         let covered = match event {
             Some(event) => {
                 let hit = rule.events.iter().find_map(|entry| event.covered_by(entry));
                 if hit.is_none()
-                    && event.uncompared
-                    && rule.events.iter().any(|e| COMPARED.contains(&e.as_str()))
+                    && event.definitions_unknown
+                    && rule.events.iter().any(|e| DEFINITION_DEPENDENT_EVENTS.contains(&e.as_str()))
                 {
-                    return Some(Verdict::Unknown(name));
+                    return Some(FilterDecision::Unknown(name));
                 }
                 Some(hit.unwrap_or(false))
             }
@@ -191,9 +193,9 @@ impl Compiled {
         let hit = [covered, by_text].contains(&Some(true));
         let missed = [covered, by_text].contains(&Some(false));
         match rule.action {
-            FilterAction::Ignore if hit => Some(Verdict::Skip(name)),
-            FilterAction::Error if hit => Some(Verdict::Refuse(name)),
-            FilterAction::Do if missed => Some(Verdict::Skip(name)),
+            FilterAction::Ignore if hit => Some(FilterDecision::Skip(name)),
+            FilterAction::Error if hit => Some(FilterDecision::Reject(name)),
+            FilterAction::Do if missed => Some(FilterDecision::Skip(name)),
             _ => None,
         }
     }

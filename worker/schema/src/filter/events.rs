@@ -85,7 +85,7 @@ pub const NEVER: [&str; 6] = [
 ];
 
 /// Event types that can only be detected by comparing the table definitions before and after the statement.
-pub(super) const COMPARED: [&str; 9] = [
+pub(super) const DEFINITION_DEPENDENT_EVENTS: [&str; 9] = [
     "value range decrease",
     "precision decrease",
     "modify default value",
@@ -98,7 +98,7 @@ pub(super) const COMPARED: [&str; 9] = [
 ];
 
 /// The event types that `incompatible ddl changes` includes.
-const INCOMPATIBLE: &[&str] = &[
+const INCOMPATIBLE_EVENTS: &[&str] = &[
     "value range decrease",
     "precision decrease",
     "rename column",
@@ -134,17 +134,17 @@ pub struct EventTypes {
     pub(super) ddl: bool,
     names: Vec<&'static str>,
     /// Whether event types may be missing because the table definitions are unknown.
-    pub(super) uncompared: bool,
+    pub(super) definitions_unknown: bool,
 }
 
 impl EventTypes {
     /// Creates the event type of a row change: `insert`, `update` or `delete`.
     pub fn dml(name: &'static str) -> Self {
-        EventTypes { ddl: false, names: vec![name], uncompared: false }
+        EventTypes { ddl: false, names: vec![name], definitions_unknown: false }
     }
 
     pub(super) fn ddl(names: &[&'static str]) -> Self {
-        EventTypes { ddl: true, names: names.to_vec(), uncompared: false }
+        EventTypes { ddl: true, names: names.to_vec(), definitions_unknown: false }
     }
 
     fn add(&mut self, name: &'static str) {
@@ -161,7 +161,9 @@ impl EventTypes {
             "none" => Some(false),
             "all ddl" | "none ddl" => self.ddl.then_some(entry == "all ddl"),
             "all dml" | "none dml" => (!self.ddl).then_some(entry == "all dml"),
-            "incompatible ddl changes" => self.names.iter().any(|n| INCOMPATIBLE.contains(n)).then_some(true),
+            "incompatible ddl changes" => {
+                self.names.iter().any(|n| INCOMPATIBLE_EVENTS.contains(n)).then_some(true)
+            }
             "create schema" => self.covered_by("create database"),
             "drop schema" => self.covered_by("drop database"),
             "alter schema" => self.covered_by("alter database"),
@@ -178,7 +180,7 @@ impl EventTypes {
     /// Returns the event types of a statement, with one entry per clause of an ALTER TABLE. The result is
     /// empty unless the statement is table or database DDL. `models` are the table definitions before and
     /// after the statement.
-    pub fn of_statement(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
+    pub fn for_statement(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
         let one = |names: &[&'static str]| vec![EventTypes::ddl(names)];
         match part.kind {
             DdlKind::CreateDatabase => one(&["create database"]),
@@ -197,18 +199,18 @@ impl EventTypes {
                     let mut c = Cursor::new(&tokens);
                     c.eat_words(&["DROP", "INDEX"]);
                     c.eat_words(&["IF", "EXISTS"]);
-                    dropped_key(&mut event, c.eat_identifier().as_deref(), models);
+                    classify_dropped_key(&mut event, c.eat_identifier().as_deref(), models);
                 }
                 vec![event]
             }
-            DdlKind::AlterTable => alter(part.canonical(), models),
+            DdlKind::AlterTable => classify_alter_table(part.canonical(), models),
             _ => Vec::new(),
         }
     }
 }
 
 /// Returns the event types of each clause of an ALTER TABLE.
-fn alter(sql: &str, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
+fn classify_alter_table(sql: &str, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
     let unclassified = || vec![EventTypes::ddl(&["alter table"])];
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return unclassified() };
     let mut c = Cursor::new(&tokens);
@@ -223,7 +225,7 @@ fn alter(sql: &str, models: Option<(&TableModel, &TableModel)>) -> Vec<EventType
     let mut all = Vec::new();
     while !c.at_end() {
         let mut event = EventTypes::ddl(&["alter table"]);
-        specification(&mut c, &mut event, models);
+        classify_clause(&mut c, &mut event, models);
         all.push(event);
         c.skip_item();
         if !c.eat_punct(',') {
@@ -237,7 +239,11 @@ fn alter(sql: &str, models: Option<(&TableModel, &TableModel)>) -> Vec<EventType
 }
 
 /// Adds the event types of the ALTER TABLE clause at the cursor to `event`.
-fn specification(c: &mut Cursor<'_, '_>, event: &mut EventTypes, models: Option<(&TableModel, &TableModel)>) {
+fn classify_clause(
+    c: &mut Cursor<'_, '_>,
+    event: &mut EventTypes,
+    models: Option<(&TableModel, &TableModel)>,
+) {
     const INDEX: [&str; 6] = ["INDEX", "KEY", "UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"];
     const OPTIONS: [(&[&str], &str); 16] = [
         (&["TRUNCATE", "PARTITION"], "truncate table partition"),
@@ -278,7 +284,7 @@ fn specification(c: &mut Cursor<'_, '_>, event: &mut EventTypes, models: Option<
             () if c.eat_any_word(&["INDEX", "KEY"]) => {
                 event.add("drop index");
                 c.eat_words(&["IF", "EXISTS"]);
-                dropped_key(event, c.eat_identifier().as_deref(), models);
+                classify_dropped_key(event, c.eat_identifier().as_deref(), models);
             }
             () => event.add("drop column"),
         }
@@ -299,7 +305,7 @@ fn specification(c: &mut Cursor<'_, '_>, event: &mut EventTypes, models: Option<
             if old.to_lowercase() != new.to_lowercase() {
                 event.add("rename column");
             }
-            compare(event, &old, &new, models);
+            classify_column_change(event, &old, &new, models);
         }
     } else if c.eat_word("ALTER") {
         if c.is_any_word(&["INDEX", "KEY"]) {
@@ -315,30 +321,39 @@ fn specification(c: &mut Cursor<'_, '_>, event: &mut EventTypes, models: Option<
 }
 
 /// Adds `drop unique key` to `event` if the dropped index was unique.
-fn dropped_key(event: &mut EventTypes, name: Option<&str>, models: Option<(&TableModel, &TableModel)>) {
+fn classify_dropped_key(
+    event: &mut EventTypes,
+    name: Option<&str>,
+    models: Option<(&TableModel, &TableModel)>,
+) {
     match (models, name) {
         (Some((before, _)), Some(name)) => {
             if before.keys.iter().any(|k| k.unique && k.name.eq_ignore_ascii_case(name)) {
                 event.add("drop unique key");
             }
         }
-        _ => event.uncompared = true,
+        _ => event.definitions_unknown = true,
     }
 }
 
 /// Adds the event types that follow from comparing column `old` before the statement with column `new` after
 /// it.
-fn compare(event: &mut EventTypes, old: &str, new: &str, models: Option<(&TableModel, &TableModel)>) {
+fn classify_column_change(
+    event: &mut EventTypes,
+    old: &str,
+    new: &str,
+    models: Option<(&TableModel, &TableModel)>,
+) {
     let columns = models.and_then(|(before, after)| {
         let position = |m: &TableModel, n: &str| m.columns.iter().position(|c| c.is_named(n));
         let (i, j) = (position(before, old)?, position(after, new)?);
         Some((&before.columns[i], &after.columns[j], i != j && before.columns.len() == after.columns.len()))
     });
     let Some((a, b, moved)) = columns else {
-        event.uncompared = true;
+        event.definitions_unknown = true;
         return;
     };
-    if narrower(a, b) {
+    if value_range_decreases(a, b) {
         event.add("value range decrease");
     }
     let digits = |c: &Column| match c.ty.kind {
@@ -362,7 +377,7 @@ fn compare(event: &mut EventTypes, old: &str, new: &str, models: Option<(&TableM
 }
 
 /// Returns whether the type of column `a` allows a value that the type of column `b` cannot hold.
-fn narrower(a: &Column, b: &Column) -> bool {
+fn value_range_decreases(a: &Column, b: &Column) -> bool {
     use TypeKind::*;
     let rank = |kind| match kind {
         TinyInt => 1u64,

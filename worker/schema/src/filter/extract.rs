@@ -29,13 +29,13 @@ pub struct ExtractRule {
 
 /// A column of the target that the source does not have, with its value for all rows of one source table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Extracted {
+pub struct ExtractedColumn {
     /// The column's name.
     pub column: String,
     /// The concatenated capture groups.
     pub value: String,
     /// Whether the name did not match, in which case the value is empty.
-    pub missed: bool,
+    pub unmatched: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -52,17 +52,17 @@ impl Extractor {
     }
 
     /// Computes the value of the target column from the name of a source table or the source ID.
-    pub fn of(&self, table: &TableName, source: &str) -> Extracted {
+    pub fn extract(&self, table: &TableName, source: &str) -> ExtractedColumn {
         let name = match self.rule.from {
             NamePart::Table => &table.table,
             NamePart::Schema => &table.schema,
             NamePart::Source => source,
         };
         let found = self.regexp.captures(name);
-        let missed = found.is_none();
+        let unmatched = found.is_none();
         let groups = found.iter().flat_map(|groups| groups.iter().skip(1).flatten());
         let value = groups.map(|group| group.as_str()).collect();
-        Extracted { column: self.rule.column.clone(), value, missed }
+        ExtractedColumn { column: self.rule.column.clone(), value, unmatched }
     }
 }
 
@@ -74,8 +74,9 @@ mod tests {
     fn groups_of_the_first_match_are_the_value() {
         let value = |from, regexp: &str| {
             let rule = ExtractRule { from, regexp: regexp.to_owned(), column: "c".to_owned() };
-            let found = Extractor::new(&rule).unwrap().of(&TableName::new("shop_07", "T_12_a"), "mysql-3");
-            (found.value, found.missed)
+            let found =
+                Extractor::new(&rule).unwrap().extract(&TableName::new("shop_07", "T_12_a"), "mysql-3");
+            (found.value, found.unmatched)
         };
         assert_eq!(value(NamePart::Table, r"_(\d+)_(.*)"), ("12a".to_owned(), false));
         assert_eq!(value(NamePart::Schema, r"shop_(.*)"), ("07".to_owned(), false));

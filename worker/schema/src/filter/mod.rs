@@ -11,12 +11,12 @@ mod router;
 mod selection;
 
 pub use block_allow::{
-    AllowReason, BlockAllowList, BlockAllowRules, IdleEntry, TablePattern, is_system_schema,
+    AllowReason, BlockAllowList, BlockAllowRules, TablePattern, UnusedEntry, is_system_schema,
 };
-pub use databases::databases;
-pub use event_filter::{EventFilter, EventRule, FilterAction, Verdict};
+pub use databases::target_databases;
+pub use event_filter::{EventFilter, EventRule, FilterAction, FilterDecision};
 pub use events::{EVENT_NAMES, EventTypes, NEVER};
-pub use extract::{ExtractRule, Extracted, NamePart};
+pub use extract::{ExtractRule, ExtractedColumn, NamePart};
 pub use online::{OnlineNames, OnlineRole};
 pub use pattern::FilterError;
 pub use router::{RouteRule, Router};

@@ -39,12 +39,12 @@ pub enum FilterError {
 /// One compiled pattern: `~regex`, or a name with `*`, `?` and `[a-z]`, `[!a-z]`.
 #[derive(Debug, Clone)]
 pub(super) struct Pattern {
-    kind: Kind,
+    kind: PatternKind,
     case_sensitive: bool,
 }
 
 #[derive(Debug, Clone)]
-enum Kind {
+enum PatternKind {
     Exact(String),
     Regex(Regex),
 }
@@ -60,19 +60,19 @@ impl Pattern {
             Some(expression) => RegexBuilder::new(&expression)
                 .case_insensitive(!case_sensitive)
                 .build()
-                .map(Kind::Regex)
+                .map(PatternKind::Regex)
                 .map_err(|e| FilterError::Regex { pattern: text.to_owned(), reason: e.to_string() })?,
-            None if case_sensitive => Kind::Exact(text.to_owned()),
-            None => Kind::Exact(text.to_lowercase()),
+            None if case_sensitive => PatternKind::Exact(text.to_owned()),
+            None => PatternKind::Exact(text.to_lowercase()),
         };
         Ok(Pattern { kind, case_sensitive })
     }
 
     pub fn matches(&self, name: &str) -> bool {
         match &self.kind {
-            Kind::Exact(exact) if self.case_sensitive => exact == name,
-            Kind::Exact(exact) => *exact == name.to_lowercase(),
-            Kind::Regex(regex) => regex.is_match(name),
+            PatternKind::Exact(exact) if self.case_sensitive => exact == name,
+            PatternKind::Exact(exact) => *exact == name.to_lowercase(),
+            PatternKind::Regex(regex) => regex.is_match(name),
         }
     }
 }
@@ -80,22 +80,22 @@ impl Pattern {
 impl Pattern {
     /// Returns whether the pattern is a literal name.
     pub fn is_exact(&self) -> bool {
-        matches!(self.kind, Kind::Exact(_))
+        matches!(self.kind, PatternKind::Exact(_))
     }
 
     /// Returns an example of a matching name, with which other rules can be tested, or `None` if none is
     /// found.
     pub fn sample(&self) -> Option<String> {
         let name = match &self.kind {
-            Kind::Exact(exact) => exact.clone(),
-            Kind::Regex(regex) => sample(&regex_syntax::parse(regex.as_str()).ok()?),
+            PatternKind::Exact(exact) => exact.clone(),
+            PatternKind::Regex(regex) => sample_match(&regex_syntax::parse(regex.as_str()).ok()?),
         };
         (!name.is_empty() && self.matches(&name)).then_some(name)
     }
 }
 
 /// Builds a short string that is likely to match a parsed regular expression.
-fn sample(hir: &Hir) -> String {
+fn sample_match(hir: &Hir) -> String {
     /// The maximum length of a database or table name.
     const MAX_NAME_CHARS: u32 = 64;
     match hir.kind() {
@@ -109,11 +109,11 @@ fn sample(hir: &Hir) -> String {
         HirKind::Class(Class::Bytes(_)) => String::new(),
         HirKind::Repetition(part) => {
             let times = part.min.max(part.max.unwrap_or(1).min(1)).min(MAX_NAME_CHARS);
-            sample(&part.sub).repeat(times as usize)
+            sample_match(&part.sub).repeat(times as usize)
         }
-        HirKind::Capture(part) => sample(&part.sub),
-        HirKind::Concat(parts) => parts.iter().map(sample).collect(),
-        HirKind::Alternation(parts) => parts.first().map(sample).unwrap_or_default(),
+        HirKind::Capture(part) => sample_match(&part.sub),
+        HirKind::Concat(parts) => parts.iter().map(sample_match).collect(),
+        HirKind::Alternation(parts) => parts.first().map(sample_match).unwrap_or_default(),
     }
 }
 

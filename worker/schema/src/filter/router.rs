@@ -1,6 +1,6 @@
 //! DM's table routes.
 
-use super::extract::{ExtractRule, Extracted, Extractor};
+use super::extract::{ExtractRule, ExtractedColumn, Extractor};
 use super::pattern::{FilterError, Pattern};
 use crate::name::TableName;
 
@@ -67,7 +67,10 @@ impl Router {
     /// Table rules take precedence over database rules, and a name that matches no rule is unchanged. Two
     /// matching rules of the same level are an error.
     pub fn route(&self, schema: &str, table: &str) -> Result<TableName, FilterError> {
-        let best = self.decides(schema, table)?.and_then(|index| self.rules.get(index)).map(|(_, _, r)| r);
+        let best = self
+            .matching_rule_index(schema, table)?
+            .and_then(|index| self.rules.get(index))
+            .map(|(_, _, r)| r);
         Ok(match best {
             None => TableName::new(schema, table),
             Some(rule)
@@ -80,7 +83,7 @@ impl Router {
     }
 
     /// Returns the index of the rule that routes a table, or `None` if no rule matches.
-    pub fn decides(&self, schema: &str, table: &str) -> Result<Option<usize>, FilterError> {
+    pub fn matching_rule_index(&self, schema: &str, table: &str) -> Result<Option<usize>, FilterError> {
         let mut best: Option<(usize, &RouteRule)> = None;
         for level_has_table in [true, false] {
             if level_has_table && table.is_empty() {
@@ -111,20 +114,25 @@ impl Router {
     }
 
     /// Returns an example table name for each table rule that applies to a database.
-    pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
+    pub(super) fn sample_table_names(&self, schema: &str) -> impl Iterator<Item = String> {
         let of_schema = self.rules.iter().filter(move |(s, ..)| s.matches(schema));
         of_schema.filter_map(|(_, table, _)| table.as_ref().and_then(Pattern::sample))
     }
 
     /// Returns the columns and values that a table's route adds on the target. `source` is the source ID.
-    pub fn extracted(&self, name: &TableName, source: &str) -> Result<Vec<Extracted>, FilterError> {
-        let rule = self.decides(&name.schema, &name.table)?.and_then(|index| self.extractors.get(index));
-        Ok(rule.into_iter().flatten().map(|extractor| extractor.of(name, source)).collect())
+    pub fn extracted_columns(
+        &self,
+        name: &TableName,
+        source: &str,
+    ) -> Result<Vec<ExtractedColumn>, FilterError> {
+        let rule =
+            self.matching_rule_index(&name.schema, &name.table)?.and_then(|index| self.extractors.get(index));
+        Ok(rule.into_iter().flatten().map(|extractor| extractor.extract(name, source)).collect())
     }
 
     /// Returns whether any rule may route a source table to `target`, or into that database if `target` has
     /// no table.
-    pub fn leads_to(&self, target: &TableName) -> bool {
+    pub fn may_route_to(&self, target: &TableName) -> bool {
         self.rules.iter().any(|(_, tables, rule)| {
             let keeps_name = rule.target_table.is_empty() || rule.table_pattern.is_empty();
             let table = match (target.is_schema(), keeps_name) {

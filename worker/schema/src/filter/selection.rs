@@ -31,7 +31,7 @@ impl CopySelection {
     }
 
     /// Returns whether a table is copied. `list` is the task's block-allow list.
-    pub fn takes(&self, list: &BlockAllowList, schema: &str, table: &str) -> bool {
+    pub fn includes(&self, list: &BlockAllowList, schema: &str, table: &str) -> bool {
         if is_system_schema(schema)
             || !(self.databases.is_empty() || self.databases.iter().any(|p| p.matches(schema)))
         {
@@ -56,17 +56,19 @@ mod tests {
             (copies, TablePattern { schema: schema.to_owned(), table: table.to_owned() })
         };
         let none = CopySelection::default();
-        assert!(none.takes(&list, "shop", "a") && !none.takes(&list, "log", "a"));
+        assert!(none.includes(&list, "shop", "a") && !none.includes(&list, "log", "a"));
         let rules =
             [rule(true, "~^.*$", "~^.*$"), rule(false, "~^log$", "~^t"), rule(true, "~^log$", "~^t1$")];
         let all = CopySelection::new(&[], Some(&rules), false).unwrap();
         assert!(
-            all.takes(&list, "other", "x") && all.takes(&list, "log", "t1") && !all.takes(&list, "log", "t2")
+            all.includes(&list, "other", "x")
+                && all.includes(&list, "log", "t1")
+                && !all.includes(&list, "log", "t2")
         );
-        assert!(!all.takes(&list, "mysql", "user"));
+        assert!(!all.includes(&list, "mysql", "user"));
         let one = CopySelection::new(&["LOG".to_owned()], Some(&rules), false).unwrap();
-        assert!(one.takes(&list, "log", "x") && !one.takes(&list, "other", "x"));
+        assert!(one.includes(&list, "log", "x") && !one.includes(&list, "other", "x"));
         let named = CopySelection::new(&[], Some(&rules[2..]), false).unwrap();
-        assert!(!named.takes(&list, "shop", "a"), "a table without a matching rule must be excluded");
+        assert!(!named.includes(&list, "shop", "a"), "a table without a matching rule must be excluded");
     }
 }

@@ -40,7 +40,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
     }
 
     /// Moves the cursor to the token at `index`, or to the end.
-    pub fn go_to(&mut self, index: usize) {
+    pub fn seek(&mut self, index: usize) {
         self.at = index.min(self.tokens.len());
     }
 

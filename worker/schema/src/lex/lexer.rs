@@ -49,16 +49,20 @@ pub(crate) fn tokens_and_comments(
 /// The markers of executed comments become spaces, and the other executable comments become ordinary
 /// comments. `mariadb` is the family of the source. Both families log a comment that they skipped because of
 /// its version as an ordinary comment.
-pub fn open_comments(sql: &str, mode: SqlMode, mariadb: bool) -> Result<Cow<'_, str>, LexError> {
+pub fn resolve_executable_comments(
+    sql: &str,
+    mode: SqlMode,
+    mariadb: bool,
+) -> Result<Cow<'_, str>, LexError> {
     if !sql.contains("/*") {
         return Ok(Cow::Borrowed(sql));
     }
     let mut lexer = Lexer::new(sql, mode);
-    lexer.plain_m = !mariadb;
+    lexer.ignores_mariadb_comments = !mariadb;
     lexer.run()?;
     let mut out = sql.to_owned();
     let marks = lexer.comments.into_iter().flat_map(|comment| [comment.open, comment.close]);
-    for mark in marks.chain(lexer.unopened) {
+    for mark in marks.chain(lexer.skipped_markers) {
         out.replace_range(mark.clone(), &" ".repeat(mark.len()));
     }
     Ok(Cow::Owned(out))
@@ -73,10 +77,10 @@ struct Lexer<'a> {
     /// The opening marker of the current executable comment.
     open_comment: Option<Range<usize>>,
     /// Whether `/*M! .. */` is an ordinary comment.
-    plain_m: bool,
+    ignores_mariadb_comments: bool,
     comments: Vec<ExecutableComment>,
     /// The `!` or `M!` of the executable comments that were skipped.
-    unopened: Vec<Range<usize>>,
+    skipped_markers: Vec<Range<usize>>,
 }
 
 impl<'a> Lexer<'a> {
@@ -88,16 +92,16 @@ impl<'a> Lexer<'a> {
             mode,
             tokens: Vec::new(),
             open_comment: None,
-            plain_m: false,
+            ignores_mariadb_comments: false,
             comments: Vec::new(),
-            unopened: Vec::new(),
+            skipped_markers: Vec::new(),
         }
     }
 
     fn run(&mut self) -> Result<(), LexError> {
         while self.at < self.bytes.len() {
-            if !self.skip_blank_or_comment()? {
-                self.token()?;
+            if !self.skip_whitespace_or_comment()? {
+                self.scan_token()?;
             }
         }
         match &self.open_comment {
@@ -111,13 +115,13 @@ impl<'a> Lexer<'a> {
     }
 
     /// Skips one whitespace character or comment. Returns false if a token starts here.
-    fn skip_blank_or_comment(&mut self) -> Result<bool, LexError> {
+    fn skip_whitespace_or_comment(&mut self) -> Result<bool, LexError> {
         match self.peek(0) {
             b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c => self.at += 1,
             b'#' => self.skip_line(),
             // "--" starts a comment only before a space, a control character or the end of the text.
             b'-' if self.peek(1) == b'-' && self.peek(2) <= b' ' => self.skip_line(),
-            b'/' if self.peek(1) == b'*' => return self.comment().map(|()| true),
+            b'/' if self.peek(1) == b'*' => return self.scan_block_comment().map(|()| true),
             b'*' if self.peek(1) == b'/' => {
                 let Some(open) = self.open_comment.take() else { return Ok(false) };
                 self.comments.push(ExecutableComment { open, close: self.at..self.at + 2 });
@@ -135,7 +139,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Enters the executable comment that starts here, or skips an ordinary block comment.
-    fn comment(&mut self) -> Result<(), LexError> {
+    fn scan_block_comment(&mut self) -> Result<(), LexError> {
         let start = self.at;
         let mark = match (self.peek(2), self.peek(3)) {
             (b'!', _) => Some(3),
@@ -148,13 +152,13 @@ impl<'a> Lexer<'a> {
                 self.sql.get(start + mark..start + mark + digits).and_then(|v| v.parse().ok()).unwrap_or(0);
             // Versions have five or six digits; fewer digits belong to the content.
             let digits = if digits >= 5 { digits } else { 0 };
-            let plain = mark == 4 && self.plain_m;
+            let plain = mark == 4 && self.ignores_mariadb_comments;
             if (digits == 0 || version <= MAX_COMMENT_VERSION) && self.open_comment.is_none() && !plain {
                 self.at = start + mark + digits;
                 self.open_comment = Some(start..self.at);
                 return Ok(());
             }
-            self.unopened.push(start + 2..start + mark);
+            self.skipped_markers.push(start + 2..start + mark);
         }
         self.at += 2;
         while self.at < self.bytes.len() {
@@ -182,42 +186,47 @@ impl<'a> Lexer<'a> {
         )
     }
 
-    fn token(&mut self) -> Result<(), LexError> {
+    fn scan_token(&mut self) -> Result<(), LexError> {
         let start = self.at;
         let c = self.peek(0);
         match c {
             b'`' => {
-                self.quoted(b'`', false)?;
+                self.skip_quoted(b'`', false)?;
                 self.push(TokenKind::QuotedIdent, start);
             }
             b'"' if self.mode.ansi_quotes() => {
-                self.quoted(b'"', false)?;
+                self.skip_quoted(b'"', false)?;
                 self.push(TokenKind::QuotedIdent, start);
             }
-            b'\'' | b'"' => self.string(start, TokenKind::Str { backslash: self.backslash() })?,
+            b'\'' | b'"' => {
+                self.scan_string(start, TokenKind::Str { backslash: self.backslash_escapes() })?
+            }
             b'x' | b'X' if self.peek(1) == b'\'' => {
                 self.at += 1;
-                self.digits_in_quotes(start, TokenKind::Hex)?;
+                self.scan_quoted_digits(start, TokenKind::Hex)?;
             }
             b'b' | b'B' if self.peek(1) == b'\'' => {
                 self.at += 1;
-                self.digits_in_quotes(start, TokenKind::Bit)?;
+                self.scan_quoted_digits(start, TokenKind::Bit)?;
             }
             b'n' | b'N' if self.peek(1) == b'\'' => {
                 self.at += 1;
-                self.string(start, TokenKind::Str { backslash: self.backslash() })?;
+                self.scan_string(start, TokenKind::Str { backslash: self.backslash_escapes() })?;
             }
-            b'0'..=b'9' if !self.after_qualifier() => self.number_or_word(start),
+            b'0'..=b'9' if !self.after_qualifier() => self.scan_number_or_word(start),
             b'.' if self.peek(1).is_ascii_digit() && !self.after_name() => {
                 self.at += 1;
-                self.digits();
-                self.exponent();
+                self.skip_digits();
+                self.skip_exponent();
                 self.push(TokenKind::Number, start);
             }
             _ if is_word_byte(c) => {
-                self.word();
-                let kind =
-                    if c == b'_' && self.introduces() { TokenKind::Introducer } else { TokenKind::Word };
+                self.skip_word();
+                let kind = if c == b'_' && self.is_before_string() {
+                    TokenKind::Introducer
+                } else {
+                    TokenKind::Word
+                };
                 self.push(kind, start);
             }
             _ => {
@@ -228,7 +237,7 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    fn backslash(&self) -> bool {
+    fn backslash_escapes(&self) -> bool {
         !self.mode.no_backslash_escapes()
     }
 
@@ -241,7 +250,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Returns whether a string literal follows, with only whitespace before it.
-    fn introduces(&self) -> bool {
+    fn is_before_string(&self) -> bool {
         let rest = self.sql[self.at..].trim_start();
         rest.starts_with('\'')
             || (rest.starts_with('"') && !self.mode.ansi_quotes())
@@ -251,15 +260,15 @@ impl<'a> Lexer<'a> {
             || rest.starts_with("b'")
     }
 
-    fn string(&mut self, start: usize, kind: TokenKind) -> Result<(), LexError> {
+    fn scan_string(&mut self, start: usize, kind: TokenKind) -> Result<(), LexError> {
         let quote = self.peek(0);
-        self.quoted(quote, self.backslash())?;
+        self.skip_quoted(quote, self.backslash_escapes())?;
         self.push(kind, start);
         Ok(())
     }
 
     /// Scans the quoted part of `x'..'` or `b'..'`, in which the servers accept only digits.
-    fn digits_in_quotes(&mut self, start: usize, kind: TokenKind) -> Result<(), LexError> {
+    fn scan_quoted_digits(&mut self, start: usize, kind: TokenKind) -> Result<(), LexError> {
         self.at += 1;
         while self.peek(0).is_ascii_hexdigit() {
             self.at += 1;
@@ -276,7 +285,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Advances past a quoted string or identifier. A doubled quote does not end it.
-    fn quoted(&mut self, quote: u8, backslash: bool) -> Result<(), LexError> {
+    fn skip_quoted(&mut self, quote: u8, backslash: bool) -> Result<(), LexError> {
         let start = self.at;
         self.at += 1;
         while self.at < self.bytes.len() {
@@ -297,33 +306,33 @@ impl<'a> Lexer<'a> {
         Err(LexError { offset: start, what: "unterminated string or quoted identifier" })
     }
 
-    fn word(&mut self) {
+    fn skip_word(&mut self) {
         while is_word_byte(self.peek(0)) && self.at < self.bytes.len() {
             self.at += 1;
         }
     }
 
-    fn digits(&mut self) {
+    fn skip_digits(&mut self) {
         while self.peek(0).is_ascii_digit() {
             self.at += 1;
         }
     }
 
-    fn exponent(&mut self) {
+    fn skip_exponent(&mut self) {
         if matches!(self.peek(0), b'e' | b'E') {
             let sign = usize::from(matches!(self.peek(1), b'+' | b'-'));
             if self.peek(1 + sign).is_ascii_digit() {
                 self.at += 1 + sign;
-                self.digits();
+                self.skip_digits();
             }
         }
     }
 
     /// Scans a number, or an identifier that starts with digits (`1abc`).
-    fn number_or_word(&mut self, start: usize) {
+    fn scan_number_or_word(&mut self, start: usize) {
         if self.peek(0) == b'0' && matches!(self.peek(1), b'x' | b'b') {
             let kind = if self.peek(1) == b'x' { TokenKind::Hex } else { TokenKind::Bit };
-            self.word();
+            self.skip_word();
             let digits = self.sql[start..self.at].get(2..).unwrap_or("");
             let valid = match kind {
                 TokenKind::Hex => digits.bytes().all(|b| b.is_ascii_hexdigit()),
@@ -332,15 +341,15 @@ impl<'a> Lexer<'a> {
             let kind = if valid && !digits.is_empty() { kind } else { TokenKind::Word };
             return self.push(kind, start);
         }
-        self.digits();
+        self.skip_digits();
         let integer_end = self.at;
         if self.peek(0) == b'.' {
             self.at += 1;
-            self.digits();
+            self.skip_digits();
         }
-        self.exponent();
+        self.skip_exponent();
         if self.at == integer_end && is_word_byte(self.peek(0)) {
-            self.word();
+            self.skip_word();
             self.push(TokenKind::Word, start);
         } else {
             self.push(TokenKind::Number, start);

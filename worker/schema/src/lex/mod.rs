@@ -8,6 +8,6 @@ mod token;
 pub(crate) use append::append;
 pub use cursor::Cursor;
 pub(crate) use lexer::{ExecutableComment, tokens_and_comments};
-pub use lexer::{LexError, open_comments, tokenize};
+pub use lexer::{LexError, resolve_executable_comments, tokenize};
 pub use token::without_set_statement;
 pub use token::{Token, TokenKind};

@@ -2,68 +2,72 @@
 
 use std::fmt;
 
-use super::parts::{Alter, Change, Part};
-use crate::lex::{Cursor, tokenize};
-use crate::model::same_name;
-use crate::sql_mode::SqlMode;
+use super::alter_statement::{AlterStatement, Clause, ClauseKind};
+use crate::{
+    lex::{Cursor, tokenize},
+    model::same_name,
+    sql_mode::SqlMode,
+};
 
 /// The clauses of an ALTER TABLE. `Display` prints the statement.
 #[derive(Debug, Clone)]
-pub struct AlterClauses(Alter);
+pub struct AlterClauses(AlterStatement);
 
 impl AlterClauses {
     /// Parses a canonical ALTER TABLE, CREATE INDEX or DROP INDEX. Returns `None` for other statements, and for partition
     /// operations, which accept no further clauses.
     pub fn parse(sql: &str) -> Option<Self> {
         let alter = match index_statement_as_alter(sql) {
-            Some(alter) => Alter::parse(&alter)?,
-            None => Alter::parse(sql).filter(Alter::is_alter_table)?,
+            Some(alter) => AlterStatement::parse(&alter)?,
+            None => AlterStatement::parse(sql).filter(AlterStatement::is_alter_table)?,
         };
-        alter.parts.iter().all(|part| part.change != Change::Partitions).then_some(Self(alter))
+        alter.clauses.iter().all(|part| part.kind != ClauseKind::Partitions).then_some(Self(alter))
     }
 
     /// Adds a clause before the others.
     pub fn prepend(&mut self, clause: String) {
-        self.0.parts.insert(0, Part { text: clause, change: Change::Other });
+        self.0.clauses.insert(0, Clause { text: clause, kind: ClauseKind::Other });
     }
 
     /// Removes the ALTER COLUMN clauses of a column.
     pub fn remove_alter_column(&mut self, column: &str) {
-        self.0.parts.retain(|part| !matches!(&part.change, Change::Default(name) if same_name(name, column)));
+        self.0
+            .clauses
+            .retain(|part| !matches!(&part.kind, ClauseKind::AlterColumn(name) if same_name(name, column)));
     }
 
     /// Returns the ALTER COLUMN clauses of a column.
     pub fn alter_column(&self, column: &str) -> impl Iterator<Item = &str> {
-        let alters =
-            move |part: &&Part| matches!(&part.change, Change::Default(name) if same_name(name, column));
-        self.0.parts.iter().filter(alters).map(|part| part.text.as_str())
+        let alters = move |part: &&Clause| matches!(&part.kind, ClauseKind::AlterColumn(name) if same_name(name, column));
+        self.0.clauses.iter().filter(alters).map(|part| part.text.as_str())
     }
 
     /// Removes the clauses that rename the table. Returns `None` if there is none, or if no other change would be left.
     pub fn without_rename(mut self) -> Option<Self> {
-        let renames = |part: &Part| {
+        let renames = |part: &Clause| {
             let tokens = tokenize(&part.text, SqlMode::default()).unwrap_or_default();
             // A partitioning clause follows the last clause without a comma.
             let repartitions = tokens.iter().any(|t| t.is_word("PARTITION") || t.is_word("PARTITIONING"));
-            part.change == Change::Other && Cursor::new(&tokens).is_word("RENAME") && !repartitions
+            part.kind == ClauseKind::Other && Cursor::new(&tokens).is_word("RENAME") && !repartitions
         };
-        let count = self.0.parts.len();
-        self.0.parts.retain(|part| !renames(part));
-        (self.0.parts.len() < count && self.0.parts.iter().any(|part| part.change != Change::How))
-            .then_some(self)
+        let count = self.0.clauses.len();
+        self.0.clauses.retain(|part| !renames(part));
+        (self.0.clauses.len() < count
+            && self.0.clauses.iter().any(|part| part.kind != ClauseKind::AlgorithmOrLock))
+        .then_some(self)
     }
 
     /// Replaces the ALGORITHM and LOCK clauses.
     pub fn set_algorithm(&mut self, algorithm: &str) {
-        self.0.parts.retain(|part| part.change != Change::How);
+        self.0.clauses.retain(|part| part.kind != ClauseKind::AlgorithmOrLock);
         self.prepend(format!("ALGORITHM={algorithm}"));
     }
 
     /// Returns the name that an existing column has after the statement, or `None` if it is dropped.
     pub fn new_name_of<'n>(&'n self, column: &'n str) -> Option<&'n str> {
-        let changed = self.0.parts.iter().find_map(|part| match &part.change {
-            Change::DropColumn(name) if same_name(name, column) => Some(None),
-            Change::Column(old, new) if same_name(old, column) => Some(Some(new.as_str())),
+        let changed = self.0.clauses.iter().find_map(|part| match &part.kind {
+            ClauseKind::DropColumn(name) if same_name(name, column) => Some(None),
+            ClauseKind::ChangeColumn(old, new) if same_name(old, column) => Some(Some(new.as_str())),
             _ => None,
         });
         changed.unwrap_or(Some(column))
@@ -72,8 +76,8 @@ impl AlterClauses {
 
 impl fmt::Display for AlterClauses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clauses: Vec<String> = self.0.parts.iter().map(|part| part.text.clone()).collect();
-        f.write_str(&self.0.statement(&clauses))
+        let clauses: Vec<String> = self.0.clauses.iter().map(|part| part.text.clone()).collect();
+        f.write_str(&self.0.sql_with(&clauses))
     }
 }
 
@@ -87,7 +91,7 @@ fn index_statement_as_alter(sql: &str) -> Option<String> {
     if !c.eat_word("INDEX") {
         return None;
     }
-    c.go_to(tokens.iter().position(|token| token.is_word("ON"))?);
+    c.seek(tokens.iter().position(|token| token.is_word("ON"))?);
     let index = &sql[index_start..c.end_of_last()];
     c.take();
     let table_start = c.offset();

@@ -1,31 +1,32 @@
 //! Merges index and constraint changes. No shard's rows require an index, but a unique key may reject the
 //! rows of shards that lack it.
 
-use super::holds::{alike, same_part};
-use super::parts::{Alter, Change, Part};
-use super::verdict::Merge;
-use crate::model::Key;
-use crate::sql_mode::SqlMode;
+use super::{
+    alter_statement::{AlterStatement, Clause, ClauseKind},
+    compatibility::{equivalent_keys, same_key_part},
+    shard_merge::ShardMerge,
+};
+use crate::{model::Key, sql_mode::SqlMode};
 
-impl Merge {
+impl ShardMerge {
     /// Returns the ADD INDEX clause if it should run now. A non-unique index is added with the first shard. A
     /// unique key is added with the last shard, because the others may have duplicates until then.
-    pub(super) fn add_key(&mut self, alter: &Alter, text: &str) -> Result<Option<String>, String> {
+    pub(super) fn add_key(&mut self, alter: &AlterStatement, text: &str) -> Result<Option<String>, String> {
         let Some(new) = self.added_key(alter, text)? else { return Ok(None) };
-        let keeps_target_keys =
-            new.unique && (self.keys_are_given() || (new.primary && self.target.primary_key().is_some()));
-        if keeps_target_keys || self.target.keys.iter().any(|key| alike(key, &new)) {
+        let keeps_target_keys = new.unique
+            && (self.has_operator_defined_keys() || (new.primary && self.target.primary_key().is_some()));
+        if keeps_target_keys || self.target.keys.iter().any(|key| equivalent_keys(key, &new)) {
             return Ok(None);
         }
-        Ok(self.take(alter, text.to_owned()).ok())
+        Ok(self.try_apply(alter, text.to_owned()).ok())
     }
 
     /// Returns the index that the clause `text` defines.
-    fn added_key(&self, alter: &Alter, text: &str) -> Result<Option<Key>, String> {
+    fn added_key(&self, alter: &AlterStatement, text: &str) -> Result<Option<Key>, String> {
         let mut bare = self.target.clone();
         bare.keys.clear();
         bare.foreign_keys.clear();
-        bare.apply_alter(&alter.statement(&[text.to_owned()]), SqlMode::default())
+        bare.apply_alter(&alter.sql_with(&[text.to_owned()]), SqlMode::default())
             .map_err(|e| e.to_string())?;
         Ok(bare.keys.pop())
     }
@@ -34,54 +35,58 @@ impl Merge {
     /// it. A unique key is dropped with the first shard, whose rows it could otherwise reject.
     pub(super) fn drop_key(
         &mut self,
-        alter: &Alter,
+        alter: &AlterStatement,
         text: &str,
         name: &str,
     ) -> Result<Option<String>, String> {
         let key = self.target.keys.iter().find(|key| key.name.eq_ignore_ascii_case(name)).cloned();
         let Some(key) = key else { return Ok(None) };
         // The statement recreates the index, and another shard has already applied that change.
-        let is_new = |part: &Part| {
-            let added = (part.change == Change::AddKey).then(|| self.added_key(alter, &part.text));
-            matches!(added, Some(Ok(Some(new))) if alike(&new, &key))
+        let is_new = |part: &Clause| {
+            let added = (part.kind == ClauseKind::AddKey).then(|| self.added_key(alter, &part.text));
+            matches!(added, Some(Ok(Some(new))) if equivalent_keys(&new, &key))
         };
-        if alter.parts.iter().any(is_new) {
+        if alter.clauses.iter().any(is_new) {
             return Ok(None);
         }
         if key.unique {
-            return if self.keys_are_given() {
+            return if self.has_operator_defined_keys() {
                 Ok(None)
             } else {
-                self.take(alter, text.to_owned()).map(Some)
+                self.try_apply(alter, text.to_owned()).map(Some)
             };
         }
-        let has = |keys: &[Key]| keys.iter().any(|k| alike(k, &key));
+        let has = |keys: &[Key]| keys.iter().any(|k| equivalent_keys(k, &key));
         let needed =
             self.others().iter().any(|other| other.shape.as_ref().is_none_or(|shape| has(&shape.keys)));
-        Ok(if needed { None } else { self.take(alter, text.to_owned()).ok() })
+        Ok(if needed { None } else { self.try_apply(alter, text.to_owned()).ok() })
     }
 
     /// Returns the ADD FOREIGN KEY clause if the key is new and no shard conflicts with it. Skipping it is
     /// safe, because the sources enforce the constraint.
-    pub(super) fn add_foreign(&mut self, alter: &Alter, text: &str) -> Result<Option<String>, String> {
-        let next = self.after(alter, text)?;
+    pub(super) fn add_foreign_key(
+        &mut self,
+        alter: &AlterStatement,
+        text: &str,
+    ) -> Result<Option<String>, String> {
+        let next = self.target_after(alter, text)?;
         let (existing, new) = (&self.target.foreign_keys, next.foreign_keys.last());
         let exists =
             new.is_none_or(|new| existing.iter().any(|f| f.columns == new.columns || f.name == new.name));
-        Ok(if exists { None } else { self.take(alter, text.to_owned()).ok() })
+        Ok(if exists { None } else { self.try_apply(alter, text.to_owned()).ok() })
     }
 
     /// Returns the clause that drops a constraint if the target has the constraint. Fails if the clause must
     /// wait for another shard.
     pub(super) fn drop_constraint(
         &mut self,
-        alter: &Alter,
+        alter: &AlterStatement,
         text: &str,
         name: &str,
     ) -> Result<Option<String>, String> {
-        match self.after(alter, text) {
-            Ok(next) if next != self.target => self.take(alter, text.to_owned()).map(Some),
-            Ok(_) => Ok(self.shows(name).then(|| text.to_owned())),
+        match self.target_after(alter, text) {
+            Ok(next) if next != self.target => self.try_apply(alter, text.to_owned()).map(Some),
+            Ok(_) => Ok(self.has_check_constraint(name).then(|| text.to_owned())),
             Err(_) => Ok(None),
         }
     }
@@ -90,13 +95,13 @@ impl Merge {
 impl crate::model::TableModel {
     /// Returns a copy of this target table with the unique keys of `shard` added, because they may be created
     /// on the target at any time.
-    pub(crate) fn expecting(&self, shard: &Self) -> Self {
+    pub(crate) fn with_unique_keys_of(&self, shard: &Self) -> Self {
         let mut expecting = self.clone();
         for key in shard.unique_keys() {
             let known = key.parts.iter().all(|p| p.column.as_ref().is_some_and(|c| self.column(c).is_some()));
             let same = |own: &Key| {
                 own.parts.len() == key.parts.len()
-                    && own.parts.iter().zip(&key.parts).all(|(a, b)| same_part(a, b))
+                    && own.parts.iter().zip(&key.parts).all(|(a, b)| same_key_part(a, b))
             };
             if known && !self.unique_keys().any(same) {
                 expecting.keys.push(Key { primary: false, ..key.clone() });

@@ -5,24 +5,24 @@
 //! until the last shard reaches them. An incompatible clause blocks the shard until the others catch up. See
 //! `docs/decisions/019-shard-merge.md`.
 
+mod already_applied;
+mod alter_statement;
 mod clauses;
-mod holds;
+mod compatibility;
+mod initial_value;
 mod keys;
-mod notes;
-mod parts;
-mod present;
 mod renames;
 mod shape;
+mod shard_merge;
+mod shard_state;
 mod split;
-mod start;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
+pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_mismatch, remaining_ddl};
 pub use clauses::AlterClauses;
-pub use notes::{MergeNotes, MergeTurn};
-pub use present::{Differs, Left, left_of, same_table};
-pub use renames::renames_of;
+pub(crate) use initial_value::has_default_condition;
+pub use renames::column_renames;
+pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
+pub use shard_state::{MergeTurn, ShardMergeState};
 pub use split::split_alter;
-pub(crate) use start::is_left_out;
-pub use verdict::{Merge, OtherShard, SourceOf};

@@ -3,38 +3,43 @@
 
 use std::collections::BTreeMap;
 
-use super::notes::MergeNotes;
-use super::parts::{Alter, Change, Part, without_place};
-use super::verdict::{Merge, OtherShard, SourceOf};
-use crate::lex::{Cursor, append, tokenize};
-use crate::model::{Column, TableModel};
-use crate::quote::quote_identifier;
-use crate::row::Fit;
-use crate::sql_mode::SqlMode;
+use super::{
+    alter_statement::{AlterStatement, Clause, ClauseKind, without_position},
+    shard_merge::{OtherShard, ShardMerge, ShardSourceState},
+    shard_state::ShardMergeState,
+};
+use crate::{
+    lex::{Cursor, append, tokenize},
+    model::{Column, TableModel},
+    quote::quote_identifier,
+    row::ColumnFit,
+    sql_mode::SqlMode,
+};
 
-impl Merge {
+impl ShardMerge {
     /// Returns the clause to run now, if any, for a shard that renames column `from` to `to`. The error is
     /// the reason to wait.
     pub(super) fn rename_column(
         &mut self,
-        alter: &Alter,
+        alter: &AlterStatement,
         text: &str,
         from: &str,
         to: &str,
     ) -> Result<Option<String>, String> {
-        if let Some(target_name) = self.notes.renamed.get(&from.to_lowercase()).cloned() {
-            self.is_brought(alter, text, (from, to), &target_name)?;
-            self.notes.follow(from, to);
-            return self.narrowed(alter, text, &target_name);
+        if let Some(target_name) = self.state.renamed.get(&from.to_lowercase()).cloned() {
+            self.check_renamed_column(alter, text, (from, to), &target_name)?;
+            self.state.record_rename(from, to);
+            return self.narrow_renamed_column(alter, text, &target_name);
         }
         match (self.target.column(from).is_some(), self.target.column(to).is_some()) {
             (true, false) => {
-                self.others.iter_mut().for_each(|other| other.follow(from, to));
-                self.all_have(to)?;
-                let taken = self.take(alter, self.placed(alter, text));
-                let text =
-                    taken.or_else(|reason| self.name_first(alter, text, (from, to)).map_err(|_| reason))?;
-                self.has_made(to);
+                self.others.iter_mut().for_each(|other| other.follow_rename(from, to));
+                self.require_column_in_all_shards(to)?;
+                let taken = self.try_apply(alter, self.with_valid_position(alter, text));
+                let text = taken.or_else(|reason| {
+                    self.rename_with_compatible_type(alter, text, (from, to)).map_err(|_| reason)
+                })?;
+                self.record_created_column(to);
                 self.renames.push((from.to_owned(), to.to_owned()));
                 Ok(Some(text))
             }
@@ -42,19 +47,19 @@ impl Merge {
             (false, false) => Err(format!("the target table has neither column {from} nor column {to}")),
             (false, true) => {
                 // Another source has applied the rename while all sources were waiting.
-                self.is_brought(alter, text, (from, to), to)?;
-                self.others.iter_mut().for_each(|other| other.follow(from, to));
+                self.check_renamed_column(alter, text, (from, to), to)?;
+                self.others.iter_mut().for_each(|other| other.follow_rename(from, to));
                 self.renames.push((from.to_owned(), to.to_owned()));
-                self.narrowed(alter, text, to)
+                self.narrow_renamed_column(alter, text, to)
             }
         }
     }
 
     /// Checks that the target column, which is already renamed to `target_name`, can hold the values of the
     /// column that the clause defines.
-    fn is_brought(
+    fn check_renamed_column(
         &self,
-        alter: &Alter,
+        alter: &AlterStatement,
         text: &str,
         (from, to): (&str, &str),
         target_name: &str,
@@ -63,18 +68,23 @@ impl Merge {
         let column = column.ok_or_else(|| format!("the target table has no column {target_name}"))?;
         let mut before = self.clone();
         let back = format!("CHANGE COLUMN {} {} INT", quote_identifier(target_name), quote_identifier(from));
-        before.target = before.after(alter, &back)?;
+        before.target = before.target_after(alter, &back)?;
         if let Some(previous) = before.target.columns.iter_mut().find(|c| c.is_named(from)) {
             *previous = Column { name: from.to_owned(), ..column.clone() };
         }
-        let requested = before.after(alter, &without_place(text))?.column(to).cloned();
-        Fit::of(&requested.ok_or("cannot find the column that the clause defines")?, &column)
+        let requested = before.target_after(alter, &without_position(text))?.column(to).cloned();
+        ColumnFit::between(&requested.ok_or("cannot find the column that the clause defines")?, &column)
             .map(drop)
             .map_err(|reason| reason.text)
     }
 
     /// Returns a clause that renames the column, and changes its type only as far as all other shards allow.
-    fn name_first(&mut self, alter: &Alter, text: &str, (from, to): (&str, &str)) -> Result<String, String> {
+    fn rename_with_compatible_type(
+        &mut self,
+        alter: &AlterStatement,
+        text: &str,
+        (from, to): (&str, &str),
+    ) -> Result<String, String> {
         let [from, quoted] = [from, to].map(quote_identifier);
         let lines = self.create.lines().map(str::trim);
         let previous = lines.filter_map(|line| line.strip_prefix(&from)?.strip_prefix(' ')).next();
@@ -82,8 +92,8 @@ impl Merge {
             .ok_or("cannot find the column in the definition of the target table")?
             .trim_end_matches(',')
             .to_owned();
-        let renamed = self.take(alter, format!("CHANGE COLUMN {from} {quoted} {previous}"))?;
-        let Some(definition) = definition(text) else { return Ok(renamed) };
+        let renamed = self.try_apply(alter, format!("CHANGE COLUMN {from} {quoted} {previous}"))?;
+        let Some(definition) = changed_definition(text) else { return Ok(renamed) };
         let modify = format!("MODIFY COLUMN {quoted} ");
         let changed = self.change_column(alter, &format!("{modify}{definition}"), to)?;
         let changed = changed.map(|text| {
@@ -99,12 +109,17 @@ impl Merge {
 
     /// Returns a clause that narrows the type of an already renamed column, once no shard needs the wider
     /// type.
-    fn narrowed(&mut self, alter: &Alter, text: &str, target_name: &str) -> Result<Option<String>, String> {
-        let Some(definition) = definition(text) else { return Ok(None) };
+    fn narrow_renamed_column(
+        &mut self,
+        alter: &AlterStatement,
+        text: &str,
+        target_name: &str,
+    ) -> Result<Option<String>, String> {
+        let Some(definition) = changed_definition(text) else { return Ok(None) };
         let modify = format!("MODIFY COLUMN {} {definition}", quote_identifier(target_name));
-        let (current, next) = (self.column(target_name)?, self.after(alter, &modify)?);
+        let (current, next) = (self.target_column(target_name)?, self.target_after(alter, &modify)?);
         match next.column(target_name) {
-            Some(requested) if Fit::of(&current, requested).is_err() => {
+            Some(requested) if ColumnFit::between(&current, requested).is_err() => {
                 self.change_column(alter, &modify, target_name)
             }
             _ => Ok(None),
@@ -119,10 +134,12 @@ impl Merge {
 }
 
 /// Returns the old and new name of each column that a statement renames.
-pub fn renames_of(sql: &str) -> Vec<(String, String)> {
+pub fn column_renames(sql: &str) -> Vec<(String, String)> {
     let renames =
-        Alter::parse(sql).into_iter().flat_map(|alter| alter.parts).filter_map(|part| match part.change {
-            Change::Column(from, to) if !from.eq_ignore_ascii_case(&to) => Some((from, to)),
+        AlterStatement::parse(sql).into_iter().flat_map(|alter| alter.clauses).filter_map(|part| match part
+            .kind
+        {
+            ClauseKind::ChangeColumn(from, to) if !from.eq_ignore_ascii_case(&to) => Some((from, to)),
             _ => None,
         });
     renames.collect()
@@ -130,7 +147,7 @@ pub fn renames_of(sql: &str) -> Vec<(String, String)> {
 
 /// Returns the type and attributes in a CHANGE COLUMN clause, without FIRST or AFTER. Returns `None` for
 /// other clauses.
-fn definition(text: &str) -> Option<String> {
+fn changed_definition(text: &str) -> Option<String> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
     if !c.eat_word("CHANGE") {
@@ -140,45 +157,45 @@ fn definition(text: &str) -> Option<String> {
     c.eat_words(&["IF", "EXISTS"]);
     c.take()?;
     c.take()?;
-    text.get(c.offset()..).map(without_place)
+    text.get(c.offset()..).map(without_position)
 }
 
 impl OtherShard {
     /// Renames a column in this shard's shape if its writer will learn the new name: because it has the same
     /// source, or because its source is waiting at the same rename.
-    fn follow(&mut self, from: &str, to: &str) {
+    fn follow_rename(&mut self, from: &str, to: &str) {
         let knows = match &self.source {
-            SourceOf::Same => true,
-            SourceOf::Stands(after) => after.column(from).is_none() && after.column(to).is_some(),
-            SourceOf::Goes => false,
+            ShardSourceState::Same => true,
+            ShardSourceState::Waiting(after) => after.column(from).is_none() && after.column(to).is_some(),
+            ShardSourceState::Running => false,
         };
         if let Some(shape) = self.shape.as_mut().filter(|_| knows) {
             let renamed = BTreeMap::from([(from.to_lowercase(), to.to_owned())]);
-            *shape = shape.with_names(&renamed);
+            *shape = shape.with_renamed_columns(&renamed);
         }
     }
 }
 
-impl Part {
+impl Clause {
     /// Returns the clause with the column names that the target uses. A clause that itself renames a column
     /// is unchanged.
-    pub(super) fn at_target(&self, renamed: &BTreeMap<String, String>) -> Self {
+    pub(super) fn with_target_names(&self, renamed: &BTreeMap<String, String>) -> Self {
         let target_name = |name: &str| renamed.get(&name.to_lowercase()).cloned();
-        let change = match &self.change {
-            Change::DropColumn(name) => target_name(name).map(Change::DropColumn),
-            Change::Default(name) => target_name(name).map(Change::Default),
-            Change::Column(from, to) if from.eq_ignore_ascii_case(to) => {
-                target_name(from).map(|name| Change::Column(name.clone(), name))
+        let kind = match &self.kind {
+            ClauseKind::DropColumn(name) => target_name(name).map(ClauseKind::DropColumn),
+            ClauseKind::AlterColumn(name) => target_name(name).map(ClauseKind::AlterColumn),
+            ClauseKind::ChangeColumn(from, to) if from.eq_ignore_ascii_case(to) => {
+                target_name(from).map(|name| ClauseKind::ChangeColumn(name.clone(), name))
             }
-            Change::AddKey if !renamed.is_empty() => Some(Change::AddKey),
+            ClauseKind::AddKey if !renamed.is_empty() => Some(ClauseKind::AddKey),
             _ => None,
         };
-        let Some(change) = change else { return self.clone() };
+        let Some(kind) = kind else { return self.clone() };
         let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
         // In an index, every name in parentheses is a column. In other clauses the column comes first, and
         // twice after CHANGE.
-        let (in_brackets, max_names) = match &change {
-            Change::AddKey => (true, usize::MAX),
+        let (in_brackets, max_names) = match &kind {
+            ClauseKind::AddKey => (true, usize::MAX),
             _ if self.text.to_ascii_uppercase().starts_with("CHANGE") => (false, 2),
             _ => (false, 1),
         };
@@ -194,14 +211,14 @@ impl Part {
             (at, found) = (token.end, found + 1);
         }
         append(&mut text, self.text.get(at..).unwrap_or_default());
-        Self { text, change }
+        Self { text, kind }
     }
 }
 
-impl MergeNotes {
+impl ShardMergeState {
     /// Updates the name mapping when this shard renames a column that another shard has already renamed on
     /// the target.
-    pub(super) fn follow(&mut self, from: &str, to: &str) {
+    pub(super) fn record_rename(&mut self, from: &str, to: &str) {
         if let Some(target_name) =
             self.renamed.remove(&from.to_lowercase()).filter(|target_name| *target_name != to)
         {
@@ -213,7 +230,7 @@ impl MergeNotes {
 impl TableModel {
     /// Returns a copy with renamed columns. `renamed` maps lower-case source names to target names.
     #[must_use]
-    pub fn with_names(&self, renamed: &BTreeMap<String, String>) -> Self {
+    pub fn with_renamed_columns(&self, renamed: &BTreeMap<String, String>) -> Self {
         let mut table = self.clone();
         for (from, to) in renamed {
             let Some(column) = self.column(from).filter(|_| self.column(to).is_none()) else { continue };

@@ -7,9 +7,9 @@ impl TableModel {
     /// Returns a canonical CREATE TABLE that is equal for equivalent shards. It has sorted columns and
     /// indexes, and no defaults, table name or index names. [`TableModel::parse_create`] can parse it.
     pub fn shape(&self) -> String {
-        let mut lines: Vec<String> = self.columns.iter().map(column).collect();
+        let mut lines: Vec<String> = self.columns.iter().map(column_shape).collect();
         lines.sort();
-        let mut keys: Vec<String> = self.keys.iter().map(key).collect();
+        let mut keys: Vec<String> = self.keys.iter().map(key_shape).collect();
         keys.sort();
         keys.dedup();
         lines.append(&mut keys);
@@ -18,8 +18,8 @@ impl TableModel {
 }
 
 /// Formats a column for [`TableModel::shape`].
-fn column(column: &Column) -> String {
-    let mut text = format!("{} {}", quote_identifier(&column.name.to_lowercase()), type_of(column));
+fn column_shape(column: &Column) -> String {
+    let mut text = format!("{} {}", quote_identifier(&column.name.to_lowercase()), type_shape(column));
     if column.ty.unsigned {
         text.push_str(" UNSIGNED");
     }
@@ -34,15 +34,15 @@ fn column(column: &Column) -> String {
 }
 
 /// Formats the data type of a column without its display width.
-fn type_of(column: &Column) -> String {
+fn type_shape(column: &Column) -> String {
     use TypeKind::*;
     let ty = &column.ty;
     let is_display_width = matches!(ty.kind, TinyInt | SmallInt | MediumInt | Int | BigInt | Year | Date);
-    format!("{}{}", ty.kind.name(), if is_display_width { String::new() } else { ty.parameters() })
+    format!("{}{}", ty.kind.name(), if is_display_width { String::new() } else { ty.format_parameters() })
 }
 
 /// Formats an index, without its name, for [`TableModel::shape`].
-fn key(key: &Key) -> String {
+fn key_shape(key: &Key) -> String {
     let part = |part: &KeyPart| match (&part.column, part.prefix) {
         (Some(column), Some(prefix)) => format!("{}({prefix})", quote_identifier(&column.to_lowercase())),
         (Some(column), None) => quote_identifier(&column.to_lowercase()),

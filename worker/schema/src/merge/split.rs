@@ -1,104 +1,113 @@
 //! Splits an ALTER TABLE into single-clause statements, for servers that check every clause against the
 //! original table.
 
-use super::parts::{Alter, Change, Part, without_place};
-use crate::lex::{Cursor, tokenize};
-use crate::quote::quote_identifier;
-use crate::sql_mode::SqlMode;
+use super::alter_statement::{AlterStatement, Clause, ClauseKind, without_position};
+use crate::{
+    lex::{Cursor, tokenize},
+    quote::quote_identifier,
+    sql_mode::SqlMode,
+};
 
 /// Splits an ALTER TABLE into a sequence of single-clause statements with the same effect. Returns an empty
 /// list if the clauses are independent, or if no such sequence exists.
 pub fn split_alter(sql: &str) -> Vec<String> {
-    let Some(alter) = Alter::parse(sql) else { return Vec::new() };
-    let mut parts: Vec<Part> =
-        alter.parts.iter().filter(|clause| clause.change != Change::How).cloned().collect();
-    let keys: Vec<Part> = parts.iter_mut().filter_map(take_key).collect();
+    let Some(alter) = AlterStatement::parse(sql) else { return Vec::new() };
+    let mut parts: Vec<Clause> =
+        alter.clauses.iter().filter(|clause| clause.kind != ClauseKind::AlgorithmOrLock).cloned().collect();
+    let keys: Vec<Clause> = parts.iter_mut().filter_map(extract_unique_key).collect();
     parts.extend(keys);
-    if !are_entangled(&parts) || sets_default_of_new_column(&parts) {
+    if !are_interdependent(&parts) || sets_default_of_new_column(&parts) {
         return Vec::new();
     }
-    parts.sort_by_key(turn);
-    let first = parts.iter().take_while(|clause| turn(clause) < Turn::InPlace).count();
+    parts.sort_by_key(clause_order);
+    let first = parts.iter().take_while(|clause| clause_order(clause) < ClauseOrder::InPlace).count();
     let mut interim_renames = Vec::new();
     for index in first..parts.len() {
         let (earlier, rest) = parts.split_at_mut(index);
         interim_renames.extend(
-            rest.first_mut().and_then(|clause| make_way(clause, earlier, &format!("_dm_renamed_{index}"))),
+            rest.first_mut()
+                .and_then(|clause| rename_through_interim(clause, earlier, &format!("_dm_renamed_{index}"))),
         );
     }
     let mut texts: Vec<String> = parts.into_iter().map(|clause| clause.text).collect();
     texts.splice(first..first, interim_renames);
-    texts.into_iter().map(|text| alter.statement(&[text])).collect()
+    texts.into_iter().map(|text| alter.sql_with(&[text])).collect()
 }
 
 /// The order in which clauses must run. It differs from the order in the text, because a clause uses the old
 /// name of the object that it alters, but the new names of other objects.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Turn {
+enum ClauseOrder {
     /// New columns take the table's new defaults.
     Options,
     DropConstraint,
     DropKey,
     DropColumn,
     InPlace,
-    Placed,
+    Positioned,
     AddKey,
     AddConstraint,
     Last,
 }
 
 /// Returns the stage at which a clause must run.
-fn turn(clause: &Part) -> Turn {
-    match clause.change {
-        Change::Option if clause.text.to_ascii_uppercase().starts_with("CONVERT") => Turn::AddKey,
-        Change::Option | Change::How | Change::Default(_) => Turn::Options,
-        Change::DropConstraint(_) => Turn::DropConstraint,
-        Change::DropKey(_) => Turn::DropKey,
-        Change::DropColumn(_) => Turn::DropColumn,
-        Change::Column(..) if without_place(&clause.text) != clause.text => Turn::Placed,
-        Change::Column(..) | Change::RenameKey(..) => Turn::InPlace,
-        Change::AddColumn(_) => Turn::Placed,
-        Change::AddKey => Turn::AddKey,
-        Change::AddForeign | Change::Check => Turn::AddConstraint,
-        Change::Partitions | Change::Other => Turn::Last,
+fn clause_order(clause: &Clause) -> ClauseOrder {
+    match clause.kind {
+        ClauseKind::TableOption if clause.text.to_ascii_uppercase().starts_with("CONVERT") => {
+            ClauseOrder::AddKey
+        }
+        ClauseKind::TableOption | ClauseKind::AlgorithmOrLock | ClauseKind::AlterColumn(_) => {
+            ClauseOrder::Options
+        }
+        ClauseKind::DropConstraint(_) => ClauseOrder::DropConstraint,
+        ClauseKind::DropKey(_) => ClauseOrder::DropKey,
+        ClauseKind::DropColumn(_) => ClauseOrder::DropColumn,
+        ClauseKind::ChangeColumn(..) if without_position(&clause.text) != clause.text => {
+            ClauseOrder::Positioned
+        }
+        ClauseKind::ChangeColumn(..) | ClauseKind::RenameKey(..) => ClauseOrder::InPlace,
+        ClauseKind::AddColumn(_) => ClauseOrder::Positioned,
+        ClauseKind::AddKey => ClauseOrder::AddKey,
+        ClauseKind::AddForeignKey | ClauseKind::AddCheck => ClauseOrder::AddConstraint,
+        ClauseKind::Partitions | ClauseKind::Other => ClauseOrder::Last,
     }
 }
 
 /// Removes UNIQUE from an ADD COLUMN clause and returns it as a separate ADD UNIQUE clause.
-fn take_key(clause: &mut Part) -> Option<Part> {
-    let Change::AddColumn(name) = &clause.change else { return None };
+fn extract_unique_key(clause: &mut Clause) -> Option<Clause> {
+    let ClauseKind::AddColumn(name) = &clause.kind else { return None };
     let tokens = tokenize(&clause.text, SqlMode::default()).ok()?;
     let at = tokens.iter().position(|token| token.is_word("UNIQUE"))?;
     let words =
         tokens[at].start..tokens.get(at + 1).filter(|next| next.is_word("KEY")).unwrap_or(&tokens[at]).end;
     clause.text.replace_range(words, "");
-    Some(Part { text: format!("ADD UNIQUE ({})", quote_identifier(name)), change: Change::AddKey })
+    Some(Clause { text: format!("ADD UNIQUE ({})", quote_identifier(name)), kind: ClauseKind::AddKey })
 }
 
-fn same(a: &str, b: &str) -> bool {
+fn eq_ignore_case(a: &str, b: &str) -> bool {
     a.to_lowercase() == b.to_lowercase()
 }
 
-fn mentions(clause: &Part, name: &str) -> bool {
+fn mentions_identifier(clause: &Clause, name: &str) -> bool {
     let tokens = tokenize(&clause.text, SqlMode::default()).unwrap_or_default();
-    tokens.iter().filter_map(|token| token.identifier()).any(|word| same(&word, name))
+    tokens.iter().filter_map(|token| token.identifier()).any(|word| eq_ignore_case(&word, name))
 }
 
 /// Returns whether a clause refers to an object that another clause changes, or is of a kind that cannot be
 /// combined with others.
-fn are_entangled(parts: &[Part]) -> bool {
+fn are_interdependent(parts: &[Clause]) -> bool {
     let elsewhere = |own: usize, name: &str| {
-        parts.iter().enumerate().any(|(n, clause)| n != own && mentions(clause, name))
+        parts.iter().enumerate().any(|(n, clause)| n != own && mentions_identifier(clause, name))
     };
     parts.len() > 1
-        && parts.iter().enumerate().any(|(own, clause)| match &clause.change {
-            Change::AddColumn(name) | Change::DropColumn(name) | Change::Default(name) => {
+        && parts.iter().enumerate().any(|(own, clause)| match &clause.kind {
+            ClauseKind::AddColumn(name) | ClauseKind::DropColumn(name) | ClauseKind::AlterColumn(name) => {
                 elsewhere(own, name)
             }
-            Change::Column(from, to) | Change::RenameKey(from, to) => {
+            ClauseKind::ChangeColumn(from, to) | ClauseKind::RenameKey(from, to) => {
                 elsewhere(own, from) || elsewhere(own, to)
             }
-            Change::AddKey => false,
+            ClauseKind::AddKey => false,
             // This includes DROP KEY, because the statement does not list the key's columns.
             _ => true,
         })
@@ -106,25 +115,26 @@ fn are_entangled(parts: &[Part]) -> bool {
 
 /// Returns whether ALTER COLUMN applies to a column that the same statement defines. Splitting such a
 /// statement would give existing rows a different value.
-fn sets_default_of_new_column(parts: &[Part]) -> bool {
+fn sets_default_of_new_column(parts: &[Clause]) -> bool {
     let is_new = |name: &str| {
         parts.iter().any(
-            |clause| matches!(&clause.change, Change::AddColumn(new) | Change::Column(_, new) if same(new, name)),
+            |clause| matches!(&clause.kind, ClauseKind::AddColumn(new) | ClauseKind::ChangeColumn(_, new) if eq_ignore_case(new, name)),
         )
     };
-    parts.iter().any(|clause| matches!(&clause.change, Change::Default(name) if is_new(name)))
+    parts.iter().any(|clause| matches!(&clause.kind, ClauseKind::AlterColumn(name) if is_new(name)))
 }
 
 /// Resolves a name swap. If an earlier clause takes the name that `clause` releases, returns a rename to
 /// `interim` that must run first, and rewrites `clause` to start from that name.
-fn make_way(clause: &mut Part, earlier: &[Part], interim: &str) -> Option<String> {
-    let (kind, from) = earlier.iter().find_map(|other| match (&clause.change, &other.change) {
-        (Change::Column(from, own), Change::Column(_, to) | Change::AddColumn(to))
-            if same(from, to) && !same(from, own) =>
-        {
-            Some(("COLUMN", from))
+fn rename_through_interim(clause: &mut Clause, earlier: &[Clause], interim: &str) -> Option<String> {
+    let (kind, from) = earlier.iter().find_map(|other| match (&clause.kind, &other.kind) {
+        (
+            ClauseKind::ChangeColumn(from, own),
+            ClauseKind::ChangeColumn(_, to) | ClauseKind::AddColumn(to),
+        ) if eq_ignore_case(from, to) && !eq_ignore_case(from, own) => Some(("COLUMN", from)),
+        (ClauseKind::RenameKey(from, _), ClauseKind::RenameKey(_, to)) if eq_ignore_case(from, to) => {
+            Some(("INDEX", from))
         }
-        (Change::RenameKey(from, _), Change::RenameKey(_, to)) if same(from, to) => Some(("INDEX", from)),
         _ => None,
     })?;
     let tokens = tokenize(&clause.text, SqlMode::default()).ok()?;

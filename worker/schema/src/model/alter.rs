@@ -1,19 +1,23 @@
 //! Applies ALTER TABLE, CREATE INDEX and DROP INDEX to a table model.
 
-use super::alter_columns::{Changes, Outcome};
-use super::column::Column;
-use super::error::ModelError;
-use super::pieces::{charset_word, name, syntax};
-use super::string_size::{by_length, converted};
-use super::table::TableModel;
-use super::types_parser::to_binary;
-use crate::charset::{charset_of_collation, normalise_charset, normalise_collation};
-use crate::lex::{Cursor, tokenize};
-use crate::name::TableName;
-use crate::sql_mode::SqlMode;
+use super::{
+    alter_columns::{AlterOutcome, AlterState},
+    column::Column,
+    error::ModelError,
+    parse_helpers::{parse_identifier, parse_name_or_string, syntax_error},
+    string_size::{resolve_type_by_length, type_after_charset_conversion},
+    table::TableModel,
+    types_parser::convert_to_binary_type,
+};
+use crate::{
+    charset::{charset_of_collation, normalise_charset, normalise_collation},
+    lex::{Cursor, tokenize},
+    name::TableName,
+    sql_mode::SqlMode,
+};
 
 /// The first keywords of clauses that do not affect the model.
-const SKIPPED: [&str; 54] = [
+const IGNORED_CLAUSES: [&str; 54] = [
     "ALGORITHM",
     "LOCK",
     "FORCE",
@@ -73,7 +77,7 @@ const SKIPPED: [&str; 54] = [
 /// One pass over the clauses of an ALTER TABLE. The server applies clauses in this order, regardless of how
 /// they are ordered in the statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pass {
+enum AlterPass {
     /// Drops indexes and constraints, so that their names can be reused.
     Drops,
     /// Renames the table and sets its options, from which new columns inherit.
@@ -81,33 +85,39 @@ enum Pass {
     /// Changes existing columns, which are referred to by their names before the statement.
     Columns,
     /// Inserts new and moved columns. `AFTER` refers to columns by their new names.
-    Places,
+    Positions,
     /// Adds and changes indexes, before the foreign keys that may use them.
     Keys,
     ForeignKeys,
 }
 
-impl Pass {
-    const ALL: [Pass; 6] =
-        [Pass::Drops, Pass::Options, Pass::Columns, Pass::Places, Pass::Keys, Pass::ForeignKeys];
+impl AlterPass {
+    const ALL: [AlterPass; 6] = [
+        AlterPass::Drops,
+        AlterPass::Options,
+        AlterPass::Columns,
+        AlterPass::Positions,
+        AlterPass::Keys,
+        AlterPass::ForeignKeys,
+    ];
 
     /// Returns the pass that handles the clause at the cursor.
-    fn of(c: &Cursor<'_, '_>) -> Pass {
+    fn for_clause(c: &Cursor<'_, '_>) -> AlterPass {
         let mut c = c.clone();
         if c.eat_word("DROP") {
             let keys = ["INDEX", "KEY", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK"];
-            return if c.is_any_word(&keys) { Pass::Drops } else { Pass::Columns };
+            return if c.is_any_word(&keys) { AlterPass::Drops } else { AlterPass::Columns };
         }
         if c.is_any_word(&["MODIFY", "CHANGE"]) || c.is_words(&["RENAME", "COLUMN"]) {
-            return Pass::Columns;
+            return AlterPass::Columns;
         }
         if c.is_any_word(&["ADD", "ALTER"])
             || c.is_words(&["RENAME", "INDEX"])
             || c.is_words(&["RENAME", "KEY"])
         {
-            return Pass::Keys;
+            return AlterPass::Keys;
         }
-        Pass::Options
+        AlterPass::Options
     }
 }
 
@@ -126,45 +136,54 @@ impl TableModel {
     pub fn columns_added(&self, sql: &str, mode: SqlMode) -> Result<Vec<Column>, ModelError> {
         let tokens = tokenize(sql, mode)?;
         let mut next = self.clone();
-        let added = next.apply(sql, &mut Cursor::new(&tokens), mode)?.added;
+        let added = next.apply(sql, &mut Cursor::new(&tokens), mode)?.added_columns;
         Ok(added.iter().filter_map(|name| next.column(name)).cloned().collect())
     }
 
     /// Returns the indexes whose names the statement reuses without dropping them. On the source, these were
     /// implicit foreign key indexes, which the server replaces silently.
-    pub(super) fn keys_in_the_way(&self, sql: &str, mode: SqlMode) -> Result<Vec<String>, ModelError> {
+    pub(super) fn implicitly_replaced_keys(
+        &self,
+        sql: &str,
+        mode: SqlMode,
+    ) -> Result<Vec<String>, ModelError> {
         let tokens = tokenize(sql, mode)?;
-        Ok(self.clone().apply(sql, &mut Cursor::new(&tokens), mode)?.gave_way)
+        Ok(self.clone().apply(sql, &mut Cursor::new(&tokens), mode)?.replaced_keys)
     }
 
     /// Applies the statement in place. On an error, the model may be partly changed.
-    fn apply(&mut self, sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<Outcome, ModelError> {
+    fn apply(
+        &mut self,
+        sql: &str,
+        c: &mut Cursor<'_, '_>,
+        mode: SqlMode,
+    ) -> Result<AlterOutcome, ModelError> {
         if c.eat_word("CREATE") {
             let replaced_keys = self.create_index(c)?.into_iter().collect();
-            return Ok(Outcome { gave_way: replaced_keys, ..Outcome::default() });
+            return Ok(AlterOutcome { replaced_keys, ..AlterOutcome::default() });
         }
         if c.eat_word("DROP") {
             c.eat_any_word(&["ONLINE", "OFFLINE"]);
             if !c.eat_word("INDEX") {
-                return Err(syntax(c, "expected DROP INDEX"));
+                return Err(syntax_error(c, "expected DROP INDEX"));
             }
             let if_exists = c.eat_words(&["IF", "EXISTS"]);
-            let key = name(c)?;
-            return self.drop_key(&key, if_exists).map(|()| Outcome::default());
+            let key = parse_identifier(c)?;
+            return self.drop_key(&key, if_exists).map(|()| AlterOutcome::default());
         }
-        head(c)?;
+        skip_alter_header(c)?;
         let start = c.index();
-        let mut changes = Changes::of(self, mode);
-        for pass in Pass::ALL {
-            if pass == Pass::Places {
-                changes.settle(self)?;
+        let mut changes = AlterState::new(self, mode);
+        for pass in AlterPass::ALL {
+            if pass == AlterPass::Positions {
+                changes.apply_column_changes(self)?;
             }
-            c.go_to(start);
+            c.seek(start);
             while !c.at_end() && !c.is_punct(';') {
-                if names_list(c) {
+                if starts_trailing_clause(c) {
                     break;
                 }
-                self.specification(sql, c, mode, pass, &mut changes)?;
+                self.apply_clause(sql, c, mode, pass, &mut changes)?;
                 c.skip_item();
                 if !c.eat_punct(',') {
                     break;
@@ -175,59 +194,63 @@ impl TableModel {
     }
 
     /// Applies the part of the clause at the cursor that belongs to `pass`.
-    fn specification(
+    fn apply_clause(
         &mut self,
         sql: &str,
         c: &mut Cursor<'_, '_>,
         mode: SqlMode,
-        pass: Pass,
-        changes: &mut Changes,
+        pass: AlterPass,
+        changes: &mut AlterState,
     ) -> Result<(), ModelError> {
-        let clause_pass = Pass::of(c);
+        let clause_pass = AlterPass::for_clause(c);
         match pass {
-            Pass::Drops | Pass::Options if clause_pass != pass => Ok(()),
-            Pass::Drops => {
+            AlterPass::Drops | AlterPass::Options if clause_pass != pass => Ok(()),
+            AlterPass::Drops => {
                 c.take();
-                self.drop_named(c)
+                self.drop_key_or_constraint(c)
             }
-            Pass::Options => {
+            AlterPass::Options => {
                 changes.converts |= c.is_words(&["CONVERT", "TO"]);
-                self.options_changed(c)
+                self.apply_options(c)
             }
-            Pass::Columns if clause_pass == pass => changes.existing(self, sql, c, mode),
-            Pass::Places if c.is_any_word(&["MODIFY", "CHANGE"]) => changes.place(self, c),
-            Pass::Places if c.is_word("ADD") => changes.add(self, sql, c, mode),
-            Pass::Keys if clause_pass == pass && !c.is_word("ADD") => {
+            AlterPass::Columns if clause_pass == pass => changes.record_column_change(self, sql, c, mode),
+            AlterPass::Positions if c.is_any_word(&["MODIFY", "CHANGE"]) => {
+                changes.insert_moved_column(self, c)
+            }
+            AlterPass::Positions if c.is_word("ADD") => changes.apply_add_clause(self, sql, c, mode),
+            AlterPass::Keys if clause_pass == pass && !c.is_word("ADD") => {
                 if c.eat_word("RENAME") {
                     return self.rename_key(c);
                 }
                 c.take();
-                self.alter_part(sql, c)
+                self.apply_alter_column(sql, c)
             }
-            Pass::Keys | Pass::ForeignKeys => changes.keys(self, pass == Pass::ForeignKeys),
+            AlterPass::Keys | AlterPass::ForeignKeys => {
+                changes.add_queued_keys(self, pass == AlterPass::ForeignKeys)
+            }
             _ => Ok(()),
         }
     }
 
     /// Applies RENAME TO, CONVERT TO or table options. Several options may follow each other without commas.
-    fn options_changed(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    fn apply_options(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if c.eat_word("RENAME") {
             return self.rename_to(c);
         }
         if c.is_words(&["CONVERT", "TO"]) {
-            self.convert(c)?;
+            self.convert_charset(c)?;
         } else if c.is_any_word(&["EXCHANGE", "DISCARD", "IMPORT"]) || c.is_word("CONVERT") {
             return Ok(());
         }
         while !c.at_end() && !c.is_punct(',') {
-            if self.option(c)? {
+            if self.parse_option(c)? {
                 continue;
             }
             // MariaDB's engine-defined options (`name = value`) do not affect rows either.
-            if c.is_any_word(&SKIPPED) || c.peek_at(1).is_some_and(|t| t.is_punct('=')) {
+            if c.is_any_word(&IGNORED_CLAUSES) || c.peek_at(1).is_some_and(|t| t.is_punct('=')) {
                 c.skip_item_options();
             } else {
-                return Err(syntax(c, "unknown ALTER TABLE clause"));
+                return Err(syntax_error(c, "unknown ALTER TABLE clause"));
             }
         }
         Ok(())
@@ -238,25 +261,25 @@ impl TableModel {
         if !c.eat_any_word(&["TO", "AS"]) {
             c.eat_punct('=');
         }
-        let mut target = TableName::new(self.name.schema.clone(), name(c)?);
+        let mut target = TableName::new(self.name.schema.clone(), parse_identifier(c)?);
         if c.eat_punct('.') {
-            target = TableName::new(target.table, name(c)?);
+            target = TableName::new(target.table, parse_identifier(c)?);
         }
         self.rename(target);
         Ok(())
     }
 
     /// Applies `CONVERT TO CHARACTER SET x [COLLATE y]` to the table and all its character columns.
-    fn convert(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        c.go_to(c.index() + 2);
+    fn convert_charset(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+        c.seek(c.index() + 2);
         if !c.eat_words(&["CHARACTER", "SET"]) && !c.eat_word("CHARSET") {
-            return Err(syntax(c, "expected CHARACTER SET"));
+            return Err(syntax_error(c, "expected CHARACTER SET"));
         }
-        let charset = normalise_charset(&charset_word(c)?);
+        let charset = normalise_charset(&parse_name_or_string(c)?);
         let mut collation = None;
         if c.eat_word("COLLATE") {
             c.eat_punct('=');
-            collation = Some(normalise_collation(&charset_word(c)?));
+            collation = Some(normalise_collation(&parse_name_or_string(c)?));
         }
         // DEFAULT means the character set of the database, which the model does not know.
         let charset = match (&collation, charset.as_str()) {
@@ -267,15 +290,15 @@ impl TableModel {
         let is_text = |c: &&mut Column| c.ty.kind.has_charset() && c.charset.as_deref() != Some("binary");
         for column in self.columns.iter_mut().filter(is_text) {
             if let (Some(old), Some(new)) = (&column.charset, &charset) {
-                column.ty.kind = converted(column.ty.kind, old, new);
+                column.ty.kind = type_after_charset_conversion(column.ty.kind, old, new);
                 // The length of `TEXT(n)` only described the previous type.
                 column.ty.length.take_if(|_| column.ty.kind.is_sized_text());
             }
             column.charset.clone_from(&charset);
             column.collation.clone_from(&collation);
-            by_length(column);
+            resolve_type_by_length(column);
             if charset.as_deref() == Some("binary") {
-                to_binary(column);
+                convert_to_binary_type(column);
             }
         }
         self.charset = charset;
@@ -285,19 +308,19 @@ impl TableModel {
 }
 
 /// Advances the cursor to the first clause of an ALTER TABLE. Fails for any other statement.
-pub(super) fn head(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+pub(super) fn skip_alter_header(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     if !c.eat_word("ALTER") {
-        return Err(syntax(c, "expected ALTER TABLE"));
+        return Err(syntax_error(c, "expected ALTER TABLE"));
     }
     c.eat_any_word(&["ONLINE", "OFFLINE"]);
     c.eat_word("IGNORE");
     if !c.eat_word("TABLE") {
-        return Err(syntax(c, "expected ALTER TABLE"));
+        return Err(syntax_error(c, "expected ALTER TABLE"));
     }
     c.eat_words(&["IF", "EXISTS"]);
-    name(c)?;
+    parse_identifier(c)?;
     if c.eat_punct('.') {
-        name(c)?;
+        parse_identifier(c)?;
     }
     if c.eat_word("WAIT") {
         c.take();
@@ -309,7 +332,7 @@ pub(super) fn head(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
 
 /// Returns whether a partition operation or ORDER BY starts at the cursor. These clauses have their own
 /// comma-separated lists, extend to the end of the statement and do not affect the model.
-pub(super) fn names_list(c: &Cursor<'_, '_>) -> bool {
+pub(super) fn starts_trailing_clause(c: &Cursor<'_, '_>) -> bool {
     const VERBS: [&str; 13] = [
         "ADD",
         "DROP",

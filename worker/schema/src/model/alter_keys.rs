@@ -1,12 +1,14 @@
 //! Applies index changes: CREATE INDEX, DROP INDEX and the corresponding ALTER TABLE clauses.
 
-use super::column::same_name;
-use super::error::ModelError;
-use super::key::Key;
-use super::key_parser::key_parts;
-use super::pieces::{name, syntax};
-use super::table::TableModel;
-use super::wording::Wording;
+use super::{
+    column::same_name,
+    error::ModelError,
+    key::Key,
+    key_parser::parse_key_parts,
+    parse_helpers::{parse_identifier, syntax_error},
+    table::TableModel,
+    verbatim::Verbatim,
+};
 use crate::lex::Cursor;
 
 impl TableModel {
@@ -16,24 +18,24 @@ impl TableModel {
         let replace = c.eat_words(&["OR", "REPLACE"]);
         c.eat_any_word(&["ONLINE", "OFFLINE"]);
         let unique = c.eat_word("UNIQUE");
-        let word = Wording(c.peek().map(|t| t.text.to_owned()).unwrap_or_default());
+        let keyword = Verbatim(c.peek().map(|t| t.text.to_owned()).unwrap_or_default());
         let special = !unique && c.eat_any_word(&["FULLTEXT", "SPATIAL", "VECTOR"]);
         if !c.eat_word("INDEX") {
-            return Err(syntax(c, "expected CREATE INDEX"));
+            return Err(syntax_error(c, "expected CREATE INDEX"));
         }
         let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
-        let key_name = name(c)?;
+        let key_name = parse_identifier(c)?;
         if c.eat_any_word(&["USING", "TYPE"]) {
             c.take();
         }
         if !c.eat_word("ON") {
-            return Err(syntax(c, "expected ON"));
+            return Err(syntax_error(c, "expected ON"));
         }
-        name(c)?;
+        parse_identifier(c)?;
         if c.eat_punct('.') {
-            name(c)?;
+            parse_identifier(c)?;
         }
-        let parts = key_parts(c)?;
+        let parts = parse_key_parts(c)?;
         if self.keys.iter().any(|k| same_name(&k.name, &key_name)) {
             if replace {
                 self.drop_key(&key_name, true)?;
@@ -41,7 +43,7 @@ impl TableModel {
                 return Ok(None);
             }
         }
-        self.add_key(Key { name: key_name, unique, primary: false, special, word, parts, generated: false })
+        self.add_key(Key { name: key_name, unique, primary: false, special, keyword, parts, implicit: false })
     }
 
     /// Drops an index. A missing index is an error, unless `if_exists` is set or the table has foreign keys.
@@ -50,28 +52,28 @@ impl TableModel {
         self.keys.retain(|k| !same_name(&k.name, key));
         // The server may have given an implicit foreign key index a name that the model does not know.
         if self.keys.len() == before && !if_exists && self.foreign_keys.is_empty() {
-            return Err(ModelError::NoKey { table: self.table_text(), key: key.to_owned() });
+            return Err(ModelError::NoKey { table: self.quoted_name(), key: key.to_owned() });
         }
         Ok(())
     }
 
     /// Drops an index or constraint, with the cursor after DROP.
-    pub(super) fn drop_named(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    pub(super) fn drop_key_or_constraint(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if c.eat_words(&["PRIMARY", "KEY"]) {
             return self.drop_key("PRIMARY", false);
         }
         if c.eat_any_word(&["INDEX", "KEY"]) {
             let if_exists = c.eat_words(&["IF", "EXISTS"]);
-            let key = name(c)?;
+            let key = parse_identifier(c)?;
             return self.drop_key(&key, if_exists);
         }
         let constraint = c.eat_any_word(&["CONSTRAINT", "CHECK"]);
         if !constraint && !c.eat_words(&["FOREIGN", "KEY"]) {
-            return Err(syntax(c, "expected an index or constraint"));
+            return Err(syntax_error(c, "expected an index or constraint"));
         }
         c.eat_words(&["IF", "EXISTS"]);
-        let key = name(c)?;
-        self.drop_foreign(&key);
+        let key = parse_identifier(c)?;
+        self.drop_foreign_key(&key);
         if constraint {
             // DROP CONSTRAINT also drops a unique key of that name.
             self.keys.retain(|k| !(k.unique && same_name(&k.name, &key)));
@@ -83,15 +85,15 @@ impl TableModel {
     pub(super) fn rename_key(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         c.take();
         let if_exists = c.eat_words(&["IF", "EXISTS"]);
-        let old = name(c)?;
+        let old = parse_identifier(c)?;
         c.eat_word("TO");
-        let new = name(c)?;
-        let table = self.table_text();
+        let new = parse_identifier(c)?;
+        let table = self.quoted_name();
         match self.keys.iter_mut().find(|k| same_name(&k.name, &old)) {
             Some(key) => {
                 key.name = new;
                 // The server treats a renamed index as user-defined.
-                key.generated = false;
+                key.implicit = false;
                 Ok(())
             }
             None if if_exists || !self.foreign_keys.is_empty() => Ok(()),
@@ -101,13 +103,13 @@ impl TableModel {
 
     /// Applies an `ALTER [COLUMN]` clause, which changes a default or the visibility. `ALTER INDEX` and
     /// `ALTER CHECK` are ignored.
-    pub(super) fn alter_part(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    pub(super) fn apply_alter_column(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) {
             return Ok(());
         }
         c.eat_word("COLUMN");
         let if_exists = c.eat_words(&["IF", "EXISTS"]);
-        let column = name(c)?;
+        let column = parse_identifier(c)?;
         if if_exists && self.column_index(&column).is_none() {
             return Ok(());
         }
@@ -124,7 +126,7 @@ impl TableModel {
             c.skip_item();
             column.default = sql.get(start..c.offset()).map(|t| t.trim_end().to_owned());
         } else {
-            return Err(syntax(c, "unknown ALTER COLUMN clause"));
+            return Err(syntax_error(c, "unknown ALTER COLUMN clause"));
         }
         Ok(())
     }

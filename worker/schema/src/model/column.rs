@@ -1,7 +1,6 @@
 //! The model of a column.
 
-use super::types::ColumnType;
-use super::wording::Wording;
+use super::{types::ColumnType, verbatim::Verbatim};
 
 /// Whether and how a column is generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,9 +39,9 @@ pub struct Column {
     /// The DEFAULT value as written, if any.
     pub default: Option<String>,
     /// The expression of a generated column.
-    pub expression: Wording,
+    pub expression: Verbatim,
     /// The type keyword as written, which distinguishes the spatial types.
-    pub type_word: Wording,
+    pub type_keyword: Verbatim,
 }
 
 impl Column {

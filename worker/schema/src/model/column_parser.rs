@@ -1,15 +1,19 @@
 //! Parses the column definitions of CREATE TABLE and ALTER TABLE.
 
-use super::column::{Column, Generated};
-use super::error::ModelError;
-use super::key::Key;
-use super::key_parser::NewForeignKey;
-use super::pieces::{charset_word, name, syntax};
-use super::types::{ColumnType, TypeKind};
-use super::wording::Wording;
-use crate::charset::{normalise_charset, normalise_collation};
-use crate::lex::{Cursor, TokenKind};
-use crate::sql_mode::SqlMode;
+use super::{
+    column::{Column, Generated},
+    error::ModelError,
+    key::Key,
+    key_parser::NewForeignKey,
+    parse_helpers::{parse_identifier, parse_name_or_string, syntax_error},
+    types::{ColumnType, TypeKind},
+    verbatim::Verbatim,
+};
+use crate::{
+    charset::{normalise_charset, normalise_collation},
+    lex::{Cursor, TokenKind},
+    sql_mode::SqlMode,
+};
 
 /// A parsed column, with the keys and the position that its definition declares.
 pub(super) struct ColumnDefinition {
@@ -18,24 +22,24 @@ pub(super) struct ColumnDefinition {
     pub primary: bool,
     /// The inline `REFERENCES` clause.
     pub foreign: Option<NewForeignKey>,
-    pub place: Place,
+    pub position: ColumnPosition,
 }
 
 /// Where ALTER TABLE puts a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place {
-    Unsaid,
+pub(super) enum ColumnPosition {
+    Unspecified,
     First,
     After(String),
 }
 
 /// Parses a column definition, up to the comma or parenthesis that ends it.
-pub(super) fn column(
+pub(super) fn parse_column(
     sql: &str,
     c: &mut Cursor<'_, '_>,
     mode: SqlMode,
 ) -> Result<ColumnDefinition, ModelError> {
-    let name = name(c)?;
+    let name = parse_identifier(c)?;
     let mut column = Column {
         name,
         ty: ColumnType::plain(TypeKind::Int),
@@ -47,34 +51,39 @@ pub(super) fn column(
         auto_increment: false,
         on_update_now: false,
         default: None,
-        expression: Wording::default(),
-        type_word: Wording(c.peek().map(|t| t.text.to_owned()).unwrap_or_default()),
+        expression: Verbatim::default(),
+        type_keyword: Verbatim(c.peek().map(|t| t.text.to_owned()).unwrap_or_default()),
     };
-    let serial = super::types_parser::column_type(c, mode, &mut column)?;
-    let mut definition =
-        ColumnDefinition { column, key: None, primary: false, foreign: None, place: Place::Unsaid };
+    let serial = super::types_parser::parse_data_type(c, mode, &mut column)?;
+    let mut definition = ColumnDefinition {
+        column,
+        key: None,
+        primary: false,
+        foreign: None,
+        position: ColumnPosition::Unspecified,
+    };
     if serial {
         definition.column.nullable = false;
         definition.column.auto_increment = true;
-        definition.unique();
+        definition.add_unique_key();
     }
     // Partition options follow the last clause without a comma.
     let partitions =
         |c: &Cursor<'_, '_>| c.is_words(&["PARTITION", "BY"]) || c.is_words(&["REMOVE", "PARTITIONING"]);
     while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !partitions(c) {
-        definition.attribute(sql, c)?;
+        definition.parse_attribute(sql, c)?;
     }
     Ok(definition)
 }
 
 impl ColumnDefinition {
-    fn unique(&mut self) {
-        let key = Key::of_columns(String::new(), std::slice::from_ref(&self.column.name));
+    fn add_unique_key(&mut self) {
+        let key = Key::from_columns(String::new(), std::slice::from_ref(&self.column.name));
         self.key = Some(Key { unique: true, ..key });
     }
 
     /// Parses one column attribute, such as NOT NULL or DEFAULT, into this definition.
-    fn attribute(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    fn parse_attribute(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         let column = &mut self.column;
         if c.eat_words(&["NOT", "NULL"]) {
             column.nullable = false;
@@ -83,15 +92,15 @@ impl ColumnDefinition {
         } else if c.eat_words(&["SERIAL", "DEFAULT", "VALUE"]) {
             column.nullable = false;
             column.auto_increment = true;
-            self.unique();
+            self.add_unique_key();
         } else if c.eat_word("DEFAULT") {
             let start = c.offset();
-            expression(c)?;
+            skip_default_expression(c)?;
             let end = end_of_previous(c);
             column.default = sql.get(start..end).map(str::to_owned);
         } else if c.eat_words(&["ON", "UPDATE"]) {
             column.on_update_now = true;
-            expression(c)?;
+            skip_default_expression(c)?;
         } else if c.eat_word("AUTO_INCREMENT") {
             // A later NULL attribute overrides this.
             column.nullable = false;
@@ -102,12 +111,12 @@ impl ColumnDefinition {
             self.primary = true;
         } else if c.eat_word("UNIQUE") {
             c.eat_word("KEY");
-            self.unique();
+            self.add_unique_key();
         } else if c.eat_word("COLLATE") {
             c.eat_punct('=');
-            column.collation = Some(normalise_collation(&charset_word(c)?));
+            column.collation = Some(normalise_collation(&parse_name_or_string(c)?));
         } else if c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET") {
-            column.charset = Some(normalise_charset(&charset_word(c)?));
+            column.charset = Some(normalise_charset(&parse_name_or_string(c)?));
         } else if c.eat_any_word(&["VISIBLE", "VIRTUAL"]) {
             // Both are the default.
         } else if c.eat_word("INVISIBLE") {
@@ -120,39 +129,39 @@ impl ColumnDefinition {
                 column.generated = Generated::RowPeriod;
             } else {
                 column.generated = Generated::Virtual;
-                parenthesised(c)?;
+                skip_parenthesised(c)?;
             }
-            column.expression = Wording(c.text(start, c.index()));
+            column.expression = Verbatim(c.text(start, c.index()));
         } else if c.eat_any_word(&["STORED", "PERSISTENT"]) {
             column.generated = Generated::Stored;
         } else if c.is_word("REFERENCES") {
             // MariaDB and MySQL 9 create a foreign key here. Older MySQL versions ignore the clause, and the
             // extra foreign key in the model then only reduces concurrency.
-            let mut key = super::key_parser::references(c)?;
+            let mut key = super::key_parser::parse_references(c)?;
             key.columns = vec![self.column.name.clone()];
             self.foreign = Some(NewForeignKey { key, index_name: None });
         } else if c.is_word("FIRST") {
             c.take();
-            self.place = Place::First;
+            self.position = ColumnPosition::First;
         } else if c.eat_word("AFTER") {
-            self.place = Place::After(name(c)?);
+            self.position = ColumnPosition::After(parse_identifier(c)?);
         } else {
-            return irrelevant_attribute(c);
+            return skip_irrelevant_attribute(c);
         }
         Ok(())
     }
 }
 
 /// Skips a column attribute that does not affect row events. Fails if the attribute is unknown.
-fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+fn skip_irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     if c.eat_word("CONSTRAINT") {
         if !c.is_word("CHECK") {
-            name(c)?;
+            parse_identifier(c)?;
         }
         return Ok(());
     }
     if c.eat_word("CHECK") {
-        parenthesised(c)?;
+        skip_parenthesised(c)?;
     } else if c.eat_any_word(&[
         "COMMENT",
         "ENGINE_ATTRIBUTE",
@@ -177,9 +186,9 @@ fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         && c.peek_at(1).is_some_and(|t| t.is_punct('='))
     {
         // Engine-defined options of MariaDB: name = value.
-        c.go_to(c.index() + 3);
+        c.seek(c.index() + 3);
     } else {
-        return Err(syntax(c, "unknown column attribute"));
+        return Err(syntax_error(c, "unknown column attribute"));
     }
     Ok(())
 }
@@ -187,21 +196,21 @@ fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
 /// Words that are values of COLUMN_FORMAT and STORAGE.
 const VALUE_WORDS: [&str; 5] = ["FIXED", "DYNAMIC", "DEFAULT", "DISK", "MEMORY"];
 
-fn parenthesised(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-    if c.is_punct('(') && c.skip_parens() { Ok(()) } else { Err(syntax(c, "expected a parenthesis")) }
+fn skip_parenthesised(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    if c.is_punct('(') && c.skip_parens() { Ok(()) } else { Err(syntax_error(c, "expected a parenthesis")) }
 }
 
 /// Skips a default: a literal, a function call, an expression in parentheses, or (MariaDB) a chain of those.
-fn expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+fn skip_default_expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     loop {
         while c.is_punct('-') || c.is_punct('+') || c.is_punct('~') || c.is_punct('!') {
             c.take();
         }
         if c.is_punct('(') {
-            parenthesised(c)?;
+            skip_parenthesised(c)?;
         } else {
             let Some(token) = c.peek().filter(|t| !matches!(t.kind, TokenKind::Punct(_))) else {
-                return Err(syntax(c, "expected a default value"));
+                return Err(syntax_error(c, "expected a default value"));
             };
             let introducer = token.kind == TokenKind::Introducer;
             c.take();
@@ -217,7 +226,7 @@ fn expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
                 c.take();
             }
             if c.is_punct('(') {
-                parenthesised(c)?;
+                skip_parenthesised(c)?;
             }
         }
         let chained = ['+', '-', '*', '/', '%', '|', '&', '^'].iter().any(|p| c.is_punct(*p));
@@ -233,6 +242,6 @@ fn expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
 /// Returns the byte offset at which the token before the cursor ends.
 fn end_of_previous(c: &Cursor<'_, '_>) -> usize {
     let mut before = c.clone();
-    before.go_to(c.index().saturating_sub(1));
+    before.seek(c.index().saturating_sub(1));
     before.peek().map_or(0, |t| t.end)
 }

@@ -1,7 +1,6 @@
 //! Keys and foreign keys.
 
-use super::column::same_name;
-use super::wording::Wording;
+use super::{column::same_name, verbatim::Verbatim};
 
 /// One part of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,7 +12,7 @@ pub struct KeyPart {
     /// Descending order.
     pub descending: bool,
     /// The text of a part that is not a column.
-    pub expression: Wording,
+    pub expression: Verbatim,
 }
 
 impl KeyPart {
@@ -23,7 +22,7 @@ impl KeyPart {
             column: Some(name.to_owned()),
             prefix: None,
             descending: false,
-            expression: Wording::default(),
+            expression: Verbatim::default(),
         }
     }
 }
@@ -40,25 +39,25 @@ pub struct Key {
     /// Whether this is a FULLTEXT, SPATIAL or VECTOR index, which does not order values.
     pub special: bool,
     /// The keyword of a special index.
-    pub word: Wording,
+    pub keyword: Verbatim,
     /// Parts in key order.
     pub parts: Vec<KeyPart>,
     /// Whether the server created the index for a foreign key, and drops it when another index starts with
     /// the same columns. `SHOW CREATE TABLE` does not reveal this, so the field is `false` for the indexes
     /// that it prints.
-    pub generated: bool,
+    pub implicit: bool,
 }
 
 impl Key {
     /// Creates a non-unique index on full columns.
-    pub(super) fn of_columns(name: String, columns: &[String]) -> Self {
+    pub(super) fn from_columns(name: String, columns: &[String]) -> Self {
         let parts = columns.iter().map(|column| KeyPart::column(column)).collect();
-        let word = Wording::default();
-        Key { name, unique: false, primary: false, special: false, word, parts, generated: false }
+        let keyword = Verbatim::default();
+        Key { name, unique: false, primary: false, special: false, keyword, parts, implicit: false }
     }
 
     /// Returns whether this index starts with all parts of `other`, so that a foreign key can use it instead.
-    pub(super) fn serves_as(&self, other: &Key) -> bool {
+    pub(super) fn covers(&self, other: &Key) -> bool {
         !self.special
             && self.parts.len() >= other.parts.len()
             && self.parts.iter().zip(&other.parts).all(|(a, b)| match (&a.column, &b.column) {
@@ -70,7 +69,7 @@ impl Key {
     }
 
     /// Returns whether the index has the form of an implicit foreign key index.
-    pub(super) fn may_be_generated(&self) -> bool {
+    pub(super) fn may_be_implicit(&self) -> bool {
         let plain = |p: &KeyPart| p.column.is_some() && p.prefix.is_none() && !p.descending;
         !self.unique && !self.special && self.parts.iter().all(plain)
     }
@@ -90,5 +89,5 @@ pub struct ForeignKey {
     /// Whether an ON DELETE or ON UPDATE action changes rows of this table (CASCADE, SET NULL, SET DEFAULT).
     pub cascades: bool,
     /// The text after the parent table's name: the referenced columns and the referential actions.
-    pub rest: Wording,
+    pub reference_tail: Verbatim,
 }

@@ -9,7 +9,7 @@ use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
 /// Formats a statement on one line and removes its comments. The content of executable comments is kept.
-pub fn on_one_line(sql: &str, mode: SqlMode) -> Result<String, LexError> {
+pub fn format_on_one_line(sql: &str, mode: SqlMode) -> Result<String, LexError> {
     let tokens = tokenize(sql, mode)?;
     Ok(Cursor::new(&tokens).text(0, tokens.len()))
 }
@@ -18,9 +18,9 @@ impl TableModel {
     /// Returns a one-line CREATE TABLE that [`TableModel::parse_create`] can parse. It omits comments, CHECK
     /// constraints and partitioning, which do not affect rows.
     pub fn to_create(&self) -> String {
-        let columns = self.columns.iter().map(column);
-        let keys = self.keys.iter().map(key);
-        let foreign = self.foreign_keys.iter().map(foreign);
+        let columns = self.columns.iter().map(format_column);
+        let keys = self.keys.iter().map(format_key);
+        let foreign = self.foreign_keys.iter().map(format_foreign_key);
         let lines: Vec<String> = columns.chain(keys).chain(foreign).collect();
         let mut text = format!("CREATE TABLE {} ({})", self.name.quoted(), lines.join(", "));
         if let Some(engine) = &self.engine {
@@ -42,12 +42,12 @@ impl TableModel {
 impl Column {
     /// Returns the column definition as in CREATE TABLE, without its comment.
     pub(crate) fn definition(&self) -> String {
-        column(self)
+        format_column(self)
     }
 }
 
-fn column(column: &Column) -> String {
-    let mut text = format!("{} {}", quote_identifier(&column.name), type_of(column));
+fn format_column(column: &Column) -> String {
+    let mut text = format!("{} {}", quote_identifier(&column.name), format_data_type(column));
     column.push_charset(&mut text);
     match column.generated {
         Generated::No => {}
@@ -77,18 +77,18 @@ fn column(column: &Column) -> String {
     text
 }
 
-fn type_of(column: &Column) -> String {
+fn format_data_type(column: &Column) -> String {
     let ty = &column.ty;
     let name = match ty.kind {
-        TypeKind::Geometry if !column.type_word.0.is_empty() => column.type_word.0.to_ascii_uppercase(),
+        TypeKind::Geometry if !column.type_keyword.0.is_empty() => column.type_keyword.0.to_ascii_uppercase(),
         kind => kind.name().to_owned(),
     };
-    let parameters = ty.parameters();
+    let parameters = ty.format_parameters();
     let unsigned = if ty.unsigned { " UNSIGNED" } else { "" };
     format!("{name}{parameters}{unsigned}")
 }
 
-fn key(key: &Key) -> String {
+fn format_key(key: &Key) -> String {
     let part = |part: &KeyPart| {
         let mut text = match (&part.column, part.prefix) {
             (Some(column), Some(prefix)) => format!("{}({prefix})", quote_identifier(column)),
@@ -104,18 +104,18 @@ fn key(key: &Key) -> String {
     let kind = match key {
         Key { primary: true, .. } => return format!("PRIMARY KEY ({})", parts.join(",")),
         Key { unique: true, .. } => "UNIQUE ".to_owned(),
-        Key { special: true, word, .. } => format!("{} ", word.0.to_ascii_uppercase()),
+        Key { special: true, keyword, .. } => format!("{} ", keyword.0.to_ascii_uppercase()),
         _ => String::new(),
     };
     format!("{kind}KEY {} ({})", quote_identifier(&key.name), parts.join(","))
 }
 
-fn foreign(key: &ForeignKey) -> String {
+fn format_foreign_key(key: &ForeignKey) -> String {
     let name = key.name.as_ref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
     let columns: Vec<String> = key.columns.iter().map(|c| quote_identifier(c)).collect();
     let schema = key.parent_schema.as_ref().map(|s| format!("{}.", quote_identifier(s))).unwrap_or_default();
     let parent = quote_identifier(&key.parent_table);
-    format!("{name}FOREIGN KEY ({}) REFERENCES {schema}{parent} {}", columns.join(","), key.rest.0)
+    format!("{name}FOREIGN KEY ({}) REFERENCES {schema}{parent} {}", columns.join(","), key.reference_tail.0)
 }
 
 #[cfg(test)]
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn one_line_format_keeps_strings_and_executable_comments() {
         let sql = "CREATE TABLE `t` (\n  `a` int -- first\n  DEFAULT 5,\n  `b` text COMMENT 'x  y'\n)\n/*!50100 PARTITION BY HASH (a) */";
-        let line = on_one_line(sql, SqlMode::default()).unwrap();
+        let line = format_on_one_line(sql, SqlMode::default()).unwrap();
         assert_eq!(
             line,
             "CREATE TABLE `t` ( `a` int DEFAULT 5, `b` text COMMENT 'x  y' ) PARTITION BY HASH (a)"

@@ -3,14 +3,14 @@
 use super::column::{Column, Generated, same_name};
 use super::error::ModelError;
 use super::key::{ForeignKey, Key, KeyPart};
-use super::string_size::by_length;
+use super::string_size::resolve_type_by_length;
 use super::types::TypeKind;
-use super::types_parser::{BINARY_COLLATION, to_binary};
+use super::types_parser::{BINARY_COLLATION, convert_to_binary_type};
 use crate::charset::charset_of_collation;
 use crate::name::TableName;
 
 /// The column that MySQL adds with `sql_generate_invisible_primary_key`.
-pub(super) const INVISIBLE_KEY: &str = "my_row_id";
+pub(super) const INVISIBLE_KEY_COLUMN: &str = "my_row_id";
 
 /// The character set and collation of a database, which apply if a CREATE TABLE specifies none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl TableModel {
     pub(super) fn has_invisible_key(&self) -> bool {
         let Some(first) = self.columns.first() else { return false };
         let alone = |key: &Key| matches!(key.parts.as_slice(), [part] if part.column.as_deref().is_some_and(|c| first.is_named(c)));
-        first.is_named(INVISIBLE_KEY)
+        first.is_named(INVISIBLE_KEY_COLUMN)
             && first.ty.kind == TypeKind::BigInt
             && first.ty.unsigned
             && first.invisible
@@ -88,7 +88,7 @@ impl TableModel {
     }
 
     /// Returns the positions of the key's columns, or `None` if a key part is a prefix or an expression.
-    pub fn whole_columns(&self, key: &Key) -> Option<Vec<usize>> {
+    pub fn full_key_columns(&self, key: &Key) -> Option<Vec<usize>> {
         key.parts
             .iter()
             .map(|p| match (&p.column, p.prefix) {
@@ -103,7 +103,7 @@ impl TableModel {
     /// their values.
     pub fn identity_key(&self) -> Option<(&Key, Vec<usize>)> {
         self.unique_keys().find_map(|key| {
-            let columns = self.whole_columns(key)?;
+            let columns = self.full_key_columns(key)?;
             columns.iter().all(|i| !self.columns[*i].nullable).then_some((key, columns))
         })
     }
@@ -127,24 +127,24 @@ impl TableModel {
         model
     }
 
-    pub(super) fn table_text(&self) -> String {
+    pub(super) fn quoted_name(&self) -> String {
         self.name.to_string()
     }
 
     /// Returns the position of a column, or an error if it does not exist.
     pub(super) fn require_column(&self, name: &str) -> Result<usize, ModelError> {
         self.column_index(name)
-            .ok_or_else(|| ModelError::NoColumn { table: self.table_text(), column: name.to_owned() })
+            .ok_or_else(|| ModelError::NoColumn { table: self.quoted_name(), column: name.to_owned() })
     }
 
     /// Adds an index, generating a missing name as the server does. If an existing index has the name and may
     /// be an implicit foreign key index, replaces it and returns the name.
     pub(super) fn add_key(&mut self, mut key: Key) -> Result<Option<String>, ModelError> {
-        self.keys.retain(|old| !(old.generated && key.serves_as(old)));
+        self.keys.retain(|old| !(old.implicit && key.covers(old)));
         if key.primary {
             key.name = "PRIMARY".to_owned();
         } else if key.name.is_empty() {
-            key.name = self.free_key_name(&key);
+            key.name = self.generate_key_name(&key);
         }
         let mut replaced = None;
         if let Some(old) = self.keys.iter().position(|k| same_name(&k.name, &key.name)) {
@@ -154,9 +154,9 @@ impl TableModel {
                 f.columns.iter().map(Some).eq(existing.parts.iter().map(|p| p.column.as_ref()))
             };
             let needed = self.foreign_keys.iter().any(uses_existing);
-            if !existing.may_be_generated() || !(needed || key.serves_as(existing)) {
+            if !existing.may_be_implicit() || !(needed || key.covers(existing)) {
                 let name = format!("key {}", key.name);
-                return Err(ModelError::Duplicate { table: self.table_text(), name });
+                return Err(ModelError::Duplicate { table: self.quoted_name(), name });
             }
             replaced = Some(self.keys.remove(old).name);
         }
@@ -173,7 +173,7 @@ impl TableModel {
 
     /// Generates an unused index name: the name of the first column, followed by `_2`, `_3` and so on if
     /// necessary.
-    fn free_key_name(&self, key: &Key) -> String {
+    fn generate_key_name(&self, key: &Key) -> String {
         let base = match key.parts.first() {
             Some(KeyPart { column: Some(column), .. }) => column.clone(),
             _ => "functional_index".to_owned(),
@@ -187,20 +187,23 @@ impl TableModel {
     }
 
     /// Applies the database's character set and collation to the table and to the columns that have none.
-    pub fn inherit(&mut self, defaults: &TableDefaults) {
+    pub fn inherit_defaults(&mut self, defaults: &TableDefaults) {
         if self.charset.is_none() {
             self.charset.clone_from(&defaults.charset);
             self.collation.clone_from(&defaults.collation);
         }
         let mut columns = std::mem::take(&mut self.columns);
-        columns.iter_mut().filter(|c| c.charset.is_none()).for_each(|column| self.settle(column));
+        columns
+            .iter_mut()
+            .filter(|c| c.charset.is_none())
+            .for_each(|column| self.resolve_column_charset(column));
         self.columns = columns;
     }
 
     /// Gives a column without a character set the table's default, and resolves the collation and type that
     /// depend on it.
-    pub(super) fn settle(&self, column: &mut Column) {
-        settle(column, self.charset.as_ref(), self.collation.as_ref());
+    pub(super) fn resolve_column_charset(&self, column: &mut Column) {
+        resolve_charset(column, self.charset.as_ref(), self.collation.as_ref());
     }
 
     /// Gives each column without a character set the one that `charset` returns, and resolves the collation
@@ -208,14 +211,14 @@ impl TableModel {
     pub fn inherit_charsets(&mut self, charset: impl Fn(&Column) -> Option<String>) {
         for column in self.columns.iter_mut().filter(|c| c.ty.kind.has_charset() && c.charset.is_none()) {
             let charset = charset(column);
-            settle(column, charset.as_ref(), None);
+            resolve_charset(column, charset.as_ref(), None);
         }
     }
 }
 
 /// Completes a column as the server does, using `charset` and `collation` as defaults. This may change the
 /// column's type.
-fn settle(column: &mut Column, charset: Option<&String>, collation: Option<&String>) {
+fn resolve_charset(column: &mut Column, charset: Option<&String>, collation: Option<&String>) {
     if column.ty.kind.has_charset() {
         if column.collation.as_deref() == Some(BINARY_COLLATION) {
             column.charset = column.charset.take().or_else(|| charset.cloned());
@@ -244,7 +247,7 @@ fn settle(column: &mut Column, charset: Option<&String>, collation: Option<&Stri
         column.nullable = false;
     }
     if column.charset.as_deref() == Some("binary") {
-        to_binary(column);
+        convert_to_binary_type(column);
     }
-    by_length(column);
+    resolve_type_by_length(column);
 }

@@ -45,7 +45,7 @@ fn the_default_charset_comes_from_the_database() {
     model
         .apply_alter("ALTER TABLE t CONVERT TO CHARACTER SET DEFAULT, ADD c TEXT", SqlMode::default())
         .unwrap();
-    model.inherit(&defaults);
+    model.inherit_defaults(&defaults);
     assert_eq!(charsets(&model), ["latin1"; 3]);
 }
 
@@ -203,15 +203,15 @@ fn a_foreign_key_is_recreated_with_more_columns() {
         create("CREATE TABLE t (a INT, b INT, KEY f (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (a))");
     alter(&mut m, "ALTER TABLE t DROP FOREIGN KEY f");
     let again = "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES p (a, b)";
-    assert_eq!(m.keys_in_the_way(again, SqlMode::default()).unwrap(), ["f"]);
+    assert_eq!(m.implicitly_replaced_keys(again, SqlMode::default()).unwrap(), ["f"]);
     let dropped = format!("{again}, DROP KEY f");
-    assert!(m.keys_in_the_way(&dropped, SqlMode::default()).unwrap().is_empty());
+    assert!(m.implicitly_replaced_keys(&dropped, SqlMode::default()).unwrap().is_empty());
     alter(&mut m, again);
     assert_eq!(keys(&m), ["f a,b"]);
     assert_eq!(m.foreign_keys.len(), 1);
     // A unique key is never implicit.
     let unique = create("CREATE TABLE t (a INT, UNIQUE KEY f (a))");
-    assert!(unique.keys_in_the_way("ALTER TABLE t ADD KEY f (a)", SqlMode::default()).is_err());
+    assert!(unique.implicitly_replaced_keys("ALTER TABLE t ADD KEY f (a)", SqlMode::default()).is_err());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Reproduces the attributes that servers add to TIMESTAMP columns implicitly.
 
 use super::column::{Column, Generated};
-use super::column_parser::column;
+use super::column_parser::parse_column;
 use super::table::{TableDefaults, TableModel};
 use super::types::TypeKind;
 use crate::lex::{Cursor, tokenize};
@@ -12,7 +12,7 @@ use crate::sql_mode::SqlMode;
 /// TIMESTAMP columns are NOT NULL, and the first one is updated automatically.
 ///
 /// `before` is the table being altered. Returns `None` if the statement cannot be applied to it.
-pub fn open_timestamps(
+pub fn implicit_timestamp_attributes(
     sql: &str,
     before: Option<&TableModel>,
     explicit: bool,
@@ -31,19 +31,19 @@ pub fn open_timestamps(
     let mut insertions = Vec::new();
     for at in (1..tokens.len()).filter(|at| tokens[*at].is_word("TIMESTAMP")) {
         let mut c = Cursor::new(&tokens);
-        c.go_to(at - 1);
+        c.seek(at - 1);
         // TIMESTAMP may also be an identifier or the prefix of a literal.
-        let Ok(definition) = column(sql, &mut c, mode) else { continue };
+        let Ok(definition) = parse_column(sql, &mut c, mode) else { continue };
         let end = c.index();
         let definition = definition.column;
         let Some(resulting) = after.column(&definition.name).filter(|c| c.ty.kind == TypeKind::Timestamp)
         else {
             continue;
         };
-        c.go_to(at + 1);
+        c.seek(at + 1);
         c.skip_parens();
         let attributes = c.index();
-        if definition.generated != Generated::No || says_null(&mut c, end) {
+        if definition.generated != Generated::No || has_null_attribute(&mut c, end) {
             continue;
         }
         let offset = tokens[attributes - 1].end;
@@ -52,7 +52,7 @@ pub fn open_timestamps(
         } else {
             let is_first = first.is_some_and(|first| first.is_named(&definition.name));
             let precision = sql.get(tokens[at].end..offset).unwrap_or_default();
-            not_null(&definition, is_first, precision)
+            legacy_timestamp_attributes(&definition, is_first, precision)
         };
         if !text.is_empty() {
             insertions.push((offset, text));
@@ -62,7 +62,7 @@ pub fn open_timestamps(
 }
 
 /// Returns whether a NULL attribute occurs before token `end`. NOT NULL and DEFAULT NULL do not count.
-fn says_null(c: &mut Cursor<'_, '_>, end: usize) -> bool {
+fn has_null_attribute(c: &mut Cursor<'_, '_>, end: usize) -> bool {
     while c.index() < end {
         if c.eat_word("NULL") {
             return true;
@@ -80,7 +80,7 @@ fn says_null(c: &mut Cursor<'_, '_>, end: usize) -> bool {
 
 /// Returns the attributes that the server adds to a TIMESTAMP column if `explicit_defaults_for_timestamp` is
 /// off.
-fn not_null(definition: &Column, is_first: bool, precision: &str) -> String {
+fn legacy_timestamp_attributes(definition: &Column, is_first: bool, precision: &str) -> String {
     let mut text = if definition.nullable { " NOT NULL".to_owned() } else { String::new() };
     if definition.default.is_none() {
         text.push_str(&match is_first && !definition.on_update_now {
@@ -98,13 +98,13 @@ mod tests {
     use super::*;
     use crate::ddl::parse;
 
-    fn spelled(sql: &str, before: Option<&str>, explicit: bool) -> String {
+    fn with_explicit_attributes(sql: &str, before: Option<&str>, explicit: bool) -> String {
         let before = before.map(|create| {
             TableModel::parse_create(create, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
         });
         let mut statement = parse(sql, SqlMode::default(), "d").unwrap().remove(0);
-        let open = open_timestamps(statement.canonical(), before.as_ref(), explicit).unwrap();
-        statement.insert(&open);
+        let open = implicit_timestamp_attributes(statement.canonical(), before.as_ref(), explicit).unwrap();
+        statement.insert_text(&open);
         // Table names can still be rewritten after the insertion.
         let renamed = statement.rewrite(|name| crate::TableName::new("e", &name.table));
         assert_eq!(renamed, statement.canonical().replace("`d`.", "`e`."));
@@ -116,7 +116,7 @@ mod tests {
         const NOW: &str = "NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP";
         const ZERO: &str = "NOT NULL DEFAULT '0000-00-00 00:00:00'";
         assert_eq!(
-            spelled(
+            with_explicit_attributes(
                 "CREATE TABLE t (id INT, a TIMESTAMP COMMENT 'x', `b` TIMESTAMP(3), c TIMESTAMP NULL, d TIMESTAMP NOT NULL, \
                  e TIMESTAMP DEFAULT NOW(), timestamp TIMESTAMP ON UPDATE NOW(), g INT, FOREIGN KEY (g) REFERENCES p (id))",
                 None,
@@ -132,16 +132,22 @@ mod tests {
         let one = Some("CREATE TABLE t (id INT, a TIMESTAMP NULL)");
         let add = "ALTER TABLE t ADD COLUMN b TIMESTAMP(6)";
         let now = "NOT NULL DEFAULT CURRENT_TIMESTAMP(6) ON UPDATE CURRENT_TIMESTAMP(6)";
-        assert_eq!(spelled(add, none, false), format!("ALTER TABLE `d`.`t` ADD COLUMN b TIMESTAMP(6) {now}"));
-        assert_eq!(spelled(add, one, false), format!("ALTER TABLE `d`.`t` ADD COLUMN b TIMESTAMP(6) {ZERO}"));
+        assert_eq!(
+            with_explicit_attributes(add, none, false),
+            format!("ALTER TABLE `d`.`t` ADD COLUMN b TIMESTAMP(6) {now}")
+        );
+        assert_eq!(
+            with_explicit_attributes(add, one, false),
+            format!("ALTER TABLE `d`.`t` ADD COLUMN b TIMESTAMP(6) {ZERO}")
+        );
         let before = format!("{add} FIRST");
         assert_eq!(
-            spelled(&before, one, false),
+            with_explicit_attributes(&before, one, false),
             format!("ALTER TABLE `d`.`t` ADD COLUMN b TIMESTAMP(6) {now} FIRST")
         );
         let change = "ALTER TABLE t CHANGE timestamp timestamp TIMESTAMP, DROP id";
         assert_eq!(
-            spelled(change, none, false),
+            with_explicit_attributes(change, none, false),
             format!("ALTER TABLE `d`.`t` CHANGE timestamp timestamp TIMESTAMP {NOW}, DROP id")
         );
     }
@@ -149,7 +155,7 @@ mod tests {
     #[test]
     fn a_session_with_explicit_defaults_means_null() {
         assert_eq!(
-            spelled(
+            with_explicit_attributes(
                 "CREATE TABLE t (a TIMESTAMP, b TIMESTAMP, c TIMESTAMP NOT NULL, d TIMESTAMP PRIMARY KEY)",
                 None,
                 true
@@ -157,6 +163,9 @@ mod tests {
             "CREATE TABLE `d`.`t` (a TIMESTAMP NULL, b TIMESTAMP NULL, c TIMESTAMP NOT NULL, d TIMESTAMP PRIMARY KEY)"
         );
         let in_key = "CREATE TABLE t (a TIMESTAMP, PRIMARY KEY (a))";
-        assert_eq!(spelled(in_key, None, true), "CREATE TABLE `d`.`t` (a TIMESTAMP, PRIMARY KEY (a))");
+        assert_eq!(
+            with_explicit_attributes(in_key, None, true),
+            "CREATE TABLE `d`.`t` (a TIMESTAMP, PRIMARY KEY (a))"
+        );
     }
 }

@@ -2,16 +2,18 @@
 
 use std::borrow::Cow;
 
-use super::definitions::definitions;
-use crate::lex::{Cursor, Token, TokenKind, tokenize, without_set_statement};
-use crate::sql_mode::SqlMode;
+use super::column_tokens::defined_column_tokens;
+use crate::{
+    lex::{Cursor, Token, TokenKind, tokenize, without_set_statement},
+    sql_mode::SqlMode,
+};
 
 /// Rewrites a statement with type names that mean the same in every session.
 ///
 /// MariaDB's `sql_mode=ORACLE` adds types and redefines DATE and BLOB, as does a qualifier such as
 /// `oracle_schema.date`. MAXDB redefines TIMESTAMP. MariaDB's JSON is an alias of LONGTEXT, whereas MySQL's
 /// JSON type would rewrite the text of each value.
-pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
+pub fn with_portable_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     let oracle = mode.is_mariadb() && mode.is_oracle();
     let upper = sql.to_ascii_uppercase();
     if !oracle && !mode.is_maxdb() && !["_SCHEMA", "SERIAL", "JSON"].iter().any(|word| upper.contains(word)) {
@@ -21,7 +23,7 @@ pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     let tokens = without_set_statement(&tokens);
     let mut out = String::new();
     let mut copied = 0;
-    for name in definitions(tokens) {
+    for name in defined_column_tokens(tokens) {
         let Some(mut ty) = tokens.get(name + 1) else { continue };
         let start = ty.start;
         let mut after = name + 2;
@@ -85,7 +87,7 @@ fn json_as_longtext(
     out: &mut String,
 ) -> usize {
     let mut c = Cursor::new(tokens);
-    c.go_to(attributes);
+    c.seek(attributes);
     let type_end = c.end_of_last();
     if c.eat_word("COMPRESSED") && c.eat_punct('=') {
         c.take();
@@ -129,18 +131,18 @@ mod tests {
         const TEXT: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
         let sql = "ALTER TABLE t ADD json JSON NOT NULL AFTER a, ADD (b JSON COMPRESSED CHECK (b <> '1'), c JSON COLLATE latin1_bin)";
         assert_eq!(
-            plain_types(sql, SqlMode::default().read_by(true)),
+            with_portable_types(sql, SqlMode::default().with_mariadb(true)),
             format!(
                 "ALTER TABLE t ADD json LONGTEXT {TEXT} NOT NULL CHECK (json_valid(json)) AFTER a, ADD (b LONGTEXT COMPRESSED {TEXT} \
                  CHECK (b <> '1'), c LONGTEXT COLLATE latin1_bin CHECK (json_valid(c)))"
             )
         );
-        assert_eq!(plain_types(sql, SqlMode::default().read_by(false)), sql);
+        assert_eq!(with_portable_types(sql, SqlMode::default().with_mariadb(false)), sql);
     }
 
     #[test]
     fn oracle_types_become_portable_types() {
-        let mode = SqlMode::from_bits(ORACLE).read_by(true);
+        let mode = SqlMode::from_bits(ORACLE).with_mariadb(true);
         for (original, portable) in [
             (
                 "CREATE TABLE t (date DATE, \"a b\" VARCHAR2(10) DEFAULT 'CLOB', c CLOB, d NUMBER, e NUMBER(10,2) NOT NULL, f RAW(16), g BLOB, \
@@ -155,18 +157,18 @@ mod tests {
             ),
             ("DROP TABLE date", "DROP TABLE date"),
         ] {
-            assert_eq!(plain_types(original, mode), portable);
+            assert_eq!(with_portable_types(original, mode), portable);
             // MySQL 5.7 also has the ORACLE mode, but it does not affect types.
             if !original.contains("_schema") {
-                assert_eq!(plain_types(original, mode.read_by(false)), original);
+                assert_eq!(with_portable_types(original, mode.with_mariadb(false)), original);
             }
         }
         let maxdb = SqlMode::from_bits(SqlMode::MAXDB);
-        assert_eq!(plain_types("CREATE TABLE t (a TIMESTAMP)", maxdb), "CREATE TABLE t (a DATETIME)");
+        assert_eq!(with_portable_types("CREATE TABLE t (a TIMESTAMP)", maxdb), "CREATE TABLE t (a DATETIME)");
         let serial = "CREATE TABLE t (a SERIAL NULL, serial SERIAL)";
         let long = "CREATE TABLE t (a BIGINT UNSIGNED AUTO_INCREMENT UNIQUE NULL, serial SERIAL)";
-        assert_eq!(plain_types(serial, SqlMode::default()), long);
+        assert_eq!(with_portable_types(serial, SqlMode::default()), long);
         let qualified = "CREATE TABLE t (a oracle_schema.date, b DATE)";
-        assert_eq!(plain_types(qualified, SqlMode::default()), "CREATE TABLE t (a DATETIME, b DATE)");
+        assert_eq!(with_portable_types(qualified, SqlMode::default()), "CREATE TABLE t (a DATETIME, b DATE)");
     }
 }

@@ -108,7 +108,7 @@ impl TypeKind {
     }
 
     /// Returns whether this is a TEXT or BLOB type, whose name determines its size.
-    pub(super) fn is_sized(self) -> bool {
+    pub(super) fn is_text_or_blob(self) -> bool {
         use TypeKind::*;
         self.is_sized_text() || matches!(self, TinyBlob | Blob | MediumBlob | LongBlob)
     }
@@ -130,7 +130,7 @@ impl TypeKind {
     }
 
     /// Returns the smallest BLOB type that holds `length` bytes, or the smallest TEXT type if `text` is set.
-    pub(super) fn by_size(length: u64, text: bool) -> TypeKind {
+    pub(super) fn smallest_for_length(length: u64, text: bool) -> TypeKind {
         use TypeKind::*;
         match (length, text) {
             (0..=0xff, true) => TinyText,
@@ -163,14 +163,14 @@ pub struct ColumnType {
 impl ColumnType {
     /// Formats the parenthesised parameters of the type, such as `(10,2)`. Returns an empty string if there
     /// are none.
-    pub(crate) fn parameters(&self) -> String {
+    pub(crate) fn format_parameters(&self) -> String {
         match self {
             Self { kind: TypeKind::Enum | TypeKind::Set, labels, .. } => {
                 let labels: Vec<String> = labels.iter().map(|l| quote_string(l)).collect();
                 format!("({})", labels.join(","))
             }
             // The type name already determines the size.
-            Self { kind, .. } if kind.is_sized() => String::new(),
+            Self { kind, .. } if kind.is_text_or_blob() => String::new(),
             Self { length: Some(n), decimals: Some(d), .. } => format!("({n},{d})"),
             Self { length: Some(n), .. } => format!("({n})"),
             _ => String::new(),

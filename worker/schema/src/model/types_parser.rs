@@ -1,18 +1,22 @@
 //! Parses data types, including their legacy synonyms.
 
-use super::column::Column;
-use super::error::ModelError;
-use super::pieces::{charset_word, expect_punct, syntax};
-use super::types::TypeKind;
-use crate::charset::{normalise_charset, normalise_collation};
-use crate::lex::Cursor;
-use crate::sql_mode::SqlMode;
+use super::{
+    column::Column,
+    error::ModelError,
+    parse_helpers::{expect_punct, parse_name_or_string, syntax_error},
+    types::TypeKind,
+};
+use crate::{
+    charset::{normalise_charset, normalise_collation},
+    lex::Cursor,
+    sql_mode::SqlMode,
+};
 
 /// A placeholder for the `_bin` collation of a character set that is not known yet.
 pub(super) const BINARY_COLLATION: &str = "_bin";
 
 /// The type names that consist of one keyword.
-const NAMES: [(&str, TypeKind); 63] = [
+const TYPE_KEYWORDS: [(&str, TypeKind); 63] = [
     ("TINYINT", TypeKind::TinyInt),
     ("INT1", TypeKind::TinyInt),
     ("BOOL", TypeKind::TinyInt),
@@ -79,14 +83,14 @@ const NAMES: [(&str, TypeKind); 63] = [
 ];
 
 /// Parses a data type into `column`, and returns whether the type is SERIAL.
-pub(super) fn column_type(
+pub(super) fn parse_data_type(
     c: &mut Cursor<'_, '_>,
     mode: SqlMode,
     column: &mut Column,
 ) -> Result<bool, ModelError> {
     // Skip a MariaDB qualifier, as in `mariadb_schema.date`.
     if c.peek_at(1).is_some_and(|t| t.is_punct('.')) {
-        c.go_to(c.index() + 2);
+        c.seek(c.index() + 2);
     }
     let national = c.eat_word("NATIONAL") || c.is_any_word(&["NCHAR", "NVARCHAR"]);
     if c.eat_word("SERIAL") {
@@ -104,11 +108,11 @@ pub(super) fn column_type(
         if !c.eat_any_word(&["VARCHAR", "VARCHARACTER"]) && c.eat_any_word(&["CHAR", "CHARACTER"]) {
             c.eat_word("VARYING");
         }
-        modifiers(c, column)?;
+        parse_type_modifiers(c, column)?;
         return Ok(false);
     }
-    let Some((word, mut kind)) = NAMES.iter().find(|(word, _)| c.is_word(word)).copied() else {
-        return Err(syntax(c, "unknown data type"));
+    let Some((word, mut kind)) = TYPE_KEYWORDS.iter().find(|(word, _)| c.is_word(word)).copied() else {
+        return Err(syntax_error(c, "unknown data type"));
     };
     c.take();
     match word {
@@ -123,11 +127,11 @@ pub(super) fn column_type(
         _ => {}
     }
     column.ty.kind = kind;
-    parameters(c, column)?;
+    parse_type_parameters(c, column)?;
     if national {
         column.charset = Some("utf8mb3".to_owned());
     }
-    modifiers(c, column)?;
+    parse_type_modifiers(c, column)?;
     Ok(false)
 }
 
@@ -143,7 +147,7 @@ fn hex_label(token: &crate::lex::Token<'_>) -> Option<String> {
 }
 
 /// Parses the optional length, scale or member list of a data type into `column`.
-fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
+fn parse_type_parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
     if !c.is_punct('(') {
         return Ok(());
     }
@@ -155,7 +159,7 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
                 c.take();
             }
             let label = c.peek().and_then(|t| t.string_value().or_else(|| hex_label(t).map(Into::into)));
-            let Some(label) = label else { return Err(syntax(c, "expected an ENUM or SET member")) };
+            let Some(label) = label else { return Err(syntax_error(c, "expected an ENUM or SET member")) };
             c.take();
             ty.labels.push(label.into_owned());
             if !c.eat_punct(',') {
@@ -166,14 +170,14 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
     }
     c.take();
     let number = |c: &mut Cursor<'_, '_>| -> Result<u64, ModelError> {
-        c.eat_number().ok_or_else(|| syntax(c, "expected a number"))
+        c.eat_number().ok_or_else(|| syntax_error(c, "expected a number"))
     };
     let first = number(c)?;
     let second = if c.eat_punct(',') { Some(number(c)?) } else { None };
     expect_punct(c, ')')?;
     match ty.kind {
-        TypeKind::Text => ty.kind = TypeKind::by_size(first, true),
-        TypeKind::Blob => ty.kind = TypeKind::by_size(first, false),
+        TypeKind::Text => ty.kind = TypeKind::smallest_for_length(first, true),
+        TypeKind::Blob => ty.kind = TypeKind::smallest_for_length(first, false),
         // FLOAT(p) is a precision in bits, not digits.
         TypeKind::Float if second.is_none() => {
             if first > 24 {
@@ -191,7 +195,7 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
 
 /// Parses the modifiers that directly follow a data type, such as UNSIGNED or CHARACTER SET. The attribute
 /// parser handles those that appear later.
-fn modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
+fn parse_type_modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
     loop {
         if c.eat_any_word(&["UNSIGNED", "ZEROFILL"]) {
             column.ty.unsigned = true;
@@ -201,9 +205,9 @@ fn modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelErr
             }
         } else if c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET") || c.eat_words(&["CHAR", "SET"])
         {
-            column.charset = Some(normalise_charset(&charset_word(c)?));
+            column.charset = Some(normalise_charset(&parse_name_or_string(c)?));
         } else if c.eat_word("COLLATE") {
-            column.collation = Some(normalise_collation(&charset_word(c)?));
+            column.collation = Some(normalise_collation(&parse_name_or_string(c)?));
         } else if c.eat_word("ASCII") {
             column.charset = Some("latin1".to_owned());
         } else if c.eat_word("UNICODE") {
@@ -218,14 +222,14 @@ fn modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelErr
         }
     }
     if column.charset.as_deref() == Some("binary") {
-        to_binary(column);
+        convert_to_binary_type(column);
     }
     Ok(())
 }
 
 /// Converts a column with `CHARACTER SET binary` to the corresponding binary type, such as CHAR(5) to
 /// BINARY(5).
-pub(super) fn to_binary(column: &mut Column) {
+pub(super) fn convert_to_binary_type(column: &mut Column) {
     use TypeKind::*;
     column.ty.kind = match column.ty.kind {
         Char => Binary,

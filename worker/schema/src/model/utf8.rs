@@ -5,7 +5,7 @@ use crate::sql_mode::SqlMode;
 
 /// Returns the byte offset after each `utf8` in the character set and collation names of a canonical
 /// statement. Inserting `mb4` at these offsets selects utf8mb4.
-pub fn utf8_names(sql: &str) -> Vec<usize> {
+pub fn utf8_alias_offsets(sql: &str) -> Vec<usize> {
     const NAME: &str = "utf8";
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
     let names = tokens.iter().enumerate().filter(|(at, token)| {
@@ -16,9 +16,9 @@ pub fn utf8_names(sql: &str) -> Vec<usize> {
         };
         let Some(name) = name.map(|name| name.to_ascii_lowercase()) else { return false };
         let rest = name.strip_prefix(NAME);
-        match names_what(&tokens[..*at]) {
-            Some(Named::Charset) => rest == Some(""),
-            Some(Named::Collation) => rest.is_some_and(|rest| rest.starts_with('_')),
+        match expected_name_kind(&tokens[..*at]) {
+            Some(NameKind::Charset) => rest == Some(""),
+            Some(NameKind::Collation) => rest.is_some_and(|rest| rest.starts_with('_')),
             None => false,
         }
     });
@@ -26,27 +26,27 @@ pub fn utf8_names(sql: &str) -> Vec<usize> {
     names.map(|(_, token)| token.start + quote(token) + NAME.len()).collect()
 }
 
-enum Named {
+enum NameKind {
     Charset,
     Collation,
 }
 
 /// Returns whether a character set name or a collation name follows the tokens `before`, or `None` for
 /// neither.
-fn names_what(before: &[Token<'_>]) -> Option<Named> {
+fn expected_name_kind(before: &[Token<'_>]) -> Option<NameKind> {
     let mut before = before.iter().rev().skip_while(|t| t.is_punct('='));
     let last = before.next()?;
     if last.is_word("COLLATE") {
-        return Some(Named::Collation);
+        return Some(NameKind::Collation);
     }
     let set =
         last.is_word("SET") && before.next().is_some_and(|t| t.is_word("CHARACTER") || t.is_word("CHAR"));
-    (set || last.is_word("CHARSET") || last.is_word("USING")).then_some(Named::Charset)
+    (set || last.is_word("CHARSET") || last.is_word("USING")).then_some(NameKind::Charset)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::utf8_names;
+    use super::utf8_alias_offsets;
 
     #[test]
     fn only_names_of_character_sets_and_collations_count() {
@@ -56,7 +56,7 @@ mod tests {
             "ALTER DATABASE d DEFAULT CHARACTER SET = utf8~",
         ] {
             let mut marked = sql.replace('~', "");
-            for at in utf8_names(&marked).into_iter().rev() {
+            for at in utf8_alias_offsets(&marked).into_iter().rev() {
                 marked.insert(at, '~');
             }
             assert_eq!(marked, sql);

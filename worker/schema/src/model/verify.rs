@@ -8,7 +8,7 @@ use super::key::KeyPart;
 use super::string_size::may_be_text;
 use super::table::TableModel;
 use super::types::TypeKind;
-use crate::charset::{char_bytes, is_wide};
+use crate::charset::{is_wide_charset, max_char_bytes};
 
 const MAX_INNODB_KEY_BYTES: u64 = 3072;
 const MAX_MYISAM_KEY_BYTES: u64 = 1000;
@@ -18,10 +18,10 @@ impl TableModel {
     /// signedness, names and members if the source logs them. After a mismatch, rows cannot be decoded
     /// reliably.
     pub fn verify_against(&self, map: &TableMap) -> Result<(), ModelError> {
-        let mismatch = |reason: String| Err(ModelError::Mismatch { table: self.table_text(), reason });
+        let mismatch = |reason: String| Err(ModelError::Mismatch { table: self.quoted_name(), reason });
         let hashes = map.columns.get(self.columns.len()..).unwrap_or_default();
-        let has_hashes =
-            hashes.len() == self.hash_columns() && hashes.iter().all(|c| c.kind == BinlogType::LongLong);
+        let has_hashes = hashes.len() == self.hidden_hash_column_count()
+            && hashes.iter().all(|c| c.kind == BinlogType::LongLong);
         if map.columns.len() < self.columns.len() || !(hashes.is_empty() || has_hashes) {
             return mismatch(format!(
                 "the binlog has {} columns, but the definition has {}",
@@ -30,7 +30,7 @@ impl TableModel {
             ));
         }
         for (i, (column, meta)) in self.columns.iter().zip(&map.columns).enumerate() {
-            if let Some(reason) = difference(column, meta) {
+            if let Some(reason) = column_mismatch(column, meta) {
                 return mismatch(format!("column {} ({}): {reason}", i + 1, column.name));
             }
         }
@@ -53,21 +53,21 @@ impl TableModel {
             })
             .chain(std::iter::repeat_n(
                 ColumnHint { hidden: true, ..ColumnHint::default() },
-                self.hash_columns(),
+                self.hidden_hash_column_count(),
             ))
             .collect()
     }
 
     /// Counts the unique keys that are too long for a B-tree. MariaDB enforces each with a hidden BIGINT column after the
     /// last visible one, which only the binlog shows. Other servers reject such keys.
-    fn hash_columns(&self) -> usize {
+    fn hidden_hash_column_count(&self) -> usize {
         let limit = match &self.engine {
             Some(engine) if engine.eq_ignore_ascii_case("MyISAM") => MAX_MYISAM_KEY_BYTES,
             _ => MAX_INNODB_KEY_BYTES,
         };
         let part_bytes = |part: &KeyPart| {
             let Some(column) = part.column.as_deref().and_then(|name| self.column(name)) else { return 0 };
-            let width = column.charset.as_deref().map_or(1, char_bytes);
+            let width = column.charset.as_deref().map_or(1, max_char_bytes);
             match (part.prefix, column.ty.kind) {
                 (Some(prefix), _) => u64::from(prefix) * width,
                 (None, TypeKind::Char | TypeKind::VarChar | TypeKind::Binary | TypeKind::VarBinary) => {
@@ -84,14 +84,14 @@ impl TableModel {
 }
 
 /// Describes the first difference between a column and its TABLE_MAP metadata, if any.
-fn difference(column: &Column, meta: &ColumnMeta) -> Option<String> {
-    if !types_fit(column, meta.kind) {
+fn column_mismatch(column: &Column, meta: &ColumnMeta) -> Option<String> {
+    if !matches_logged_type(column, meta.kind) {
         return Some(format!(
             "the type is {:?} in the binlog, but {:?} in the definition",
             meta.kind, column.ty.kind
         ));
     }
-    if let Some((logged, known)) = sizes(column, meta.kind) {
+    if let Some((logged, known)) = length_mismatch(column, meta.kind) {
         return Some(format!(
             "the maximum length is {logged} bytes in the binlog, but {known} in the definition"
         ));
@@ -133,7 +133,7 @@ fn difference(column: &Column, meta: &ColumnMeta) -> Option<String> {
 fn same_labels(column: &Column, logged: &[Box<[u8]>]) -> bool {
     let known = &column.ty.labels;
     let trimmed = |label: &[u8]| label.trim_ascii_end().to_vec();
-    let wide = column.charset.as_deref().is_some_and(is_wide);
+    let wide = column.charset.as_deref().is_some_and(is_wide_charset);
     known.len() == logged.len()
         && known.iter().zip(logged).all(|(known, logged)| {
             wide || !(known.is_ascii() && logged.is_ascii()) || trimmed(known.as_bytes()) == trimmed(logged)
@@ -143,7 +143,7 @@ fn same_labels(column: &Column, logged: &[Box<[u8]>]) -> bool {
 /// Returns the maximum byte lengths of a string column in the binlog and in the model, if they differ. The
 /// model is then from a different point in time, and could make a target column look too narrow for rows that
 /// fit.
-fn sizes(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
+fn length_mismatch(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
     use TypeKind as T;
     let logged = match logged {
         BinlogType::VarChar { max_bytes } | BinlogType::Char { max_bytes } => u64::from(max_bytes),
@@ -165,7 +165,7 @@ fn sizes(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
         (T::Binary | T::VarBinary, _) => (1, 1),
         // Some servers read `utf8` as utf8mb4.
         (T::Char | T::VarChar, Some("utf8mb3")) => (3, 4),
-        (T::Char | T::VarChar, Some(charset)) => (char_bytes(charset), char_bytes(charset)),
+        (T::Char | T::VarChar, Some(charset)) => (max_char_bytes(charset), max_char_bytes(charset)),
         _ => return None,
     };
     let fits = [bytes, other].iter().any(|b| characters * b == logged);
@@ -173,7 +173,7 @@ fn sizes(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
 }
 
 /// Returns whether the logged storage type and its parameters match the column's data type.
-fn types_fit(column: &Column, logged: BinlogType) -> bool {
+fn matches_logged_type(column: &Column, logged: BinlogType) -> bool {
     use BinlogType as B;
     use TypeKind as T;
     let ty = &column.ty;

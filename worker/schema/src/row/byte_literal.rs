@@ -4,13 +4,13 @@ use crate::charset::normalise_charset;
 use crate::quote::push_quoted_bytes;
 
 /// Appends a `_utf8mb4'..'` literal, for contexts in which servers reject a binary string.
-pub(super) fn push_characters(out: &mut Vec<u8>, text: &[u8]) {
+pub(super) fn push_utf8_literal(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(b"_utf8mb4");
     push_quoted_bytes(out, text);
 }
 
 /// Appends a `_binary'..'` literal, padded with zero bytes to at least `length`.
-pub(super) fn push_binary(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
+pub(super) fn push_binary_literal(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
     out.extend_from_slice(b"_binary");
     push_quoted_bytes(out, bytes);
     if bytes.len() < length {

@@ -4,21 +4,21 @@ use crate::charset::normalise_charset;
 use crate::model::{ColumnType, TypeKind};
 
 /// Character sets that cover all of Unicode.
-const ALL: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
+const FULL_UNICODE_CHARSETS: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
 /// Character sets that cover the Basic Multilingual Plane, and thus every character set except the full
 /// Unicode ones.
-const FIRST_PLANE: [&str; 2] = ["utf8mb3", "ucs2"];
+const BMP_CHARSETS: [&str; 2] = ["utf8mb3", "ucs2"];
 /// Character sets whose first 128 characters differ from ASCII.
-const NOT_ASCII: [&str; 1] = ["swe7"];
+const NON_ASCII_CHARSETS: [&str; 1] = ["swe7"];
 
 /// Returns whether the character set `to` has every character of `from`.
-pub(super) fn charset_holds(from: &str, to: &str) -> bool {
+pub(super) fn is_charset_subset(from: &str, to: &str) -> bool {
     let (from, to) = (normalise_charset(from), normalise_charset(to));
     let (from, to) = (from.as_str(), to.as_str());
     from == to
-        || ALL.contains(&to)
-        || FIRST_PLANE.contains(&to) && !ALL.contains(&from)
-        || from == "ascii" && !NOT_ASCII.contains(&to)
+        || FULL_UNICODE_CHARSETS.contains(&to)
+        || BMP_CHARSETS.contains(&to) && !FULL_UNICODE_CHARSETS.contains(&from)
+        || from == "ascii" && !NON_ASCII_CHARSETS.contains(&to)
         || from == "gb2312" && to == "gbk"
 }
 

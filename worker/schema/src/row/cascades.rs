@@ -16,7 +16,7 @@ const MAX_DEPTH: usize = 15;
 const MAX_PATHS: usize = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
+enum ReferentialAction {
     Restrict,
     Cascade,
     SetNull,
@@ -24,13 +24,13 @@ enum Action {
 
 /// One foreign key. Names are quoted, and column names are in lower case.
 #[derive(Debug, Clone)]
-struct Link {
+struct ForeignKeyLink {
     parent: String,
     child: String,
     referenced: Vec<String>,
     columns: Vec<String>,
-    on_delete: Action,
-    on_update: Action,
+    on_delete: ReferentialAction,
+    on_update: ReferentialAction,
     /// The child's `ON UPDATE CURRENT_TIMESTAMP` columns.
     timestamps: Vec<String>,
     /// Whether updating child rows may set a timestamp in the child or its descendants.
@@ -39,18 +39,18 @@ struct Link {
     delete_matters: bool,
 }
 
-impl Link {
+impl ForeignKeyLink {
     /// Parses the referenced columns and the actions of a foreign key of `child`.
-    fn of(child: &TableModel, key: &ForeignKey) -> Option<Self> {
+    fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {
         let quoted = |name: &str| quote_identifier(&name.to_lowercase());
-        let tokens = tokenize(&key.rest.0, SqlMode::default()).ok()?;
+        let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).ok()?;
         let list = tokens.iter().take_while(|token| !token.is_punct(')'));
         let action = |event: &str| {
             let at = tokens.iter().position(|token| token.is_word(event));
             match at.and_then(|at| tokens.get(at + 1..)) {
-                Some([word, ..]) if word.is_word("CASCADE") => Action::Cascade,
-                Some([_, word, ..]) if word.is_word("NULL") => Action::SetNull,
-                _ => Action::Restrict,
+                Some([word, ..]) if word.is_word("CASCADE") => ReferentialAction::Cascade,
+                Some([_, word, ..]) if word.is_word("NULL") => ReferentialAction::SetNull,
+                _ => ReferentialAction::Restrict,
             }
         };
         let parent =
@@ -81,11 +81,11 @@ pub(super) type Assignment = (String, Vec<u8>);
 /// The foreign keys below one table.
 #[derive(Debug, Clone)]
 pub(super) struct Cascades {
-    links: Vec<Link>,
+    links: Vec<ForeignKeyLink>,
 }
 
 /// The rows of one table that a change reaches.
-struct Rows<'a> {
+struct AffectedRows<'a> {
     table: &'a str,
     condition: Vec<u8>,
     /// Their new values, or `None` if they are deleted.
@@ -100,22 +100,25 @@ struct Rows<'a> {
 impl Cascades {
     /// Collects the cascading foreign keys of the tables. Returns `None` if no referential action can set a
     /// timestamp.
-    pub fn of(descendants: &[TableModel]) -> Option<Self> {
+    pub fn from_descendants(descendants: &[TableModel]) -> Option<Self> {
         let keys =
             descendants.iter().flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
-        let mut links: Vec<_> =
-            keys.filter(|(_, key)| key.cascades).filter_map(|(child, key)| Link::of(child, key)).collect();
+        let mut links: Vec<_> = keys
+            .filter(|(_, key)| key.cascades)
+            .filter_map(|(child, key)| ForeignKeyLink::from_foreign_key(child, key))
+            .collect();
         // Each round carries the flags at least one level up.
         for _ in 0..=MAX_DEPTH {
             for n in 0..links.len() {
                 let link = &links[n];
                 let below = || links.iter().filter(|next| next.refers_to(&link.child));
                 let update = link.update_matters
-                    || below().any(|next| next.on_update != Action::Restrict && next.update_matters);
+                    || below()
+                        .any(|next| next.on_update != ReferentialAction::Restrict && next.update_matters);
                 let delete = match link.on_delete {
-                    Action::Restrict => false,
-                    Action::Cascade => below().any(|next| next.delete_matters),
-                    Action::SetNull => update,
+                    ReferentialAction::Restrict => false,
+                    ReferentialAction::Cascade => below().any(|next| next.delete_matters),
+                    ReferentialAction::SetNull => update,
                 };
                 (links[n].update_matters, links[n].delete_matters) = (update, delete);
             }
@@ -132,7 +135,7 @@ impl Cascades {
         assignments: Option<Vec<Assignment>>,
     ) -> Option<Vec<Vec<u8>>> {
         let updated = assignments.iter().map(|_| table).collect();
-        let rows = Rows {
+        let rows = AffectedRows {
             table,
             condition: condition.to_vec(),
             assignments,
@@ -141,23 +144,23 @@ impl Cascades {
             depth: 0,
         };
         let (mut statements, mut paths_left) = (Vec::new(), MAX_PATHS);
-        self.follow(&rows, &mut statements, &mut paths_left)?;
+        self.push_child_updates(&rows, &mut statements, &mut paths_left)?;
         Some(statements)
     }
 
     /// Recursively appends the UPDATE statements for the descendants of `rows`. Deeper tables come first,
     /// because their rows are found through the old values of their ancestors. Returns `None` if `paths_left`
     /// runs out.
-    fn follow<'a>(
+    fn push_child_updates<'a>(
         &'a self,
-        rows: &Rows<'a>,
+        rows: &AffectedRows<'a>,
         statements: &mut Vec<Vec<u8>>,
         paths_left: &mut usize,
     ) -> Option<()> {
         for link in self.links.iter().filter(|link| rows.depth < MAX_DEPTH && link.refers_to(rows.table)) {
             let Some(children) = rows.children(link) else { continue };
             *paths_left = paths_left.checked_sub(1)?;
-            self.follow(&children, statements, paths_left)?;
+            self.push_child_updates(&children, statements, paths_left)?;
             let Some(assignments) = &children.assignments else { continue };
             let assigned =
                 assignments.iter().map(|(column, value)| [column.as_bytes(), b"=", value].concat());
@@ -174,13 +177,13 @@ impl Cascades {
     }
 }
 
-impl<'a> Rows<'a> {
+impl<'a> AffectedRows<'a> {
     /// Returns the child rows that `link` changes, or `None` if the target's own action gives the right result.
-    fn children(&self, link: &'a Link) -> Option<Self> {
+    fn children(&self, link: &'a ForeignKeyLink) -> Option<Self> {
         let nulls = || link.columns.iter().map(|column| (column.clone(), b"NULL".to_vec())).collect();
         let assignments: Option<Vec<Assignment>> = match &self.assignments {
             None if !link.delete_matters => return None,
-            None => (link.on_delete == Action::SetNull).then(nulls),
+            None => (link.on_delete == ReferentialAction::SetNull).then(nulls),
             Some(assignments) => {
                 let new_value = |(column, referenced): (&String, &String)| {
                     let (_, value) = assignments.iter().find(|(assigned, _)| assigned == referenced)?;
@@ -188,12 +191,12 @@ impl<'a> Rows<'a> {
                 };
                 let changed: Vec<_> =
                     link.columns.iter().zip(&link.referenced).filter_map(new_value).collect();
-                let acts = !changed.is_empty() && link.on_update != Action::Restrict;
+                let acts = !changed.is_empty() && link.on_update != ReferentialAction::Restrict;
                 let is_repeated = self.updated.iter().any(|table| table.eq_ignore_ascii_case(&link.child));
                 if !acts || is_repeated || !(link.update_matters || self.is_unchecked) {
                     return None;
                 }
-                Some(if link.on_update == Action::SetNull { nulls() } else { changed })
+                Some(if link.on_update == ReferentialAction::SetNull { nulls() } else { changed })
             }
         };
         // The derived table allows an UPDATE to read its own table.

@@ -5,7 +5,7 @@
 //! followed by an INSERT, which fails with a duplicate-key error if only the target sees a conflict.
 
 use super::byte_literal::introducer;
-use super::plan::{Bytes, ColumnPlan};
+use super::plan::{ColumnPlan, StringEncoding};
 use crate::charset::default_collation;
 use crate::collation::same_rules;
 use crate::model::{Column, Key, TableModel};
@@ -15,35 +15,35 @@ use crate::model::{Column, Key, TableModel};
 pub(super) struct CoarseKeys {
     table: String,
     /// The keys that consist of whole columns of the source. A conflict in any other key fails the INSERT.
-    keys: Vec<Vec<Part>>,
+    keys: Vec<Vec<CoarseKeyPart>>,
 }
 
 #[derive(Debug, Clone)]
-struct Part {
+struct CoarseKeyPart {
     /// The position in the `columns` argument of [`CoarseKeys::detect`].
     column: usize,
     /// A plan whose literals have an introducer, so that they can be converted.
     plan: ColumnPlan,
     /// How the source compares the column, if the target's comparison is coarser.
-    source: Option<Comparison>,
+    source: Option<SourceComparison>,
 }
 
 /// A comparison that is no coarser than the source's collation. It ignores letter case and trailing spaces if the
 /// collation does, so that a replayed change still finds a row whose key has changed only in these.
 #[derive(Debug, Clone, Copy)]
-struct Comparison {
+struct SourceComparison {
     ignores_case: bool,
     pads: bool,
 }
 
-impl Comparison {
+impl SourceComparison {
     /// Returns how the source compares a text column, if the target's collation may treat more values as
     /// equal.
     fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
         if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
             return None;
         }
-        let (from, to) = (collation(source)?, collation(target)?);
+        let (from, to) = (effective_collation(source)?, effective_collation(target)?);
         let pads = |name: &str| !name.contains("_0900_") && !name.contains("_nopad_");
         let is_finer = to.ends_with("_bin") && (pads(from) || !pads(to));
         let is_same = from == to || same_rules(from, to);
@@ -65,11 +65,11 @@ impl Comparison {
 }
 
 /// Returns the collation of a column, or else the default collation of its character set.
-fn collation(column: &Column) -> Option<&str> {
+fn effective_collation(column: &Column) -> Option<&str> {
     column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
 }
 
-impl Part {
+impl CoarseKeyPart {
     /// Appends ` AND ` and the source's comparison with `value`, if the target's is not enough.
     fn push_source_condition(&self, out: &mut Vec<u8>, value: &[u8]) {
         let Some(comparison) = self.source else { return };
@@ -83,8 +83,9 @@ impl Part {
 impl CoarseKeys {
     /// Returns the target's unique keys if one of them is coarser than on the source. `columns` are the plans
     /// of a row's values.
-    pub fn of(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
-        let comparison = |name: &str| Comparison::if_coarser(source.column(name)?, target.column(name)?);
+    pub fn detect(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
+        let comparison =
+            |name: &str| SourceComparison::if_coarser(source.column(name)?, target.column(name)?);
         let mut names =
             target.unique_keys().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
         names.find_map(comparison)?;
@@ -92,12 +93,15 @@ impl CoarseKeys {
             let target_column = &target.columns[index];
             let column = columns.iter().position(|plan| target_column.is_named(&plan.name))?;
             let (mut plan, compared) = (columns[column].clone(), comparison(&target_column.name));
-            if let (Some(_), Bytes::Same, Some(charset)) = (compared, &plan.bytes, &target_column.charset) {
-                plan.bytes = Bytes::Introduced(introducer(charset));
+            if let (Some(_), StringEncoding::Same, Some(charset)) =
+                (compared, &plan.encoding, &target_column.charset)
+            {
+                plan.encoding = StringEncoding::Introduced(introducer(charset));
             }
-            Some(Part { column, plan, source: compared })
+            Some(CoarseKeyPart { column, plan, source: compared })
         };
-        let parts = |key: &Key| target.whole_columns(key)?.into_iter().map(part).collect::<Option<Vec<_>>>();
+        let parts =
+            |key: &Key| target.full_key_columns(key)?.into_iter().map(part).collect::<Option<Vec<_>>>();
         Some(Self { table: target.name.quoted(), keys: target.unique_keys().filter_map(parts).collect() })
     }
 
@@ -109,7 +113,7 @@ impl CoarseKeys {
     /// Returns the DELETE statements that remove the rows which conflict with a new row. `literal` returns
     /// the literal of a column's value, or `None` for NULL, which conflicts with nothing.
     pub fn deletions(&self, literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>) -> Vec<Vec<u8>> {
-        let deletion = |key: &Vec<Part>| {
+        let deletion = |key: &Vec<CoarseKeyPart>| {
             let mut sql = format!("DELETE FROM {}", self.table).into_bytes();
             for (n, part) in key.iter().enumerate() {
                 let value = literal(part.column, &part.plan)?;
@@ -126,7 +130,7 @@ impl CoarseKeys {
 
     /// Extends a condition on the `identity` columns, so that it cannot match a row whose key is different on
     /// the source.
-    pub fn narrow(
+    pub fn push_source_conditions(
         &self,
         out: &mut Vec<u8>,
         identity: &[usize],

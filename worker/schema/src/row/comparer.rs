@@ -1,20 +1,24 @@
 //! Builds the queries that read one row from the source and the target, and compares the results.
 
-use super::alike::{Alike, UNREAD};
-use super::extracted::extend;
-use super::finder::{RowFinder, column_bit};
-use super::plan::plans;
-use super::predicate::push_exact_condition;
-use crate::charset::normalise_charset;
-use crate::filter::Extracted;
-use crate::model::{Column, TableModel, TypeKind};
-use crate::quote::quote_identifier;
+use super::{
+    extracted::append_extracted_columns,
+    finder::{RowFinder, column_bit},
+    plan::plan_columns,
+    predicate::push_exact_condition,
+    value_comparison::{LONG_JSON_PLACEHOLDER, ValueComparison},
+};
+use crate::{
+    charset::normalise_charset,
+    filter::ExtractedColumn,
+    model::{Column, TableModel, TypeKind},
+    quote::quote_identifier,
+};
 
 /// Longer TEXT and BLOB values are compared by length and digest.
-const LONG: usize = 4096;
+const MAX_INLINE_BYTES: usize = 4096;
 /// Longer JSON documents are not compared. A digest would not work, because equal documents can have
 /// different texts.
-const LONGEST_JSON: usize = 1 << 20;
+const MAX_JSON_BYTES: usize = 1 << 20;
 
 /// The reason why the rows of a table cannot be compared.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,11 +42,11 @@ pub enum Incomparable {
 /// NO_BACKSLASH_ESCAPES.
 #[derive(Debug, Clone)]
 pub struct RowComparer {
-    source: Vec<u8>,
-    target: Vec<u8>,
+    source_select: Vec<u8>,
+    target_select: Vec<u8>,
     /// The conditions on extracted columns, which select this shard's row on the target.
-    rest: Vec<u8>,
-    columns: Vec<(usize, Alike)>,
+    extracted_conditions: Vec<u8>,
+    columns: Vec<(usize, ValueComparison)>,
     names: Vec<String>,
 }
 
@@ -56,18 +60,18 @@ impl RowComparer {
     pub fn new(
         source: &TableModel,
         target: &TableModel,
-        extracted: &[Extracted],
+        extracted: &[ExtractedColumn],
         finder: &RowFinder,
         compare_values: bool,
     ) -> Result<Self, Incomparable> {
         let misfit = |e: super::error::WriteError| Incomparable::Definitions(e.to_string());
-        let (extended, added) = extend(source, target, extracted).map_err(misfit)?;
-        let all = plans(&extended, target).map_err(misfit)?;
-        check_key(target, extracted, finder)?;
-        let mut rest = Vec::new();
+        let (extended, added) = append_extracted_columns(source, target, extracted).map_err(misfit)?;
+        let all = plan_columns(&extended, target).map_err(misfit)?;
+        check_common_key(target, extracted, finder)?;
+        let mut extracted_conditions = Vec::new();
         for (plan, value) in all.iter().skip(source.columns.len()).zip(&added) {
-            rest.extend_from_slice(b" AND ");
-            push_exact_condition(&mut rest, plan, &value.value())
+            extracted_conditions.extend_from_slice(b" AND ");
+            push_exact_condition(&mut extracted_conditions, plan, &value.value())
                 .map_err(|e| Incomparable::Definitions(e.to_string()))?;
         }
         let (mut source_items, mut target_items, mut columns, mut names) =
@@ -78,9 +82,9 @@ impl RowComparer {
             if column.is_generated() || other.is_generated() {
                 continue;
             }
-            source_items.push(read_as(column, other, target.utf8_only));
-            target_items.push(read_as(other, column, target.utf8_only));
-            columns.push((index, Alike::of(column.ty.kind, other.ty.kind)));
+            source_items.push(comparable_expression(column, other, target.utf8_only));
+            target_items.push(comparable_expression(other, column, target.utf8_only));
+            columns.push((index, ValueComparison::for_types(column.ty.kind, other.ty.kind)));
             names.push(column.name.clone());
         }
         let select = |list: Vec<String>, table: &TableModel| {
@@ -88,39 +92,39 @@ impl RowComparer {
             format!("SELECT {list} FROM {} WHERE ", table.name.quoted()).into_bytes()
         };
         Ok(Self {
-            source: select(source_items, source),
-            target: select(target_items, target),
-            rest,
+            source_select: select(source_items, source),
+            target_select: select(target_items, target),
+            extracted_conditions,
             columns,
             names,
         })
     }
 
     /// Appends the SELECT that reads the row matching `condition` from the source.
-    pub fn ask_source(&self, out: &mut Vec<u8>, condition: &[u8]) {
-        out.extend_from_slice(&self.source);
+    pub fn push_source_query(&self, out: &mut Vec<u8>, condition: &[u8]) {
+        out.extend_from_slice(&self.source_select);
         out.extend_from_slice(condition);
     }
 
     /// Appends the SELECT that reads the row matching `condition` from the target.
-    pub fn ask_target(&self, out: &mut Vec<u8>, condition: &[u8]) {
-        out.extend_from_slice(&self.target);
+    pub fn push_target_query(&self, out: &mut Vec<u8>, condition: &[u8]) {
+        out.extend_from_slice(&self.target_select);
         out.extend_from_slice(condition);
-        out.extend_from_slice(&self.rest);
+        out.extend_from_slice(&self.extracted_conditions);
     }
 
     /// Returns a bit mask of the columns whose values differ, which is 0 for equal rows.
-    pub fn differences<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> u64 {
-        self.misfits(source, target).fold(0, |bits, n| bits | column_bit(self.columns[n].0))
+    pub fn difference_mask<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> u64 {
+        self.differing_positions(source, target).fold(0, |bits, n| bits | column_bit(self.columns[n].0))
     }
 
     /// Returns the names of the columns whose values differ.
-    pub fn differing<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> Vec<&str> {
-        self.misfits(source, target).map(|n| self.names[n].as_str()).collect()
+    pub fn differing_columns<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> Vec<&str> {
+        self.differing_positions(source, target).map(|n| self.names[n].as_str()).collect()
     }
 
     /// Returns the select list positions of the values that differ.
-    fn misfits<'a, B: AsRef<[u8]>>(
+    fn differing_positions<'a, B: AsRef<[u8]>>(
         &'a self,
         source: &'a [Option<B>],
         target: &'a [Option<B>],
@@ -129,7 +133,7 @@ impl RowComparer {
         pairs.filter_map(|(n, ((_, comparison), (a, b)))| {
             let same = match (a, b) {
                 (None, None) => true,
-                (Some(a), Some(b)) => comparison.same(a.as_ref(), b.as_ref()),
+                (Some(a), Some(b)) => comparison.are_equal(a.as_ref(), b.as_ref()),
                 _ => false,
             };
             (!same).then_some(n)
@@ -137,7 +141,7 @@ impl RowComparer {
     }
 
     /// Returns a bit mask of the columns that changed between two reads of a source row.
-    pub fn moved<B: AsRef<[u8]>>(&self, first: &[Option<B>], second: &[Option<B>]) -> u64 {
+    pub fn changed_between_reads<B: AsRef<[u8]>>(&self, first: &[Option<B>], second: &[Option<B>]) -> u64 {
         let value = |v: &Option<B>| v.as_ref().map(|v| v.as_ref().to_vec());
         let pairs = self.columns.iter().zip(first.iter().zip(second));
         let changed = pairs.filter(|(_, (a, b))| value(a) != value(b));
@@ -147,11 +151,15 @@ impl RowComparer {
 
 /// Checks that the source's key columns, together with the extracted columns, cover a unique key of the
 /// target.
-fn check_key(target: &TableModel, extracted: &[Extracted], finder: &RowFinder) -> Result<(), Incomparable> {
+fn check_common_key(
+    target: &TableModel,
+    extracted: &[ExtractedColumn],
+    finder: &RowFinder,
+) -> Result<(), Incomparable> {
     let key: Vec<String> = finder.key_columns().map(str::to_lowercase).collect();
     let filled: Vec<String> = extracted.iter().map(|e| e.column.to_lowercase()).collect();
     let fits = target.unique_keys().any(|unique| {
-        let Some(columns) = target.whole_columns(unique) else { return false };
+        let Some(columns) = target.full_key_columns(unique) else { return false };
         let names: Vec<String> = columns.iter().map(|i| target.columns[*i].name.to_lowercase()).collect();
         names.iter().all(|n| key.contains(n) || filled.contains(n))
     });
@@ -163,7 +171,7 @@ fn check_key(target: &TableModel, extracted: &[Extracted], finder: &RowFinder) -
 
 /// Returns the select expression for `column` whose result can be compared with that of `other` on the
 /// opposite server.
-fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
+fn comparable_expression(column: &Column, other: &Column, utf8_only: bool) -> String {
     let name = quote_identifier(&column.name);
     let kind = column.ty.kind;
     let same_charset = match (&column.charset, &other.charset) {
@@ -173,7 +181,7 @@ fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
     };
     if kind == TypeKind::Json || other.ty.kind == TypeKind::Json {
         let text = format!("CONVERT({name} USING utf8mb4)");
-        return format!("IF(LENGTH({text})>{LONGEST_JSON},'{UNREAD}',{text})");
+        return format!("IF(LENGTH({text})>{MAX_JSON_BYTES},'{LONG_JSON_PLACEHOLDER}',{text})");
     }
     let text = match kind {
         // The server prints only six digits of a FLOAT.
@@ -200,7 +208,7 @@ fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
         | TypeKind::MediumBlob
         | TypeKind::LongBlob => {
             format!(
-                "IF(LENGTH({text})>{LONG},CONCAT(LENGTH({text}),' bytes, SHA-256 ',SHA2({text},256)),{text})"
+                "IF(LENGTH({text})>{MAX_INLINE_BYTES},CONCAT(LENGTH({text}),' bytes, SHA-256 ',SHA2({text},256)),{text})"
             )
         }
         _ => text,

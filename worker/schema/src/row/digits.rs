@@ -1,17 +1,17 @@
 //! Helpers for the text of numbers and temporal values.
 
 /// Splits `text` at the first `separator`. The second part is empty if there is none.
-pub(super) fn split(text: &[u8], separator: u8) -> (&[u8], &[u8]) {
+pub(super) fn split_at_byte(text: &[u8], separator: u8) -> (&[u8], &[u8]) {
     let position = text.iter().position(|b| *b == separator);
     position.map_or((text, &[][..]), |n| (&text[..n], &text[n + 1..]))
 }
 
-pub(super) fn trimmed(digits: &[u8]) -> &[u8] {
+pub(super) fn trim_trailing_zeros(digits: &[u8]) -> &[u8] {
     &digits[..digits.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)]
 }
 
 /// Removes the leading zeros that ZEROFILL adds, so that a number has the same text as in the binlog.
-pub(super) fn without_zeros(text: &[u8]) -> &[u8] {
+pub(super) fn strip_zerofill(text: &[u8]) -> &[u8] {
     let zeros = text.iter().take_while(|b| **b == b'0').count();
     match text.get(zeros) {
         Some(next) if next.is_ascii_digit() => &text[zeros..],
@@ -20,6 +20,6 @@ pub(super) fn without_zeros(text: &[u8]) -> &[u8] {
 }
 
 /// Decodes the stored form of a VECTOR value.
-pub(super) fn vector(stored: &[u8]) -> Vec<f32> {
+pub(super) fn decode_vector(stored: &[u8]) -> Vec<f32> {
     stored.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)).collect()
 }

@@ -88,7 +88,7 @@ pub enum WriteError {
 
 impl WriteError {
     /// Adds the row's key condition to an error about a value that even a wider column would not accept.
-    pub(super) fn in_row(mut self, key: &[u8]) -> Self {
+    pub(super) fn with_row_key(mut self, key: &[u8]) -> Self {
         if let Self::DoesNotFit(misfit) = &mut self
             && misfit.remedy.is_some()
             && !key.is_empty()

@@ -8,50 +8,54 @@ use dm_binlog::Value;
 use super::error::WriteError;
 use super::literal::push_value;
 use super::plan::ColumnPlan;
-use crate::charset::{char_bytes, is_wide};
-use crate::filter::Extracted;
+use crate::charset::{is_wide_charset, max_char_bytes};
+use crate::filter::ExtractedColumn;
 use crate::model::{Column, TableModel, TypeKind};
 use crate::row::capacity::text_fits;
 
 /// The constant of an extracted column, in its binlog representation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fixed {
+pub(super) enum ExtractedValue {
     Text(Vec<u8>),
     Int(i64),
     UInt(u64),
     Enum(u16),
 }
 
-impl Fixed {
+impl ExtractedValue {
     pub fn value(&self) -> Value<'_> {
         match self {
-            Fixed::Text(bytes) => Value::Bytes(bytes),
-            Fixed::Int(n) => Value::Int(*n),
-            Fixed::UInt(n) => Value::UInt(*n),
-            Fixed::Enum(n) => Value::Enum(*n),
+            ExtractedValue::Text(bytes) => Value::Bytes(bytes),
+            ExtractedValue::Int(n) => Value::Int(*n),
+            ExtractedValue::UInt(n) => Value::UInt(*n),
+            ExtractedValue::Enum(n) => Value::Enum(*n),
         }
     }
 
-    pub fn push(&self, out: &mut Vec<u8>, plan: &ColumnPlan) -> Result<(), WriteError> {
+    pub fn push_literal(&self, out: &mut Vec<u8>, plan: &ColumnPlan) -> Result<(), WriteError> {
         Ok(push_value(out, plan, &self.value())?)
     }
 }
 
 /// Returns an error for each extracted column that a route cannot fill.
-pub fn extract_misfits(source: &TableModel, target: &TableModel, extracted: &[Extracted]) -> Vec<WriteError> {
-    extracted.iter().filter_map(|e| column_and_value(source, target, e).err()).collect()
+pub fn extracted_column_errors(
+    source: &TableModel,
+    target: &TableModel,
+    extracted: &[ExtractedColumn],
+) -> Vec<WriteError> {
+    extracted.iter().filter_map(|e| resolve_extracted_column(source, target, e).err()).collect()
 }
 
 /// Returns the source table with the extracted columns appended, and their values.
-pub(super) fn extend(
+pub(super) fn append_extracted_columns(
     source: &TableModel,
     target: &TableModel,
-    extracted: &[Extracted],
-) -> Result<(TableModel, Vec<Fixed>), WriteError> {
+    extracted: &[ExtractedColumn],
+) -> Result<(TableModel, Vec<ExtractedValue>), WriteError> {
     let mut extended = source.clone();
     let mut values = Vec::with_capacity(extracted.len());
     for e in extracted {
-        let (column, value) = column_and_value(source, target, e)?;
+        let (column, value) = resolve_extracted_column(source, target, e)?;
         extended.columns.push(column);
         values.push(value);
     }
@@ -60,11 +64,11 @@ pub(super) fn extend(
 
 /// Returns the definition and the value of an extracted column. Fails if the source has the column, the
 /// target lacks it, or the value does not fit.
-fn column_and_value(
+fn resolve_extracted_column(
     source: &TableModel,
     target: &TableModel,
-    extracted: &Extracted,
-) -> Result<(Column, Fixed), WriteError> {
+    extracted: &ExtractedColumn,
+) -> Result<(Column, ExtractedValue), WriteError> {
     let error = |reason: String| WriteError::Extracted {
         table: target.name.quoted(),
         column: extracted.column.clone(),
@@ -76,7 +80,7 @@ fn column_and_value(
     let column = target
         .column(&extracted.column)
         .ok_or_else(|| error("the target table has no such column".to_owned()))?;
-    let value = fixed(column, &extracted.value).map_err(|reason| {
+    let value = convert_value(column, &extracted.value).map_err(|reason| {
         error(format!(
             "cannot store the value '{}' for source table {}: {reason}",
             extracted.value, source.name
@@ -87,37 +91,41 @@ fn column_and_value(
 }
 
 /// Converts extracted text to the column's type, or explains why the column cannot store it exactly.
-fn fixed(column: &Column, text: &str) -> Result<Fixed, String> {
+fn convert_value(column: &Column, text: &str) -> Result<ExtractedValue, String> {
     let kind = column.ty.kind;
     if column.is_generated() {
         return Err("the column is generated".to_owned());
     }
     match kind {
         TypeKind::Char if text.ends_with(' ') => Err("CHAR removes trailing spaces".to_owned()),
-        kind if kind.is_text() => text_in(column, text),
+        kind if kind.is_text() => convert_text(column, text),
         TypeKind::VarBinary => {
             let fits = column.ty.length.is_some_and(|n| text.len() <= n as usize);
-            if fits { Ok(Fixed::Text(text.into())) } else { Err("the column is too short".to_owned()) }
+            if fits {
+                Ok(ExtractedValue::Text(text.into()))
+            } else {
+                Err("the column is too short".to_owned())
+            }
         }
-        kind if kind.is_integer() => integer_in(column, text),
+        kind if kind.is_integer() => convert_integer(column, text),
         TypeKind::Enum => {
             let position = column.ty.labels.iter().position(|label| label == text);
             let index = position.and_then(|n| u16::try_from(n + 1).ok());
-            index.map(Fixed::Enum).ok_or_else(|| "the value is not a member of the ENUM".to_owned())
+            index.map(ExtractedValue::Enum).ok_or_else(|| "the value is not a member of the ENUM".to_owned())
         }
         kind => Err(format!("columns of type {} are not supported", format!("{kind:?}").to_uppercase())),
     }
 }
 
 /// Checks that extracted text fits the character set and length of a text column.
-fn text_in(column: &Column, text: &str) -> Result<Fixed, String> {
+fn convert_text(column: &Column, text: &str) -> Result<ExtractedValue, String> {
     let charset = column.charset.as_deref().unwrap_or_default();
     let held = match charset {
         "utf8mb4" => true,
         "utf8mb3" => text.chars().all(|c| u32::from(c) <= 0xFFFF),
         // The remaining character sets encode ASCII unchanged, unless they are wide.
         "" | "swe7" => false,
-        other => text.is_ascii() && !is_wide(other),
+        other => text.is_ascii() && !is_wide_charset(other),
     };
     if !held {
         return Err(format!(
@@ -125,23 +133,23 @@ fn text_in(column: &Column, text: &str) -> Result<Fixed, String> {
         ));
     }
     let characters = text.chars().count() as u64;
-    let bytes = if text.is_ascii() { characters } else { characters * char_bytes(charset) };
+    let bytes = if text.is_ascii() { characters } else { characters * max_char_bytes(charset) };
     match text_fits(&column.ty, characters, bytes) {
-        true => Ok(Fixed::Text(text.into())),
+        true => Ok(ExtractedValue::Text(text.into())),
         false => Err("the column is too short".to_owned()),
     }
 }
 
 /// Parses extracted text as an integer within the range of the column.
-fn integer_in(column: &Column, text: &str) -> Result<Fixed, String> {
-    let (min, max) = super::fit::bounds(&column.ty);
+fn convert_integer(column: &Column, text: &str) -> Result<ExtractedValue, String> {
+    let (min, max) = super::fit::integer_bounds(&column.ty);
     let number: i128 = text.parse().map_err(|_| "the value is not an integer".to_owned())?;
     if number < min || number > max {
         return Err(format!("the range of the column is {min} to {max}"));
     }
     let fixed = match column.ty.unsigned {
-        true => u64::try_from(number).map(Fixed::UInt),
-        false => i64::try_from(number).map(Fixed::Int),
+        true => u64::try_from(number).map(ExtractedValue::UInt),
+        false => i64::try_from(number).map(ExtractedValue::Int),
     };
     fixed.map_err(|_| format!("the range of the column is {min} to {max}"))
 }
@@ -151,14 +159,14 @@ mod tests {
     use super::*;
     use crate::model::TableDefaults;
     use crate::sql_mode::SqlMode;
-    use crate::{LoadWriter, RowChange, RowWriter, RowWriterOptions, Terms, TokenMode};
+    use crate::{ExecutionMode, LoadWriter, RowChange, RowWriter, RowWriterOptions, TokenMode};
 
     fn model(sql: &str) -> TableModel {
         TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
     }
 
-    fn extracted(column: &str, value: &str) -> Extracted {
-        Extracted { column: column.to_owned(), value: value.to_owned(), missed: false }
+    fn extracted(column: &str, value: &str) -> ExtractedColumn {
+        ExtractedColumn { column: column.to_owned(), value: value.to_owned(), unmatched: false }
     }
 
     fn source() -> TableModel {
@@ -179,8 +187,8 @@ mod tests {
     #[test]
     fn extracted_values_appear_in_rows_and_conditions() {
         let w = writer("1", "s1");
-        let before = w.extended(&[Some(Value::Int(7)), Some(Value::Bytes(b"a"))]);
-        let after = w.extended(&[Some(Value::Int(7)), Some(Value::Bytes(b"b"))]);
+        let before = w.extend_image(&[Some(Value::Int(7)), Some(Value::Bytes(b"a"))]);
+        let after = w.extend_image(&[Some(Value::Int(7)), Some(Value::Bytes(b"b"))]);
         let sql = |change| {
             let mut out = Vec::new();
             w.write(&mut out, change).unwrap();
@@ -205,8 +213,8 @@ mod tests {
     #[test]
     fn rows_of_other_shards_do_not_conflict() {
         let tokens = |w: &RowWriter| {
-            let (row, mut out) = (w.extended(&[Some(Value::Int(7)), Some(Value::Null)]), Vec::new());
-            w.tokens(RowChange::Insert { after: &row }, &mut out).unwrap();
+            let (row, mut out) = (w.extend_image(&[Some(Value::Int(7)), Some(Value::Null)]), Vec::new());
+            w.conflict_tokens(RowChange::Insert { after: &row }, &mut out).unwrap();
             out
         };
         let (one, two) = (writer("1", "s1"), writer("2", "s1"));
@@ -221,13 +229,13 @@ mod tests {
         let load = LoadWriter::with_extracted(&source(), &target(), &columns).unwrap();
         assert_eq!(load.select_list(), "`id`,`v`");
         let mut out = Vec::new();
-        load.begin(&mut out);
-        load.row(&mut out, true, &[Some("1"), None]).unwrap();
+        load.push_insert_header(&mut out);
+        load.push_row(&mut out, true, &[Some("1"), None]).unwrap();
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "INSERT INTO `d`.`t` (`id`,`v`,`shard`,`src`) VALUES (1,NULL,-3,'it\\'s')"
         );
-        assert_eq!(load.terms(load.needs(&[Some("1"), None])), Terms::default());
+        assert_eq!(load.execution_mode(load.strict_mode_needs(&[Some("1"), None])), ExecutionMode::default());
     }
 
     #[test]
@@ -237,7 +245,7 @@ mod tests {
              VARCHAR(9) CHARACTER SET latin1, g INT AS (id), h VARBINARY(2)) CHARSET=utf8mb4",
         );
         let ok = |column: &str, value: &str| {
-            extract_misfits(&source(), &target, &[extracted(column, value)]).is_empty()
+            extracted_column_errors(&source(), &target, &[extracted(column, value)]).is_empty()
         };
         assert!(ok("a", "255") && !ok("a", "256") && !ok("a", "-1") && !ok("a", "") && !ok("a", "x"));
         assert!(ok("b", "\u{e4}\u{1f600}") && !ok("b", "abc") && ok("b", ""));

@@ -2,18 +2,22 @@
 
 use dm_binlog::{ColumnHint, TableMap, Value};
 
-use super::byte_literal::introducer;
-use super::change::RowImage;
-use super::error::WriteError;
-use super::pieces::same;
-use super::plan::{Bytes, ColumnPlan, plans};
-use super::predicate::push_key_condition;
-use crate::model::{TableModel, TypeKind};
-use crate::quote::quote_identifier;
+use super::{
+    byte_literal::introducer,
+    change::RowImage,
+    error::WriteError,
+    fragments::is_unchanged,
+    plan::{ColumnPlan, StringEncoding, plan_columns},
+    predicate::push_key_condition,
+};
+use crate::{
+    model::{TableModel, TypeKind},
+    quote::quote_identifier,
+};
 
 /// The bit in a column mask that means that the row was inserted or deleted. See
 /// [`RowFinder::changed_columns`].
-pub const ROW_ITSELF: u64 = 1 << 63;
+pub const ROW_EXISTENCE_BIT: u64 = 1 << 63;
 
 /// Returns the bit of a column in a column mask. In tables with more than 63 columns, several columns share a
 /// bit.
@@ -36,7 +40,7 @@ impl RowFinder {
     /// Creates a finder, or returns `None` if no key identifies rows exactly. The caller must copy the
     /// target's `utf8_only` to `source`.
     pub fn new(source: &TableModel) -> Option<Self> {
-        let all = plans(source, source).ok()?;
+        let all = plan_columns(source, source).ok()?;
         let (_, columns) = source.identity_key()?;
         let mut key = Vec::new();
         for index in columns {
@@ -50,7 +54,7 @@ impl RowFinder {
             if let (true, Some(charset)) =
                 (plan.source_kind.is_text() && !source.utf8_only, &source.columns[index].charset)
             {
-                plan.bytes = Bytes::Introduced(introducer(charset));
+                plan.encoding = StringEncoding::Introduced(introducer(charset));
             }
             key.push((index, plan));
         }
@@ -70,7 +74,7 @@ impl RowFinder {
 
     /// Returns whether a TABLE_MAP event matches `source` up to the last key column. Later columns may have
     /// been added or dropped since the event.
-    pub fn fits(&self, source: &TableModel, map: &TableMap) -> bool {
+    pub fn key_matches_map(&self, source: &TableModel, map: &TableMap) -> bool {
         let needed = self.key.iter().map(|(i, _)| i + 1).max().unwrap_or(0);
         if map.columns.len() < needed {
             return false;
@@ -86,7 +90,7 @@ impl RowFinder {
     ///
     /// # Errors
     /// Fails if neither image has a key column.
-    pub fn condition(
+    pub fn push_condition(
         &self,
         out: &mut Vec<u8>,
         image: RowImage<'_, '_>,
@@ -103,7 +107,7 @@ impl RowFinder {
                 out.extend_from_slice(b" AND ");
             }
             // ENUM indexes may differ between the source and the target, but labels do not.
-            if let Some(label) = member(labels, &value) {
+            if let Some(label) = enum_label(labels, &value) {
                 out.extend_from_slice(&plan.quoted);
                 out.extend_from_slice(b"=_utf8mb4");
                 crate::quote::push_quoted_bytes(out, label.as_bytes());
@@ -124,25 +128,25 @@ impl RowFinder {
 
     /// Returns a bit mask of the columns that an UPDATE changes. If the images have a different column count,
     /// all columns count as changed.
-    pub fn touched(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> u64 {
+    pub fn changed_columns(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> u64 {
         if before.len() != after.len()
             || before.len() != self.hints.iter().filter(|hint| !hint.hidden).count()
         {
-            return !ROW_ITSELF;
+            return !ROW_EXISTENCE_BIT;
         }
-        let changed = before.iter().zip(after).enumerate().filter(|(_, (b, a))| !same(**b, **a));
+        let changed = before.iter().zip(after).enumerate().filter(|(_, (b, a))| !is_unchanged(**b, **a));
         changed.fold(0, |bits, (column, _)| bits | column_bit(column))
     }
 
     /// Returns whether an UPDATE changes the row's key.
-    pub fn moves(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
+    pub fn changes_key(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
         let at = |image: RowImage<'_, '_>, i: usize| image.get(i).copied().flatten().is_some();
-        self.key.iter().any(|(i, _)| at(after, *i) && !same(before[*i], after[*i]))
+        self.key.iter().any(|(i, _)| at(after, *i) && !is_unchanged(before[*i], after[*i]))
     }
 }
 
 /// Returns the label of an ENUM value, or `None` for other values and for labels that are not known exactly.
-fn member<'a>(labels: &'a [String], value: &Value<'_>) -> Option<&'a String> {
+fn enum_label<'a>(labels: &'a [String], value: &Value<'_>) -> Option<&'a String> {
     match value {
         Value::Enum(number) => {
             // The server may have printed another character as `?`, and that label would match no row.

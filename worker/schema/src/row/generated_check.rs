@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dm_binlog::{DecodeError, Value};
 
 use super::change::RowImage;
-use super::literal::{push_selected, shift};
+use super::literal::{push_selected, shift_timestamp_literal};
 use super::plan::ColumnPlan;
 use super::predicate::{push_exact_condition, push_json_value_condition, push_key_condition};
 use crate::model::{Column, Generated, TableModel, TypeKind};
@@ -45,7 +45,7 @@ pub(super) struct GeneratedCheck {
 impl GeneratedCheck {
     /// Creates the check. Returns `None` if the table has no stored generated column, or no key, without
     /// which each check would scan the table.
-    pub fn of(source: &TableModel, target: &TableModel) -> Option<Self> {
+    pub fn for_table(source: &TableModel, target: &TableModel) -> Option<Self> {
         let is_stored = |column: &&Column| column.generated == Generated::Stored;
         let in_target = |(position, column): (usize, &Column)| {
             let other = target.column(&column.name).filter(is_stored)?;
@@ -55,7 +55,7 @@ impl GeneratedCheck {
             source.columns.iter().enumerate().filter_map(in_target).unzip();
         let first = quote_identifier(&verified.first()?.name);
         let (index, key) = target.unique_keys().find_map(|key| {
-            let columns = target.whole_columns(key)?.into_iter().map(|i| &target.columns[i]);
+            let columns = target.full_key_columns(key)?.into_iter().map(|i| &target.columns[i]);
             // A key with a generated column would not find the rows that differ.
             let positions =
                 columns.map(|c| source.column_index(&c.name).filter(|_| !c.nullable && !c.is_generated()));
@@ -128,7 +128,7 @@ impl GeneratedCheck {
 /// Returns whether a table has stored generated columns but lacks the key that is needed to verify them.
 pub fn has_unchecked_generated_columns(table: &TableModel) -> bool {
     table.columns.iter().any(|column| column.generated == Generated::Stored)
-        && GeneratedCheck::of(table, table).is_none()
+        && GeneratedCheck::for_table(table, table).is_none()
 }
 
 /// The conditions that find one written row, and that hold if it has the source's values.
@@ -219,6 +219,6 @@ fn push_equality(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8], offset: i16)
     let start = out.len();
     push_selected(out, plan, text);
     if plan.target_kind == TypeKind::Timestamp {
-        shift(out, start, offset);
+        shift_timestamp_literal(out, start, offset);
     }
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use serde_json::Value as Json;
 
-use super::byte_literal::push_characters;
+use super::byte_literal::push_utf8_literal;
 
 /// The JSON parser is exact if both the digits and the power of ten are exact as a DOUBLE.
 const EXACT_DIGITS: usize = 15;
@@ -21,22 +21,26 @@ const MAX_DEPTH: usize = 100;
 
 /// Returns whether MySQL's JSON parser may change a number in this document.
 pub(super) fn needs_expression(document: &[u8]) -> bool {
-    tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| !is_parsed_exactly(number)))
+    json_tokens(document)
+        .any(|token| as_number(&document[token]).is_some_and(|number| !is_parsed_exactly(number)))
 }
 
 /// Returns an SQL expression for a UTF-8 document that [`needs_expression`]. Returns `None` for every other document,
 /// and for invalid JSON, which the server rejects.
-pub(super) fn expression(document: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn exact_json_expression(document: &[u8]) -> Option<Vec<u8>> {
     if !needs_expression(document) {
         return None;
     }
     // This checks the syntax, on which the builder relies.
     serde_json::from_slice::<Json>(document).ok()?;
-    let mut builder =
-        Builder { document, tokens: tokens(document), out: Vec::with_capacity(document.len() * 2) };
+    let mut builder = ExpressionBuilder {
+        document,
+        tokens: json_tokens(document),
+        out: Vec::with_capacity(document.len() * 2),
+    };
     let first = builder.tokens.next()?;
     let is_scalar = !matches!(document[first.start], b'[' | b'{');
-    builder.value(first, 0)?;
+    builder.push_value(first, 0)?;
     Some(if is_scalar {
         [b"JSON_EXTRACT(JSON_ARRAY(", &builder.out[..], b"),_utf8mb4'$[0]')"].concat()
     } else {
@@ -47,7 +51,8 @@ pub(super) fn expression(document: &[u8]) -> Option<Vec<u8>> {
 /// Returns whether the document has a DOUBLE such as `1.0`. MySQL 5.7 prints it as `1`, so a load has stored
 /// an integer.
 pub(super) fn has_integral_double(document: &[u8]) -> bool {
-    tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| number.ends_with(".0")))
+    json_tokens(document)
+        .any(|token| as_number(&document[token]).is_some_and(|number| number.ends_with(".0")))
 }
 
 /// Returns the other texts that a text column can hold for this document of the binlog. A load from MySQL 5.7 has stored
@@ -59,13 +64,16 @@ pub(super) fn other_spellings(document: &[u8]) -> Vec<Vec<u8>> {
         let has_changed = (1e-15..1e-4).contains(&value.abs()) || (1e15..1e16).contains(&value.abs());
         has_changed.then(|| format!("{value:?}"))
     };
-    [respell(document, as_mysql_57), respell(document, as_earlier_releases)].into_iter().flatten().collect()
+    [rewrite_numbers(document, as_mysql_57), rewrite_numbers(document, as_earlier_releases)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Rewrites the numbers of a document with `spell`. Returns `None` if no number is replaced.
-fn respell(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Vec<u8>> {
+fn rewrite_numbers(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Vec<u8>> {
     let (mut text, mut copied) = (Vec::new(), 0);
-    for token in tokens(document) {
+    for token in json_tokens(document) {
         if let Some(number) = as_number(&document[token.clone()]).and_then(&spell) {
             text.extend_from_slice(&document[copied..token.start]);
             text.extend_from_slice(number.as_bytes());
@@ -76,14 +84,14 @@ fn respell(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Ve
 }
 
 /// Returns whether SQL text is the result of [`exact_json_expression`].
-pub(super) fn is_expression(value: &[u8]) -> bool {
+pub(super) fn is_json_expression(value: &[u8]) -> bool {
     value.starts_with(b"JSON_")
 }
 
 /// Parses a document for a comparison. Numbers become strings of all their digits, so that none is rounded.
-pub(super) fn comparable(document: &[u8]) -> Option<Json> {
+pub(super) fn parse_for_comparison(document: &[u8]) -> Option<Json> {
     let (mut text, mut copied) = (Vec::with_capacity(document.len() * 2), 0);
-    for token in tokens(document) {
+    for token in json_tokens(document) {
         text.extend_from_slice(&document[copied..token.start]);
         copied = token.end;
         let token = &document[token];
@@ -91,9 +99,9 @@ pub(super) fn comparable(document: &[u8]) -> Option<Json> {
             (Some(number), _) => {
                 // A number with an exponent is a DOUBLE, of which several texts may exist.
                 let value = if has_exponent(number) {
-                    Decimal::of_double(number.parse().ok()?)
+                    Decimal::from_double(number.parse().ok()?)
                 } else {
-                    Decimal::of(number)
+                    Decimal::parse(number)
                 }?;
                 let sign = if value.negative { "-" } else { "" };
                 text.extend_from_slice(format!("\"n{sign}{}e{}\"", value.digits, value.power).as_bytes());
@@ -109,7 +117,7 @@ pub(super) fn comparable(document: &[u8]) -> Option<Json> {
 }
 
 /// Yields the strings, numbers, words and brackets of a document.
-fn tokens(document: &[u8]) -> impl Iterator<Item = Range<usize>> {
+fn json_tokens(document: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let is_separator = |byte: u8| byte.is_ascii_whitespace() || matches!(byte, b',' | b':');
     let is_bracket = |byte: u8| matches!(byte, b'[' | b']' | b'{' | b'}');
     let mut at = 0;
@@ -149,7 +157,7 @@ fn is_integer(number: &str) -> bool {
 }
 
 /// Returns the digits before the point, the digits after it, and the power of ten of the last digit.
-fn split(number: &str) -> Option<(&str, &str, i64)> {
+fn split_number(number: &str) -> Option<(&str, &str, i64)> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let mantissa = mantissa.trim_start_matches('-');
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -159,7 +167,7 @@ fn split(number: &str) -> Option<(&str, &str, i64)> {
 /// Returns whether MySQL's JSON parser reads the number without a rounding error.
 fn is_parsed_exactly(number: &str) -> bool {
     is_integer(number)
-        || split(number).is_some_and(|(whole, fraction, power)| {
+        || split_number(number).is_some_and(|(whole, fraction, power)| {
             let digits = whole.bytes().chain(fraction.bytes()).skip_while(|digit| *digit == b'0').count();
             digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
         })
@@ -174,8 +182,8 @@ struct Decimal {
 }
 
 impl Decimal {
-    fn of(number: &str) -> Option<Self> {
-        let (whole, fraction, power) = split(number)?;
+    fn parse(number: &str) -> Option<Self> {
+        let (whole, fraction, power) = split_number(number)?;
         let all = format!("{whole}{fraction}");
         let digits = all.trim_matches('0');
         if digits.is_empty() {
@@ -186,44 +194,44 @@ impl Decimal {
     }
 
     /// Returns the shortest decimal number that identifies the DOUBLE, as the servers print it.
-    fn of_double(value: f64) -> Option<Self> {
-        Self::of(&format!("{value:e}"))
+    fn from_double(value: f64) -> Option<Self> {
+        Self::parse(&format!("{value:e}"))
     }
 }
 
 /// Returns the SQL literal of a number: an integer, a DECIMAL if no DOUBLE has these digits, or a DOUBLE.
-fn literal(number: &str) -> Option<String> {
+fn number_literal(number: &str) -> Option<String> {
     if is_integer(number) {
         return Some(number.to_owned());
     }
     let double = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
-    let (whole, fraction, _) = split(number)?;
+    let (whole, fraction, _) = split_number(number)?;
     let is_decimal = !has_exponent(number)
         && whole.len() + fraction.len() <= MAX_DECIMAL_DIGITS
         && fraction.len() <= MAX_DECIMAL_SCALE
-        && Decimal::of(number) != Decimal::of_double(double);
+        && Decimal::parse(number) != Decimal::from_double(double);
     Some(if is_decimal { number.to_owned() } else { format!("{double:e}") })
 }
 
-struct Builder<'d, T> {
+struct ExpressionBuilder<'d, T> {
     document: &'d [u8],
     tokens: T,
     out: Vec<u8>,
 }
 
-impl<T: Iterator<Item = Range<usize>>> Builder<'_, T> {
+impl<T: Iterator<Item = Range<usize>>> ExpressionBuilder<'_, T> {
     /// Writes the value that begins with the token `first`. Returns whether the JSON parser would read it exactly.
-    fn value(&mut self, first: Range<usize>, depth: usize) -> Option<bool> {
+    fn push_value(&mut self, first: Range<usize>, depth: usize) -> Option<bool> {
         let token = &self.document[first.clone()];
         match token {
-            b"[" | b"{" => return self.container(first.start, depth + 1),
+            b"[" | b"{" => return self.push_container(first.start, depth + 1),
             [b'"', ..] => {
-                push_characters(&mut self.out, serde_json::from_slice::<String>(token).ok()?.as_bytes())
+                push_utf8_literal(&mut self.out, serde_json::from_slice::<String>(token).ok()?.as_bytes())
             }
             b"true" | b"false" | b"null" => self.out.extend_from_slice(token),
             _ => {
                 let number = as_number(token)?;
-                self.out.extend_from_slice(literal(number)?.as_bytes());
+                self.out.extend_from_slice(number_literal(number)?.as_bytes());
                 return Some(is_parsed_exactly(number));
             }
         }
@@ -232,7 +240,7 @@ impl<T: Iterator<Item = Range<usize>>> Builder<'_, T> {
 
     /// Writes the array or object that starts at byte `start`. Returns whether the JSON parser would read it
     /// exactly, or `None` if it is nested too deeply.
-    fn container(&mut self, start: usize, depth: usize) -> Option<bool> {
+    fn push_container(&mut self, start: usize, depth: usize) -> Option<bool> {
         if depth > MAX_DEPTH {
             return None;
         }
@@ -252,13 +260,13 @@ impl<T: Iterator<Item = Range<usize>>> Builder<'_, T> {
             if !std::mem::take(&mut first) {
                 self.out.push(b',');
             }
-            exact &= self.value(token, depth)?;
+            exact &= self.push_value(token, depth)?;
         };
         if exact {
             // The server parses text faster than it evaluates functions.
             self.out.truncate(written);
             self.out.extend_from_slice(b"JSON_EXTRACT(");
-            push_characters(&mut self.out, &self.document[start..end]);
+            push_utf8_literal(&mut self.out, &self.document[start..end]);
             self.out.extend_from_slice(b",_utf8mb4'$'");
         }
         self.out.push(b')');
@@ -270,8 +278,8 @@ impl<T: Iterator<Item = Range<usize>>> Builder<'_, T> {
 mod tests {
     use super::*;
 
-    fn written(document: &str) -> Option<String> {
-        expression(document.as_bytes()).map(|sql| String::from_utf8(sql).unwrap())
+    fn expression_text(document: &str) -> Option<String> {
+        exact_json_expression(document.as_bytes()).map(|sql| String::from_utf8(sql).unwrap())
     }
 
     #[test]
@@ -281,15 +289,17 @@ mod tests {
             "[1e300",
             "1e300 1",
         ] {
-            assert_eq!(written(text), None, "{text}");
+            assert_eq!(expression_text(text), None, "{text}");
         }
         assert_eq!(
-            written(r#"{"a\"": [25.529404008730594, null, 1.5], "b": [1], "c": 0.12345678901234567890}"#)
-                .unwrap(),
+            expression_text(
+                r#"{"a\"": [25.529404008730594, null, 1.5], "b": [1], "c": 0.12345678901234567890}"#
+            )
+            .unwrap(),
             "JSON_OBJECT(_utf8mb4'a\"',JSON_ARRAY(2.5529404008730594e1,null,1.5e0),\
              _utf8mb4'b',JSON_EXTRACT(_utf8mb4'[1]',_utf8mb4'$'),_utf8mb4'c',0.12345678901234567890)"
         );
-        assert_eq!(written("1e300").unwrap(), "JSON_EXTRACT(JSON_ARRAY(1e300),_utf8mb4'$[0]')");
-        assert_eq!(written(&format!("{}1e300{}", "[".repeat(10_000), "]".repeat(10_000))), None);
+        assert_eq!(expression_text("1e300").unwrap(), "JSON_EXTRACT(JSON_ARRAY(1e300),_utf8mb4'$[0]')");
+        assert_eq!(expression_text(&format!("{}1e300{}", "[".repeat(10_000), "]".repeat(10_000))), None);
     }
 }

@@ -4,11 +4,11 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use dm_binlog::{DecodeError, Value, inflate_column};
 
-use super::byte_literal::{push_binary, push_characters};
-use super::digits::{vector, without_zeros};
-use super::fit::Fit;
+use super::byte_literal::{push_binary_literal, push_utf8_literal};
+use super::digits::{decode_vector, strip_zerofill};
+use super::fit::ColumnFit;
 use super::json_numbers;
-use super::plan::{Bytes, ColumnPlan};
+use super::plan::{ColumnPlan, StringEncoding};
 use crate::model::TypeKind;
 use crate::quote::push_quoted_bytes;
 
@@ -18,10 +18,10 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
     if plan.quoted_value && matches!(value, Value::Int(_) | Value::UInt(_) | Value::Decimal(_)) {
         let mut text = Vec::new();
         value.write_text(&mut text)?;
-        push_characters(out, &text);
+        push_utf8_literal(out, &text);
         return Ok(());
     }
-    if let Some(label) = label(plan, value) {
+    if let Some(label) = member_label(plan, value) {
         push_label(out, &label);
         return Ok(());
     }
@@ -29,8 +29,8 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         Value::Null => out.extend_from_slice(b"NULL"),
         Value::Bytes(bytes) => push_bytes(out, plan, bytes),
         Value::CompressedBytes(bytes) => push_bytes(out, plan, &inflate_column(bytes)?),
-        Value::Vector(bytes) if plan.bytes == Bytes::VectorText => push_bytes(out, plan, bytes),
-        Value::Geometry(bytes) | Value::Vector(bytes) => push_binary(out, bytes, 0),
+        Value::Vector(bytes) if plan.encoding == StringEncoding::VectorText => push_bytes(out, plan, bytes),
+        Value::Geometry(bytes) | Value::Vector(bytes) => push_binary_literal(out, bytes, 0),
         Value::Json(_) | Value::ChangedJson { .. } => {
             let mut text = Vec::new();
             value.write_text(&mut text)?;
@@ -46,7 +46,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
             out.push(b'\'');
             push_digits(out, plan, value)?;
             out.push(b'\'');
-            shift(out, start, plan.offset);
+            shift_timestamp_literal(out, start, plan.offset);
         }
         Value::Enum(_) | Value::Set(_) => push_member_number(out, plan, value),
         // Parsing the shortest text of a FLOAT as a DOUBLE would give a different number.
@@ -65,7 +65,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
 }
 
 /// Returns the text of an ENUM or SET value, if the column is written by labels.
-pub(super) fn label(plan: &ColumnPlan, value: &Value<'_>) -> Option<String> {
+pub(super) fn member_label(plan: &ColumnPlan, value: &Value<'_>) -> Option<String> {
     let labels = plan.labels.as_ref()?;
     match value {
         Value::Enum(index) => labels.text(u64::from(*index)),
@@ -77,14 +77,14 @@ pub(super) fn label(plan: &ColumnPlan, value: &Value<'_>) -> Option<String> {
 /// Appends the text of an ENUM or SET value as a literal.
 fn push_label(out: &mut Vec<u8>, label: &str) {
     // The loader of dump files recognises index 0 by the plain empty literal.
-    if label.is_empty() { out.extend_from_slice(b"''") } else { push_characters(out, label.as_bytes()) }
+    if label.is_empty() { out.extend_from_slice(b"''") } else { push_utf8_literal(out, label.as_bytes()) }
 }
 
 /// Appends the target's number for an ENUM or SET value.
 pub(super) fn push_member_number(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) {
     let number = match value {
-        Value::Enum(index) => u64::from(enum_index(&plan.fit, *index)),
-        Value::Set(mask) => set_mask(&plan.fit, *mask),
+        Value::Enum(index) => u64::from(target_enum_index(&plan.fit, *index)),
+        Value::Set(mask) => target_set_mask(&plan.fit, *mask),
         _ => return,
     };
     out.extend_from_slice(number.to_string().as_bytes());
@@ -93,14 +93,14 @@ pub(super) fn push_member_number(out: &mut Vec<u8>, plan: &ColumnPlan, value: &V
 /// Appends UTF-8 text, or the expression that a JSON column needs to store it exactly.
 fn push_utf8(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
     let is_json = plan.target_kind == TypeKind::Json;
-    match is_json.then(|| json_numbers::expression(text)).flatten() {
+    match is_json.then(|| json_numbers::exact_json_expression(text)).flatten() {
         Some(expression) => out.extend_from_slice(&expression),
-        None => push_characters(out, text),
+        None => push_utf8_literal(out, text),
     }
 }
 
 /// Turns the TIMESTAMP literal from `start` on, which is in UTC, into the local time of a session with this offset.
-pub(super) fn shift(out: &mut Vec<u8>, start: usize, minutes: i16) {
+pub(super) fn shift_timestamp_literal(out: &mut Vec<u8>, start: usize, minutes: i16) {
     if minutes != 0 && !out[start..].starts_with(b"'0000-") {
         out.splice(start..start, *b"(TIMESTAMP");
         out.extend_from_slice(format!(" + INTERVAL {minutes} MINUTE)").as_bytes());
@@ -112,22 +112,24 @@ pub(super) fn shift(out: &mut Vec<u8>, start: usize, minutes: i16) {
 fn push_digits(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
     let from = out.len();
     value.write_text(out)?;
-    let kept = plan.without_idle_zeros(out.get(from..).unwrap_or_default()).len();
+    let kept = plan.trim_insignificant_zeros(out.get(from..).unwrap_or_default()).len();
     out.truncate(from + kept);
     Ok(())
 }
 
 /// Maps an ENUM index from the source to the target. Indexes start at 1, and 0 is the error value.
-fn enum_index(fit: &Fit, index: u16) -> u16 {
+fn target_enum_index(fit: &ColumnFit, index: u16) -> u16 {
     match (fit, index.checked_sub(1)) {
-        (Fit::Members(map), Some(n)) => map.get(usize::from(n)).map_or(index, |to| to.saturating_add(1)),
+        (ColumnFit::Members(map), Some(n)) => {
+            map.get(usize::from(n)).map_or(index, |to| to.saturating_add(1))
+        }
         _ => index,
     }
 }
 
 /// Maps the bit mask of a SET value from the source to the target.
-fn set_mask(fit: &Fit, mask: u64) -> u64 {
-    let Fit::Members(map) = fit else { return mask };
+fn target_set_mask(fit: &ColumnFit, mask: u64) -> u64 {
+    let ColumnFit::Members(map) = fit else { return mask };
     let bits = map.iter().enumerate().filter(|(n, _)| mask >> n & 1 == 1);
     // A member that the target lacks gives a mask that matches no row.
     bits.fold(0, |out, (_, to)| out | 1_u64.checked_shl(u32::from(*to)).unwrap_or(u64::MAX))
@@ -135,73 +137,79 @@ fn set_mask(fit: &Fit, mask: u64) -> u64 {
 
 /// Appends the literal of stored bytes.
 pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
-    match &plan.bytes {
-        Bytes::Same => push_quoted_bytes(out, bytes),
-        Bytes::Introduced(introducer) if introducer == "_utf8mb4" => push_utf8(out, plan, bytes),
-        Bytes::Introduced(introducer) => {
+    match &plan.encoding {
+        StringEncoding::Same => push_quoted_bytes(out, bytes),
+        StringEncoding::Introduced(introducer) if introducer == "_utf8mb4" => push_utf8(out, plan, bytes),
+        StringEncoding::Introduced(introducer) => {
             out.extend_from_slice(introducer.as_bytes());
             push_quoted_bytes(out, bytes);
         }
-        Bytes::Transcoded(transcoder, _) => match transcoder.to_utf8(bytes) {
+        StringEncoding::Transcoded(transcoder, _) => match transcoder.to_utf8(bytes) {
             Some(text) => push_utf8(out, plan, &text),
             // This only occurs in a condition. `ColumnPlan::check_value` rejects such values, so no target
             // row has one.
             None => out.extend_from_slice(b"NULL"),
         },
-        Bytes::VectorText => {
-            let numbers: Vec<String> = vector(bytes).iter().map(f32::to_string).collect();
-            push_characters(out, format!("[{}]", numbers.join(",")).as_bytes());
+        StringEncoding::VectorText => {
+            let numbers: Vec<String> = decode_vector(bytes).iter().map(f32::to_string).collect();
+            push_utf8_literal(out, format!("[{}]", numbers.join(",")).as_bytes());
         }
-        Bytes::Binary => push_binary(out, bytes, 0),
-        Bytes::Padded(length) => push_binary(out, bytes, *length),
-        Bytes::Uuid => push_characters(out, uuid_text(&filled::<16>(bytes)).as_bytes()),
-        Bytes::Inet4 => push_characters(out, Ipv4Addr::from(filled::<4>(bytes)).to_string().as_bytes()),
-        Bytes::Inet6 => push_characters(out, inet6_text(filled::<16>(bytes)).as_bytes()),
+        StringEncoding::Binary => push_binary_literal(out, bytes, 0),
+        StringEncoding::Padded(length) => push_binary_literal(out, bytes, *length),
+        StringEncoding::Uuid => push_utf8_literal(out, uuid_text(&zero_padded::<16>(bytes)).as_bytes()),
+        StringEncoding::Inet4 => {
+            push_utf8_literal(out, Ipv4Addr::from(zero_padded::<4>(bytes)).to_string().as_bytes())
+        }
+        StringEncoding::Inet6 => push_utf8_literal(out, inet6_text(zero_padded::<16>(bytes)).as_bytes()),
     }
 }
 
 /// Appends the literal of a column's text as SELECT returned it (see [`super::LoadWriter`]).
 pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
     let kind = plan.source_kind;
-    let text = plan.without_idle_zeros(text);
+    let text = plan.trim_insignificant_zeros(text);
     if kind.is_float() {
         out.extend_from_slice(text);
         if !text.iter().any(|b| matches!(b, b'e' | b'E')) {
             out.extend_from_slice(b"e0");
         }
-    } else if let Some(label) = plan.labels.as_ref().and_then(|labels| labels.text(selected_number(text)?)) {
+    } else if let Some(label) =
+        plan.labels.as_ref().and_then(|labels| labels.text(parse_selected_number(text)?))
+    {
         push_label(out, &label);
-    } else if let Some(n) = renumbered(plan, text) {
+    } else if let Some(n) = remap_member_number(plan, text) {
         out.extend_from_slice(n.to_string().as_bytes());
     } else if plan.quoted_value && !is_temporal(kind) {
-        push_characters(out, without_zeros(text));
+        push_utf8_literal(out, strip_zerofill(text));
     } else if kind.is_integer()
         || matches!(kind, TypeKind::Decimal | TypeKind::Bit | TypeKind::Enum | TypeKind::Set)
     {
         out.extend_from_slice(text);
     } else {
-        match plan.bytes {
+        match plan.encoding {
             // SELECT returns these types as text.
-            Bytes::Uuid | Bytes::Inet4 | Bytes::Inet6 => push_characters(out, text),
-            Bytes::Binary if is_temporal(kind) => push_quoted_bytes(out, text),
+            StringEncoding::Uuid | StringEncoding::Inet4 | StringEncoding::Inet6 => {
+                push_utf8_literal(out, text)
+            }
+            StringEncoding::Binary if is_temporal(kind) => push_quoted_bytes(out, text),
             _ => push_bytes(out, plan, text),
         }
     }
 }
 
 /// Maps a selected ENUM index or SET mask to the target's. Returns `None` if no mapping is needed.
-pub(super) fn renumbered(plan: &ColumnPlan, text: &[u8]) -> Option<u64> {
-    if !matches!(plan.fit, Fit::Members(_)) {
+pub(super) fn remap_member_number(plan: &ColumnPlan, text: &[u8]) -> Option<u64> {
+    if !matches!(plan.fit, ColumnFit::Members(_)) {
         return None;
     }
-    let n = selected_number(text)?;
+    let n = parse_selected_number(text)?;
     Some(match (plan.source_kind, u16::try_from(n)) {
-        (TypeKind::Enum, Ok(index)) => u64::from(enum_index(&plan.fit, index)),
-        _ => set_mask(&plan.fit, n),
+        (TypeKind::Enum, Ok(index)) => u64::from(target_enum_index(&plan.fit, index)),
+        _ => target_set_mask(&plan.fit, n),
     })
 }
 
-fn selected_number(text: &[u8]) -> Option<u64> {
+fn parse_selected_number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
@@ -228,7 +236,7 @@ fn is_temporal(kind: TypeKind) -> bool {
 }
 
 /// Pads a value with the trailing zero bytes that the binlog may omit.
-fn filled<const N: usize>(bytes: &[u8]) -> [u8; N] {
+fn zero_padded<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut all = [0; N];
     let len = bytes.len().min(N);
     all[..len].copy_from_slice(&bytes[..len]);
@@ -262,9 +270,8 @@ pub(super) fn uuid_text(stored: &[u8; 16]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{alike::Alike, plan::plans};
-    use super::*;
-    use crate::{SqlMode, TableDefaults, TableModel};
+    use super::{super::plan::plan_columns, *};
+    use crate::{SqlMode, TableDefaults, TableModel, row::value_comparison::ValueComparison};
 
     #[test]
     fn a_vector_is_written_as_text_if_the_target_requires_it() {
@@ -275,10 +282,13 @@ mod tests {
             &TableDefaults::default(),
         )
         .unwrap();
-        let plans = plans(&source, &TableModel { utf8_only: true, ..source.clone() }).unwrap();
+        let plans = plan_columns(&source, &TableModel { utf8_only: true, ..source.clone() }).unwrap();
         let (stored, mut out) = ([0.1_f32, -2.0].map(f32::to_le_bytes).concat(), Vec::new());
         push_value(&mut out, &plans[0], &Value::Vector(&stored)).unwrap();
         assert_eq!(out, b"_utf8mb4'[0.1,-2]'");
-        assert!(Alike::Vector.same(&stored, b"[0.1,-2]") && !Alike::Vector.same(&stored, b"[0.1,2]"));
+        assert!(
+            ValueComparison::Vector.are_equal(&stored, b"[0.1,-2]")
+                && !ValueComparison::Vector.are_equal(&stored, b"[0.1,2]")
+        );
     }
 }

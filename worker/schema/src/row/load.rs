@@ -1,19 +1,23 @@
 //! Formats rows that were read with SELECT as INSERT statements.
 
-use super::coarse_keys::CoarseKeys;
-use super::error::WriteError;
-use super::extracted::extend;
-use super::generated_check::{CheckStatement, CheckedRow, GeneratedCheck};
-use super::lines::{LineWriter, check_row};
-use super::literal::{push_selected, shift};
-use super::own_times::OwnTimes;
-use super::plan::{ColumnPlan, plans};
-use super::strict_mode::{RowNeeds, StrictMode, Terms};
-use super::zone_search::ZoneSearch;
-use crate::filter::Extracted;
-use crate::model::{TableModel, TypeKind};
-use crate::name::TableName;
-use crate::quote::quote_identifier;
+use super::{
+    auto_datetimes::AutoDatetimes,
+    coarse_keys::CoarseKeys,
+    error::WriteError,
+    extracted::append_extracted_columns,
+    generated_check::{CheckStatement, CheckedRow, GeneratedCheck},
+    literal::{push_selected, shift_timestamp_literal},
+    load_data::{LoadDataWriter, check_row},
+    plan::{ColumnPlan, plan_columns},
+    strict_mode::{ExecutionMode, StrictModeNeeds, StrictModePolicy},
+    zone_search::ZoneSearch,
+};
+use crate::{
+    filter::ExtractedColumn,
+    model::{TableModel, TypeKind},
+    name::TableName,
+    quote::quote_identifier,
+};
 
 /// Turns rows of the text protocol into multi-row INSERT statements.
 ///
@@ -26,16 +30,16 @@ pub struct LoadWriter {
     select: String,
     insert: Vec<u8>,
     /// The values of the target-only columns, which end each row.
-    rest: Vec<u8>,
+    row_suffix: Vec<u8>,
     /// The values of the target-only columns as assignments for `LOAD DATA`.
-    assigned: Vec<String>,
-    strict_mode: StrictMode,
-    own_times: OwnTimes,
+    assignments: Vec<String>,
+    strict_mode: StrictModePolicy,
+    auto_datetimes: AutoDatetimes,
     coarse_keys: Option<CoarseKeys>,
     zone_search: Option<ZoneSearch>,
     generated_check: Option<LoadCheck>,
     /// The literals of the extracted columns.
-    added: Vec<Vec<u8>>,
+    extracted_literals: Vec<Vec<u8>>,
 }
 
 /// The check of stored generated columns, with the positions of its values in a selected row.
@@ -60,20 +64,20 @@ impl LoadCheck {
 impl LoadWriter {
     /// Returns whether the target has additional DATETIME columns that are set to the current time. See
     /// [`Self::with_time_zone`].
-    pub fn has_own_times(&self) -> bool {
-        !self.own_times.is_empty()
+    pub fn has_auto_datetimes(&self) -> bool {
+        !self.auto_datetimes.is_empty()
     }
 
     /// Makes target-only DATETIME columns get the current time in `zone`, which the target must know.
-    pub fn at_time_zone(mut self, zone: &str) -> Self {
+    pub fn with_time_zone(mut self, zone: &str) -> Self {
         const VALUES: &[u8] = b") VALUES ";
-        self.own_times.set_zone(zone);
+        self.auto_datetimes.set_zone(zone);
         let names = self.insert.len().saturating_sub(VALUES.len());
         self.insert.truncate(names);
-        for (name, now) in self.own_times.inserted() {
+        for (name, now) in self.auto_datetimes.insert_values() {
             self.insert.extend_from_slice(format!(",{name}").as_bytes());
-            self.rest.extend_from_slice(format!(",{now}").as_bytes());
-            self.assigned.push(format!("{name}={now}"));
+            self.row_suffix.extend_from_slice(format!(",{now}").as_bytes());
+            self.assignments.push(format!("{name}={now}"));
         }
         self.insert.extend_from_slice(VALUES);
         self
@@ -100,7 +104,7 @@ impl LoadWriter {
     pub fn deletions<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> Vec<Vec<u8>> {
         let literal = |column: usize, plan: &ColumnPlan| {
             let Some(value) = values.get(column) else {
-                return self.added.get(column - values.len()).cloned();
+                return self.extracted_literals.get(column - values.len()).cloned();
             };
             let mut out = Vec::new();
             push_selected(&mut out, plan, value.as_ref()?.as_ref());
@@ -110,8 +114,8 @@ impl LoadWriter {
     }
 
     /// Returns a writer that uses `LOAD DATA`, or `None` if the table's columns do not allow it.
-    pub fn lines(&self) -> Option<LineWriter> {
-        LineWriter::new(&self.target, &self.columns, &self.assigned)
+    pub fn load_data_writer(&self) -> Option<LoadDataWriter> {
+        LoadDataWriter::new(&self.target, &self.columns, &self.assignments)
     }
 
     /// Returns whether each statement must be followed by [`Self::generated_check`].
@@ -129,24 +133,24 @@ impl LoadWriter {
     pub fn with_extracted(
         source: &TableModel,
         target: &TableModel,
-        extracted: &[Extracted],
+        extracted: &[ExtractedColumn],
     ) -> Result<Self, WriteError> {
-        let (extended, added) = extend(source, target, extracted)?;
-        let mut columns = plans(&extended, target)?;
-        let (mut rest, mut assigned, mut literals) = (Vec::new(), Vec::new(), Vec::new());
+        let (extended, added) = append_extracted_columns(source, target, extracted)?;
+        let mut columns = plan_columns(&extended, target)?;
+        let (mut row_suffix, mut assignments, mut literals) = (Vec::new(), Vec::new(), Vec::new());
         for (plan, value) in columns.iter().skip(source.columns.len()).zip(&added) {
-            rest.push(b',');
-            let from = rest.len();
-            value.push(&mut rest, plan)?;
-            literals.push(rest[from..].to_vec());
+            row_suffix.push(b',');
+            let from = row_suffix.len();
+            value.push_literal(&mut row_suffix, plan)?;
+            literals.push(row_suffix[from..].to_vec());
             let (column, value) =
-                (String::from_utf8_lossy(&plan.quoted), String::from_utf8_lossy(&rest[from..]));
-            assigned.push(format!("{column}={value}"));
+                (String::from_utf8_lossy(&plan.quoted), String::from_utf8_lossy(&row_suffix[from..]));
+            assignments.push(format!("{column}={value}"));
         }
-        let strict_mode = StrictMode::of(&extended, target, &columns);
-        let zone_search = ZoneSearch::of(source, target, source, &columns);
+        let strict_mode = StrictModePolicy::for_table(&extended, target, &columns);
+        let zone_search = ZoneSearch::for_table(source, target, source, &columns);
         let generated_check =
-            GeneratedCheck::of(&extended, target).map(|check| LoadCheck::new(check, &columns));
+            GeneratedCheck::for_table(&extended, target).map(|check| LoadCheck::new(check, &columns));
         columns.retain(|p| !p.generated);
         let read = columns.len() - added.len();
         let select = columns.iter().take(read).map(select_expression).collect::<Vec<_>>().join(",");
@@ -154,23 +158,23 @@ impl LoadWriter {
         let mut insert = format!("INSERT INTO {} (", target.name.quoted()).into_bytes();
         insert.extend_from_slice(&names.join(&b','));
         insert.extend_from_slice(b") VALUES ");
-        let coarse_keys = CoarseKeys::of(&extended, target, &columns);
+        let coarse_keys = CoarseKeys::detect(&extended, target, &columns);
         columns.truncate(read);
-        let own_times = OwnTimes::of(&extended, target);
+        let auto_datetimes = AutoDatetimes::for_table(&extended, target);
         let target = target.name.clone();
         Ok(LoadWriter {
             target,
             columns,
             select,
             insert,
-            rest,
-            assigned,
+            row_suffix,
+            assignments,
             strict_mode,
-            own_times,
+            auto_datetimes,
             coarse_keys,
             zone_search,
             generated_check,
-            added: literals,
+            extracted_literals: literals,
         })
     }
 
@@ -201,7 +205,7 @@ impl LoadWriter {
                 Some(Some(text)) => row.push_selected_key(plan, text.as_ref(), offset),
                 // The target rejects the row.
                 Some(None) => return Ok(None),
-                None => row.push_literal_key(plan, &self.added[position - values.len()]),
+                None => row.push_literal_key(plan, &self.extracted_literals[position - values.len()]),
             }
         }
         for (plan, text) in check.stored.iter().zip(&stored) {
@@ -221,15 +225,15 @@ impl LoadWriter {
         let Some(search) = &self.zone_search else { return Ok(0) };
         let minutes =
             values.pop().flatten().and_then(|text| std::str::from_utf8(text.as_ref()).ok()?.parse().ok());
-        minutes.ok_or_else(|| search.not_found())
+        minutes.ok_or_else(|| search.not_found_error())
     }
 
     /// Returns the properties of a row that decide whether it is written in strict mode.
-    pub fn needs<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> RowNeeds {
-        let mut needs = RowNeeds::default();
+    pub fn strict_mode_needs<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> StrictModeNeeds {
+        let mut needs = StrictModeNeeds::default();
         for (plan, text) in self.columns.iter().zip(values) {
             if let Some(text) = text {
-                needs += self.strict_mode.of_selected(plan, text.as_ref());
+                needs += self.strict_mode.needs_of_selected(plan, text.as_ref());
             }
         }
         needs
@@ -237,21 +241,21 @@ impl LoadWriter {
 
     /// Returns the strict mode needs of an INSERT from a dump file that has `enum_zeros` ENUM values with
     /// index 0.
-    pub fn needs_of_text(&self, text: &[u8], enum_zeros: u64) -> RowNeeds {
-        self.strict_mode.of_text(&self.columns, text, enum_zeros)
+    pub fn dump_strict_mode_needs(&self, text: &[u8], enum_zeros: u64) -> StrictModeNeeds {
+        self.strict_mode.needs_of_dump_statement(&self.columns, text, enum_zeros)
     }
 
     /// Returns how a statement with these needs must run. An unexpected warning count must stop the load.
-    pub fn terms(&self, needs: RowNeeds) -> Terms {
-        self.strict_mode.terms(needs)
+    pub fn execution_mode(&self, needs: StrictModeNeeds) -> ExecutionMode {
+        self.strict_mode.execution_mode(needs)
     }
 
     /// Formats the named columns of a row for a message, truncating long values.
-    pub fn shown<B: AsRef<[u8]>>(&self, names: &[&str], values: &[Option<B>]) -> String {
-        const LONGEST: usize = 40;
+    pub fn describe_row<B: AsRef<[u8]>>(&self, names: &[&str], values: &[Option<B>]) -> String {
+        const MAX_VALUE_CHARS: usize = 40;
         let value = |value: &Option<B>| match value {
             None => "NULL".to_owned(),
-            Some(text) => String::from_utf8_lossy(text.as_ref()).chars().take(LONGEST).collect(),
+            Some(text) => String::from_utf8_lossy(text.as_ref()).chars().take(MAX_VALUE_CHARS).collect(),
         };
         let columns = self.columns.iter().zip(values);
         let wanted = columns.filter(|(plan, _)| names.iter().any(|n| n.eq_ignore_ascii_case(&plan.name)));
@@ -259,22 +263,22 @@ impl LoadWriter {
     }
 
     /// Appends `INSERT INTO t (..) VALUES `.
-    pub fn begin(&self, out: &mut Vec<u8>) {
+    pub fn push_insert_header(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.insert);
     }
 
     /// Appends the parenthesised values of a row, after a comma unless it is the statement's first row.
-    pub fn row<B: AsRef<[u8]>>(
+    pub fn push_row<B: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
         first: bool,
         values: &[Option<B>],
     ) -> Result<(), WriteError> {
-        self.row_with_offset(out, first, values, 0)
+        self.push_row_with_offset(out, first, values, 0)
     }
 
     /// Appends a row as [`Self::push_row`] does, for a session whose UTC offset is `offset` minutes.
-    pub fn row_with_offset<B: AsRef<[u8]>>(
+    pub fn push_row_with_offset<B: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
         first: bool,
@@ -293,12 +297,12 @@ impl LoadWriter {
                     let start = out.len();
                     push_selected(out, plan, text.as_ref());
                     if plan.target_kind == TypeKind::Timestamp {
-                        shift(out, start, offset);
+                        shift_timestamp_literal(out, start, offset);
                     }
                 }
             }
         }
-        out.extend_from_slice(&self.rest);
+        out.extend_from_slice(&self.row_suffix);
         out.push(b')');
         Ok(())
     }

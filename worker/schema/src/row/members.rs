@@ -22,12 +22,12 @@ fn is_supplementary(c: char) -> bool {
 }
 
 /// Removes trailing spaces from a member, as servers do.
-fn trimmed(label: &str) -> &str {
+fn trim_label(label: &str) -> &str {
     label.trim_end_matches(' ')
 }
 
 /// Returns a label as `SHOW CREATE TABLE` prints it.
-fn printed(label: &str) -> String {
+fn printed_label(label: &str) -> String {
     label.replace(is_supplementary, "?")
 }
 
@@ -35,15 +35,15 @@ fn printed(label: &str) -> String {
 fn may_be_equal(one: &str, other: &str) -> bool {
     let prints_as = |label: &str, text: &str| {
         // The model holds a member that is not UTF-8 as its hexadecimal digits after a replacement character.
-        text.contains('?') && (label.starts_with(char::REPLACEMENT_CHARACTER) || printed(label) == text)
+        text.contains('?') && (label.starts_with(char::REPLACEMENT_CHARACTER) || printed_label(label) == text)
     };
-    let (one, other) = (trimmed(one), trimmed(other));
+    let (one, other) = (trim_label(one), trim_label(other));
     one == other || prints_as(one, other) || prints_as(other, one)
 }
 
 /// Returns the target's position, from 0, of each member of the source. `None` means that the target lacks the member,
 /// or that several of its members could be meant.
-pub(super) fn positions(from: &ColumnType, to: &ColumnType) -> Vec<Option<u16>> {
+pub(super) fn target_member_positions(from: &ColumnType, to: &ColumnType) -> Vec<Option<u16>> {
     let common =
         from.labels.iter().zip(&to.labels).take_while(|(one, other)| may_be_equal(one, other)).count();
     let find = |label: &str| {
@@ -57,19 +57,19 @@ pub(super) fn positions(from: &ColumnType, to: &ColumnType) -> Vec<Option<u16>> 
 
 /// The labels by which values of a column are written, where numbers are not safe.
 #[derive(Debug, Clone)]
-pub(super) struct Labels {
+pub(super) struct MemberLabels {
     is_set: bool,
     /// For each member of the source, its position on the target and its label.
     members: Vec<(Option<u16>, String)>,
 }
 
-impl Labels {
+impl MemberLabels {
     /// Returns the labels if a column must be written by label and each label is unambiguous.
     ///
     /// Labels are needed in two cases. An UPDATE on TiDB matches a number against the labels first. And a
     /// target does not show whether it has a member with supplementary characters, but rejects the label if
     /// it does not.
-    pub fn of(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
+    pub fn for_column(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
         let (from, to) = (&source.ty, &target.ty);
         let is_needed = is_tidb || from.labels.iter().any(|label| label.contains(is_supplementary));
         if !is_needed || from.kind != to.kind || from.labels.is_empty() {
@@ -78,20 +78,21 @@ impl Labels {
         let member = |(position, label): (Option<u16>, &String)| {
             let other = position.and_then(|n| to.labels.get(usize::from(n)));
             let label = other.filter(|other| other.contains(is_supplementary)).unwrap_or(label);
-            (position, trimmed(label).to_owned())
+            (position, trim_label(label).to_owned())
         };
-        let members: Vec<_> = positions(from, to).into_iter().zip(&from.labels).map(member).collect();
+        let members: Vec<_> =
+            target_member_positions(from, to).into_iter().zip(&from.labels).map(member).collect();
         let labels = Self { is_set: from.kind == TypeKind::Set, members };
-        labels.identify_members(target.collation.as_deref().unwrap_or_default()).then_some(labels)
+        labels.are_unambiguous(target.collation.as_deref().unwrap_or_default()).then_some(labels)
     }
 
     /// Returns whether each label selects exactly one member under the target's collation.
-    fn identify_members(&self, collation: &str) -> bool {
+    fn are_unambiguous(&self, collation: &str) -> bool {
         let distinguishes = DISTINGUISHING_COLLATIONS.iter().any(|part| collation.contains(part));
         let mut seen = std::collections::HashSet::new();
         self.members.iter().all(|(_, label)| {
             !(label.starts_with(char::REPLACEMENT_CHARACTER) || (self.is_set && label.is_empty()))
-                && seen.insert(if distinguishes { label.clone() } else { printed(label) })
+                && seen.insert(if distinguishes { label.clone() } else { printed_label(label) })
         })
     }
 
@@ -127,7 +128,7 @@ mod tests {
 
     #[test]
     fn printed_members_match_by_position_or_not_at_all() {
-        let found = |from, to| positions(&column(from).ty, &column(to).ty);
+        let found = |from, to| target_member_positions(&column(from).ty, &column(to).ty);
         assert_eq!(found("ENUM('?','?')", "ENUM('?','?')"), [Some(0), Some(1)]);
         assert_eq!(found("ENUM('👍','👎')", "ENUM('?','?','x')"), [Some(0), Some(1)]);
         assert_eq!(found("ENUM('👍','👎')", "ENUM('👎','👍')"), [Some(1), Some(0)]);
@@ -136,7 +137,7 @@ mod tests {
 
     #[test]
     fn labels_are_used_only_where_they_select_one_member() {
-        let labels = |ty| Labels::of(&column(ty), &column(ty), false);
+        let labels = |ty| MemberLabels::for_column(&column(ty), &column(ty), false);
         assert_eq!(labels("SET('👍','a','👎') COLLATE utf8mb4_bin").unwrap().text(5).unwrap(), "👍,👎");
         assert!(labels("ENUM('👍','👎') COLLATE utf8mb4_general_ci").is_none());
         assert!(labels("ENUM('a','b')").is_none());

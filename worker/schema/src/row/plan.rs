@@ -4,21 +4,25 @@ use std::sync::Arc;
 
 use dm_binlog::{Value, inflate_column};
 
-use super::absent::Absent;
-use super::byte_literal::introducer;
-use super::digits::{split, trimmed, without_zeros};
-use super::error::{Misfit, MisfitKind, WriteError};
-use super::fit::{Fit, describe};
-use super::members::Labels;
-use super::narrow::{Narrow, becomes_text};
-use crate::charset::normalise_charset;
-use crate::model::{Column, TableModel, TypeKind};
-use crate::quote::quote_identifier;
-use crate::transcode::Transcoder;
+use super::{
+    byte_literal::introducer,
+    digits::{split_at_byte, strip_zerofill, trim_trailing_zeros},
+    error::{Misfit, MisfitKind, WriteError},
+    fit::{ColumnFit, describe_column_type},
+    members::MemberLabels,
+    omitted_value::OmittedValue,
+    value_check::{ValueCheck, has_portable_text},
+};
+use crate::{
+    charset::normalise_charset,
+    model::{Column, TableModel, TypeKind},
+    quote::quote_identifier,
+    transcode::Transcoder,
+};
 
 /// How byte strings of a column become literals.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Bytes {
+pub(super) enum StringEncoding {
     /// The stored bytes as they are: the session's charset is binary, and both sides have the same charset.
     Same,
     /// Written as `_charset'..'`, which the target converts.
@@ -49,12 +53,12 @@ pub(super) struct ColumnPlan {
     pub source_kind: TypeKind,
     pub target_kind: TypeKind,
     pub target_charset: Option<String>,
-    pub bytes: Bytes,
-    pub fit: Fit,
+    pub encoding: StringEncoding,
+    pub fit: ColumnFit,
     /// The check of each value, if the target column is narrower.
-    pub narrow: Option<Arc<Narrow>>,
+    pub value_check: Option<Arc<ValueCheck>>,
     /// The values of an ENUM or SET are written as these labels instead of as numbers.
-    pub labels: Option<Arc<Labels>>,
+    pub labels: Option<Arc<MemberLabels>>,
     /// The error for a byte above 0x7F in an ascii column, if the target rejects such bytes.
     pub not_ascii: Option<Arc<Misfit>>,
     /// The offset from UTC, in minutes, of the session that writes the value. It is 0 except for TIMESTAMP columns.
@@ -66,28 +70,28 @@ pub(super) struct ColumnPlan {
     /// The column is AUTO_INCREMENT on the target.
     pub auto_increment: bool,
     /// The value for an INSERT whose image omits the column.
-    pub absent: Absent,
+    pub omitted_value: OmittedValue,
     /// Whether the target column has `ON UPDATE CURRENT_TIMESTAMP`.
     pub on_update_now: bool,
     /// Whether the value on the target may differ. Such a column is not used to match rows, and every change
     /// sets it.
-    pub loose: bool,
+    pub unreliable: bool,
 }
 
 /// Returns the plans of all source columns in order. Fails if a target column is missing or incompatible.
-pub(super) fn plans(source: &TableModel, target: &TableModel) -> Result<Vec<ColumnPlan>, WriteError> {
-    source.columns.iter().map(|column| plan(source, column, target)).collect()
+pub(super) fn plan_columns(source: &TableModel, target: &TableModel) -> Result<Vec<ColumnPlan>, WriteError> {
+    source.columns.iter().map(|column| plan_column(source, column, target)).collect()
 }
 
 /// Returns an error for each source column that is missing or incompatible on the target.
-pub fn misfits(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
-    source.columns.iter().filter_map(|column| plan(source, column, target).err()).collect()
+pub fn incompatible_columns(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
+    source.columns.iter().filter_map(|column| plan_column(source, column, target).err()).collect()
 }
 
 /// Returns the columns of which the target can hold some values, but not all.
-pub fn narrower(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
-    let plans = source.columns.iter().filter_map(|column| plan(source, column, target).ok());
-    plans.filter_map(|plan| Some(plan.narrow?.misfit.clone())).collect()
+pub fn narrower_columns(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
+    let plans = source.columns.iter().filter_map(|column| plan_column(source, column, target).ok());
+    plans.filter_map(|plan| Some(plan.value_check?.misfit.clone())).collect()
 }
 
 impl ColumnPlan {
@@ -99,44 +103,44 @@ impl ColumnPlan {
     }
 
     /// Rejects a binlog value that the target cannot store unchanged.
-    pub fn check(&self, value: &Value<'_>) -> Result<(), WriteError> {
-        match (value, &self.bytes) {
+    pub fn check_value(&self, value: &Value<'_>) -> Result<(), WriteError> {
+        match (value, &self.encoding) {
             (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
             (Value::CompressedBytes(bytes), form)
-                if self.not_ascii.is_some() || matches!(form, Bytes::Transcoded(..)) =>
+                if self.not_ascii.is_some() || matches!(form, StringEncoding::Transcoded(..)) =>
             {
                 self.check_characters(&inflate_column(bytes)?)?
             }
             _ => {}
         }
-        refuse(self.narrow.as_ref().and_then(|narrow| narrow.refuses(value)))
+        fail_on_misfit(self.value_check.as_ref().and_then(|narrow| narrow.value_misfit(value)))
     }
 
     /// Rejects a value from SELECT that the target cannot store unchanged.
     pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
         text.map_or(Ok(()), |text| self.check_characters(text))?;
-        let Some(narrow) = &self.narrow else { return Ok(()) };
+        let Some(narrow) = &self.value_check else { return Ok(()) };
         let number = self.source_kind.is_integer() || self.source_kind == TypeKind::Decimal;
-        refuse(narrow.refuses_text(if number { text.map(without_zeros) } else { text }))
+        fail_on_misfit(narrow.text_misfit(if number { text.map(strip_zerofill) } else { text }))
     }
 
     /// Rejects a string that is invalid ASCII or cannot be converted to UTF-8, if the target requires either.
     fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
-        refuse(self.not_ascii.as_deref().filter(|_| !stored.is_ascii()).cloned())?;
-        let Bytes::Transcoded(transcoder, misfit) = &self.bytes else { return Ok(()) };
-        refuse(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
+        fail_on_misfit(self.not_ascii.as_deref().filter(|_| !stored.is_ascii()).cloned())?;
+        let StringEncoding::Transcoded(transcoder, misfit) = &self.encoding else { return Ok(()) };
+        fail_on_misfit(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
     }
 
     /// Removes trailing fractional zeros, and midnight for a DATE, if the target column is narrower. Some
     /// servers warn about truncating them.
-    pub fn without_idle_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
+    pub fn trim_insignificant_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
         use TypeKind::*;
         let digits = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
-        if self.narrow.is_none() || !digits || self.target_kind.is_text() {
+        if self.value_check.is_none() || !digits || self.target_kind.is_text() {
             return text;
         }
-        let (whole, fraction) = split(text, b'.');
-        let text = match trimmed(fraction).len() {
+        let (whole, fraction) = split_at_byte(text, b'.');
+        let text = match trim_trailing_zeros(fraction).len() {
             0 => whole,
             digits => &text[..whole.len() + 1 + digits],
         };
@@ -145,13 +149,13 @@ impl ColumnPlan {
     }
 }
 
-fn refuse(misfit: Option<Misfit>) -> Result<(), WriteError> {
+fn fail_on_misfit(misfit: Option<Misfit>) -> Result<(), WriteError> {
     misfit.map_or(Ok(()), |misfit| Err(WriteError::DoesNotFit(Box::new(misfit))))
 }
 
 /// Plans how a source column is written to the target column with the same name. Fails if that column is
 /// missing or incompatible.
-fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<ColumnPlan, WriteError> {
+fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Result<ColumnPlan, WriteError> {
     let other = target.column(&column.name).ok_or_else(|| WriteError::NoTargetColumn {
         table: target.name.quoted(),
         column: column.name.clone(),
@@ -159,10 +163,10 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
     let misfit = |kind, reason| Misfit {
         source_table: source.name.quoted(),
         column: column.name.clone(),
-        source_type: describe(column),
+        source_type: describe_column_type(column),
         table: target.name.quoted(),
         target_column: other.name.clone(),
-        target_type: describe(other),
+        target_type: describe_column_type(other),
         kind,
         reason,
         remedy: None,
@@ -179,24 +183,27 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, reason.to_owned()) })
     });
     let needs_utf8 = |charset| target.utf8_only || (target.lacks_gb18030 && charset == "gb18030");
-    let bytes = match column.charset.as_deref().unwrap_or("utf8mb4") {
+    let encoding = match column.charset.as_deref().unwrap_or("utf8mb4") {
         charset if needs_utf8(charset) && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
             let reason = format!(
                 "the target requires UTF-8 text, and a value in {charset} cannot be converted exactly; \
                  convert the source column to utf8mb4"
             );
-            Bytes::Transcoded(Transcoder::of(charset), Arc::new(misfit(MisfitKind::Encoding, reason)))
+            StringEncoding::Transcoded(
+                Transcoder::for_charset(charset),
+                Arc::new(misfit(MisfitKind::Encoding, reason)),
+            )
         }
-        _ if target.utf8_only && other.ty.kind == TypeKind::Vector => Bytes::VectorText,
-        _ => bytes_of(column, other),
+        _ if target.utf8_only && other.ty.kind == TypeKind::Vector => StringEncoding::VectorText,
+        _ => choose_encoding(column, other),
     };
-    let (fit, narrow) = match Fit::of(column, other) {
+    let (fit, value_check) = match ColumnFit::between(column, other) {
         Ok(fit) => (fit, None),
         Err(reason) => {
             let misfit = misfit(reason.kind, reason.text);
-            let narrow = Narrow::of(column, other, misfit.clone());
-            let (fit, narrow) = narrow.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
-            (fit, Some(Arc::new(narrow)))
+            let value_check = ValueCheck::for_columns(column, other, misfit.clone());
+            let (fit, value_check) = value_check.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
+            (fit, Some(Arc::new(value_check)))
         }
     };
     Ok(ColumnPlan {
@@ -205,58 +212,60 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         source_kind: column.ty.kind,
         target_kind: other.ty.kind,
         target_charset: other.charset.clone(),
-        bytes,
+        encoding,
         fit,
-        narrow,
-        labels: Labels::of(column, other, target.utf8_only).map(Arc::new),
+        value_check,
+        labels: MemberLabels::for_column(column, other, target.utf8_only).map(Arc::new),
         not_ascii,
         offset: 0,
-        quoted_value: !column.ty.kind.is_text() && becomes_text(column.ty.kind) && other.ty.kind.is_text(),
+        quoted_value: !column.ty.kind.is_text()
+            && has_portable_text(column.ty.kind)
+            && other.ty.kind.is_text(),
         generated: other.is_generated(),
         auto_increment: other.auto_increment,
-        absent: Absent::of(column, other).for_target(target),
+        omitted_value: OmittedValue::for_column(column, other).for_target(target),
         on_update_now: other.on_update_now,
-        loose: false,
+        unreliable: false,
     })
 }
 
 /// Introducers whose use alone causes a warning on some servers.
-pub(super) const WARNED_OF: [&str; 5] = ["_ucs2", "_macroman", "_macce", "_dec8", "_hp8"];
+pub(super) const WARNING_INTRODUCERS: [&str; 5] = ["_ucs2", "_macroman", "_macce", "_dec8", "_hp8"];
 
 /// Returns whether statements must be checked for warnings: a column differs on the target, and a warning can
 /// only mean that a value was changed. With identical columns, the check would only cost time.
-pub(super) fn warnings_count(plans: &[ColumnPlan]) -> bool {
+pub(super) fn needs_warning_check(plans: &[ColumnPlan]) -> bool {
     let written = || plans.iter().filter(|p| !p.generated);
-    written().any(|p| p.fit != Fit::Same)
-        && !written().any(|p| matches!(&p.bytes, Bytes::Introduced(i) if WARNED_OF.contains(&i.as_str())))
+    written().any(|p| p.fit != ColumnFit::Same)
+        && !written().any(|p| matches!(&p.encoding, StringEncoding::Introduced(i) if WARNING_INTRODUCERS.contains(&i.as_str())))
 }
 
 /// Chooses how the stored bytes of `source` become literals for `target`.
-fn bytes_of(source: &Column, target: &Column) -> Bytes {
+fn choose_encoding(source: &Column, target: &Column) -> StringEncoding {
     let kind = source.ty.kind;
     match kind {
-        TypeKind::Uuid => return Bytes::Uuid,
-        TypeKind::Inet4 => return Bytes::Inet4,
-        TypeKind::Inet6 => return Bytes::Inet6,
-        TypeKind::Binary => return Bytes::Padded(source.ty.length.unwrap_or(1) as usize),
+        TypeKind::Uuid => return StringEncoding::Uuid,
+        TypeKind::Inet4 => return StringEncoding::Inet4,
+        TypeKind::Inet6 => return StringEncoding::Inet6,
+        TypeKind::Binary => return StringEncoding::Padded(source.ty.length.unwrap_or(1) as usize),
         _ => {}
     }
     // Servers reject a binary string as JSON.
     if kind == TypeKind::Json || target.ty.kind == TypeKind::Json {
         let charset = source.charset.as_deref().unwrap_or("utf8mb4");
-        return Bytes::Introduced(introducer(charset));
+        return StringEncoding::Introduced(introducer(charset));
     }
     if kind.is_text() {
         return match (&source.charset, &target.charset) {
             // ASCII needs no conversion, and bytes above 0x7F would not survive one.
-            (Some(from), Some(to)) if from == "ascii" && to == "latin1" => Bytes::Same,
+            (Some(from), Some(to)) if from == "ascii" && to == "latin1" => StringEncoding::Same,
             (Some(from), Some(to)) if normalise_charset(from) != normalise_charset(to) => {
-                Bytes::Introduced(introducer(from))
+                StringEncoding::Introduced(introducer(from))
             }
             // An unspecified character set is inherited, and both tables were created from the same
             // definition.
-            _ => Bytes::Same,
+            _ => StringEncoding::Same,
         };
     }
-    Bytes::Binary
+    StringEncoding::Binary
 }

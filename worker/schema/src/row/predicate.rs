@@ -3,8 +3,8 @@
 use dm_binlog::{DecodeError, Value};
 
 use super::json_numbers::{has_integral_double, other_spellings};
-use super::literal::{label, push_member_number, push_value};
-use super::plan::{Bytes, ColumnPlan};
+use super::literal::{member_label, push_member_number, push_value};
+use super::plan::{ColumnPlan, StringEncoding};
 use crate::model::TypeKind;
 use crate::quote::push_quoted_bytes;
 
@@ -22,7 +22,7 @@ pub(super) fn push_key_condition(
     }
     out.push(b'=');
     // The empty text equals both index 0 and an empty member.
-    if label(plan, value).is_some_and(|label| label.is_empty()) {
+    if member_label(plan, value).is_some_and(|label| label.is_empty()) {
         push_member_number(out, plan, value);
         return Ok(());
     }
@@ -43,23 +43,27 @@ pub(super) fn push_exact_condition(
         Value::Bytes(_) | Value::CompressedBytes(_) | Value::Json(_)
             if plan.target_kind == TypeKind::Json =>
         {
-            json_condition(out, plan, value)
+            push_json_condition(out, plan, value)
         }
         Value::Bytes(_) | Value::CompressedBytes(_) | Value::Json(_) if plan.target_kind.is_text() => {
-            text_condition(out, plan, value)
+            push_text_condition(out, plan, value)
         }
-        Value::Enum(_) | Value::Set(_) if label(plan, value).is_some_and(|label| !label.is_empty()) => {
-            wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=");
+        Value::Enum(_) | Value::Set(_)
+            if member_label(plan, value).is_some_and(|label| !label.is_empty()) =>
+        {
+            push_wrapped_column(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=");
             push_value(out, plan, value)
         }
         Value::Enum(_) | Value::Set(_) => {
-            wrapped(out, b"CAST(", plan, b" AS UNSIGNED)=");
+            push_wrapped_column(out, b"CAST(", plan, b" AS UNSIGNED)=");
             push_member_number(out, plan, value);
             Ok(())
         }
-        Value::Vector(_) if plan.bytes == Bytes::VectorText => push_key_condition(out, plan, value),
+        Value::Vector(_) if plan.encoding == StringEncoding::VectorText => {
+            push_key_condition(out, plan, value)
+        }
         Value::Geometry(bytes) | Value::Vector(bytes) => {
-            wrapped(out, b"HEX(", plan, b")=");
+            push_wrapped_column(out, b"HEX(", plan, b")=");
             out.push(b'\'');
             for byte in *bytes {
                 for nibble in [byte >> 4, byte & 15] {
@@ -69,8 +73,8 @@ pub(super) fn push_exact_condition(
             out.push(b'\'');
             Ok(())
         }
-        Value::Float(x) if *x == 0.0 => zero_condition(out, plan, x.is_sign_negative()),
-        Value::Double(x) if *x == 0.0 => zero_condition(out, plan, x.is_sign_negative()),
+        Value::Float(x) if *x == 0.0 => push_zero_condition(out, plan, x.is_sign_negative()),
+        Value::Double(x) if *x == 0.0 => push_zero_condition(out, plan, x.is_sign_negative()),
         _ => push_key_condition(out, plan, value),
     }
 }
@@ -93,7 +97,7 @@ pub(super) fn push_json_value_condition(
     if plan.target_kind != TypeKind::Json || !has_integral_double(&document) {
         return Ok(false);
     }
-    wrapped(out, b"", plan, b"=CAST(");
+    push_wrapped_column(out, b"", plan, b"=CAST(");
     push_value(out, plan, value)?;
     out.extend_from_slice(b" AS JSON)");
     Ok(true)
@@ -106,7 +110,7 @@ fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8
     if others.is_empty() {
         return false;
     }
-    wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY) IN (_binary");
+    push_wrapped_column(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY) IN (_binary");
     push_quoted_bytes(out, document);
     for other in others {
         out.extend_from_slice(b",_binary");
@@ -118,24 +122,31 @@ fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8
 
 /// Appends a condition that matches a floating-point zero with its sign. `-0` equals `0`, so the printed
 /// signs are compared. MariaDB never prints the sign, so both match there.
-fn zero_condition(out: &mut Vec<u8>, plan: &ColumnPlan, negative: bool) -> Result<(), DecodeError> {
+fn push_zero_condition(out: &mut Vec<u8>, plan: &ColumnPlan, negative: bool) -> Result<(), DecodeError> {
     out.extend_from_slice(&plan.quoted);
     out.extend_from_slice(b"=0 AND ");
-    wrapped(out, b"LEFT(", plan, if negative { b",1)=LEFT(-0e0,1)".as_slice() } else { b",1)=LEFT(0e0,1)" });
+    push_wrapped_column(
+        out,
+        b"LEFT(",
+        plan,
+        if negative { b",1)=LEFT(-0e0,1)".as_slice() } else { b",1)=LEFT(0e0,1)" },
+    );
     Ok(())
 }
 
 /// Appends a condition that compares a text column with `value` byte by byte, in a common character set.
-fn text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
-    match plan.bytes {
-        Bytes::Transcoded(..) => wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)="),
-        _ => wrapped(out, b"CAST(", plan, b" AS BINARY)="),
+fn push_text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
+    match plan.encoding {
+        StringEncoding::Transcoded(..) => {
+            push_wrapped_column(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=")
+        }
+        _ => push_wrapped_column(out, b"CAST(", plan, b" AS BINARY)="),
     }
     let charset = plan.target_charset.as_deref().unwrap_or("utf8mb4");
-    let converted = match (&plan.bytes, value) {
+    let converted = match (&plan.encoding, value) {
         (_, Value::Json(_)) => charset != "utf8mb4",
         // utf8mb3 is introduced as utf8mb4, and its bytes are the same there.
-        (Bytes::Introduced(introducer), _) => {
+        (StringEncoding::Introduced(introducer), _) => {
             introducer.get(1..) != Some(charset) && !(introducer == "_utf8mb4" && charset == "utf8mb3")
         }
         _ => false,
@@ -155,8 +166,8 @@ fn text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Re
 }
 
 /// Appends a condition that compares a JSON column with `value`, both as the target prints them.
-fn json_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
-    wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=");
+fn push_json_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
+    push_wrapped_column(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=");
     out.extend_from_slice(b"CAST(CONVERT(CAST(");
     push_value(out, plan, value)?;
     out.extend_from_slice(b" AS JSON) USING utf8mb4) AS BINARY)");
@@ -164,7 +175,7 @@ fn json_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Re
 }
 
 /// Appends the quoted column name between `before` and `after`.
-fn wrapped(out: &mut Vec<u8>, before: &[u8], plan: &ColumnPlan, after: &[u8]) {
+fn push_wrapped_column(out: &mut Vec<u8>, before: &[u8], plan: &ColumnPlan, after: &[u8]) {
     out.extend_from_slice(before);
     out.extend_from_slice(&plan.quoted);
     out.extend_from_slice(after);

@@ -4,21 +4,21 @@ use crate::model::TableModel;
 
 /// The key columns and target-only columns that restrict safe mode.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SafeKeys {
+pub(super) struct SafeModeKeys {
     /// The source positions of the columns in the target's unique keys. It is `None` if a key has an
     /// expression or a target-only column, so that images cannot be compared.
     pub unique: Option<Vec<usize>>,
     /// Like `unique`, but for all indexes, because foreign keys may reference any of them.
     pub keys: Option<Vec<usize>>,
     /// A target-only column, which REPLACE would reset to its default.
-    pub extra: Option<String>,
+    pub target_only_column: Option<String>,
     /// A deliberate fault for tests: partial row images are treated as full.
     #[cfg(feature = "broken")]
     pub partial: bool,
 }
 
-impl SafeKeys {
-    pub fn of(source: &TableModel, target: &TableModel) -> Self {
+impl SafeModeKeys {
+    pub fn for_table(source: &TableModel, target: &TableModel) -> Self {
         let columns = |unique: bool| {
             let parts = target.keys.iter().filter(|k| k.unique || !unique).flat_map(|k| &k.parts);
             parts.map(|p| source.column_index(p.column.as_ref()?)).collect::<Option<Vec<_>>>()
@@ -28,7 +28,7 @@ impl SafeKeys {
         Self {
             unique: columns(true),
             keys: columns(false),
-            extra: extra.map(|c| c.name.clone()),
+            target_only_column: extra.map(|c| c.name.clone()),
             #[cfg(feature = "broken")]
             partial: false,
         }

@@ -1,32 +1,35 @@
 //! Assembles statements from the fragments of row changes.
 
-use super::by_number::ByNumber;
-use super::generated_check::CheckStatement;
-use super::pieces::{Pieces, RowKind, RowPieces, has};
-use super::strict_mode::RowNeeds;
-use super::writer::{Expect, RowWriter};
+use super::{
+    fragments::{EncodedChange, RowKind, SqlFragments, has_bit},
+    generated_check::CheckStatement,
+    sorted_updates::SortedUpdates,
+    strict_mode::StrictModeNeeds,
+    writer::{ExpectedResult, RowWriter},
+};
 
 /// The row limits of one INSERT and one DELETE. Larger statements are no faster.
-const MOST_ROWS: usize = 200;
-const MOST_DELETES: usize = 64;
+const MAX_INSERT_ROWS: usize = 200;
+const MAX_DELETE_ROWS: usize = 64;
 /// Limits rows times assigned columns in a multi-row UPDATE. Each row costs about half as many comparisons,
 /// because each CASE scans half of the keys.
-const COMPARISONS: usize = 256;
+const MAX_UPDATE_VALUES: usize = 256;
 /// The row limits of one UPDATE with a single integer key and with any other key
 /// (docs/decisions/007-merging.md).
-const MOST_UPDATES_BY_NUMBER: usize = 100;
-const MOST_UPDATES: usize = 32;
+const MAX_INTEGER_KEY_UPDATE_ROWS: usize = 100;
+const MAX_UPDATE_ROWS: usize = 32;
 
 impl RowWriter {
     /// Returns how many changes like this one a statement should hold. With more rows, the comparisons cost
     /// more than merging saves.
-    pub fn most_rows(&self, change: &RowPieces) -> usize {
+    pub fn max_rows_per_statement(&self, change: &EncodedChange) -> usize {
         match change.kind {
-            RowKind::Insert => MOST_ROWS,
-            RowKind::Delete => MOST_DELETES,
+            RowKind::Insert => MAX_INSERT_ROWS,
+            RowKind::Delete => MAX_DELETE_ROWS,
             RowKind::Update => {
-                let limit = if self.number_key().is_some() { MOST_UPDATES_BY_NUMBER } else { MOST_UPDATES };
-                (COMPARISONS / change.changes.max(1)).clamp(4, limit)
+                let limit =
+                    if self.integer_key().is_some() { MAX_INTEGER_KEY_UPDATE_ROWS } else { MAX_UPDATE_ROWS };
+                (MAX_UPDATE_VALUES / change.changed_count.max(1)).clamp(4, limit)
             }
         }
     }
@@ -36,36 +39,50 @@ impl RowWriter {
     ///
     /// A single-row UPDATE sets every column of its image. A multi-row UPDATE sets only the columns that one
     /// of the rows changes, which is equivalent if the target rows match the source.
-    pub fn statement(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces]) -> Expect {
+    pub fn push_statement(
+        &self,
+        out: &mut Vec<u8>,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+    ) -> ExpectedResult {
         let rows = changes.len() as u64;
-        let any = changes.first().is_some_and(|c| c.again);
-        let mut needs = RowNeeds::default();
+        let any_row_count = changes.first().is_some_and(|c| c.is_replay);
+        let mut needs = StrictModeNeeds::default();
         changes.iter().for_each(|change| needs += change.needs);
-        let expect = Expect { rows, any, keyless: self.is_keyless(), terms: self.strict_mode.terms(needs) };
+        let expect = ExpectedResult {
+            rows,
+            any_row_count,
+            keyless: self.is_keyless(),
+            mode: self.strict_mode.execution_mode(needs),
+        };
         match changes {
             [] => {}
             [first, ..] if first.kind == RowKind::Insert => {
-                self.inserts(out, fragments, changes, first);
-                return Expect { keyless: false, ..expect };
+                self.push_insert(out, fragments, changes, first);
+                return ExpectedResult { keyless: false, ..expect };
             }
-            [one] => self.one(out, fragments, one),
+            [one] => self.push_single_row_statement(out, fragments, one),
             [first, ..] if first.kind == RowKind::Delete => {
                 // Only the multi-table form accepts an index hint, without which the server would scan and
                 // lock all of a small table.
                 for part in [b"DELETE ".as_slice(), &self.table, b" FROM "] {
                     out.extend_from_slice(part);
                 }
-                self.with_index(out);
-                self.conditions(out, fragments, changes);
+                self.push_table_with_hint(out);
+                self.push_where_clause(out, fragments, changes);
             }
-            [first, ..] => self.updates(out, fragments, changes, first),
+            [first, ..] => self.push_multi_row_update(out, fragments, changes, first),
         }
         expect
     }
 
     /// Returns the statement that must follow [`Self::push_statement`] if the table has stored generated
     /// columns.
-    pub fn generated_check(&self, fragments: &Pieces, changes: &[RowPieces]) -> Option<CheckStatement> {
+    pub fn generated_check(
+        &self,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+    ) -> Option<CheckStatement> {
         let check = self.generated_check.as_ref()?;
         let rows = changes
             .iter()
@@ -78,8 +95,8 @@ impl RowWriter {
     /// of rows. `cascades` says whether the source has performed foreign key actions with the change.
     pub fn preparations<'p>(
         &self,
-        fragments: &'p Pieces,
-        change: &RowPieces,
+        fragments: &'p SqlFragments,
+        change: &EncodedChange,
         cascades: bool,
     ) -> impl Iterator<Item = &'p [u8]> + use<'p> {
         let (first, count) = change.preparations;
@@ -88,15 +105,21 @@ impl RowWriter {
     }
 
     /// Appends a multi-row INSERT, or a REPLACE in safe mode.
-    fn inserts(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces], first: &RowPieces) {
+    fn push_insert(
+        &self,
+        out: &mut Vec<u8>,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+        first: &EncodedChange,
+    ) {
         let included = fragments.get(first.included);
-        let replaces = first.again && self.coarse_keys.is_none();
+        let replaces = first.is_replay && self.coarse_keys.is_none();
         out.extend_from_slice(if replaces { b"REPLACE INTO " } else { b"INSERT INTO " });
-        self.begin_insert(out, |i| has(included, i));
+        self.begin_insert(out, |i| has_bit(included, i));
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b",(" });
-            let values = self.written(fragments, change).map(|(_, fragment)| fragments.get(fragment));
-            let times = self.own_times.inserted().map(|(_, now)| now.as_bytes());
+            let values = self.written_columns(fragments, change).map(|(_, fragment)| fragments.get(fragment));
+            let times = self.auto_datetimes.insert_values().map(|(_, now)| now.as_bytes());
             for (n, value) in values.chain(times).enumerate() {
                 if n > 0 {
                     out.push(b',');
@@ -108,17 +131,17 @@ impl RowWriter {
     }
 
     /// Returns the position of each column that a change writes, with the index of its value fragment.
-    fn written<'p>(
+    fn written_columns<'p>(
         &self,
-        fragments: &'p Pieces,
-        change: &RowPieces,
+        fragments: &'p SqlFragments,
+        change: &EncodedChange,
     ) -> impl Iterator<Item = (usize, usize)> + use<'p> {
         let included = fragments.get(change.included);
-        (0..self.columns.len()).filter(|i| has(included, *i)).zip(change.values..)
+        (0..self.columns.len()).filter(|i| has_bit(included, *i)).zip(change.values..)
     }
 
     /// Appends a single-row UPDATE or DELETE.
-    fn one(&self, out: &mut Vec<u8>, fragments: &Pieces, change: &RowPieces) {
+    fn push_single_row_statement(&self, out: &mut Vec<u8>, fragments: &SqlFragments, change: &EncodedChange) {
         if change.kind == RowKind::Delete {
             out.extend_from_slice(b"DELETE FROM ");
             out.extend_from_slice(&self.table);
@@ -127,7 +150,7 @@ impl RowWriter {
             out.extend_from_slice(&self.table);
             out.extend_from_slice(b" SET ");
             let mut comma = false;
-            let mut values = self.written(fragments, change).peekable();
+            let mut values = self.written_columns(fragments, change).peekable();
             for (i, plan) in self.columns.iter().enumerate() {
                 let value = values.next_if(|(column, _)| *column == i);
                 if plan.generated || (value.is_none() && !plan.on_update_now) {
@@ -140,10 +163,10 @@ impl RowWriter {
                 out.push(b'=');
                 out.extend_from_slice(value.map_or(&plan.quoted, |(_, fragment)| fragments.get(fragment)));
             }
-            self.set_times(out, comma);
+            self.push_auto_datetimes(out, comma);
         }
         out.extend_from_slice(b" WHERE ");
-        self.condition(out, fragments, change);
+        self.push_row_condition(out, fragments, change);
         if self.is_keyless() {
             out.extend_from_slice(b" LIMIT 1");
         }
@@ -151,17 +174,25 @@ impl RowWriter {
 
     /// Appends `UPDATE t SET a=CASE key WHEN 1 THEN 'x' WHEN 2 THEN 'y' END WHERE key IN (1,2)`. No key
     /// changes, so the server may update the rows in any order.
-    fn updates(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces], first: &RowPieces) {
+    fn push_multi_row_update(
+        &self,
+        out: &mut Vec<u8>,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+        first: &EncodedChange,
+    ) {
         out.extend_from_slice(b"UPDATE ");
-        self.with_index(out);
+        self.push_table_with_hint(out);
         out.extend_from_slice(b" SET ");
-        let key = self.number_key();
-        let sorted = key.and_then(|key| ByNumber::new(key, changes, |change| self.key_of(fragments, change)));
-        let changed = |i: usize| changes.iter().any(|c| has(fragments.get(c.changed), i));
+        let key = self.integer_key();
+        let sorted = key
+            .and_then(|key| SortedUpdates::new(key, changes, |change| self.key_operand(fragments, change)));
+        let changed = |i: usize| changes.iter().any(|c| has_bit(fragments.get(c.changed), i));
         // The source may log an update that changes nothing. Its rows must still be matched.
-        let nothing_changed = changes.iter().all(|c| c.changes == 0);
+        let nothing_changed = changes.iter().all(|c| c.changed_count == 0);
         let mut comma = false;
-        let mut values = self.written(fragments, first).enumerate().map(|(n, (i, _))| (i, n)).peekable();
+        let mut values =
+            self.written_columns(fragments, first).enumerate().map(|(n, (i, _))| (i, n)).peekable();
         for (i, plan) in self.columns.iter().enumerate() {
             let value = values.next_if(|(column, _)| *column == i);
             let wanted = match value {
@@ -180,7 +211,7 @@ impl RowWriter {
                 out.extend_from_slice(&plan.quoted);
                 continue;
             };
-            let case = |out: &mut Vec<u8>, changes: &mut dyn Iterator<Item = &RowPieces>| {
+            let case = |out: &mut Vec<u8>, changes: &mut dyn Iterator<Item = &EncodedChange>| {
                 out.extend_from_slice(b"CASE");
                 if let Some(key) = key {
                     out.push(b' ');
@@ -188,41 +219,41 @@ impl RowWriter {
                 }
                 for change in changes {
                     out.extend_from_slice(b" WHEN ");
-                    out.extend_from_slice(self.key_of(fragments, change));
+                    out.extend_from_slice(self.key_operand(fragments, change));
                     out.extend_from_slice(b" THEN ");
                     out.extend_from_slice(fragments.get(change.values + n));
                 }
                 out.extend_from_slice(b" END");
             };
             match &sorted {
-                Some(sorted) => sorted.case(out, case),
+                Some(sorted) => sorted.push_case(out, case),
                 None => case(out, &mut changes.iter()),
             }
         }
-        self.set_times(out, comma);
+        self.push_auto_datetimes(out, comma);
         // On a secondary index, the server would wait for the lock on the row after the range, which another
         // lane may hold.
-        let by_primary = self.index.as_deref() == Some(b"`PRIMARY`") && !self.whole_row;
-        match key.zip(sorted.filter(|_| by_primary).and_then(|sorted| sorted.range())) {
+        let by_primary = self.index.as_deref() == Some(b"`PRIMARY`") && !self.matches_full_row;
+        match key.zip(sorted.filter(|_| by_primary).and_then(|sorted| sorted.consecutive_range())) {
             Some((key, (first, last))) => {
                 for part in [b" WHERE ", key, format!(" BETWEEN {first} AND {last}").as_bytes()] {
                     out.extend_from_slice(part);
                 }
             }
-            None => self.conditions(out, fragments, changes),
+            None => self.push_where_clause(out, fragments, changes),
         }
     }
 
     /// Appends the assignments of target-only DATETIME columns to a SET list, unless the list is empty.
-    fn set_times(&self, out: &mut Vec<u8>, has_assignments: bool) {
-        for (name, now) in self.own_times.updated().filter(|_| has_assignments) {
+    fn push_auto_datetimes(&self, out: &mut Vec<u8>, has_assignments: bool) {
+        for (name, now) in self.auto_datetimes.update_values().filter(|_| has_assignments) {
             out.extend_from_slice(format!(",{name}={now}").as_bytes());
         }
     }
 
     /// Returns the quoted key column if the identity key is a single integer, which allows shorter
     /// conditions.
-    fn number_key(&self) -> Option<&[u8]> {
+    fn integer_key(&self) -> Option<&[u8]> {
         match self.identity.as_deref() {
             Some(&[i]) => {
                 let plan = &self.columns[i];
@@ -234,37 +265,37 @@ impl RowWriter {
     }
 
     /// Returns the key value of a change if the key is a single integer, and otherwise its key condition.
-    fn key_of<'p>(&self, fragments: &'p Pieces, change: &RowPieces) -> &'p [u8] {
+    fn key_operand<'p>(&self, fragments: &'p SqlFragments, change: &EncodedChange) -> &'p [u8] {
         let condition = fragments.get(change.key);
-        let number = self.number_key().and_then(|key| condition.strip_prefix(key)?.strip_prefix(b"="));
+        let number = self.integer_key().and_then(|key| condition.strip_prefix(key)?.strip_prefix(b"="));
         number.unwrap_or(condition)
     }
 
     /// Appends a WHERE clause that matches the rows of all changes.
-    fn conditions(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces]) {
+    fn push_where_clause(&self, out: &mut Vec<u8>, fragments: &SqlFragments, changes: &[EncodedChange]) {
         out.extend_from_slice(b" WHERE ");
-        if let Some(key) = self.number_key().filter(|_| !self.whole_row) {
+        if let Some(key) = self.integer_key().filter(|_| !self.matches_full_row) {
             out.extend_from_slice(key);
             out.extend_from_slice(b" IN (");
             for (n, change) in changes.iter().enumerate() {
                 if n > 0 {
                     out.push(b',');
                 }
-                out.extend_from_slice(self.key_of(fragments, change));
+                out.extend_from_slice(self.key_operand(fragments, change));
             }
             out.push(b')');
             return;
         }
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b" OR (" });
-            self.condition(out, fragments, change);
+            self.push_row_condition(out, fragments, change);
             out.push(b')');
         }
     }
 
     /// Appends the condition that matches the row of one change.
-    fn condition(&self, out: &mut Vec<u8>, fragments: &Pieces, change: &RowPieces) {
-        let (key, rest) = (fragments.get(change.key), fragments.get(change.rest));
+    fn push_row_condition(&self, out: &mut Vec<u8>, fragments: &SqlFragments, change: &EncodedChange) {
+        let (key, rest) = (fragments.get(change.key), fragments.get(change.extra_condition));
         out.extend_from_slice(key);
         if !key.is_empty() && !rest.is_empty() {
             out.extend_from_slice(b" AND ");
@@ -273,7 +304,7 @@ impl RowWriter {
     }
 
     /// Appends the table name with a FORCE INDEX hint for the identity key.
-    fn with_index(&self, out: &mut Vec<u8>) {
+    fn push_table_with_hint(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.table);
         if let Some(index) = &self.index {
             out.extend_from_slice(b" FORCE INDEX (");

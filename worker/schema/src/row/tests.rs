@@ -22,7 +22,7 @@ fn text(out: Vec<u8>) -> String {
 
 fn tokens(w: &RowWriter, row: &[Option<Value<'_>>]) -> Vec<u64> {
     let mut out = Vec::new();
-    w.tokens(RowChange::Insert { after: row }, &mut out).unwrap();
+    w.conflict_tokens(RowChange::Insert { after: row }, &mut out).unwrap();
     out
 }
 
@@ -38,7 +38,7 @@ fn changes_become_statements() {
         w.write(&mut out, change).map(|_| text(out))
     };
     assert_eq!(
-        merged(&w, &[RowChange::Insert { after: &one }, RowChange::Insert { after: &two }]),
+        multi_row_statement(&w, &[RowChange::Insert { after: &one }, RowChange::Insert { after: &two }]),
         "INSERT INTO `x`.`y` (`id`,`a`,`u`) VALUES (1,'a\\'b',NULL),(2,NULL,NULL)"
     );
     let update = RowChange::Update { before: &one, after: &two };
@@ -52,9 +52,9 @@ fn changes_become_statements() {
     assert!(matches!(written(RowChange::Delete { before: &nothing }), Err(WriteError::ImageNotFull { .. })));
     assert!(matches!(written(RowChange::Delete { before: &[None] }), Err(WriteError::ColumnCount { .. })));
     // A failed change leaves no fragments in the buffer.
-    let mut fragments = Pieces::default();
+    let mut fragments = SqlFragments::default();
     assert!(
-        w.pieces(&mut fragments, RowChange::Delete { before: &nothing }).is_err() && fragments.is_empty()
+        w.encode(&mut fragments, RowChange::Delete { before: &nothing }).is_err() && fragments.is_empty()
     );
 }
 
@@ -67,7 +67,7 @@ fn keyless_rows_match_the_defaults_of_other_shards_columns() {
          g INT AS (a) STORED, old INT)",
     );
     let mut w = RowWriter::new(&shard, &target, RowWriterOptions { merged: true }).unwrap();
-    w.tell_apart(&target, &["old".to_owned()]);
+    w.exclude_other_shards(&target, &["old".to_owned()]);
     let mut out = Vec::new();
     w.write(&mut out, RowChange::Delete { before: &[Some(Value::Int(1))] }).unwrap();
     assert_eq!(
@@ -76,12 +76,12 @@ fn keyless_rows_match_the_defaults_of_other_shards_columns() {
     );
 }
 
-fn merged(w: &RowWriter, changes: &[RowChange<'_, '_>]) -> String {
-    let mut fragments = Pieces::default();
-    let all: Vec<RowPieces> = changes.iter().map(|c| w.pieces(&mut fragments, *c).unwrap()).collect();
+fn multi_row_statement(w: &RowWriter, changes: &[RowChange<'_, '_>]) -> String {
+    let mut fragments = SqlFragments::default();
+    let all: Vec<EncodedChange> = changes.iter().map(|c| w.encode(&mut fragments, *c).unwrap()).collect();
     assert!(all.iter().all(|c| c.merges_with(&all[0], &fragments)), "they do not merge");
     let mut out = Vec::new();
-    assert_eq!(w.statement(&mut out, &fragments, &all).rows, changes.len() as u64);
+    assert_eq!(w.push_statement(&mut out, &fragments, &all).rows, changes.len() as u64);
     text(out)
 }
 
@@ -91,7 +91,7 @@ fn many_rows_are_found_by_the_order_of_their_keys() {
         let w = writer(&format!("CREATE TABLE t (id INT NOT NULL, v INT, {key} (id))"));
         let row = |id, v| [Some(Value::Int(id)), Some(Value::Int(v))];
         let rows: Vec<_> = ids.into_iter().map(|id| (row(id, 99), row(id, -id))).collect();
-        merged(
+        multi_row_statement(
             &w,
             &rows.iter().map(|(before, after)| RowChange::Update { before, after }).collect::<Vec<_>>(),
         )
@@ -111,7 +111,7 @@ fn several_rows_in_one_statement() {
     let (a1, a2, b1, b2) = (row(1, b"x", 5), row(1, b"y", 5), row(2, b"x", 5), row(2, b"x", 6));
     // One row changes `a` and the other `b`. `u` must be set, or it would be updated automatically.
     assert_eq!(
-        merged(
+        multi_row_statement(
             &w,
             &[RowChange::Update { before: &a1, after: &a2 }, RowChange::Update { before: &b1, after: &b2 }]
         ),
@@ -120,7 +120,7 @@ fn several_rows_in_one_statement() {
          WHERE `id` IN (1,2)"
     );
     assert_eq!(
-        merged(&w, &[RowChange::Delete { before: &a1 }, RowChange::Delete { before: &b1 }]),
+        multi_row_statement(&w, &[RowChange::Delete { before: &a1 }, RowChange::Delete { before: &b1 }]),
         "DELETE `x`.`y` FROM `x`.`y` FORCE INDEX (`PRIMARY`) WHERE `id` IN (1,2)"
     );
     // A merged table with a composite key matches the full row.
@@ -129,7 +129,7 @@ fn several_rows_in_one_statement() {
     let row = |a, b, c| [Some(Value::Bytes(a)), Some(Value::Int(b)), Some(Value::Int(c))];
     let (a1, a2, b1, b2) = (row(b"x", 1, 1), row(b"x", 2, 1), row(b"x", 1, 2), row(b"x", 3, 2));
     assert_eq!(
-        merged(
+        multi_row_statement(
             &w,
             &[RowChange::Update { before: &a1, after: &a2 }, RowChange::Update { before: &b1, after: &b2 }]
         ),
@@ -153,12 +153,12 @@ fn partial_images_work_with_more_than_64_columns() {
     let [one, two, three] =
         [(&b1, &a1), (&b2, &a2), (&b3, &a3)].map(|(before, after)| RowChange::Update { before, after });
     assert_eq!(
-        merged(&w, &[one, two]),
+        multi_row_statement(&w, &[one, two]),
         "UPDATE `x`.`y` FORCE INDEX (`PRIMARY`) SET `c69`=CASE `id` WHEN 1 THEN 5 WHEN 2 THEN 6 END WHERE `id` IN (1,2)"
     );
-    let mut fragments = Pieces::default();
-    let (two, three) = (w.pieces(&mut fragments, two).unwrap(), w.pieces(&mut fragments, three).unwrap());
-    assert!(!two.merges_with(&three, &fragments) && two.then(&three, &mut fragments).is_none());
+    let mut fragments = SqlFragments::default();
+    let (two, three) = (w.encode(&mut fragments, two).unwrap(), w.encode(&mut fragments, three).unwrap());
+    assert!(!two.merges_with(&three, &fragments) && two.compact_with(&three, &mut fragments).is_none());
 }
 
 #[test]
@@ -167,9 +167,9 @@ fn key_changes_and_keyless_rows_are_not_merged() {
         let row = |v: [i64; 3]| v.map(|n| Some(Value::Int(n)));
         let (before, after) = (row(before), row(after));
         let w = writer(sql);
-        let mut fragments = Pieces::default();
+        let mut fragments = SqlFragments::default();
         let change = RowChange::Update { before: &before, after: &after };
-        !w.pieces(&mut fragments, change).unwrap().may_merge()
+        !w.encode(&mut fragments, change).unwrap().may_merge()
     };
     let two_keys = "CREATE TABLE t (id INT PRIMARY KEY, u INT, c INT, UNIQUE KEY u (u))";
     assert!(!alone(two_keys, [1, 1, 1], [1, 1, 2]));
@@ -187,11 +187,11 @@ fn two_changes_of_a_row_are_compacted() {
     let row = |id, a, d| [Some(Value::Int(id)), Some(Value::Int(a)), Some(Value::Double(d))];
     let (a, b, c, other) = (row(1, 1, 0.0), row(1, 2, 0.0), row(1, 2, -0.0), row(2, 3, 0.0));
     let both = |one, two| {
-        let mut fragments = Pieces::default();
-        let (one, two) = (w.pieces(&mut fragments, one).unwrap(), w.pieces(&mut fragments, two).unwrap());
+        let mut fragments = SqlFragments::default();
+        let (one, two) = (w.encode(&mut fragments, one).unwrap(), w.encode(&mut fragments, two).unwrap());
         let mut out = Vec::new();
-        let change = one.then(&two, &mut fragments)?;
-        w.statement(&mut out, &fragments, &[change]);
+        let change = one.compact_with(&two, &mut fragments)?;
+        w.push_statement(&mut out, &fragments, &[change]);
         Some(text(out))
     };
     let (insert, update, again) = (
@@ -219,7 +219,10 @@ fn two_changes_of_a_row_are_compacted() {
         RowChange::Update { before: &zero, after: &minus },
         RowChange::Update { before: &three, after: &three },
     ];
-    assert!(merged(&w, &changes).contains("SET `d`=CASE `id` WHEN 1 THEN -0e0 WHEN 3 THEN 0e0 END WHERE"));
+    assert!(
+        multi_row_statement(&w, &changes)
+            .contains("SET `d`=CASE `id` WHEN 1 THEN -0e0 WHEN 3 THEN 0e0 END WHERE")
+    );
 }
 
 #[test]
@@ -249,11 +252,11 @@ fn token_modes() {
         ("CREATE TABLE t (a INT UNIQUE)", TableTokenReason::NoKey),
         (
             "CREATE TABLE t (a INT PRIMARY KEY, b VARCHAR(5) COLLATE utf8mb4_danish_ci UNIQUE)",
-            TableTokenReason::Equality("b".into(), "b".into()),
+            TableTokenReason::UnsupportedComparison("b".into(), "b".into()),
         ),
         (
             "CREATE TABLE t (a VARCHAR(5) PRIMARY KEY)",
-            TableTokenReason::Equality("PRIMARY".into(), "a".into()),
+            TableTokenReason::UnsupportedComparison("PRIMARY".into(), "a".into()),
         ),
         (
             "CREATE TABLE t (a INT PRIMARY KEY, b VARCHAR(9) COLLATE cp1251_bin, UNIQUE k (b(3)))",
@@ -263,7 +266,10 @@ fn token_modes() {
             "CREATE TABLE t (a INT PRIMARY KEY, b INT, UNIQUE k ((b+1)))",
             TableTokenReason::PrefixOrExpression("k".into()),
         ),
-        ("CREATE TABLE t (a DOUBLE PRIMARY KEY)", TableTokenReason::Equality("PRIMARY".into(), "a".into())),
+        (
+            "CREATE TABLE t (a DOUBLE PRIMARY KEY)",
+            TableTokenReason::UnsupportedComparison("PRIMARY".into(), "a".into()),
+        ),
     ] {
         assert!(
             matches!(mode(sql), TokenMode::Table { reason: r, .. } if r == reason),
@@ -290,7 +296,7 @@ fn equal_keys_have_equal_tokens() {
     // An update has the tokens of both images.
     let (a, b) = (row(b"p", Value::UInt(1), b"q"), row(b"p", Value::UInt(2), b"q"));
     let mut both = Vec::new();
-    w.tokens(RowChange::Update { before: &a, after: &b }, &mut both).unwrap();
+    w.conflict_tokens(RowChange::Update { before: &a, after: &b }, &mut both).unwrap();
     assert_eq!(both.len(), 4);
     // Two source tables of one target table share tokens; another table does not.
     let m = model("CREATE TABLE s2 (id BIGINT PRIMARY KEY)");
@@ -323,7 +329,7 @@ fn values_equal_under_a_collation_have_equal_tokens() {
     // A prefix key counts characters, and these bytes are not valid UTF-8.
     let w = writer(sql);
     let damaged = [Some(Value::Int(1)), Some(Value::Null), Some(Value::Bytes(b"a\xff\xffb"))];
-    assert!(w.tokens(RowChange::Insert { after: &damaged }, &mut Vec::new()).is_err());
+    assert!(w.conflict_tokens(RowChange::Insert { after: &damaged }, &mut Vec::new()).is_err());
 }
 
 #[test]
@@ -331,10 +337,10 @@ fn secondary_keys_need_full_images() {
     let w = writer("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE)");
     let image = [Some(Value::Int(1)), None];
     let mut out = Vec::new();
-    assert!(w.tokens(RowChange::Delete { before: &image }, &mut out).is_err());
+    assert!(w.conflict_tokens(RowChange::Delete { before: &image }, &mut out).is_err());
     let mut w = w;
-    w.use_table_token(TableTokenReason::Asked("row images"), None);
-    w.tokens(RowChange::Delete { before: &image }, &mut out).unwrap();
+    w.use_table_token(TableTokenReason::Requested("row images"), None);
+    w.conflict_tokens(RowChange::Delete { before: &image }, &mut out).unwrap();
     assert_eq!(out.len(), 1);
 }
 
@@ -343,27 +349,30 @@ fn safe_mode_statements_are_idempotent() {
     let w = writer("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE, a INT, KEY (a))");
     let row = |id, u, a| [Some(Value::Int(id)), Some(Value::Int(u)), Some(Value::Int(a))];
     let (one, two) = (row(1, 1, 1), row(2, 2, 2));
-    let mut fragments = Pieces::default();
-    let mut again = |change| w.again(&mut fragments, change);
+    let mut fragments = SqlFragments::default();
+    let mut again = |change| w.encode_replay(&mut fragments, change);
     let (first, second) = (
         again(RowChange::Insert { after: &one }).unwrap(),
         again(RowChange::Insert { after: &two }).unwrap(),
     );
     let deleted = again(RowChange::Delete { before: &one }).unwrap();
-    let plain = w.pieces(&mut fragments, RowChange::Insert { after: &one }).unwrap();
+    let plain = w.encode(&mut fragments, RowChange::Insert { after: &one }).unwrap();
     let mut out = Vec::new();
-    assert!(w.statement(&mut out, &fragments, &[first, second]).any);
+    assert!(w.push_statement(&mut out, &fragments, &[first, second]).any_row_count);
     assert_eq!(text(out), "REPLACE INTO `x`.`y` (`id`,`u`,`a`) VALUES (1,1,1),(2,2,2)");
     let mut out = Vec::new();
-    assert!(w.statement(&mut out, &fragments, &[deleted]).any);
-    assert!(!w.statement(&mut out, &fragments, &[plain]).any && !plain.merges_with(&first, &fragments));
+    assert!(w.push_statement(&mut out, &fragments, &[deleted]).any_row_count);
+    assert!(
+        !w.push_statement(&mut out, &fragments, &[plain]).any_row_count
+            && !plain.merges_with(&first, &fragments)
+    );
     assert!(w.same_unique_keys(&one, &row(1, 1, 9)) && !w.same_keys(&one, &row(1, 1, 9)));
     assert!(w.same_keys(&one, &one));
     assert!(!w.same_unique_keys(&one, &row(1, 9, 1)), "a secondary unique key counts");
     // The value of an omitted column is unknown.
     let partial = [Some(Value::Int(1)), None, Some(Value::Int(1))];
     assert!(!w.same_unique_keys(&partial, &partial));
-    let rejected = w.again(&mut fragments, RowChange::Insert { after: &partial });
+    let rejected = w.encode_replay(&mut fragments, RowChange::Insert { after: &partial });
     assert!(matches!(rejected, Err(WriteError::ImageNotFull { .. })));
     // The value of a key expression is also unknown.
     let w = writer("CREATE TABLE t (id INT PRIMARY KEY, u INT, a INT, UNIQUE ((u + 1)))");
@@ -374,6 +383,6 @@ fn safe_mode_statements_are_idempotent() {
         model("CREATE TABLE t (id INT PRIMARY KEY, own INT, g INT AS (id) STORED)"),
     );
     let w = RowWriter::new(&source, &target, RowWriterOptions::default()).unwrap();
-    let rejected = w.again(&mut fragments, RowChange::Insert { after: &[Some(Value::Int(1))] });
+    let rejected = w.encode_replay(&mut fragments, RowChange::Insert { after: &[Some(Value::Int(1))] });
     assert!(matches!(rejected, Err(WriteError::TargetColumnOnly { .. })));
 }

@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::equality::{KeyColumn, NoKeyColumn};
+use super::key_column::{KeyColumn, KeyColumnError};
 use crate::model::TableModel;
 
 /// The reason why all changes of a table share one conflict token, and so are applied in order.
@@ -14,12 +14,12 @@ pub enum TableTokenReason {
     PrefixOrExpression(String),
     /// A unique key has a column whose comparison is not implemented here. The fields name the key and the
     /// column.
-    Equality(String, String),
+    UnsupportedComparison(String, String),
     /// A unique key has a column that is missing or has a different type on the source. The fields name the
     /// key and the column.
     ColumnDiffers(String, String),
     /// The caller has requested it for the given reason.
-    Asked(&'static str),
+    Requested(&'static str),
 }
 
 /// How changes of a table are ordered.
@@ -55,24 +55,24 @@ pub(super) struct KeyTokens {
 
 /// Computes tokens for one table.
 #[derive(Debug, Clone)]
-pub(super) struct Tokens {
+pub(super) struct ConflictTokens {
     mode: TokenMode,
     table: u64,
     pub(super) keys: Vec<KeyTokens>,
 }
 
-impl Tokens {
+impl ConflictTokens {
     /// Uses key tokens if the table has an identity key and all unique keys support them, and otherwise one
     /// table token.
     pub fn new(source: &TableModel, target: &TableModel, has_identity: bool) -> Self {
         let name = format!("{}\0{}", target.name.schema.to_lowercase(), target.name.table.to_lowercase());
         let table = xxh3_64(name.as_bytes());
-        let mut tokens = Tokens { mode: TokenMode::Keys, table, keys: Vec::new() };
+        let mut tokens = ConflictTokens { mode: TokenMode::Keys, table, keys: Vec::new() };
         let keys = target.unique_keys().map(|key| key_tokens(source, target, key, table)).collect();
         let keys = if has_identity { keys } else { Err(TableTokenReason::NoKey) };
         match keys {
             Ok(keys) => tokens.keys = keys,
-            Err(reason) => tokens.use_table(reason, None),
+            Err(reason) => tokens.use_table_token(reason, None),
         }
         tokens
     }
@@ -82,14 +82,14 @@ impl Tokens {
     }
 
     /// Switches to one token for all changes: `shared`, or else the table's own.
-    pub fn use_table(&mut self, reason: TableTokenReason, shared: Option<u64>) {
+    pub fn use_table_token(&mut self, reason: TableTokenReason, shared: Option<u64>) {
         self.mode = TokenMode::Table { token: shared.unwrap_or(self.table), reason };
         self.keys.clear();
     }
 
     /// Deliberately breaks the guarantee that equal keys share a token.
     #[cfg(feature = "broken")]
-    pub fn break_promise(&mut self, broken: BrokenTokens) {
+    pub fn inject_fault(&mut self, broken: BrokenTokens) {
         match broken {
             BrokenTokens::PrimaryOnly => self.keys.truncate(1),
             BrokenTokens::Bytes => {
@@ -99,7 +99,7 @@ impl Tokens {
     }
 
     /// Returns whether `has` is true for the source position of every key column.
-    pub fn all_columns(&self, has: impl Fn(usize) -> bool) -> bool {
+    pub fn all_key_columns(&self, has: impl Fn(usize) -> bool) -> bool {
         self.keys.iter().flat_map(|k| &k.columns).all(|c| has(c.index))
     }
 }
@@ -119,11 +119,16 @@ fn key_tokens(
             let column = part.column.as_ref().and_then(|name| target.column(name));
             let to = column.ok_or_else(|| TableTokenReason::PrefixOrExpression(key.name.clone()))?;
             let reason = |error| match error {
-                NoKeyColumn::Equality => TableTokenReason::Equality(key.name.clone(), to.name.clone()),
-                NoKeyColumn::Prefix => TableTokenReason::PrefixOrExpression(key.name.clone()),
-                NoKeyColumn::Differs => TableTokenReason::ColumnDiffers(key.name.clone(), to.name.clone()),
+                KeyColumnError::UnsupportedComparison => {
+                    TableTokenReason::UnsupportedComparison(key.name.clone(), to.name.clone())
+                }
+                KeyColumnError::UncountablePrefix => TableTokenReason::PrefixOrExpression(key.name.clone()),
+                KeyColumnError::DefinitionsDiffer => {
+                    TableTokenReason::ColumnDiffers(key.name.clone(), to.name.clone())
+                }
             };
-            let index = source.column_index(&to.name).ok_or_else(|| reason(NoKeyColumn::Differs))?;
+            let index =
+                source.column_index(&to.name).ok_or_else(|| reason(KeyColumnError::DefinitionsDiffer))?;
             KeyColumn::new(index, &source.columns[index], to, part.prefix).map_err(reason)
         })
         .collect::<Result<Vec<_>, TableTokenReason>>()?;

@@ -4,37 +4,41 @@ use std::sync::Arc;
 
 use dm_binlog::Value;
 
-use super::cascades::Cascades;
-use super::change::{RowChange, RowImage};
-use super::coarse_keys::CoarseKeys;
-use super::error::WriteError;
-use super::extracted::{Fixed, extend};
-use super::generated_check::GeneratedCheck;
-use super::own_times::OwnTimes;
-use super::pieces::Pieces;
-use super::plan::{ColumnPlan, plans};
-use super::safe_keys::SafeKeys;
-use super::strict_mode::{StrictMode, Terms};
-use super::tokens::{TableTokenReason, TokenMode, Tokens};
-use super::zone_search::ZoneSearch;
-use crate::filter::Extracted;
-use crate::merge::is_left_out;
-use crate::model::{Column, TableModel};
-use crate::name::TableName;
-use crate::quote::quote_identifier;
+use super::{
+    auto_datetimes::AutoDatetimes,
+    cascades::Cascades,
+    change::{RowChange, RowImage},
+    coarse_keys::CoarseKeys,
+    error::WriteError,
+    extracted::{ExtractedValue, append_extracted_columns},
+    fragments::SqlFragments,
+    generated_check::GeneratedCheck,
+    plan::{ColumnPlan, plan_columns},
+    safe_keys::SafeModeKeys,
+    strict_mode::{ExecutionMode, StrictModePolicy},
+    tokens::{ConflictTokens, TableTokenReason, TokenMode},
+    zone_search::ZoneSearch,
+};
+use crate::{
+    filter::ExtractedColumn,
+    merge::has_default_condition,
+    model::{Column, TableModel},
+    name::TableName,
+    quote::quote_identifier,
+};
 
 /// The expected result of a statement on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Expect {
+pub struct ExpectedResult {
     /// The number of rows that must be inserted or matched. Counting matched rows requires CLIENT_FOUND_ROWS.
     pub rows: u64,
     /// Whether the row is matched by all its values because the table has no key. A miss must then always
     /// stop the task.
     pub keyless: bool,
     /// How the statement must run. An unexpected warning count must stop the task.
-    pub terms: Terms,
+    pub mode: ExecutionMode,
     /// Whether any row count is acceptable, because the change may already have been applied.
-    pub any: bool,
+    pub any_row_count: bool,
 }
 
 /// The options of a [`RowWriter`].
@@ -60,15 +64,15 @@ pub struct RowWriter {
     pub(super) index: Option<Vec<u8>>,
     /// Columns of all unique keys.
     pub(super) key_columns: Vec<usize>,
-    pub(super) whole_row: bool,
-    pub(super) strict_mode: StrictMode,
-    pub(super) tokens: Tokens,
-    pub(super) safe: SafeKeys,
+    pub(super) matches_full_row: bool,
+    pub(super) strict_mode: StrictModePolicy,
+    pub(super) tokens: ConflictTokens,
+    pub(super) safe: SafeModeKeys,
     /// The values of the extracted columns, which follow the source's columns.
-    pub(super) added: Vec<Fixed>,
+    pub(super) extracted_values: Vec<ExtractedValue>,
     /// Conditions that the columns of other shards have their defaults, for a table without a key.
-    pub(super) left_out: Vec<String>,
-    pub(super) own_times: OwnTimes,
+    pub(super) default_conditions: Vec<String>,
+    pub(super) auto_datetimes: AutoDatetimes,
     pub(super) coarse_keys: Option<CoarseKeys>,
     pub(super) cascades: Option<Cascades>,
     pub(super) zone_search: Option<Arc<ZoneSearch>>,
@@ -95,14 +99,14 @@ impl RowWriter {
         source: &TableModel,
         target: &TableModel,
         options: RowWriterOptions,
-        extracted: &[Extracted],
+        extracted: &[ExtractedColumn],
     ) -> Result<Self, WriteError> {
-        let (source, added) = extend(source, target, extracted)?;
+        let (source, extracted_values) = append_extracted_columns(source, target, extracted)?;
         let source = &source;
-        let columns = plans(source, target)?;
+        let columns = plan_columns(source, target)?;
         let in_source = |i: usize| source.column_index(&target.columns[i].name);
         let identity = target.unique_keys().find_map(|key| {
-            let columns = target.whole_columns(key)?.into_iter();
+            let columns = target.full_key_columns(key)?.into_iter();
             let columns = columns.map(|i| if target.columns[i].nullable { None } else { in_source(i) });
             Some((key, columns.collect::<Option<Vec<_>>>()?))
         });
@@ -112,57 +116,58 @@ impl RowWriter {
         let index = index.map(|(key, _)| quote_identifier(&key.name).into_bytes());
         let identity = identity.map(|(_, columns)| columns);
         Ok(RowWriter {
-            strict_mode: StrictMode::of(source, target, &columns),
-            coarse_keys: CoarseKeys::of(source, target, &columns),
+            strict_mode: StrictModePolicy::for_table(source, target, &columns),
+            coarse_keys: CoarseKeys::detect(source, target, &columns),
             cascades: None,
-            zone_search: ZoneSearch::of(source, target, target, &columns).map(Arc::new),
-            generated_check: GeneratedCheck::of(source, target),
+            zone_search: ZoneSearch::for_table(source, target, target, &columns).map(Arc::new),
+            generated_check: GeneratedCheck::for_table(source, target),
             offset: 0,
-            safe: SafeKeys::of(source, target),
+            safe: SafeModeKeys::for_table(source, target),
             name: target.name.clone(),
             table: target.name.quoted().into_bytes(),
             columns,
-            whole_row: options.merged || identity.is_none(),
-            tokens: Tokens::new(source, target, identity.is_some()),
+            matches_full_row: options.merged || identity.is_none(),
+            tokens: ConflictTokens::new(source, target, identity.is_some()),
             identity,
             index,
             key_columns,
-            added,
-            left_out: Vec::new(),
-            own_times: OwnTimes::of(source, target),
+            extracted_values,
+            default_conditions: Vec::new(),
+            auto_datetimes: AutoDatetimes::for_table(source, target),
         })
     }
 
     /// Returns whether the target has additional DATETIME columns that are set to the current time. See
     /// [`Self::set_time_zone`].
-    pub fn has_own_times(&self) -> bool {
-        !self.own_times.is_empty()
+    pub fn has_auto_datetimes(&self) -> bool {
+        !self.auto_datetimes.is_empty()
     }
 
     /// Makes target-only DATETIME columns get the current time in `zone`, which the target must know.
     pub fn set_time_zone(&mut self, zone: &str) {
-        self.own_times.set_zone(zone);
+        self.auto_datetimes.set_zone(zone);
     }
 
     /// Makes changes of this table keep the `ON UPDATE CURRENT_TIMESTAMP` columns of `descendants`, the target's tables
     /// that its foreign key actions reach. See [`Self::preparations`].
     pub fn keep_child_timestamps(&mut self, descendants: &[TableModel]) {
-        self.cascades = Cascades::of(descendants);
+        self.cascades = Cascades::from_descendants(descendants);
     }
 
     /// Marks the columns whose values on the target may differ from the source's. They are always written and
     /// never used to match rows. Names are case-insensitive, and identity key columns are ignored.
-    pub fn distrust(&mut self, columns: &[String]) {
+    pub fn set_unreliable_columns(&mut self, columns: &[String]) {
         let identity = self.identity.as_deref().unwrap_or_default();
         for (i, plan) in self.columns.iter_mut().enumerate() {
-            plan.loose = !identity.contains(&i) && columns.iter().any(|c| c.eq_ignore_ascii_case(&plan.name));
+            plan.unreliable =
+                !identity.contains(&i) && columns.iter().any(|c| c.eq_ignore_ascii_case(&plan.name));
         }
     }
 
     /// Keeps changes to a table without a key from matching the rows of other shards, by requiring defaults
     /// in the columns that this shard lacks. The `dropped` columns are exempt, because they still hold this
     /// shard's old values.
-    pub fn tell_apart(&mut self, target: &TableModel, dropped: &[String]) {
+    pub fn exclude_other_shards(&mut self, target: &TableModel, dropped: &[String]) {
         if !self.is_keyless() {
             return;
         }
@@ -170,46 +175,47 @@ impl RowWriter {
             self.columns.iter().any(|own| c.is_named(&own.name))
                 || dropped.iter().any(|name| c.is_named(name))
         };
-        self.left_out = target.columns.iter().filter(|c| !known(c)).filter_map(is_left_out).collect();
+        self.default_conditions =
+            target.columns.iter().filter(|c| !known(c)).filter_map(has_default_condition).collect();
     }
 
     /// Also orders changes by the unique keys that only the source has so far, because another shard's worker
     /// may create them on the target at any time. This resets the token mode, so call it before
     /// [`Self::use_table_token`].
-    pub fn expect_keys(
+    pub fn anticipate_unique_keys(
         &mut self,
         source: &TableModel,
         target: &TableModel,
-        extracted: &[Extracted],
+        extracted: &[ExtractedColumn],
     ) -> Result<(), WriteError> {
         if self.identity.is_none() {
             return Ok(());
         }
-        let (source, _) = extend(source, target, extracted)?;
-        let target = target.expecting(&source);
+        let (source, _) = append_extracted_columns(source, target, extracted)?;
+        let target = target.with_unique_keys_of(&source);
         let parts = target.unique_keys().flat_map(|key| &key.parts);
         self.key_columns = parts.filter_map(|part| source.column_index(part.column.as_deref()?)).collect();
-        self.tokens = Tokens::new(&source, &target, true);
+        self.tokens = ConflictTokens::new(&source, &target, true);
         Ok(())
     }
 
     /// Accepts only ASCII in columns whose character set is smaller on the target, and returns whether there
     /// are any. Use this if the source does not log character sets, because rows may be older than the
     /// definition.
-    pub fn doubt_charsets(&mut self) -> bool {
-        let narrow = self.columns.iter_mut().filter_map(|plan| plan.narrow.as_mut());
+    pub fn distrust_charsets(&mut self) -> bool {
+        let narrow = self.columns.iter_mut().filter_map(|plan| plan.value_check.as_mut());
         // Unlike `any`, `count` visits every column.
-        narrow.map(|narrow| Arc::make_mut(narrow).doubt()).filter(|found| *found).count() > 0
+        narrow.map(|narrow| Arc::make_mut(narrow).distrust_charset()).filter(|found| *found).count() > 0
     }
 
     /// Returns whether row images must pass through [`Self::extend_image`] before they are written.
-    pub fn adds_columns(&self) -> bool {
-        !self.added.is_empty()
+    pub fn has_extracted_columns(&self) -> bool {
+        !self.extracted_values.is_empty()
     }
 
     /// Returns the image with the values of the extracted columns appended.
-    pub fn extended<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
-        image.iter().copied().chain(self.added.iter().map(|fixed| Some(fixed.value()))).collect()
+    pub fn extend_image<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
+        image.iter().copied().chain(self.extracted_values.iter().map(|fixed| Some(fixed.value()))).collect()
     }
 
     /// Returns the name of the target table.
@@ -231,20 +237,20 @@ impl RowWriter {
     /// by cascading foreign keys or that feed one target table with different token modes. Drain pending
     /// changes first, because their key tokens do not conflict with it.
     pub fn use_table_token(&mut self, reason: TableTokenReason, shared: Option<u64>) {
-        self.tokens.use_table(reason, shared);
+        self.tokens.use_table_token(reason, shared);
     }
 
     /// Injects a deliberate fault into the conflict tokens, for tests.
     #[cfg(feature = "broken")]
     pub fn break_tokens(&mut self, broken: super::tokens::BrokenTokens) {
-        self.tokens.break_promise(broken);
+        self.tokens.inject_fault(broken);
     }
 
     /// Appends the statement for one change and returns its expected result.
-    pub fn write(&self, out: &mut Vec<u8>, change: RowChange<'_, '_>) -> Result<Expect, WriteError> {
-        let mut fragments = Pieces::default();
-        let change = self.pieces(&mut fragments, change)?;
-        Ok(self.statement(out, &fragments, &[change]))
+    pub fn write(&self, out: &mut Vec<u8>, change: RowChange<'_, '_>) -> Result<ExpectedResult, WriteError> {
+        let mut fragments = SqlFragments::default();
+        let change = self.encode(&mut fragments, change)?;
+        Ok(self.push_statement(out, &fragments, &[change]))
     }
 
     /// Appends `table (columns) VALUES ` for the included columns.
@@ -262,7 +268,7 @@ impl RowWriter {
             comma = true;
             out.extend_from_slice(&plan.quoted);
         }
-        for (name, _) in self.own_times.inserted() {
+        for (name, _) in self.auto_datetimes.insert_values() {
             if std::mem::replace(&mut comma, true) {
                 out.push(b',');
             }
@@ -272,16 +278,16 @@ impl RowWriter {
     }
 
     /// Returns the position of the first non-generated column that the image omits.
-    pub(super) fn lacks(&self, image: RowImage<'_, '_>) -> Option<usize> {
+    pub(super) fn first_missing_column(&self, image: RowImage<'_, '_>) -> Option<usize> {
         self.columns.iter().zip(image).position(|(plan, value)| !plan.generated && value.is_none())
     }
 
-    pub(super) fn not_full(&self, column: usize) -> WriteError {
+    pub(super) fn missing_column_error(&self, column: usize) -> WriteError {
         WriteError::ImageNotFull { table: self.name.quoted(), column: self.columns[column].name.clone() }
     }
 
     /// Returns the error for a key value that is invalid in its character set.
-    pub(super) fn no_text(&self, column: usize) -> WriteError {
+    pub(super) fn invalid_text_error(&self, column: usize) -> WriteError {
         WriteError::Value {
             table: self.name.quoted(),
             column: self.columns[column].name.clone(),
@@ -289,7 +295,7 @@ impl RowWriter {
         }
     }
 
-    pub(super) fn check(&self, image: RowImage<'_, '_>) -> Result<(), WriteError> {
+    pub(super) fn check_column_count(&self, image: RowImage<'_, '_>) -> Result<(), WriteError> {
         if image.len() == self.columns.len() {
             return Ok(());
         }

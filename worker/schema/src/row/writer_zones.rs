@@ -40,7 +40,7 @@ impl RowWriter {
     }
 
     /// Returns the error for a row whose generated columns no UTC offset reproduces.
-    pub fn no_offset(&self, row: RowImage<'_, '_>) -> WriteError {
+    pub fn no_offset_error(&self, row: RowImage<'_, '_>) -> WriteError {
         let mut key = Vec::new();
         for &i in self.identity.iter().flatten() {
             let Some(Some(value)) = row.get(i) else { continue };
@@ -49,7 +49,10 @@ impl RowWriter {
                 return error.into();
             }
         }
-        self.zone_search.as_ref().map_or_else(|| self.not_full(0), |search| search.not_found().in_row(&key))
+        self.zone_search.as_ref().map_or_else(
+            || self.missing_column_error(0),
+            |search| search.not_found_error().with_row_key(&key),
+        )
     }
 
     /// Returns a writer whose statements need a session with this offset from UTC.

@@ -11,9 +11,9 @@ use dm_binlog::Value;
 use super::byte_literal::introducer;
 use super::change::RowImage;
 use super::error::{Misfit, MisfitKind, WriteError};
-use super::fit::describe;
+use super::fit::describe_column_type;
 use super::literal::push_value;
-use super::plan::{Bytes, ColumnPlan};
+use super::plan::{ColumnPlan, StringEncoding};
 use crate::lex::{Token, TokenKind, tokenize};
 use crate::model::{Column, Generated, TableModel, TypeKind};
 use crate::quote::{quote_identifier, quote_string};
@@ -32,7 +32,7 @@ const SIMPLE_FUNCTIONS: [(&str, Range<usize>); 5] =
 
 /// A part of an SQL condition.
 #[derive(Debug, Clone)]
-enum Fragment {
+enum ConditionPart {
     Text(String),
     /// A quoted TIMESTAMP column, which is shifted by the offset.
     Timestamp(String),
@@ -40,7 +40,7 @@ enum Fragment {
 
 /// A column that the condition reads.
 #[derive(Debug, Clone)]
-struct Input {
+struct InputColumn {
     /// Its position in the source's rows.
     index: usize,
     column: Column,
@@ -50,7 +50,7 @@ struct Input {
 
 /// A generated column that is one of [`SIMPLE_FUNCTIONS`] of a TIMESTAMP column.
 #[derive(Debug, Clone)]
-struct Simple {
+struct SimpleGeneratedColumn {
     result: usize,
     timestamp: usize,
     part: Range<usize>,
@@ -60,38 +60,42 @@ struct Simple {
 #[derive(Debug, Clone)]
 pub(super) struct ZoneSearch {
     /// True if every affected column has the value that its expression gives.
-    condition: Vec<Fragment>,
-    inputs: Vec<Input>,
+    condition: Vec<ConditionPart>,
+    inputs: Vec<InputColumn>,
     /// Set if all affected columns are simple.
-    simple: Option<Vec<Simple>>,
+    simple: Option<Vec<SimpleGeneratedColumn>>,
     misfit: Misfit,
 }
 
 /// Builds the condition from a definition that a server has printed, in which exactly the column names are quoted.
-struct Builder<'m> {
+struct ConditionBuilder<'m> {
     printed: &'m TableModel,
-    fragments: Vec<Fragment>,
+    fragments: Vec<ConditionPart>,
     read: Vec<&'m Column>,
 }
 
-impl<'m> Builder<'m> {
-    fn text(&mut self, text: impl Into<String>) {
-        self.fragments.push(Fragment::Text(text.into()));
+impl<'m> ConditionBuilder<'m> {
+    fn push_text(&mut self, text: impl Into<String>) {
+        self.fragments.push(ConditionPart::Text(text.into()));
     }
 
     /// Appends a column reference and records that the condition reads the column.
-    fn column(&mut self, column: &'m Column) {
+    fn push_column(&mut self, column: &'m Column) {
         let name = quote_identifier(&column.name);
         let is_timestamp = column.ty.kind == TypeKind::Timestamp;
-        self.fragments.push(if is_timestamp { Fragment::Timestamp(name) } else { Fragment::Text(name) });
+        self.fragments.push(if is_timestamp {
+            ConditionPart::Timestamp(name)
+        } else {
+            ConditionPart::Text(name)
+        });
         self.read.push(column);
     }
 
     /// Appends the expression of a generated column, converted as the column stores it.
-    fn expression(&mut self, column: &Column, nesting: usize) -> Option<()> {
-        let (before, after) = conversion(column).filter(|_| nesting < MAX_NESTING)?;
+    fn push_expression(&mut self, column: &Column, nesting: usize) -> Option<()> {
+        let (before, after) = cast_to_column_type(column).filter(|_| nesting < MAX_NESTING)?;
         let (text, mut copied) = (&column.expression.0, 0);
-        self.text(before);
+        self.push_text(before);
         for token in tokenize(text, SqlMode::default()).ok()? {
             // UNIX_TIMESTAMP reads the stored value, which no offset changes.
             if token.is_word("unix_timestamp") {
@@ -100,34 +104,34 @@ impl<'m> Builder<'m> {
             if token.kind != TokenKind::QuotedIdent {
                 continue;
             }
-            self.text(&text[copied..token.start]);
+            self.push_text(&text[copied..token.start]);
             copied = token.end;
             match self.printed.column(&token.identifier()?)? {
-                input if input.generated == Generated::Virtual => self.expression(input, nesting + 1)?,
-                input => self.column(input),
+                input if input.generated == Generated::Virtual => self.push_expression(input, nesting + 1)?,
+                input => self.push_column(input),
             }
         }
-        self.text(format!("{}{after}", &text[copied..]));
+        self.push_text(format!("{}{after}", &text[copied..]));
         Some(())
     }
 
     /// Returns the condition for one stored column, if it depends on the time zone and can be evaluated.
     fn condition(printed: &'m TableModel, column: &'m Column) -> Option<Self> {
         let mut builder = Self { printed, fragments: Vec::new(), read: Vec::new() };
-        builder.expression(column, 0)?;
-        builder.text(" <=> ");
-        builder.column(column);
+        builder.push_expression(column, 0)?;
+        builder.push_text(" <=> ");
+        builder.push_column(column);
         let depends = builder.read.iter().any(|column| column.ty.kind == TypeKind::Timestamp);
         let is_supported = builder
             .read
             .iter()
-            .all(|c| conversion(c).is_some() || c.ty.kind.is_float() || c.ty.kind == TypeKind::Enum);
+            .all(|c| cast_to_column_type(c).is_some() || c.ty.kind.is_float() || c.ty.kind == TypeKind::Enum);
         (depends && is_supported).then_some(builder)
     }
 }
 
 /// Returns the text before and after an expression that converts it to the column's type.
-fn conversion(column: &Column) -> Option<(&'static str, String)> {
+fn cast_to_column_type(column: &Column) -> Option<(&'static str, String)> {
     let ty = &column.ty;
     let cast = |to: String| Some(("CAST(", format!(" AS {to})")));
     match ty.kind {
@@ -137,19 +141,19 @@ fn conversion(column: &Column) -> Option<(&'static str, String)> {
         TypeKind::Decimal => cast(format!("DECIMAL(65,{})", ty.decimals.unwrap_or(0))),
         kind if kind.is_integer() || kind == TypeKind::Year => cast("DECIMAL(65,0)".to_owned()),
         kind if kind.is_text() => {
-            Some(("CONVERT(", format!(" USING {}){}", column.charset.as_deref()?, collate(column))))
+            Some(("CONVERT(", format!(" USING {}){}", column.charset.as_deref()?, collate_clause(column))))
         }
         _ => None,
     }
 }
 
-fn collate(column: &Column) -> String {
+fn collate_clause(column: &Column) -> String {
     column.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default()
 }
 
-impl Simple {
+impl SimpleGeneratedColumn {
     /// Recognises a generated column that applies one of [`SIMPLE_FUNCTIONS`] to a single column.
-    fn of(source: &TableModel, column: &Column) -> Option<Self> {
+    fn parse(source: &TableModel, column: &Column) -> Option<Self> {
         let tokens = tokenize(&column.expression.0, SqlMode::default()).ok()?;
         let words: Vec<&Token<'_>> = tokens.iter().filter(|t| !t.is_punct('(') && !t.is_punct(')')).collect();
         let (function, argument) = match words[..] {
@@ -166,7 +170,7 @@ impl Simple {
 
     /// Returns whether the function gives the row's stored value at this UTC offset. Returns `false` if that
     /// cannot be determined.
-    fn holds(&self, row: &[Option<Value<'_>>], offset: i16) -> bool {
+    fn matches_at_offset(&self, row: &[Option<Value<'_>>], offset: i16) -> bool {
         let text = |value: Value<'_>| {
             let mut text = Vec::new();
             value.write_text(&mut text).ok().map(|()| text)
@@ -190,19 +194,20 @@ impl Simple {
 impl ZoneSearch {
     /// Prepares the search, or returns `None` if no stored generated column depends on the time zone.
     /// `printed` is `source` or `target`, whichever evaluates the SQL.
-    pub fn of(
+    pub fn for_table(
         source: &TableModel,
         target: &TableModel,
         printed: &TableModel,
         plans: &[ColumnPlan],
     ) -> Option<Self> {
-        let (mut condition, mut inputs, mut simple) = (Vec::new(), Vec::<Input>::new(), Some(Vec::new()));
+        let (mut condition, mut inputs, mut simple) =
+            (Vec::new(), Vec::<InputColumn>::new(), Some(Vec::new()));
         let mut first = None;
         for stored in target.columns.iter().filter(|column| column.generated == Generated::Stored) {
             let Some((own, column)) = source.column(&stored.name).zip(printed.column(&stored.name)) else {
                 continue;
             };
-            let Some(builder) = Builder::condition(printed, column) else { continue };
+            let Some(builder) = ConditionBuilder::condition(printed, column) else { continue };
             let input = |column: &&Column| {
                 let index = source.column_index(&column.name)?;
                 let (plan, source_labels) =
@@ -211,20 +216,22 @@ impl ZoneSearch {
                 // zones.
                 let agrees =
                     (plan.source_kind == TypeKind::Timestamp) == (plan.target_kind == TypeKind::Timestamp);
-                agrees.then(|| Input { index, column: Column::clone(column), plan, source_labels })
+                agrees.then(|| InputColumn { index, column: Column::clone(column), plan, source_labels })
             };
             let Some(read) = builder.read.iter().map(input).collect::<Option<Vec<_>>>() else { continue };
             inputs.extend(read);
-            condition.extend(first.is_some().then(|| Fragment::Text(" AND ".to_owned())));
+            condition.extend(first.is_some().then(|| ConditionPart::Text(" AND ".to_owned())));
             condition.extend(builder.fragments);
-            simple = simple.zip(Simple::of(source, column)).map(|(all, one)| [all, vec![one]].concat());
+            simple = simple
+                .zip(SimpleGeneratedColumn::parse(source, column))
+                .map(|(all, one)| [all, vec![one]].concat());
             first.get_or_insert((own, stored));
         }
         inputs.sort_by_key(|input| input.index);
         inputs.dedup_by_key(|input| input.index);
         for input in &mut inputs {
-            if let (Bytes::Same, Some(charset)) = (&input.plan.bytes, &input.column.charset) {
-                input.plan.bytes = Bytes::Introduced(introducer(charset));
+            if let (StringEncoding::Same, Some(charset)) = (&input.plan.encoding, &input.column.charset) {
+                input.plan.encoding = StringEncoding::Introduced(introducer(charset));
             }
         }
         let (own, stored) = first?;
@@ -237,10 +244,10 @@ impl ZoneSearch {
         let misfit = Misfit {
             source_table: source.name.quoted(),
             column: own.name.clone(),
-            source_type: describe(own),
+            source_type: describe_column_type(own),
             table: target.name.quoted(),
             target_column: stored.name.clone(),
-            target_type: describe(stored),
+            target_type: describe_column_type(stored),
             kind: MisfitKind::Generated,
             reason: "no time zone makes the target compute the generated values that the source has stored"
                 .to_owned(),
@@ -250,19 +257,19 @@ impl ZoneSearch {
     }
 
     /// Returns the error for a row whose generated columns no UTC offset reproduces.
-    pub fn not_found(&self) -> WriteError {
+    pub fn not_found_error(&self) -> WriteError {
         WriteError::DoesNotFit(Box::new(self.misfit.clone()))
     }
 
     /// Returns an SQL expression for a session in UTC. Its value is the offset of a row, or NULL.
     pub fn offset_expression(&self) -> String {
         let case = |offset: i16| {
-            let text = |fragment: &Fragment| match fragment {
-                Fragment::Timestamp(name) if offset != 0 => {
+            let text = |fragment: &ConditionPart| match fragment {
+                ConditionPart::Timestamp(name) if offset != 0 => {
                     // A zero date has no zone, and the addition gives NULL for it.
                     format!("COALESCE({name} + INTERVAL {offset} MINUTE, {name})")
                 }
-                Fragment::Text(text) | Fragment::Timestamp(text) => text.clone(),
+                ConditionPart::Text(text) | ConditionPart::Timestamp(text) => text.clone(),
             };
             format!(" WHEN {} THEN {offset}", self.condition.iter().map(text).collect::<String>())
         };
@@ -275,15 +282,15 @@ impl ZoneSearch {
             return Some(0);
         }
         let simple = self.simple.as_ref()?;
-        OFFSETS.into_iter().find(|offset| simple.iter().all(|column| column.holds(row, *offset)))
+        OFFSETS.into_iter().find(|offset| simple.iter().all(|column| column.matches_at_offset(row, *offset)))
     }
 
     /// Returns the select list that stands for a row in a derived table, for a session with the character set utf8mb4.
     pub fn select_list(&self, row: RowImage<'_, '_>) -> Result<String, WriteError> {
         let mut items = Vec::new();
-        for Input { index, column, plan, source_labels } in &self.inputs {
-            let literal = match (row.get(*index).copied().flatten().unwrap_or(Value::Null), &plan.bytes) {
-                (Value::Bytes(bytes), Bytes::Introduced(introducer)) => {
+        for InputColumn { index, column, plan, source_labels } in &self.inputs {
+            let literal = match (row.get(*index).copied().flatten().unwrap_or(Value::Null), &plan.encoding) {
+                (Value::Bytes(bytes), StringEncoding::Introduced(introducer)) => {
                     format!(
                         "{introducer} X'{}'",
                         bytes.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
@@ -301,7 +308,7 @@ impl ZoneSearch {
             };
             // An integer stays an integer: a DECIMAL would divide differently.
             let (before, after) =
-                conversion(column).filter(|_| !column.ty.kind.is_integer()).unwrap_or_default();
+                cast_to_column_type(column).filter(|_| !column.ty.kind.is_integer()).unwrap_or_default();
             items.push(format!("{before}{literal}{after} {}", quote_identifier(&column.name)));
         }
         Ok(items.join(", "))

@@ -25,7 +25,7 @@ fn all_statements() -> Vec<String> {
 }
 
 /// Passes a statement to every parser.
-fn read(sql: &str, mode: SqlMode) {
+fn run_all_parsers(sql: &str, mode: SqlMode) {
     // Errors are expected for malformed statements.
     let _ = lex::tokenize(sql, mode);
     if let Ok(statements) = ddl::parse(sql, mode, "d") {
@@ -48,7 +48,7 @@ fn read(sql: &str, mode: SqlMode) {
 
 /// Randomly swaps, removes and duplicates words, and inserts unbalanced parentheses, quotes and words of
 /// `other`.
-fn words(rng: &mut StdRng, sql: &str, other: &str) -> String {
+fn mutate_words(rng: &mut StdRng, sql: &str, other: &str) -> String {
     const PIECES: [&str; 16] = [
         "(", ")", "'", "\"", "`", "/*!50100", "*/", "--\u{20}", "#", ";", ",", ".", "\\", "\0", "x'",
         "\u{fc}",
@@ -77,13 +77,13 @@ fn statements() {
         let other = &corpus[rng.random_range(0..corpus.len())];
         let mode = SqlMode::from_bits(MODES[rng.random_range(0..MODES.len())]);
         let sql = if rng.random() {
-            words(rng, sql, other)
+            mutate_words(rng, sql, other)
         } else {
             let mut bytes = sql.clone().into_bytes();
             mutate(rng, &mut bytes, 0, other.as_bytes());
             String::from_utf8_lossy(&bytes).into_owned()
         };
-        read(&sql, mode);
+        run_all_parsers(&sql, mode);
     });
 }
 
@@ -108,7 +108,7 @@ fn nesting() {
             for closed in [true, false] {
                 let close = if closed { close.repeat(depth) } else { String::new() };
                 let sql = format!("{head}{}1{close})", open.repeat(depth));
-                read(&sql, SqlMode::default());
+                run_all_parsers(&sql, SqlMode::default());
             }
         }
     }

@@ -6,13 +6,15 @@
 use std::collections::HashMap;
 
 use anyhow::{Context, Result, ensure};
-use dm_schema::collation::{COLLATIONS, Coding, Fold};
+use dm_schema::collation::{COLLATIONS, CharEncoding, Fold};
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::weights::{Kept, Weights, charset, is_ideograph, kept_of, table_text, unit, units};
+use crate::weights::{
+    WeightFolds, Weights, charset, fold_characters, is_ideograph, split_weights, table_text, weight_digits,
+};
 
 /// For each fold, a collation with only primary weights and the server that has it.
 const FAMILIES: [(Fold, &str, Flavor); 7] = [
@@ -46,12 +48,12 @@ async fn folds_follow_from_the_weights() -> Result<()> {
         Database::start(Flavor::MySql, options.clone()),
         Database::start(Flavor::MariaDb, options)
     )?;
-    let (mut my, mut maria) = (Asked::open(&mysql).await?, Asked::open(&mariadb).await?);
-    tokio::try_join!(my.fill(), maria.fill())?;
+    let (mut my, mut maria) = (WeightOracle::open(&mysql).await?, WeightOracle::open(&mariadb).await?);
+    tokio::try_join!(my.create_tables(), maria.create_tables())?;
     let mut columns = Vec::new();
     for (_, collation, flavor) in FAMILIES {
         let oracle = if flavor == Flavor::MySql { &mut my } else { &mut maria };
-        columns.push(kept_of(&oracle.weights(collation).await?, unit(collation)));
+        columns.push(fold_characters(&oracle.weights(collation).await?, weight_digits(collation)));
     }
     let table = table_text(&columns);
     if std::env::var_os("RAFT_DM_WRITE_FOLDS").is_some() {
@@ -61,7 +63,7 @@ async fn folds_follow_from_the_weights() -> Result<()> {
         table == include_str!("../../src/collation/folds.tsv"),
         "folds.tsv does not match the servers' weights"
     );
-    let (one, two) = tokio::try_join!(my.judge(), maria.judge())?;
+    let (one, two) = tokio::try_join!(my.verify_collations(), maria.verify_collations())?;
     let never: Vec<_> = names().filter(|n| !one.contains(n) && !two.contains(n)).collect();
     ensure!(never.is_empty(), "no server has {never:?}");
     // Negative controls: 'á' equals 'a', 'ß' is one letter or two, and UCA 4 lacks characters of UCA 9.
@@ -72,7 +74,7 @@ async fn folds_follow_from_the_weights() -> Result<()> {
         (Fold::Swedish, "latin1_german1_ci"),
         (Fold::Ascii, "gbk_chinese_ci"),
     ] {
-        ensure!(my.judge_one(fold, collation).await.is_err(), "{fold:?} passes for {collation}");
+        ensure!(my.verify_fold(fold, collation).await.is_err(), "{fold:?} passes for {collation}");
     }
     println!("{} collations on MySQL, {} on MariaDB", one.len(), two.len());
     Ok(())
@@ -83,20 +85,20 @@ fn names() -> impl Iterator<Item = &'static str> {
 }
 
 /// A connection to a server that reports collation weights.
-struct Asked {
+struct WeightOracle {
     conn: Conn,
     flavor: Flavor,
 }
 
-impl Asked {
+impl WeightOracle {
     async fn open(database: &Database) -> Result<Self> {
         let mut conn = database.conn().await?;
         conn.query_drop("SET NAMES utf8mb4").await?;
-        Ok(Asked { conn, flavor: database.flavor() })
+        Ok(WeightOracle { conn, flavor: database.flavor() })
     }
 
     /// Creates a table with the characters below U+32000 and the tag characters.
-    async fn fill(&mut self) -> Result<()> {
+    async fn create_tables(&mut self) -> Result<()> {
         for sql in [
             "CREATE DATABASE w",
             "USE w",
@@ -125,7 +127,7 @@ impl Asked {
         Ok(rows.into_iter().collect())
     }
 
-    async fn has(&mut self, collation: &str) -> Result<bool> {
+    async fn has_collation(&mut self, collation: &str) -> Result<bool> {
         let sql = format!("SELECT CONVERT('a' USING {}) COLLATE {collation}", charset(collation));
         match self.conn.query_drop(sql).await {
             Ok(()) => Ok(true),
@@ -136,21 +138,23 @@ impl Asked {
     }
 
     /// Verifies every listed collation that the server has, and returns their names.
-    async fn judge(&mut self) -> Result<Vec<&'static str>> {
+    async fn verify_collations(&mut self) -> Result<Vec<&'static str>> {
         let mut had = Vec::new();
         for (fold, names) in COLLATIONS {
             for name in *names {
-                if !self.has(name).await? {
+                if !self.has_collation(name).await? {
                     continue;
                 }
                 had.push(*name);
-                self.judge_one(*fold, name).await.with_context(|| format!("{name} of {:?}", self.flavor))?;
+                self.verify_fold(*fold, name)
+                    .await
+                    .with_context(|| format!("{name} of {:?}", self.flavor))?;
             }
         }
         Ok(had)
     }
 
-    async fn judge_one(&mut self, fold: Fold, collation: &'static str) -> Result<()> {
+    async fn verify_fold(&mut self, fold: Fold, collation: &'static str) -> Result<()> {
         let weights = self.weights(collation).await?;
         ensure!(weights.len() >= 128, "{} characters", weights.len());
         let kept = |n: u32| fold_text(fold, collation, &char::from_u32(n).unwrap().to_string());
@@ -173,29 +177,29 @@ impl Asked {
                 ensure!(weight.starts_with(&first[n]), "U+{n:04X}: {weight}, letters {}", first[n]);
             }
         } else if fold != Fold::Gbk {
-            self.expansions(fold, collation, &weights).await?;
+            self.verify_expansions(fold, collation, &weights).await?;
         }
-        self.random_pairs(fold, collation).await
+        self.verify_random_pairs(fold, collation).await
     }
 
     /// Verifies that expansions (one character with several weights) and contractions (two characters with
     /// combined weights) fold according to their weights.
-    async fn expansions(&mut self, fold: Fold, collation: &str, weights: &Weights) -> Result<()> {
-        let unit = unit(collation);
+    async fn verify_expansions(&mut self, fold: Fold, collation: &str, weights: &Weights) -> Result<()> {
+        let unit = weight_digits(collation);
         let kept = |n: u32| fold_text(fold, collation, &char::from_u32(n).unwrap().to_string());
-        let single = |n: &u32, w: &str| is_ideograph(*n) || units(w, unit).len() == 1;
+        let single = |n: &u32, w: &str| is_ideograph(*n) || split_weights(w, unit).len() == 1;
         let known = weights
             .iter()
             .filter(|(n, w)| single(n, w))
-            .map(|(n, w)| (units(w, unit), kept(*n)))
+            .map(|(n, w)| (split_weights(w, unit), kept(*n)))
             .collect::<HashMap<_, _>>();
-        let all = Kept { unit, known };
+        let all = WeightFolds { unit, known };
         for (n, weight) in weights {
             ensure!(
-                all.of(weight) == kept(*n),
+                all.fold(weight) == kept(*n),
                 "U+{n:04X} keeps {:?}, its weights {:?}",
                 kept(*n),
-                all.of(weight)
+                all.fold(weight)
             );
         }
         // The other collations differ from these only in padding or character set.
@@ -226,7 +230,7 @@ impl Asked {
                 let contractions: Vec<(String, String)> = self.conn.query(sql).await?;
                 for (text, weight) in &contractions {
                     let ours = fold_text(fold, collation, text);
-                    let theirs = all.of(weight);
+                    let theirs = all.fold(weight);
                     ensure!(ours == theirs, "{text:?} keeps {ours:?}, its weights {theirs:?}");
                 }
             }
@@ -235,7 +239,7 @@ impl Asked {
     }
 
     /// Verifies that random strings that the server finds equal have the same folded form.
-    async fn random_pairs(&mut self, fold: Fold, collation: &str) -> Result<()> {
+    async fn verify_random_pairs(&mut self, fold: Fold, collation: &str) -> Result<()> {
         const ALPHABET: [&str; 40] = [
             "a", "A", "á", "Ä", "å", "æ", "ae", "s", "ss", "ß", "ẞ", "S", "o", "ø", "ö", "œ", "oe", "1", "١",
             "¹", "i", "ı", "İ", "ü", "y", "~", "-", "_", " ", "\u{ad}", "\u{301}", "中", "国", "é", "E", "l",
@@ -280,10 +284,10 @@ fn fold_text(fold: Fold, collation: &str, text: &str) -> String {
     match charset(collation) {
         // The test has no gbk conversion table. Any non-ASCII bytes will do, because folding keeps them.
         "gbk" => text.chars().for_each(|c| match c {
-            '\0'..='\x7f' => fold.push(Coding::Gbk, &[c as u8], &mut kept),
+            '\0'..='\x7f' => fold.push_folded(CharEncoding::Gbk, &[c as u8], &mut kept),
             _ => kept.extend_from_slice(c.to_string().as_bytes()),
         }),
-        _ => fold.push(Coding::Utf8, text.as_bytes(), &mut kept),
+        _ => fold.push_folded(CharEncoding::Utf8, text.as_bytes(), &mut kept),
     }
     String::from_utf8(kept).unwrap()
 }

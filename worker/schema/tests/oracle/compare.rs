@@ -10,7 +10,7 @@ pub fn difference(ours: &TableModel, shown: &TableModel, flavor: Flavor) -> Opti
         return Some(format!("columns {:?} are {:?}", names(ours), names(shown)));
     }
     for (a, b) in ours.columns.iter().zip(&shown.columns) {
-        let (one, two) = (column(a, flavor), column(b, flavor));
+        let (one, two) = (describe_column(a, flavor), describe_column(b, flavor));
         if one != two {
             return Some(format!("column {one} is {two}"));
         }
@@ -18,23 +18,23 @@ pub fn difference(ours: &TableModel, shown: &TableModel, flavor: Flavor) -> Opti
         if differs(&a.collation, &b.collation) && a.ty.kind.has_charset() {
             return Some(format!("collation of {} {:?} is {:?}", a.name, a.collation, b.collation));
         }
-        let (one, two) = (Value::of(a), Value::of(b));
+        let (one, two) = (DefaultValue::for_column(a), DefaultValue::for_column(b));
         if one != two {
             return Some(format!("default of {} {:?} {one:?} is {:?} {two:?}", a.name, a.default, b.default));
         }
     }
-    let (one, two) = (keys(ours), keys(shown));
+    let (one, two) = (normalised_keys(ours), normalised_keys(shown));
     if one != two {
         return Some(format!("keys {one:?} are {two:?}"));
     }
-    let (one, two) = (foreign(ours), foreign(shown));
+    let (one, two) = (describe_foreign_keys(ours), describe_foreign_keys(shown));
     if one != two {
         return Some(format!("foreign keys {one:?} are {two:?}"));
     }
     (ours.system_versioned != shown.system_versioned).then(|| "system versioning differs".to_owned())
 }
 
-fn column(c: &Column, flavor: Flavor) -> String {
+fn describe_column(c: &Column, flavor: Flavor) -> String {
     use TypeKind::*;
     let mut kind = c.ty.kind;
     let mut charset = c.charset.clone().filter(|_| kind.has_charset());
@@ -65,12 +65,12 @@ fn column(c: &Column, flavor: Flavor) -> String {
     )
 }
 
-fn keys(model: &TableModel) -> Vec<Key> {
+fn normalised_keys(model: &TableModel) -> Vec<Key> {
     let mut keys = model.keys.clone();
     keys.sort_by_key(|k| k.name.to_lowercase());
     for key in &mut keys {
         key.name = key.name.to_lowercase();
-        key.generated = false;
+        key.implicit = false;
         for part in &mut key.parts {
             part.column = part.column.as_ref().map(|c| c.to_lowercase());
         }
@@ -78,7 +78,7 @@ fn keys(model: &TableModel) -> Vec<Key> {
     keys
 }
 
-fn foreign(model: &TableModel) -> Vec<String> {
+fn describe_foreign_keys(model: &TableModel) -> Vec<String> {
     let mut all: Vec<String> = model
         .foreign_keys
         .iter()
@@ -93,7 +93,7 @@ fn foreign(model: &TableModel) -> Vec<String> {
 
 /// A default, as far as it can be compared as text.
 #[derive(Debug)]
-enum Value {
+enum DefaultValue {
     None,
     Text(String),
     Number(f64),
@@ -101,48 +101,49 @@ enum Value {
     Other,
 }
 
-impl PartialEq for Value {
+impl PartialEq for DefaultValue {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            (Value::None, Value::None) => true,
-            (Value::None, _) | (_, Value::None) => false,
-            (Value::Other, _) | (_, Value::Other) => true,
-            (Value::Text(a), Value::Text(b)) => a == b,
-            (Value::Number(a), Value::Number(b)) => a == b,
-            (Value::Text(a), Value::Number(b)) | (Value::Number(b), Value::Text(a)) => a.parse() == Ok(*b),
+            (DefaultValue::None, DefaultValue::None) => true,
+            (DefaultValue::None, _) | (_, DefaultValue::None) => false,
+            (DefaultValue::Other, _) | (_, DefaultValue::Other) => true,
+            (DefaultValue::Text(a), DefaultValue::Text(b)) => a == b,
+            (DefaultValue::Number(a), DefaultValue::Number(b)) => a == b,
+            (DefaultValue::Text(a), DefaultValue::Number(b))
+            | (DefaultValue::Number(b), DefaultValue::Text(a)) => a.parse() == Ok(*b),
         }
     }
 }
 
-impl Value {
-    fn of(column: &Column) -> Self {
-        let Some(text) = &column.default else { return Value::None };
-        let Ok(tokens) = tokenize(text, SqlMode::default()) else { return Value::Other };
-        let [.., last] = tokens.as_slice() else { return Value::Other };
+impl DefaultValue {
+    fn for_column(column: &Column) -> Self {
+        let Some(text) = &column.default else { return DefaultValue::None };
+        let Ok(tokens) = tokenize(text, SqlMode::default()) else { return DefaultValue::Other };
+        let [.., last] = tokens.as_slice() else { return DefaultValue::Other };
         let numeric = column.ty.kind.is_integer()
             || column.ty.kind.is_float()
             || matches!(column.ty.kind, TypeKind::Decimal | TypeKind::Year);
         match (tokens.len(), last.kind) {
-            (1, TokenKind::Word) if last.is_word("NULL") => Value::None,
-            (1, TokenKind::Word) if last.is_word("TRUE") => Value::Number(1.0),
-            (1, TokenKind::Word) if last.is_word("FALSE") => Value::Number(0.0),
-            (2, TokenKind::Str { .. }) if tokens[0].kind != TokenKind::Introducer => Value::Other,
+            (1, TokenKind::Word) if last.is_word("NULL") => DefaultValue::None,
+            (1, TokenKind::Word) if last.is_word("TRUE") => DefaultValue::Number(1.0),
+            (1, TokenKind::Word) if last.is_word("FALSE") => DefaultValue::Number(0.0),
+            (2, TokenKind::Str { .. }) if tokens[0].kind != TokenKind::Introducer => DefaultValue::Other,
             (1 | 2, TokenKind::Str { .. }) => {
                 let value = last.string_value().unwrap_or_default().into_owned();
                 match value.parse() {
-                    Ok(number) if numeric => Value::Number(number),
+                    Ok(number) if numeric => DefaultValue::Number(number),
                     // The server pads a BINARY default with zero bytes.
                     _ if column.ty.kind == TypeKind::Binary => {
-                        Value::Text(value.trim_end_matches('\0').to_owned())
+                        DefaultValue::Text(value.trim_end_matches('\0').to_owned())
                     }
-                    _ => Value::Text(value),
+                    _ => DefaultValue::Text(value),
                 }
             }
-            (1, TokenKind::Number) => last.text.parse().map_or(Value::Other, Value::Number),
+            (1, TokenKind::Number) => last.text.parse().map_or(DefaultValue::Other, DefaultValue::Number),
             (2, TokenKind::Number) if tokens[0].is_punct('-') => {
-                last.text.parse::<f64>().map_or(Value::Other, |n| Value::Number(-n))
+                last.text.parse::<f64>().map_or(DefaultValue::Other, |n| DefaultValue::Number(-n))
             }
-            _ => Value::Other,
+            _ => DefaultValue::Other,
         }
     }
 }

@@ -60,7 +60,7 @@ pub const PATTERNS: &[&str] = &[
 ];
 const SMALL: &[&str] = &["0", "1", "-1", "127", "-128", "NULL"];
 const DATES: &[&str] = &["'2024-02-29'", "'1999-12-31'", "'9999-12-31'", "'1000-01-01'", "NULL"];
-const MOMENTS: &[&str] =
+const DATETIMES: &[&str] =
     &["'2024-02-29 00:00:00'", "'2024-02-29 23:59:59'", "'1999-12-31'", "'2024-02-29'", "NULL"];
 
 pub const COLUMNS: &[Column] = &[
@@ -149,7 +149,7 @@ pub const COLUMNS: &[Column] = &[
         &["'a'", "'A'", "'b'", "'zed'", "'e'", "'none'", "''", "NULL"],
     ),
     column("da", "DATE", DATES, DATES),
-    column("dt", "DATETIME", MOMENTS, MOMENTS),
+    column("dt", "DATETIME", DATETIMES, DATETIMES),
     column(
         "d3",
         "DATETIME(3)",
@@ -173,7 +173,7 @@ pub const COLUMNS: &[Column] = &[
 ];
 
 /// Expressions with several columns or logical operators.
-pub const MORE: &[&str] = &[
+pub const COMPOUND_CONDITIONS: &[&str] = &[
     "i = 1 AND u = 1",
     "i = 1 OR u = 1",
     "i XOR u",

@@ -24,9 +24,9 @@ const TEXTS: [&str; 9] = ["'a'", "'A'", "''", "'a '", "'ab'", "'1'", "'b'", "'a-
 const OPERATORS: [&str; 7] = ["=", "<>", "<", "<=", ">", ">=", "<=>"];
 
 /// A generator of random expressions with a fixed seed.
-pub struct Draw(u64);
+pub struct ExpressionGenerator(u64);
 
-impl Draw {
+impl ExpressionGenerator {
     pub fn new() -> Self {
         Self(20_251_126)
     }
@@ -36,14 +36,16 @@ impl Draw {
         (self.0 >> 33) as usize % n
     }
 
-    fn of(&mut self, list: &[&'static str]) -> &'static str {
+    fn choose(&mut self, list: &[&'static str]) -> &'static str {
         list[self.below(list.len())]
     }
 
     pub fn condition(&mut self, depth: usize) -> String {
         match self.below(if depth == 0 { 4 } else { 6 }) {
-            0 | 1 => format!("{} {} {}", self.number(depth), self.of(&OPERATORS), self.number(depth.min(1))),
-            2 => format!("{} {} {}", self.string(depth), self.of(&OPERATORS), self.of(&TEXTS)),
+            0 | 1 => {
+                format!("{} {} {}", self.number(depth), self.choose(&OPERATORS), self.number(depth.min(1)))
+            }
+            2 => format!("{} {} {}", self.string(depth), self.choose(&OPERATORS), self.choose(&TEXTS)),
             3 => format!("{} IN ({}, {})", self.call(depth), self.below(5), self.below(130)),
             4 => format!("({} AND {})", self.condition(depth - 1), self.condition(depth - 1)),
             _ => format!("({} OR {})", self.condition(depth - 1), self.condition(depth - 1)),
@@ -52,9 +54,9 @@ impl Draw {
 
     fn number(&mut self, depth: usize) -> String {
         match self.below(if depth == 0 { 1 } else { 3 }) {
-            0 => self.of(&NUMBERS).to_owned(),
+            0 => self.choose(&NUMBERS).to_owned(),
             1 => {
-                let operator = self.of(&["+", "-", "*", "DIV", "%", "MOD"]);
+                let operator = self.choose(&["+", "-", "*", "DIV", "%", "MOD"]);
                 format!("({} {operator} {})", self.number(depth - 1), self.number(depth - 1))
             }
             _ => self.call(depth),
@@ -82,7 +84,7 @@ impl Draw {
     }
 
     fn string(&mut self, depth: usize) -> String {
-        let of = if depth == 0 { self.of(&STRINGS).to_owned() } else { self.string(depth - 1) };
+        let of = if depth == 0 { self.choose(&STRINGS).to_owned() } else { self.string(depth - 1) };
         match self.below(9) {
             0 => format!("LOWER({of})"),
             1 => format!("UPPER({of})"),
@@ -92,7 +94,7 @@ impl Draw {
             5 => format!("RIGHT({of}, {})", self.below(4)),
             6 => format!("SUBSTRING({of}, {})", self.below(7) as i64 - 3),
             7 => format!("SUBSTRING({of}, {}, {})", self.below(7) as i64 - 3, self.below(4)),
-            _ => format!("CONCAT({of}, {})", self.of(&TEXTS)),
+            _ => format!("CONCAT({of}, {})", self.choose(&TEXTS)),
         }
     }
 }

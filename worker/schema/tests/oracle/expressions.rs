@@ -7,19 +7,19 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Row, Value as Sql};
 
 use super::expression_computed::COMPUTED;
-use super::expression_corpus::{COLUMNS, MORE, PATTERNS};
-use super::expression_draw::Draw;
+use super::expression_corpus::{COLUMNS, COMPOUND_CONDITIONS, PATTERNS};
+use super::expression_draw::ExpressionGenerator;
 
 const OPERATORS: [&str; 8] = ["=", "<>", "!=", "<", "<=", ">", ">=", "<=>"];
 /// The maximum number of evaluations per 1000 that may fail as uncertain.
-const MOST_UNDECIDED: usize = 140;
+const MAX_UNDECIDED_PER_THOUSAND: usize = 140;
 /// The number of random expressions. Unsupported expressions are not compared.
-const DRAWN: usize = 4000;
+const RANDOM_EXPRESSIONS: usize = 4000;
 /// The minimum number of random expressions that must be supported.
-const LEAST_TAKEN: usize = 1000;
+const MIN_SUPPORTED: usize = 1000;
 
-fn all() -> Vec<String> {
-    let mut all: Vec<String> = MORE.iter().map(|e| (*e).to_owned()).collect();
+fn corpus_expressions() -> Vec<String> {
+    let mut all: Vec<String> = COMPOUND_CONDITIONS.iter().map(|e| (*e).to_owned()).collect();
     for column in COLUMNS {
         let name = column.name;
         for (n, literal) in column.literals.iter().enumerate() {
@@ -55,7 +55,7 @@ fn all() -> Vec<String> {
     all
 }
 
-fn names(text: &str, flavor: Flavor) -> String {
+fn substitute_collations(text: &str, flavor: Flavor) -> String {
     let [ci, nopad, cs] = match flavor {
         Flavor::MySql => ["utf8mb4_0900_ai_ci", "utf8mb4_0900_bin", "utf8mb4_0900_as_cs"],
         Flavor::MariaDb => ["utf8mb4_uca1400_ai_ci", "utf8mb4_nopad_bin", "utf8mb4_uca1400_as_cs"],
@@ -64,7 +64,7 @@ fn names(text: &str, flavor: Flavor) -> String {
 }
 
 /// Converts a query result to the value that the binlog decoder would return.
-fn logged<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Value<'a>> {
+fn to_binlog_value<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Value<'a>> {
     use dm_schema::TypeKind::*;
     let fsp = column.ty.length.unwrap_or(0) as u8;
     Ok(match (column.ty.kind, value) {
@@ -108,12 +108,12 @@ async fn expression_results_match_the_servers() -> Result<()> {
         Database::start(Flavor::MariaDb, options)
     )?;
     for database in [&mysql, &mariadb] {
-        compared(database).await?;
+        compare_with_server(database).await?;
     }
     Ok(())
 }
 
-async fn compared(database: &Database) -> Result<()> {
+async fn compare_with_server(database: &Database) -> Result<()> {
     let flavor = database.flavor();
     let mut conn = database.conn().await?;
     conn.query_drop("SET NAMES utf8mb4").await?;
@@ -124,8 +124,10 @@ async fn compared(database: &Database) -> Result<()> {
     anyhow::ensure!(flavor == Flavor::MySql || uca1400 > Some(0), "a MariaDB without uca1400");
     conn.query_drop("CREATE DATABASE expressions").await?;
     conn.query_drop("USE expressions").await?;
-    let columns: Vec<String> =
-        COLUMNS.iter().map(|c| format!("{} {}", c.name, names(c.definition, flavor))).collect();
+    let columns: Vec<String> = COLUMNS
+        .iter()
+        .map(|c| format!("{} {}", c.name, substitute_collations(c.definition, flavor)))
+        .collect();
     conn.query_drop(format!("CREATE TABLE t (id INT PRIMARY KEY, {})", columns.join(", "))).await?;
     let rows = COLUMNS.iter().map(|c| c.values.len()).max().unwrap_or(0);
     for row in 0..rows {
@@ -152,11 +154,11 @@ async fn compared(database: &Database) -> Result<()> {
         .collect();
     let stored: Vec<Row> = conn.exec(format!("SELECT {} FROM t ORDER BY id", list.join(", ")), ()).await?;
     let (mut answers, mut undecided, mut wrong) = (0, 0, Vec::new());
-    let mut expressions = all();
+    let mut expressions = corpus_expressions();
     expressions.extend(COMPUTED.iter().map(|e| (*e).to_owned()));
     let fixed_count = expressions.len();
-    let mut draw = Draw::new();
-    expressions.extend((0..DRAWN).map(|n| draw.condition(n % 3)));
+    let mut draw = ExpressionGenerator::new();
+    expressions.extend((0..RANDOM_EXPRESSIONS).map(|n| draw.condition(n % 3)));
     let (mut supported, mut errors, mut decided) = (0, 0, 0);
     for (number, text) in expressions.iter().enumerate() {
         let bound =
@@ -202,10 +204,10 @@ async fn compared(database: &Database) -> Result<()> {
                 .columns
                 .iter()
                 .enumerate()
-                .map(|(n, c)| logged(c, row.as_ref(n).context("no value")?).map(Some))
+                .map(|(n, c)| to_binlog_value(c, row.as_ref(n).context("no value")?).map(Some))
                 .collect::<Result<_>>()?;
             answers += 1;
-            match (bound.value(&values), theirs) {
+            match (bound.evaluate(&values), theirs) {
                 (Err(_), Err(_)) => errors += 1,
                 (Err(_), Ok(_)) => undecided += 1,
                 // If one operand determines the result, an overflow in the other is ignored.
@@ -220,15 +222,15 @@ async fn compared(database: &Database) -> Result<()> {
     }
     conn.disconnect().await?;
     println!(
-        "{flavor:?}: {} expressions, {supported} of {DRAWN} random ones supported, {answers} answers, {undecided} undecided, {errors} \
+        "{flavor:?}: {} expressions, {supported} of {RANDOM_EXPRESSIONS} random ones supported, {answers} answers, {undecided} undecided, {errors} \
          errors on both sides, {decided} of the server only",
         fixed_count + supported
     );
     wrong.dedup();
     assert!(wrong.is_empty(), "{flavor:?}: {} wrong:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(supported >= LEAST_TAKEN && errors > 0, "{supported} taken, {errors} errors");
+    assert!(supported >= MIN_SUPPORTED && errors > 0, "{supported} taken, {errors} errors");
     assert!(
-        expressions.len() > 900 && undecided * 1000 <= answers * MOST_UNDECIDED,
+        expressions.len() > 900 && undecided * 1000 <= answers * MAX_UNDECIDED_PER_THOUSAND,
         "{undecided} of {answers}"
     );
     Ok(())

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use dm_schema::ddl::{DdlKind, DdlStatement, Sequences, parse, quote_names, references};
-use dm_schema::{Key, SqlMode, TableDefaults, TableModel, TableName, shown};
+use dm_schema::ddl::{DdlKind, DdlStatement, SequenceUse, parse, quote_names, references_clauses};
+use dm_schema::{Key, SqlMode, TableDefaults, TableModel, TableName, repair_show_create};
 use dm_tests::{Database, DatabaseOptions, Flavor, Server};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
@@ -37,7 +37,7 @@ const SCHEMAS: [&str; 5] = ["d", "x", "o", "y", "nope"];
 async fn mysql_80_agrees_with_us() -> Result<()> {
     let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
     let mysql = Database::start(Server::MySql80, options).await?;
-    let Outcome { accepted, wrong } = run(&mysql, &Arc::new(corpus())).await?;
+    let Outcome { accepted, wrong } = run_corpus(&mysql, &Arc::new(corpus())).await?;
     assert!(accepted.len() >= 300, "the server accepted only {} statements", accepted.len());
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
     Ok(())
@@ -53,7 +53,7 @@ async fn mysql_97_and_mariadb_agree_with_us() -> Result<()> {
     )?;
     let cases = Arc::new(corpus());
     assert!(cases.len() >= 400, "{}", cases.len());
-    let (one, two) = tokio::try_join!(run(&mysql, &cases), run(&mariadb, &cases))?;
+    let (one, two) = tokio::try_join!(run_corpus(&mysql, &cases), run_corpus(&mariadb, &cases))?;
     let mut wrong = one.wrong;
     wrong.extend(two.wrong);
     for (index, case) in cases.iter().enumerate().filter(|(_, c)| c.demanded) {
@@ -72,11 +72,11 @@ struct Outcome {
     wrong: Vec<String>,
 }
 
-async fn run(database: &Database, cases: &Arc<Vec<Case>>) -> Result<Outcome> {
+async fn run_corpus(database: &Database, cases: &Arc<Vec<Case>>) -> Result<Outcome> {
     let mut workers = Vec::new();
     for number in 0..CONNECTIONS {
         let mut judge =
-            Judge { conn: database.conn().await?, flavor: database.flavor(), server: database.server() };
+            DdlOracle { conn: database.conn().await?, flavor: database.flavor(), server: database.server() };
         let cases = cases.clone();
         workers.push(tokio::spawn(async move {
             let mut outcome = Outcome::default();
@@ -84,7 +84,7 @@ async fn run(database: &Database, cases: &Arc<Vec<Case>>) -> Result<Outcome> {
                 if (if names_schemas(case) { 0 } else { index % CONNECTIONS }) != number {
                     continue;
                 }
-                match judge.case(index, case).await {
+                match judge.verify_case(index, case).await {
                     Ok(true) => drop(outcome.accepted.insert(index)),
                     Ok(false) => {}
                     Err(error) => {
@@ -114,25 +114,25 @@ fn names_schemas(case: &Case) -> bool {
 }
 
 /// Returns the name under which the rewritten copy of a statement runs.
-fn moved(name: &TableName) -> TableName {
+fn moved_name(name: &TableName) -> TableName {
     let add = |part: &str| if part.is_empty() { String::new() } else { format!("{part}_moved") };
     TableName::new(add(&name.schema), add(&name.table))
 }
 
-fn back(name: &TableName) -> TableName {
+fn original_name(name: &TableName) -> TableName {
     let cut = |part: &str| part.strip_suffix("_moved").unwrap_or(part).to_owned();
     TableName::new(cut(&name.schema), cut(&name.table))
 }
 
-struct Judge {
+struct DdlOracle {
     conn: Conn,
     flavor: Flavor,
     server: Server,
 }
 
-impl Judge {
+impl DdlOracle {
     /// Runs and verifies one corpus case. Returns whether the server accepted the statement.
-    async fn case(&mut self, index: usize, case: &Case) -> Result<bool> {
+    async fn verify_case(&mut self, index: usize, case: &Case) -> Result<bool> {
         // A private database needs no clean-up before the next case.
         let shared = names_schemas(case);
         let schema = if shared { "d".to_owned() } else { format!("c{index}") };
@@ -142,28 +142,28 @@ impl Judge {
         if !parsed.as_ref().map_or(true, |all| all.iter().all(|s| s.kind.is_ddl() && !s.rows_follow)) {
             return Ok(false);
         }
-        self.drop("SET sql_mode = 'NO_ENGINE_SUBSTITUTION'").await?;
+        self.execute("SET sql_mode = 'NO_ENGINE_SUBSTITUTION'").await?;
         for name in if shared { &SCHEMAS[..] } else { &[] } {
-            self.drop(&format!("DROP DATABASE IF EXISTS {name}")).await?;
-            self.drop(&format!("DROP DATABASE IF EXISTS {name}_moved")).await?;
+            self.execute(&format!("DROP DATABASE IF EXISTS {name}")).await?;
+            self.execute(&format!("DROP DATABASE IF EXISTS {name}_moved")).await?;
         }
         let own = [schema.as_str()];
         for name in if shared { &["d", "x", "o"][..] } else { &own } {
-            self.drop(&format!("CREATE DATABASE {name}")).await?;
-            self.drop(&format!("CREATE DATABASE {name}_moved")).await?;
+            self.execute(&format!("CREATE DATABASE {name}")).await?;
+            self.execute(&format!("CREATE DATABASE {name}_moved")).await?;
         }
-        self.drop(&format!("USE {schema}")).await?;
+        self.execute(&format!("USE {schema}")).await?;
         for sql in &case.setup {
-            if let Err(error) = self.drop(sql).await {
+            if let Err(error) = self.execute(sql).await {
                 // The setup uses syntax of the other server family, which tests this case.
                 return if case.demanded { Ok(false) } else { Err(error) };
             }
             for statement in parse(sql, SqlMode::default(), &schema)? {
-                self.drop(&statement.rewrite(moved)).await?;
+                self.execute(&statement.rewrite(moved_name)).await?;
             }
         }
         let before = match parsed.as_deref() {
-            Ok([statement]) => self.shown(statement.subject()).await?,
+            Ok([statement]) => self.show_create(statement.subject()).await?,
             _ => None,
         };
         let mode = format!(
@@ -171,26 +171,26 @@ impl Judge {
             if case.mode.ansi_quotes() { ",ANSI_QUOTES" } else { "" },
             if case.mode.no_backslash_escapes() { ",NO_BACKSLASH_ESCAPES" } else { "" }
         );
-        self.drop(&mode).await?;
-        let accepted = self.drop(&case.sql).await.is_ok();
-        self.drop("SET sql_mode = 'NO_ENGINE_SUBSTITUTION'").await?;
+        self.execute(&mode).await?;
+        let accepted = self.execute(&case.sql).await.is_ok();
+        self.execute("SET sql_mode = 'NO_ENGINE_SUBSTITUTION'").await?;
         if !accepted {
             return Ok(false);
         }
         let statements = parsed.context("the server accepts the statement, but the parser rejects it")?;
         for statement in &statements {
-            let sql = quote_names(&statement.rewrite(moved)).into_owned();
-            self.drop(&sql)
+            let sql = quote_names(&statement.rewrite(moved_name)).into_owned();
+            self.execute(&sql)
                 .await
                 .with_context(|| format!("the server rejects the rewritten statement: {sql}"))?;
         }
         for name in statements.iter().flat_map(|s| &s.tables) {
-            self.same(name).await?;
+            self.verify_renamed_copy(name).await?;
         }
         if let [statement] = statements.as_slice()
-            && statement.sequences != Sequences::Subject
+            && statement.sequences != SequenceUse::Subject
         {
-            self.model(&self.as_executed(statement), before, case).await?;
+            self.verify_model(&self.as_executed(statement), before, case).await?;
         }
         Ok(true)
     }
@@ -200,14 +200,16 @@ impl Judge {
     fn as_executed(&self, statement: &DdlStatement) -> DdlStatement {
         let mut executed = statement.clone();
         if self.server == Server::MySql80 {
-            for clause in references(statement.canonical()).iter().rev().filter(|clause| clause.of_column) {
-                executed.cut(clause.start..clause.end);
+            for clause in
+                references_clauses(statement.canonical()).iter().rev().filter(|clause| clause.is_inline)
+            {
+                executed.remove_text(clause.start..clause.end);
             }
         }
         executed
     }
 
-    async fn drop(&mut self, sql: &str) -> Result<()> {
+    async fn execute(&mut self, sql: &str) -> Result<()> {
         let mut result = self.conn.query_drop(sql).await;
         // NOWAIT occasionally conflicts with the server's background threads.
         for _ in 0..50 {
@@ -222,7 +224,7 @@ impl Judge {
     }
 
     /// Returns the SHOW CREATE output of a table or database, or `None` if it does not exist.
-    async fn shown(&mut self, name: Option<&TableName>) -> Result<Option<String>> {
+    async fn show_create(&mut self, name: Option<&TableName>) -> Result<Option<String>> {
         let Some(name) = name else { return Ok(None) };
         let what = if name.is_schema() { "DATABASE" } else { "TABLE" };
         match self.conn.query_first::<Row, _>(format!("SHOW CREATE {what} {name}")).await {
@@ -234,36 +236,47 @@ impl Judge {
     }
 
     /// Verifies that an object and its renamed copy differ only in their names.
-    async fn same(&mut self, name: &TableName) -> Result<()> {
-        let stayed = self.shown(Some(name)).await?;
-        let moved_one = self.shown(Some(&moved(name))).await?;
+    async fn verify_renamed_copy(&mut self, name: &TableName) -> Result<()> {
+        let stayed = self.show_create(Some(name)).await?;
+        let moved_one = self.show_create(Some(&moved_name(name))).await?;
         let plain = |sql: Option<String>, schema: &str| -> Result<Option<String>> {
             let Some(sql) = sql else { return Ok(None) };
             let all = parse(&sql, SqlMode::default(), schema)?;
             // The server derives these constraint names from the table name.
-            let text = all[0].rewrite(back).replace("_moved_ibfk_", "_ibfk_").replace("_moved_chk_", "_chk_");
+            let text = all[0]
+                .rewrite(original_name)
+                .replace("_moved_ibfk_", "_ibfk_")
+                .replace("_moved_chk_", "_chk_");
             Ok(Some(text))
         };
-        let (one, two) = (plain(stayed, &name.schema)?, plain(moved_one, &moved(name).schema)?);
+        let (one, two) = (plain(stayed, &name.schema)?, plain(moved_one, &moved_name(name).schema)?);
         anyhow::ensure!(one == two, "under another name it became\n{two:?}\nnot\n{one:?}");
         Ok(())
     }
 
     /// Verifies that the model after the statement matches the server's definition. The model starts once
     /// from the earlier SHOW CREATE TABLE and once from the setup statements.
-    async fn model(&mut self, statement: &DdlStatement, before: Option<String>, case: &Case) -> Result<()> {
+    async fn verify_model(
+        &mut self,
+        statement: &DdlStatement,
+        before: Option<String>,
+        case: &Case,
+    ) -> Result<()> {
         let subject = statement.subject().context("no subject")?;
         let row: Option<(String, String)> =
             self.conn.query_first("SELECT @@character_set_database, @@collation_database").await?;
         let (charset, collation) = row.context("no answer")?;
         let defaults = TableDefaults { charset: Some(charset), collation: Some(collation) };
-        let mode = SqlMode::default().read_by(self.flavor == Flavor::MariaDb);
+        let mode = SqlMode::default().with_mariadb(self.flavor == Flavor::MariaDb);
         let models = match (statement.kind, before) {
-            (DdlKind::CreateTable, None) => vec![self.read(statement.canonical(), subject, &defaults)?],
+            (DdlKind::CreateTable, None) => {
+                vec![self.parse_model(statement.canonical(), subject, &defaults)?]
+            }
             (DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex, Some(before)) => {
-                let before = self.read(&shown(&before), subject, &TableDefaults::default())?;
+                let before =
+                    self.parse_model(&repair_show_create(&before), subject, &TableDefaults::default())?;
                 let mut models = vec![before];
-                models.extend(self.followed(subject, case, &defaults)?);
+                models.extend(self.model_from_setup(subject, case, &defaults)?);
                 for model in &mut models {
                     model
                         .apply_alter(statement.canonical(), mode)
@@ -274,10 +287,11 @@ impl Judge {
             _ => return Ok(()),
         };
         let name = models.first().context("no model")?.name.clone();
-        let after = self.shown(Some(&name)).await?.context("the table does not exist after the statement")?;
-        let shown = self.read(&shown(&after), &name, &TableDefaults::default())?;
+        let after =
+            self.show_create(Some(&name)).await?.context("the table does not exist after the statement")?;
+        let shown = self.parse_model(&repair_show_create(&after), &name, &TableDefaults::default())?;
         for (followed, mut ours) in models.into_iter().enumerate() {
-            self.printed(&ours)?;
+            self.verify_round_trip(&ours)?;
             let mut shown = shown.clone();
             if followed == 0 && statement.kind != DdlKind::CreateTable {
                 // SHOW CREATE TABLE does not reveal which indexes the server created for foreign keys and may
@@ -290,13 +304,13 @@ impl Judge {
                 anyhow::bail!("{what}\n    {after}");
             }
         }
-        self.printed(&shown)
+        self.verify_round_trip(&shown)
     }
 
     /// Verifies that a model is unchanged after it is printed and parsed again.
-    fn printed(&self, model: &TableModel) -> Result<()> {
+    fn verify_round_trip(&self, model: &TableModel) -> Result<()> {
         let text = model.to_create();
-        let again = self.read(&text, &model.name, &TableDefaults::default())?;
+        let again = self.parse_model(&text, &model.name, &TableDefaults::default())?;
         if let Some(what) = difference(model, &again, self.flavor) {
             anyhow::bail!("{what}\n    {text}");
         }
@@ -304,27 +318,27 @@ impl Judge {
         Ok(())
     }
 
-    fn read(&self, sql: &str, name: &TableName, defaults: &TableDefaults) -> Result<TableModel> {
-        let mode = SqlMode::default().read_by(self.flavor == Flavor::MariaDb);
+    fn parse_model(&self, sql: &str, name: &TableName, defaults: &TableDefaults) -> Result<TableModel> {
+        let mode = SqlMode::default().with_mariadb(self.flavor == Flavor::MariaDb);
         TableModel::parse_create(sql, mode, &name.schema, defaults).with_context(|| sql.to_owned())
     }
 
     /// Builds a table's model from the setup statements. Returns `None` if they use more than CREATE TABLE,
     /// ALTER TABLE and index DDL on it.
-    fn followed(
+    fn model_from_setup(
         &self,
         name: &TableName,
         case: &Case,
         defaults: &TableDefaults,
     ) -> Result<Option<TableModel>> {
-        let mode = SqlMode::default().read_by(self.flavor == Flavor::MariaDb);
+        let mode = SqlMode::default().with_mariadb(self.flavor == Flavor::MariaDb);
         let mut model: Option<TableModel> = None;
         for sql in &case.setup {
             for statement in parse(sql, mode, &name.schema)? {
                 match (statement.kind, &mut model) {
                     _ if statement.subject() != Some(name) => {}
                     (DdlKind::CreateTable, _) => {
-                        model = Some(self.read(statement.canonical(), name, defaults)?);
+                        model = Some(self.parse_model(statement.canonical(), name, defaults)?);
                     }
                     (DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex, Some(model)) => {
                         model.apply_alter(statement.canonical(), mode).with_context(|| sql.clone())?;

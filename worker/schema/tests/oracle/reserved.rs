@@ -47,7 +47,7 @@ fn with_words(sql: &str, mode: SqlMode, words: &[&str]) -> Option<String> {
 }
 
 /// Runs the setup and the statements in a new database. The inner result holds the server's first error.
-async fn takes(
+async fn try_statements(
     conn: &mut Conn,
     schema: &str,
     setup: &[String],
@@ -63,13 +63,18 @@ async fn takes(
     Ok(Ok(()))
 }
 
-fn written(sql: &str, mode: SqlMode, schema: &str) -> Result<Vec<String>> {
+fn quoted_statements(sql: &str, mode: SqlMode, schema: &str) -> Result<Vec<String>> {
     Ok(parse(sql, mode, schema)?.iter().map(|s| quote_names(s.canonical()).into_owned()).collect())
 }
 
 /// Checks that the target accepts the corpus statements that the source accepts with `words` as identifiers.
 /// Returns how many were checked.
-async fn follow(source: &mut Conn, target: &mut Conn, cases: &[Case], words: &[&str]) -> Result<usize> {
+async fn replicate_corpus(
+    source: &mut Conn,
+    target: &mut Conn,
+    cases: &[Case],
+    words: &[&str],
+) -> Result<usize> {
     let (mut followed, mut wrong) = (0, Vec::new());
     for (number, case) in cases.iter().enumerate() {
         let named = case.names.iter().flatten().all(|n| n.starts_with("d."));
@@ -83,19 +88,21 @@ async fn follow(source: &mut Conn, target: &mut Conn, cases: &[Case], words: &[&
         let schema = format!("{}_{number}", words[0]);
         let Ok(statements) = parse(&sql, case.mode, &schema) else { continue };
         if !statements.iter().all(|s| s.kind.is_ddl() && !s.rows_follow)
-            || takes(source, &schema, &setup, std::slice::from_ref(&sql)).await?.is_err()
+            || try_statements(source, &schema, &setup, std::slice::from_ref(&sql)).await?.is_err()
         {
             continue;
         }
         let mut prepared = Vec::new();
         for text in &setup {
-            prepared.extend(written(text, SqlMode::default(), &schema)?);
+            prepared.extend(quoted_statements(text, SqlMode::default(), &schema)?);
         }
-        let error = takes(target, &schema, &prepared, &written(&sql, case.mode, &schema)?).await?.err();
+        let error = try_statements(target, &schema, &prepared, &quoted_statements(&sql, case.mode, &schema)?)
+            .await?
+            .err();
         // Ignore statements that the target also rejects with ordinary names.
         let plain = format!("plain_{schema}");
         if let Some(error) = error
-            && takes(target, &plain, &case.setup, std::slice::from_ref(&case.sql)).await?.is_ok()
+            && try_statements(target, &plain, &case.setup, std::slice::from_ref(&case.sql)).await?.is_ok()
         {
             wrong.push(format!("{}: {error}", case.place));
         }
@@ -114,9 +121,10 @@ async fn words_that_only_the_target_reserves_are_names() -> Result<()> {
     )?;
     let cases = corpus();
     let (mut one, mut two) = (mariadb.conn().await?, mysql.conn().await?);
-    let to_mysql = follow(&mut one, &mut two, &cases, &BY_MYSQL).await.context("from MariaDB to MySQL")?;
+    let to_mysql =
+        replicate_corpus(&mut one, &mut two, &cases, &BY_MYSQL).await.context("from MariaDB to MySQL")?;
     let to_mariadb =
-        follow(&mut two, &mut one, &cases, &BY_MARIADB).await.context("from MySQL to MariaDB")?;
+        replicate_corpus(&mut two, &mut one, &cases, &BY_MARIADB).await.context("from MySQL to MariaDB")?;
     assert!(to_mysql > 120 && to_mariadb > 100, "{to_mysql} {to_mariadb}");
     Ok(())
 }

@@ -12,7 +12,7 @@ async fn every_character_is_converted_as_the_servers_do() -> Result<()> {
         let mut conn = server.conn().await?;
         let list = "SELECT CHARACTER_SET_NAME, MAXLEN FROM information_schema.CHARACTER_SETS WHERE CHARACTER_SET_NAME <> 'binary'";
         for (charset, longest) in conn.query::<(String, u8), _>(list).await? {
-            let transcoder = Transcoder::of(&charset);
+            let transcoder = Transcoder::for_charset(&charset);
             let codes = match transcoder {
                 Transcoder::Unknown | Transcoder::Utf8 => continue,
                 Transcoder::AsciiOnly => "SELECT CHAR(n) c FROM bytes WHERE n < 128",

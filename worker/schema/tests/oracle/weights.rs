@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write as _;
 
 /// Hexadecimal digits of one weight in collations of Unicode.
-const UNIT: usize = 4;
+const UNICODE_WEIGHT_DIGITS: usize = 4;
 
 /// Weights in hexadecimal by character.
 pub type Weights = BTreeMap<u32, String>;
@@ -14,11 +14,11 @@ pub fn charset(collation: &str) -> &str {
 }
 
 /// Returns the number of hexadecimal digits per weight, or 0 if every character has a single weight.
-pub fn unit(collation: &str) -> usize {
-    if charset(collation).starts_with("utf8") { UNIT } else { 0 }
+pub fn weight_digits(collation: &str) -> usize {
+    if charset(collation).starts_with("utf8") { UNICODE_WEIGHT_DIGITS } else { 0 }
 }
 
-pub fn units(weight: &str, unit: usize) -> Vec<&str> {
+pub fn split_weights(weight: &str, unit: usize) -> Vec<&str> {
     match unit {
         0 => vec![weight],
         _ => (0..weight.len()).step_by(unit).map(|at| &weight[at..weight.len().min(at + unit)]).collect(),
@@ -30,15 +30,15 @@ pub fn is_ideograph(n: u32) -> bool {
 }
 
 /// The folded forms of known weight sequences.
-pub struct Kept<'w> {
+pub struct WeightFolds<'w> {
     pub unit: usize,
     pub known: HashMap<Vec<&'w str>, String>,
 }
 
-impl<'w> Kept<'w> {
+impl<'w> WeightFolds<'w> {
     /// Returns the concatenated folded forms of the weights in a weight string.
-    pub fn of(&self, weight: &'w str) -> String {
-        let units = units(weight, self.unit);
+    pub fn fold(&self, weight: &'w str) -> String {
+        let units = split_weights(weight, self.unit);
         let (mut kept, mut at) = (String::new(), 0);
         while at < units.len() {
             let found = [2, 1].into_iter().find_map(|n| Some((n, self.known.get(units.get(at..at + n)?)?)));
@@ -52,14 +52,14 @@ impl<'w> Kept<'w> {
 
 /// Returns the folded form of every character, keeping only the weights of ASCII letters, digits and
 /// ideographs.
-pub fn kept_of(weights: &Weights, unit: usize) -> BTreeMap<u32, String> {
+pub fn fold_characters(weights: &Weights, unit: usize) -> BTreeMap<u32, String> {
     let mut known = HashMap::new();
     for n in (0x30..=0x39).chain(0x61..=0x7a).chain(0x4e00..=0x9fa5) {
         let Some(weight) = weights.get(&n) else { continue };
-        known.insert(units(weight, unit), char::from_u32(n).unwrap().to_string());
+        known.insert(split_weights(weight, unit), char::from_u32(n).unwrap().to_string());
     }
-    let kept = Kept { unit, known };
-    weights.iter().map(|(n, weight)| (*n, kept.of(weight))).collect()
+    let kept = WeightFolds { unit, known };
+    weights.iter().map(|(n, weight)| (*n, kept.fold(weight))).collect()
 }
 
 /// Formats the content of `folds.tsv`.

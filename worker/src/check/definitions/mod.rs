@@ -16,7 +16,7 @@ use dm_proto::{
 };
 use dm_schema::{
     Dialect, SqlMode, TableDefaults, TableModel, TableName,
-    ddl::{self, Sequences},
+    ddl::{self, SequenceUse},
     quote_identifier,
 };
 use dm_target::Profile;
@@ -24,37 +24,37 @@ use mysql_async::Conn;
 use tokio::time::{Instant, timeout_at};
 
 use self::{
-    shapes::{Group, Groups, Route},
+    shapes::{DefinitionGroup, DefinitionGroups, Route},
     trial::Candidate,
 };
-use super::{Items, items::DEADLINE};
+use super::{CheckItems, items::PRE_CHECK_TIMEOUT};
 use crate::{
     catalog::{self, definition_from_result, show_create_table_sql},
-    connection::Ask as _,
+    connection::BatchQuery as _,
     failure::{Failure, from_mysql},
     rules::Rules,
     source::SourceIdentity,
-    translation::{self, unfit},
+    translation::{self, unsupported_table_reason},
 };
 
 const ITEM: &str = "target_definitions";
 /// The part of the pre-check's timeout that is reserved for the last request and for the later checks.
-const RESERVE: Duration = Duration::from_secs(4);
+const TIME_RESERVE: Duration = Duration::from_secs(4);
 /// The reserve for a task with a checkpoint, whose later checks read the binlog.
-const RESERVE_WITH_CHECKPOINT: Duration = Duration::from_secs(12);
+const TIME_RESERVE_WITH_CHECKPOINT: Duration = Duration::from_secs(12);
 /// How long the check waits for the request that was sent last.
-const LAST_REQUEST: Duration = Duration::from_secs(2);
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for definitions that only combine columns, indexes and options that others have shown to work.
-const COMBINATIONS: Duration = Duration::from_secs(3);
+const COMBINATIONS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Definitions that one request reads from the source.
-const READ_BATCH: usize = 200;
+const READ_BATCH_SIZE: usize = 200;
 /// Limits of a message: its entries, and the tables that one entry names.
 const MAX_ENTRIES: usize = 200;
 const MAX_NAMES: usize = 20;
 
 /// What the check has found. Tables have their names on the target.
 #[derive(Debug, Default)]
-struct Report {
+struct TrialReport {
     rejected: Vec<String>,
     /// The clauses that the translation omits, each with the affected tables.
     omitted: BTreeMap<String, Vec<TableName>>,
@@ -63,20 +63,20 @@ struct Report {
     /// The number of those tables for which the check has a result.
     decided: usize,
     /// The error that ended the trial early, if any.
-    obstacle: Option<Failure>,
+    error: Option<Failure>,
 }
 
 /// Checks that the target accepts the definitions of the tables that the load will create.
 ///
 /// If the task `resumes` from a checkpoint, a rejection is only a warning, because a statement in the unread
 /// binlog may still create the table.
-pub async fn check(
+pub async fn check_target_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
     resumes: bool,
     source: &mut Conn,
     target: &mut Conn,
-    items: &mut Items,
+    items: &mut CheckItems,
 ) {
     let is_ignored = [ITEM, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
     // The other modes take their definitions from the binlog or from files. Another item reports a missing
@@ -87,8 +87,8 @@ pub async fn check(
     {
         return;
     }
-    let reserve = if resumes { RESERVE_WITH_CHECKPOINT } else { RESERVE };
-    let time = DEADLINE.saturating_sub(items.elapsed() + reserve);
+    let reserve = if resumes { TIME_RESERVE_WITH_CHECKPOINT } else { TIME_RESERVE };
+    let time = PRE_CHECK_TIMEOUT.saturating_sub(items.elapsed() + reserve);
     if time.is_zero() {
         // Even listing the tables could exceed the deadline, which fails the pre-check.
         let advice = "No action is needed. The load stops at a table that the target rejects.";
@@ -99,21 +99,23 @@ pub async fn check(
         );
     }
     let deadline = Instant::now() + time;
-    let mut report = Report::default();
-    if let Err(failure) = Box::pin(run(subtask, profile, (source, target), deadline, &mut report)).await {
-        report.obstacle = Some(failure);
+    let mut report = TrialReport::default();
+    if let Err(failure) =
+        Box::pin(try_definitions(subtask, profile, (source, target), deadline, &mut report)).await
+    {
+        report.error = Some(failure);
     }
     report.add_to(items, resumes);
 }
 
 /// Creates each distinct definition as a scratch table on the target until `deadline`, and records the
 /// results in `report`.
-async fn run(
+async fn try_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
     (source, target): (&mut Conn, &mut Conn),
     deadline: Instant,
-    report: &mut Report,
+    report: &mut TrialReport,
 ) -> Result<(), Failure> {
     let rules = Rules::new(subtask)?;
     let missing = missing_tables(&rules, profile, source, target).await?;
@@ -121,7 +123,7 @@ async fn run(
     if missing.is_empty() {
         return Ok(());
     }
-    let dialect = translation::between(SourceIdentity::read(source).await?.flavor, profile);
+    let dialect = translation::definition_dialect(SourceIdentity::read(source).await?.flavor, profile);
     // A third of the time is kept for the target.
     let read_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 2 / 3;
     let groups = read_definitions(missing, &dialect, source, read_end, report).await?;
@@ -139,15 +141,17 @@ async fn run(
     if candidates.is_empty() {
         return Ok(());
     }
-    let combinations_end = deadline.min(Instant::now() + COMBINATIONS);
+    let combinations_end = deadline.min(Instant::now() + COMBINATIONS_TIMEOUT);
     let candidates = candidates.into_iter().map(|(sql, is_new_kind)| Candidate {
         sql,
-        until: if is_new_kind { deadline } else { combinations_end },
+        deadline: if is_new_kind { deadline } else { combinations_end },
     });
-    let mut verdicts = trial::start(subtask, profile, candidates.collect());
+    let mut verdicts = trial::start_trial(subtask, profile, candidates.collect());
     let scratch = trial::scratch_table(subtask);
     for group in tried {
-        let Ok(Some(verdict)) = timeout_at(deadline + LAST_REQUEST, verdicts.recv()).await else { break };
+        let Ok(Some(verdict)) = timeout_at(deadline + LAST_REQUEST_TIMEOUT, verdicts.recv()).await else {
+            break;
+        };
         if let (Some(error), Some((_, first))) = (verdict?, group.tables.first()) {
             let message =
                 error.message.replace(&scratch.schema, &first.schema).replace(&scratch.table, &first.table);
@@ -156,7 +160,7 @@ async fn run(
         report.decided += group.tables.len();
     }
     // The trial closes the channel after it has removed a meta schema that it created. The task must not start before.
-    if let Ok(Some(Err(failure))) = timeout_at(deadline + LAST_REQUEST, verdicts.recv()).await {
+    if let Ok(Some(Err(failure))) = timeout_at(deadline + LAST_REQUEST_TIMEOUT, verdicts.recv()).await {
         return Err(failure);
     }
     Ok(())
@@ -177,7 +181,7 @@ async fn missing_tables(
     for name in listed {
         // The user creates the tables to which a route adds columns.
         if let Some(to) = rules.target_of(&name)?
-            && rules.extracted(&name)?.is_empty()
+            && rules.extracted_columns(&name)?.is_empty()
             && seen.insert(to.clone())
         {
             routes.push((name, to));
@@ -198,15 +202,15 @@ async fn read_definitions(
     dialect: &Dialect,
     source: &mut Conn,
     deadline: Instant,
-    report: &mut Report,
-) -> Result<Vec<Group>, Failure> {
-    let (mut groups, mut constraints) = (Groups::default(), HashMap::new());
-    for batch in routes.chunks(READ_BATCH) {
+    report: &mut TrialReport,
+) -> Result<Vec<DefinitionGroup>, Failure> {
+    let (mut groups, mut constraints) = (DefinitionGroups::default(), HashMap::new());
+    for batch in routes.chunks(READ_BATCH_SIZE) {
         if Instant::now() >= deadline {
             break;
         }
         let queries: Vec<String> = batch.iter().map(|(name, _)| show_create_table_sql(name)).collect();
-        let results = source.each(&queries).await;
+        let results = source.query_batch(&queries).await;
         let results =
             results.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the source's definitions"))?;
         for (route @ (_, to), result) in batch.iter().zip(results) {
@@ -234,15 +238,15 @@ async fn read_definitions(
 fn is_exempt(create: &str, name: &TableName) -> bool {
     let model = TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default());
     let parsed = ddl::parse(create, SqlMode::default(), &name.schema);
-    model.is_ok_and(|model| unfit(&model).is_some())
-        || parsed.is_ok_and(|all| all.iter().any(|statement| statement.sequences != Sequences::None))
+    model.is_ok_and(|model| unsupported_table_reason(&model).is_some())
+        || parsed.is_ok_and(|all| all.iter().any(|statement| statement.sequences != SequenceUse::None))
 }
 
-impl Report {
+impl TrialReport {
     /// Returns the statement that the load would send, or `None` if there is nothing to try.
     fn translate(
         &mut self,
-        group: &Group,
+        group: &DefinitionGroup,
         rules: &Rules,
         dialect: &Dialect,
     ) -> Result<Option<String>, Failure> {
@@ -250,40 +254,44 @@ impl Report {
         else {
             return Ok(None);
         };
-        let sql = translation::preview(&group.create, (name, to), rules, dialect, |what| {
-            self.omitted
-                .entry(what.to_owned())
-                .or_default()
-                .extend(group.tables.iter().map(|(_, to)| to.clone()));
-        })?;
-        let Some(reason) = dialect.refusal(&sql) else { return Ok(Some(sql)) };
+        let sql =
+            translation::preview_target_definition(&group.create, (name, to), rules, dialect, |what| {
+                self.omitted
+                    .entry(what.to_owned())
+                    .or_default()
+                    .extend(group.tables.iter().map(|(_, to)| to.clone()));
+            })?;
+        let Some(reason) = dialect.rejection_reason(&sql) else { return Ok(Some(sql)) };
         self.reject(group, &reason);
         Ok(None)
     }
 
     /// Records that the tables of `group` cannot be created on the target.
-    fn reject(&mut self, group: &Group, reason: &str) {
+    fn reject(&mut self, group: &DefinitionGroup, reason: &str) {
         let names: Vec<&TableName> = group.tables.iter().map(|(_, to)| to).collect();
-        self.rejected.push(format!("{}: {reason}", list(&names, ", ", MAX_NAMES)));
+        self.rejected.push(format!("{}: {reason}", join_truncated(&names, ", ", MAX_NAMES)));
     }
 
     /// Converts the report into pre-check items. If the task `resumes`, rejected definitions are only a
     /// warning.
-    fn add_to(self, items: &mut Items, resumes: bool) {
+    fn add_to(self, items: &mut CheckItems, resumes: bool) {
         if !self.omitted.is_empty() {
             let entries: Vec<String> = self
                 .omitted
                 .iter()
-                .map(|(what, tables)| format!("{what} ({})", list(tables, ", ", MAX_NAMES)))
+                .map(|(what, tables)| format!("{what} ({})", join_truncated(tables, ", ", MAX_NAMES)))
                 .collect();
             items.warn(
                 ITEM,
-                format!("the target's tables are created without {}", list(&entries, "; ", MAX_ENTRIES)),
+                format!(
+                    "the target's tables are created without {}",
+                    join_truncated(&entries, "; ", MAX_ENTRIES)
+                ),
                 "The rows are not affected. If the definition matters, create the tablespace or the table \
                  on the target before you start the task.",
             );
         }
-        if let Some(obstacle) = &self.obstacle {
+        if let Some(obstacle) = &self.error {
             let message = format!(
                 "the table definitions were not tested on the target: {}",
                 obstacle.message_with_cause()
@@ -300,8 +308,10 @@ impl Report {
         if self.rejected.is_empty() {
             return items.pass(ITEM);
         }
-        let message =
-            format!("tables cannot be created on the target: {}", list(&self.rejected, "; ", MAX_ENTRIES));
+        let message = format!(
+            "tables cannot be created on the target: {}",
+            join_truncated(&self.rejected, "; ", MAX_ENTRIES)
+        );
         let advice = "Create these tables on the target with definitions that it supports (the load keeps a table that \
                       exists), or exclude them with block-allow-list.";
         if resumes {
@@ -316,7 +326,7 @@ impl Report {
 }
 
 /// Joins the first `max` entries, and appends the number of remaining entries.
-fn list(entries: &[impl ToString], separator: &str, max: usize) -> String {
+fn join_truncated(entries: &[impl ToString], separator: &str, max: usize) -> String {
     let mut shown: Vec<String> = entries.iter().take(max).map(ToString::to_string).collect();
     if entries.len() > max {
         shown.push(format!("and {} more", entries.len() - max));

@@ -16,7 +16,7 @@ pub type Route = (TableName, TableName);
 
 /// Tables whose definitions differ only in names, comments and the AUTO_INCREMENT counter.
 #[derive(Debug)]
-pub struct Group {
+pub struct DefinitionGroup {
     /// The definition of the first table.
     pub create: String,
     pub tables: Vec<Route>,
@@ -26,37 +26,37 @@ pub struct Group {
 
 /// Collects definitions into groups.
 #[derive(Debug, Default)]
-pub struct Groups {
-    groups: Vec<Group>,
+pub struct DefinitionGroups {
+    groups: Vec<DefinitionGroup>,
     by_shape: HashMap<u64, usize>,
     line_kinds: HashSet<u64>,
 }
 
-impl Groups {
+impl DefinitionGroups {
     /// Adds a table to the group of tables with an equivalent definition. `create` is the output of SHOW
     /// CREATE TABLE.
     pub fn add(&mut self, route: Route, create: String) {
         let tokens = tokenize(&create, SqlMode::default()).unwrap_or_default();
-        let index = *self.by_shape.entry(shape(&tokens)).or_insert(self.groups.len());
+        let index = *self.by_shape.entry(hash_shape(&tokens)).or_insert(self.groups.len());
         if let Some(group) = self.groups.get_mut(index) {
             return group.tables.push(route);
         }
         let known = self.line_kinds.len();
         let lines = tokens.chunk_by(|left, right| !create[left.end..right.start].contains('\n'));
-        self.line_kinds.extend(lines.map(line_kind));
+        self.line_kinds.extend(lines.map(hash_line_keywords));
         let is_new_kind = self.line_kinds.len() > known;
-        self.groups.push(Group { create, tables: vec![route], is_new_kind });
+        self.groups.push(DefinitionGroup { create, tables: vec![route], is_new_kind });
     }
 
     /// Returns the groups. Groups that introduce a new kind of column, index or option come first.
-    pub fn in_trial_order(mut self) -> Vec<Group> {
+    pub fn in_trial_order(mut self) -> Vec<DefinitionGroup> {
         self.groups.sort_by_key(|group| !group.is_new_kind);
         self.groups
     }
 }
 
 /// Hashes a definition so that names, short comments and the AUTO_INCREMENT counter do not affect the result.
-fn shape(tokens: &[Token<'_>]) -> u64 {
+fn hash_shape(tokens: &[Token<'_>]) -> u64 {
     let (mut hash, mut names) = (Xxh3::new(), HashMap::new());
     for (at, token) in tokens.iter().enumerate() {
         let follows =
@@ -76,7 +76,7 @@ fn shape(tokens: &[Token<'_>]) -> u64 {
 }
 
 /// Hashes the keywords of a line: one column, one index, or the table options.
-fn line_kind(tokens: &[Token<'_>]) -> u64 {
+fn hash_line_keywords(tokens: &[Token<'_>]) -> u64 {
     let mut hash = Xxh3::new();
     for (at, token) in tokens.iter().enumerate() {
         if token.kind == TokenKind::Word || (token.kind == TokenKind::QuotedIdent && is_setting(tokens, at)) {
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn equal_definitions_are_tried_once_and_new_kinds_first() {
-        let mut groups = Groups::default();
+        let mut groups = DefinitionGroups::default();
         for (name, column, options) in [
             ("a", "`x` varchar(5) COMMENT 'one'", "AUTO_INCREMENT=5"),
             ("b", "`y` varchar(5) COMMENT 'two'", "AUTO_INCREMENT=77"),
@@ -112,8 +112,9 @@ mod tests {
             let table = TableName::new("d", name);
             groups.add((table.clone(), table), format!("CREATE TABLE `{name}` (\n  {column}\n) {options}"));
         }
-        let names =
-            |group: &Group| group.tables.iter().map(|(name, _)| name.table.as_str()).collect::<String>();
+        let names = |group: &DefinitionGroup| {
+            group.tables.iter().map(|(name, _)| name.table.as_str()).collect::<String>()
+        };
         assert_eq!(groups.in_trial_order().iter().map(names).collect::<Vec<_>>(), ["ab", "d", "e", "f", "c"]);
     }
 }

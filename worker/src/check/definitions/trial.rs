@@ -1,7 +1,7 @@
 //! Creates and drops a scratch table in the meta schema, once for each definition.
 use std::time::Duration;
 
-use dm_dial::{Outcome, outcome, until_refused};
+use dm_dial::{ServerErrorClass, classify_server_error, query_until_error};
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
 use dm_target::{DdlTracking, Profile, session_statements};
@@ -16,12 +16,12 @@ use crate::{
     context::target_address,
     failure::{Failure, from_mysql},
     target,
-    translation::SESSION,
+    translation::DEFINITION_SESSION,
 };
 
 /// The limits for one request.
-const BATCH: usize = 8;
-const BATCH_BYTES: usize = 128 << 10;
+const MAX_BATCH_DEFINITIONS: usize = 8;
+const MAX_BATCH_BYTES: usize = 128 << 10;
 /// After this time a trial closes its connection to a target that hangs.
 const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 const GUARD_FAILED: u16 = 1242;
@@ -31,11 +31,11 @@ const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
 /// A translated CREATE TABLE, and the time after which it is no longer tried.
 pub struct Candidate {
     pub sql: String,
-    pub until: Instant,
+    pub deadline: Instant,
 }
 
 /// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
-pub type Verdict = Result<Option<ServerError>, Failure>;
+pub type TrialResult = Result<Option<ServerError>, Failure>;
 
 /// Returns the name of the table in which definitions are tested. The name is the same in each check of a
 /// subtask, so a check drops the table that an interrupted check has left.
@@ -46,19 +46,19 @@ pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
 
 /// Starts to test the candidate definitions on the target, and returns a channel with their results in order.
 /// The trial is a spawned task, so that it drops its scratch table even if the check is cancelled.
-pub fn start(
+pub fn start_trial(
     subtask: &SubtaskConfig,
     profile: &Profile,
     candidates: Vec<Candidate>,
-) -> mpsc::Receiver<Verdict> {
-    let (verdicts, receiver) = mpsc::channel(candidates.len() + 1);
+) -> mpsc::Receiver<TrialResult> {
+    let (results, receiver) = mpsc::channel(candidates.len() + 1);
     let session = [
         session_statements(&target_address(subtask), false),
         profile.settings.clone(),
-        SESSION.map(str::to_owned).to_vec(),
+        DEFINITION_SESSION.map(str::to_owned).to_vec(),
     ];
     // Each DDL job of TiDB takes about a second.
-    let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { BATCH };
+    let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_DEFINITIONS };
     let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
     let other_tables = format!("({})", catalog::count_tables_sql(&subtask.meta_schema, is_not_scratch));
     let drop_schema = [
@@ -66,14 +66,14 @@ pub fn start(
         format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
     ];
     let trial =
-        Trial { scratch: scratch_table(subtask), session: session.concat(), drop_schema, batch, verdicts };
+        Trial { scratch: scratch_table(subtask), session: session.concat(), drop_schema, batch, results };
     let subtask = subtask.clone();
     let work = async move {
         let message = "cannot create scratch tables on the target";
         let Err(failure) = TRIAL_TIMEOUT.run(message, trial.run(&subtask, &candidates)).await else { return };
         warn!(%failure, table = %trial.scratch, "the test of table definitions on the target ended early");
         // The check may have ended already.
-        let _ = trial.verdicts.send(Err(failure)).await;
+        let _ = trial.results.send(Err(failure)).await;
     };
     tokio::spawn(Box::pin(work).in_current_span());
     receiver
@@ -85,7 +85,7 @@ struct Trial {
     /// Drops the meta schema, unless a task has begun to use it: then the first statement fails.
     drop_schema: [String; 2],
     batch: usize,
-    verdicts: mpsc::Sender<Verdict>,
+    results: mpsc::Sender<TrialResult>,
 }
 
 impl Trial {
@@ -105,17 +105,19 @@ impl Trial {
     async fn try_all(&self, conn: &mut Conn, mut remaining: &[Candidate]) -> Result<(), Error> {
         let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
         let mut created_schema = self.prepare(conn, &drop_table).await?;
-        while remaining.first().is_some_and(|next| Instant::now() < next.until) && !self.verdicts.is_closed()
+        while remaining.first().is_some_and(|next| Instant::now() < next.deadline)
+            && !self.results.is_closed()
         {
             let (mut statements, mut bytes) = (Vec::new(), 0);
             for candidate in remaining.iter().take(self.batch) {
                 bytes += candidate.sql.len();
-                if bytes > BATCH_BYTES && !statements.is_empty() {
+                if bytes > MAX_BATCH_BYTES && !statements.is_empty() {
                     break;
                 }
-                statements.extend([as_scratch(&candidate.sql, &self.scratch)?, drop_table.clone()]);
+                statements
+                    .extend([rewrite_for_scratch_table(&candidate.sql, &self.scratch)?, drop_table.clone()]);
             }
-            for replies in until_refused(conn, &statements).await?.chunks(2) {
+            for replies in query_until_error(conn, &statements).await?.chunks(2) {
                 let rejection = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
                     // The check of another source has ended, and has dropped the schema that it had created.
@@ -128,12 +130,12 @@ impl Trial {
                 };
                 remaining = &remaining[1..];
                 // If the check has ended, the loop ends too.
-                let _ = self.verdicts.send(Ok(rejection)).await;
+                let _ = self.results.send(Ok(rejection)).await;
             }
         }
         // Once the check has ended, the task may be creating its tables in the schema.
-        if created_schema && !self.verdicts.is_closed() {
-            match until_refused(conn, &self.drop_schema).await?.pop() {
+        if created_schema && !self.results.is_closed() {
+            match query_until_error(conn, &self.drop_schema).await?.pop() {
                 Some(Err(error)) if error.code != GUARD_FAILED => return Err(Error::Server(error)),
                 _ => {}
             }
@@ -146,12 +148,12 @@ impl Trial {
         let schema = quote_identifier(&self.scratch.schema);
         let statements =
             [self.session.as_slice(), &[format!("USE {schema}"), drop_table.to_owned()]].concat();
-        let mut replies = until_refused(conn, &statements).await?;
+        let mut replies = query_until_error(conn, &statements).await?;
         // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
         // transactions in it.
         let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
         if is_missing {
-            replies = until_refused(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
+            replies = query_until_error(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
         }
         replies.pop().transpose().map(|_| is_missing).map_err(Error::Server)
     }
@@ -160,12 +162,13 @@ impl Trial {
 /// Returns whether the definition itself caused the error, as opposed to a missing privilege or a transient
 /// condition.
 fn is_rejection(error: &ServerError) -> bool {
-    !UNRELATED_ERRORS.contains(&error.code) && outcome(error.code, &error.message) == Outcome::Final
+    !UNRELATED_ERRORS.contains(&error.code)
+        && classify_server_error(error.code, &error.message) == ServerErrorClass::Permanent
 }
 
 /// Rewrites a CREATE TABLE so that it touches no other table: its foreign keys refer to a table that does not exist, and
 /// its constraints, whose names must be unique in the database, are named after the scratch table.
-fn as_scratch(sql: &str, scratch: &TableName) -> Result<String, Error> {
+fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<String, Error> {
     let parsed = ddl::parse(sql, SqlMode::default(), "").map_err(|e| Error::Other(Box::new(e)))?;
     let [create] = parsed.as_slice() else {
         return Err(Error::Other("the table definition is not a single statement".into()));

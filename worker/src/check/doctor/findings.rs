@@ -10,7 +10,7 @@ use dm_proto::{
 
 use crate::{
     check::{
-        Items, ignored,
+        CheckItems, ignored,
         items::{SOURCE_CONNECTION, TARGET_CONNECTION},
     },
     failure::Failure,
@@ -27,24 +27,24 @@ pub struct Findings {
     pub object: String,
     pub list: Vec<Finding>,
     /// A one-line description of the server, which is set once the server has responded.
-    pub described: Option<String>,
+    pub description: Option<String>,
 }
 
 impl Findings {
-    pub fn about(object: String) -> Self {
-        Self { object, list: Vec::new(), described: None }
+    pub fn new(object: String) -> Self {
+        Self { object, list: Vec::new(), description: None }
     }
 
     /// Adds a finding whose summary is the object's name followed by `predicate`.
     pub fn add(&mut self, severity: Severity, kind: &str, predicate: &str, advice: impl Into<String>) {
-        self.list.push(Finding::advising(severity, kind, format!("{} {predicate}", self.object), advice));
+        self.list.push(Finding::with_advice(severity, kind, format!("{} {predicate}", self.object), advice));
     }
 
     /// Converts the warnings and failures of pre-checks into findings. A failure is critical for a task:
     /// whatever prevents a start also stops a running task, at the latest when it reconnects.
-    pub fn add_items(&mut self, mut items: Items, subtask: Option<&SubtaskConfig>) {
+    pub fn add_items(&mut self, mut items: CheckItems, subtask: Option<&SubtaskConfig>) {
         if let Some(subtask) = subtask {
-            ignored::apply(&subtask.ignore_checks, &mut items);
+            ignored::apply_ignored_items(&subtask.ignore_checks, &mut items);
         }
         for item in items.into_list() {
             let severity = match item.state() {
@@ -57,7 +57,7 @@ impl Findings {
                 true => format!("cannot connect to {}", self.object),
                 false => format!("{}: {message}", self.object),
             };
-            let finding = Finding::advising(severity, finding_kind(&name), summary, instruction);
+            let finding = Finding::with_advice(severity, finding_kind(&name), summary, instruction);
             let error = error.unwrap_or_default();
             self.list.push(Finding { cause: error.raw_cause, code: error.code, ..finding });
         }
@@ -65,13 +65,13 @@ impl Findings {
 
     /// Returns whether the server responded to every query.
     pub fn is_complete(&self) -> bool {
-        self.described.is_some()
+        self.description.is_some()
             && self.list.iter().all(|finding| finding.kind() != Some(FindingKind::NotExamined))
     }
 
     /// Adds a warning if the checks of this object did not complete. An `outcome` of `None` means that
     /// `timeout` expired.
-    pub fn ended(&mut self, outcome: Option<Result<(), Failure>>, timeout: Duration) {
+    pub fn record_outcome(&mut self, outcome: Option<Result<(), Failure>>, timeout: Duration) {
         let cause = match outcome {
             Some(Ok(())) => return,
             Some(Err(failure)) => failure.message_with_cause(),
@@ -81,7 +81,7 @@ impl Findings {
         let advice = "Check the server's load and locks (SHOW PROCESSLIST), then run `dmctl doctor` again.";
         self.list.push(Finding {
             cause,
-            ..Finding::advising(Severity::Warning, FindingKind::NotExamined, summary, advice)
+            ..Finding::with_advice(Severity::Warning, FindingKind::NotExamined, summary, advice)
         });
     }
 }

@@ -6,14 +6,14 @@ use dm_proto::{
 
 use super::findings::{Findings, finding_kind};
 use crate::{
-    check::{Items, hazards, other_objects},
+    check::{CheckItems, hazards, other_objects},
     failure::Failure,
     source, target,
 };
 
 /// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
 /// objects.
-pub async fn examine(
+pub async fn diagnose_hazards(
     config: &SourceConfig,
     subtask: &SubtaskConfig,
     findings: &mut Findings,
@@ -22,8 +22,8 @@ pub async fn examine(
         return Ok(());
     }
     let (mut source, mut target) = tokio::try_join!(source::connect(config), target::connect(subtask))?;
-    let mut items = Items::default();
-    hazards::check(subtask, true, &mut source, Some(&mut target), &mut items).await;
+    let mut items = CheckItems::default();
+    hazards::check_hazards(subtask, true, &mut source, Some(&mut target), &mut items).await;
     findings.add_items(items, Some(subtask));
     for finding in &mut findings.list {
         let Finding { task, source, kind, .. } = finding;

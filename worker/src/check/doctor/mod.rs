@@ -2,10 +2,10 @@
 mod findings;
 mod hazards;
 mod retention;
+mod runner;
 mod server;
 mod source;
 mod tables;
 mod target;
-mod whole;
 
-pub use whole::run;
+pub use runner::run_doctor;

@@ -5,44 +5,45 @@ use dm_proto::{
     pb::{Finding, Severity},
 };
 
-use super::{findings::Findings, server::Server};
+use super::{findings::Findings, server::ServerSettings};
 use crate::{
     failure::{Failure, from_mysql},
-    source::{self, SourceIdentity, created, has_binlog_from},
+    source::{self, SourceIdentity, binlog_file_create_time, check_binlog_available},
 };
 
 const HOUR: u64 = 3600;
 /// With less retention left, the operator must act immediately.
-const URGENT: u64 = HOUR;
+const CRITICAL_RETENTION_SECS: u64 = HOUR;
 /// A shorter retention does not cover a weekend.
-const SHORT: u64 = 72 * HOUR;
+const MIN_RETENTION_SECS: u64 = 72 * HOUR;
 
-const KEEP_LONGER: &str = "raise binlog_expire_logs_seconds (older servers: expire_logs_days) on the source";
+const RAISE_RETENTION_ADVICE: &str =
+    "raise binlog_expire_logs_seconds (older servers: expire_logs_days) on the source";
 
 /// Returns whether the task reads the binlog, now or after its load.
-pub fn follows(subtask: &SubtaskConfig) -> bool {
+pub fn reads_binlog(subtask: &SubtaskConfig) -> bool {
     matches!(subtask.task_mode, TaskMode::All | TaskMode::Incremental | TaskMode::LoadSync)
 }
 
 /// Formats a duration in whole minutes, hours or days, rounded down.
-pub fn time(seconds: u64) -> String {
+pub fn format_duration(seconds: u64) -> String {
     match seconds {
         ..HOUR => format!("{} min", seconds / 60),
-        HOUR..=SHORT => format!("{} h", seconds / HOUR),
+        HOUR..=MIN_RETENTION_SECS => format!("{} h", seconds / HOUR),
         _ => format!("{} days", seconds / (24 * HOUR)),
     }
 }
 
 /// Warns if the source's binlog expiry is short, regardless of the state of its tasks.
-pub fn of_server(server: &Server, findings: &mut Findings) {
-    if let Some(expiry) = server.binlog_expiry().filter(|expiry| *expiry < SHORT) {
+pub fn diagnose_binlog_expiry(server: &ServerSettings, findings: &mut Findings) {
+    if let Some(expiry) = server.binlog_expiry().filter(|expiry| *expiry < MIN_RETENTION_SECS) {
         let advice = format!(
-            "A task that is paused for longer must copy its tables again. To allow more time, {KEEP_LONGER}."
+            "A task that is paused for longer must copy its tables again. To allow more time, {RAISE_RETENTION_ADVICE}."
         );
         findings.add(
             Severity::Warning,
             "binlog-expiry",
-            &format!("keeps its binlog for only {}", time(expiry)),
+            &format!("keeps its binlog for only {}", format_duration(expiry)),
             advice,
         );
     }
@@ -53,7 +54,7 @@ pub fn of_server(server: &Server, findings: &mut Findings) {
 ///
 /// `behind` lists the paused or lagging tasks with their positions. If the worker keeps a `relay` log, no
 /// finding is critical.
-pub async fn examine(
+pub async fn diagnose_retention(
     source: &SourceConfig,
     behind: &[(&str, StartPosition)],
     relay: bool,
@@ -65,7 +66,7 @@ pub async fn examine(
         // A separate finding reports a disabled binlog.
         return Ok(());
     }
-    let server = Server::read(&mut conn, Scope::Upstream).await?;
+    let server = ServerSettings::read(&mut conn, Scope::Upstream).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source");
     let files = source::list_binlog_files(&mut conn).await.map_err(failed)?;
     let files: Vec<String> = files.into_iter().map(|(name, _)| name).collect();
@@ -79,12 +80,12 @@ pub async fn examine(
             (Some(at), Some(expiry)) => {
                 // The last write to a file happened when the next file was created.
                 let closed = match files.get(at + 1) {
-                    Some(next) => created(source, &identity, next).await?,
+                    Some(next) => binlog_file_create_time(source, &identity, next).await?,
                     None => server.now,
                 };
-                expiring(&subject, (closed + expiry).saturating_sub(server.now))
+                expiry_finding(&subject, (closed + expiry).saturating_sub(server.now))
             }
-            (None, _) => match purged(source, &identity, position, &subject).await? {
+            (None, _) => match purged_binlog_finding(source, &identity, position, &subject).await? {
                 Some(finding) => finding,
                 None => continue,
             },
@@ -104,45 +105,45 @@ pub async fn examine(
 
 /// Builds the finding that the binlog which a task needs expires in `seconds_left`. The severity rises as the
 /// time runs out.
-fn expiring(subject: &str, seconds_left: u64) -> Finding {
+fn expiry_finding(subject: &str, seconds_left: u64) -> Finding {
     let severity = match seconds_left {
-        ..URGENT => Severity::Critical,
-        URGENT..SHORT => Severity::Warning,
+        ..CRITICAL_RETENTION_SECS => Severity::Critical,
+        CRITICAL_RETENTION_SECS..MIN_RETENTION_SECS => Severity::Warning,
         _ => Severity::Notice,
     };
     let advice = format!(
         "After that time the source may purge changes that the task has not applied, and the tables must \
-         be copied again. Let the task catch up before then, or {KEEP_LONGER}."
+         be copied again. Let the task catch up before then, or {RAISE_RETENTION_ADVICE}."
     );
-    Finding::advising(
+    Finding::with_advice(
         severity,
         "binlog-retention",
-        format!("{subject}: binlog retention left: {}", time(seconds_left)),
+        format!("{subject}: binlog retention left: {}", format_duration(seconds_left)),
         advice,
     )
 }
 
 /// Returns a critical finding if the source can no longer stream from `position`. A missing file does not
 /// decide this, because a GTID position can also be served from other files or by another server.
-async fn purged(
+async fn purged_binlog_finding(
     source: &SourceConfig,
     identity: &SourceIdentity,
     position: &StartPosition,
     subject: &str,
 ) -> Result<Option<Finding>, Failure> {
-    let by_gtid = position.gtid.is_some() && identity.names_by_gtid(source);
+    let by_gtid = position.gtid.is_some() && identity.uses_gtids(source);
     let file = position.file.clone().filter(|_| !by_gtid);
     if file.is_none() && !by_gtid {
         return Ok(None);
     }
-    match has_binlog_from(source, identity, &StartPosition { file, ..position.clone() }).await {
+    match check_binlog_available(source, identity, &StartPosition { file, ..position.clone() }).await {
         Ok(()) => Ok(None),
         Err(failure) if failure.error.is(Code::SourceLacksTransactions) => {
             let summary = format!("{subject}: the source no longer has the binlog that the task needs");
             let advice = "Point the source configuration to a replica that still has this binlog. Otherwise copy the \
              tables again: stop the task, empty its tables on the target, and start it with `task-mode: \
              all` and `--remove-meta`.";
-            let finding = Finding::advising(Severity::Critical, "binlog-purged", summary, advice);
+            let finding = Finding::with_advice(Severity::Critical, "binlog-purged", summary, advice);
             Ok(Some(Finding { cause: failure.error.raw_cause.clone(), ..finding }))
         }
         Err(failure) => Err(failure),

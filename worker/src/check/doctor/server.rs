@@ -11,12 +11,12 @@ use crate::{
     failure::{Failure, from_mysql},
 };
 
-const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'sync_binlog', \
+const VARIABLES_SQL: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'sync_binlog', \
      'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'expire_logs_days', 'binlog_expire_logs_auto_purge')";
-const CLOCK_TOLERANCE: u64 = 5;
+const MAX_CLOCK_SKEW_SECS: u64 = 5;
 
 /// The global variables and the clock of a server.
-pub struct Server {
+pub struct ServerSettings {
     variables: BTreeMap<String, String>,
     /// The Unix time on the server.
     pub now: u64,
@@ -24,12 +24,12 @@ pub struct Server {
     skew: u64,
 }
 
-impl Server {
+impl ServerSettings {
     /// Reads the server's variables, and measures its clock skew.
     pub async fn read(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
         let failed = |e| from_mysql(&e, scope, "cannot read the server's settings");
         let own_time = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let variables: Vec<(String, String)> = conn.query(VARIABLES).await.map_err(failed)?;
+        let variables: Vec<(String, String)> = conn.query(VARIABLES_SQL).await.map_err(failed)?;
         let before = own_time();
         let now = conn.query_first("SELECT UNIX_TIMESTAMP()").await.map_err(failed)?.unwrap_or(before);
         let skew = before.saturating_sub(now).max(now.saturating_sub(own_time()));
@@ -50,7 +50,7 @@ impl Server {
 
     /// Returns the value of a durability variable such as `sync_binlog`, unless the variable is absent or has
     /// the safe value 1.
-    pub fn unless_one(&self, name: &str) -> Option<&str> {
+    pub fn non_durable_value(&self, name: &str) -> Option<&str> {
         Some(self.variable(name)).filter(|value| !matches!(*value, "" | "1"))
     }
 
@@ -65,14 +65,14 @@ impl Server {
 
     /// Adds findings for clock skew, a connection without TLS and too few free connections. `needed` is the
     /// number of connections that a worker opens in a takeover.
-    pub async fn examine(
+    pub async fn diagnose(
         &self,
         conn: &mut Conn,
         (endpoint, scope): (&Endpoint, Scope),
         needed: u64,
         findings: &mut Findings,
     ) -> Result<(), Failure> {
-        if self.skew > CLOCK_TOLERANCE {
+        if self.skew > MAX_CLOCK_SKEW_SECS {
             findings.add(
                 Severity::Warning,
                 "clock",
@@ -86,7 +86,7 @@ impl Server {
              next to the server's host and port in the configuration.";
             findings.add(Severity::Notice, "database-without-tls", "is accessed without TLS", advice);
         }
-        let usage = connections::read(conn).await;
+        let usage = connections::read_connection_usage(conn).await;
         let (max, used) = usage
             .map_err(|e| from_mysql(&e, scope, "cannot read the number of connections of the server"))?;
         if max.saturating_sub(used) < needed {
@@ -113,7 +113,7 @@ mod tests {
     fn binlog_expiry_is_read_from_the_variables_of_each_version() {
         let expiry = |variables: &[(&str, &str)]| {
             let variables = variables.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-            Server { variables, now: 0, skew: 0 }.binlog_expiry()
+            ServerSettings { variables, now: 0, skew: 0 }.binlog_expiry()
         };
         let (seconds, days) = ("binlog_expire_logs_seconds", "expire_logs_days");
         assert_eq!(expiry(&[(days, "2")]), Some(172_800));

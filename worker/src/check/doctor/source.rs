@@ -9,19 +9,19 @@ use dm_proto::{
 
 use super::{
     findings::Findings,
-    retention::{self, follows},
-    server::Server,
+    retention::{self, reads_binlog},
+    server::ServerSettings,
     tables,
 };
 use crate::{
-    check::{Items, OTHER_CONNECTIONS, at_source, dump_lock, source},
+    check::{AUXILIARY_CONNECTIONS, CheckItems, dump_lock, source, source_connections_needed},
     failure::Failure,
     source::SourceIdentity,
 };
 
 /// Repeats the pre-checks of the source for each task, and adds findings about its binlog settings, its
 /// durability and its tables.
-pub async fn examine(
+pub async fn diagnose_source(
     config: &SourceConfig,
     tasks: &[(&ExaminedTask, SubtaskConfig)],
     findings: &mut Findings,
@@ -29,8 +29,8 @@ pub async fn examine(
     let mut conn = None;
     // The requirements for the source depend on each task's mode and rules.
     for task in tasks.iter().map(Some).chain(tasks.is_empty().then_some(None)) {
-        let (mut items, subtask) = (Items::default(), task.map(|(_, subtask)| subtask));
-        conn = source::check(config, subtask, &mut items).await.map(|(conn, _)| conn);
+        let (mut items, subtask) = (CheckItems::default(), task.map(|(_, subtask)| subtask));
+        conn = source::check_source(config, subtask, &mut items).await.map(|(conn, _)| conn);
         // A started task either has its snapshot already or needs none.
         items.list_mut().retain(|item| item.name != dump_lock::ITEM);
         findings.add_items(items, subtask);
@@ -40,26 +40,26 @@ pub async fn examine(
     }
     let Some(mut conn) = conn else { return Ok(()) };
     let identity = SourceIdentity::read(&mut conn).await?;
-    let server = Server::read(&mut conn, Scope::Upstream).await?;
+    let server = ServerSettings::read(&mut conn, Scope::Upstream).await?;
     let kept = server
         .binlog_expiry()
-        .map_or("has no expiry".to_owned(), |s| format!("is kept for {}", retention::time(s)));
+        .map_or("has no expiry".to_owned(), |s| format!("is kept for {}", retention::format_duration(s)));
     let (host, port) = (&config.from.host, config.from.port);
-    findings.described =
+    findings.description =
         Some(format!("{} at {host}:{port}: {}, its binlog {kept}", findings.object, server.version()));
     let needs = |(task, subtask): &(&ExaminedTask, SubtaskConfig)| {
-        if task.copies { at_source(subtask) } else { OTHER_CONNECTIONS }
+        if task.copies { source_connections_needed(subtask) } else { AUXILIARY_CONNECTIONS }
     };
     server
-        .examine(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
+        .diagnose(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
         .await?;
     let following: Vec<&SubtaskConfig> =
-        tasks.iter().map(|(_, subtask)| subtask).filter(|s| follows(s)).collect();
+        tasks.iter().map(|(_, subtask)| subtask).filter(|s| reads_binlog(s)).collect();
     if identity.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
-        binlog(config, &identity, &server, findings);
-        retention::of_server(&server, findings);
+        diagnose_binlog_settings(config, &identity, &server, findings);
+        retention::diagnose_binlog_expiry(&server, findings);
     }
-    tables::examine(&mut conn, &following, findings).await?;
+    tables::diagnose_tables(&mut conn, &following, findings).await?;
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     Ok(())
@@ -67,8 +67,13 @@ pub async fn examine(
 
 /// Warns about settings that make a failover or a crash of the source unsafe: no GTIDs, `sync_binlog` and
 /// `innodb_flush_log_at_trx_commit`.
-fn binlog(config: &SourceConfig, identity: &SourceIdentity, server: &Server, findings: &mut Findings) {
-    if !identity.names_by_gtid(config) && !config.enable_gtid {
+fn diagnose_binlog_settings(
+    config: &SourceConfig,
+    identity: &SourceIdentity,
+    server: &ServerSettings,
+    findings: &mut Findings,
+) {
+    if !identity.uses_gtids(config) && !config.enable_gtid {
         let setting = if identity.flavor == Flavor::MariaDb { "gtid_strict_mode" } else { "gtid_mode" };
         findings.add(
             Severity::Warning,
@@ -80,7 +85,7 @@ fn binlog(config: &SourceConfig, identity: &SourceIdentity, server: &Server, fin
             ),
         );
     }
-    if let Some(value) = server.unless_one("sync_binlog") {
+    if let Some(value) = server.non_durable_value("sync_binlog") {
         findings.add(
             Severity::Warning,
             "sync-binlog",
@@ -89,7 +94,7 @@ fn binlog(config: &SourceConfig, identity: &SourceIdentity, server: &Server, fin
              'SET GLOBAL sync_binlog=1;' on the source, and add the setting to its option file.",
         );
     }
-    if let Some(value) = server.unless_one("innodb_flush_log_at_trx_commit") {
+    if let Some(value) = server.non_durable_value("innodb_flush_log_at_trx_commit") {
         findings.add(
             Severity::Warning,
             "source-durability",

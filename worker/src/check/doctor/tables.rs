@@ -7,15 +7,15 @@ use mysql_async::Conn;
 use super::findings::Findings;
 use crate::{
     catalog,
-    check::{Items, binlog_db},
+    check::{CheckItems, binlog_db},
     failure::{Failure, from_mysql},
     rules::Rules,
 };
 
-const NAMED: usize = 10;
+const MAX_TABLES_PER_FINDING: usize = 10;
 
 /// Adds findings for each task's tables that the source's binlog filters exclude, or that have no key.
-pub async fn examine(
+pub async fn diagnose_tables(
     conn: &mut Conn,
     subtasks: &[&SubtaskConfig],
     findings: &mut Findings,
@@ -32,25 +32,32 @@ pub async fn examine(
         for name in &names {
             replicated.extend(rules.target_of(name)?.map(|_| name));
         }
-        let mut items = Items::default();
-        binlog_db::check(conn, replicated.iter().map(|name| name.schema.as_str()).collect(), &mut items)
-            .await;
+        let mut items = CheckItems::default();
+        binlog_db::check_binlog_filters(
+            conn,
+            replicated.iter().map(|name| name.schema.as_str()).collect(),
+            &mut items,
+        )
+        .await;
         let keyless: Vec<String> =
             replicated.iter().filter(|name| !keyed.contains(name)).map(ToString::to_string).collect();
         if !keyless.is_empty() {
-            let more = if keyless.len() > NAMED {
-                format!(" and {} more", keyless.len() - NAMED)
+            let more = if keyless.len() > MAX_TABLES_PER_FINDING {
+                format!(" and {} more", keyless.len() - MAX_TABLES_PER_FINDING)
             } else {
                 String::new()
             };
             items.warn(
                 "table_keys",
-                format!("tables without a key: {}{more}", keyless[..keyless.len().min(NAMED)].join(", ")),
+                format!(
+                    "tables without a key: {}{more}",
+                    keyless[..keyless.len().min(MAX_TABLES_PER_FINDING)].join(", ")
+                ),
                 "Changes to these tables are applied serially, and each UPDATE or DELETE may need a full \
                  table scan on the target. Add a primary key to large tables.",
             );
         }
-        let mut task_findings = Findings::about(format!("task {} on {}", subtask.task, findings.object));
+        let mut task_findings = Findings::new(format!("task {} on {}", subtask.task, findings.object));
         task_findings.add_items(items, Some(subtask));
         findings.list.extend(
             task_findings.list.into_iter().map(|finding| Finding { task: subtask.task.clone(), ..finding }),

@@ -8,27 +8,34 @@ use dm_proto::{
 use dm_schema::{TableName, quote_string};
 use mysql_async::Conn;
 
-use super::{findings::Findings, server::Server};
+use super::{findings::Findings, server::ServerSettings};
 use crate::{
-    check::{Items, at_target, target},
+    check::{CheckItems, target, target_connections_needed},
     connection::is_missing_object,
     failure::{Failure, from_mysql},
 };
 
 /// Repeats the pre-checks of the target, and adds findings about its settings. Returns the position in the
 /// task's checkpoint, if there is one.
-pub async fn examine(
+pub async fn diagnose_target(
     subtask: &SubtaskConfig,
     findings: &mut Findings,
 ) -> Result<Option<StartPosition>, Failure> {
-    let mut items = Items::default();
-    let conn = target::check(subtask, &mut items).await;
+    let mut items = CheckItems::default();
+    let conn = target::check_target(subtask, &mut items).await;
     findings.add_items(items, Some(subtask));
     let Some(mut conn) = conn else { return Ok(None) };
-    let server = Server::read(&mut conn, Scope::Downstream).await?;
-    findings.described = Some(format!("{}: {}", findings.object, server.version()));
-    server.examine(&mut conn, (&subtask.target, Scope::Downstream), at_target(subtask), findings).await?;
-    if let Some(value) = server.unless_one("innodb_flush_log_at_trx_commit") {
+    let server = ServerSettings::read(&mut conn, Scope::Downstream).await?;
+    findings.description = Some(format!("{}: {}", findings.object, server.version()));
+    server
+        .diagnose(
+            &mut conn,
+            (&subtask.target, Scope::Downstream),
+            target_connections_needed(subtask),
+            findings,
+        )
+        .await?;
+    if let Some(value) = server.non_durable_value("innodb_flush_log_at_trx_commit") {
         findings.add(
             Severity::Warning,
             "target-durability",
@@ -37,7 +44,7 @@ pub async fn examine(
              GLOBAL innodb_flush_log_at_trx_commit=1;' on the target before the cutover.",
         );
     }
-    let stored = stored_position(subtask, &mut conn).await?;
+    let stored = read_checkpoint_position(subtask, &mut conn).await?;
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     Ok(stored)
@@ -45,7 +52,10 @@ pub async fn examine(
 
 /// Reads the task's position from the DM-compatible checkpoint table, which has a file name even if the task
 /// uses GTIDs.
-async fn stored_position(subtask: &SubtaskConfig, conn: &mut Conn) -> Result<Option<StartPosition>, Failure> {
+async fn read_checkpoint_position(
+    subtask: &SubtaskConfig,
+    conn: &mut Conn,
+) -> Result<Option<StartPosition>, Failure> {
     let table = TableName::new(subtask.meta_schema.as_str(), format!("{}_syncer_checkpoint", subtask.task));
     let sql = format!(
         "SELECT binlog_name, binlog_pos, binlog_gtid FROM {} WHERE id = {} AND is_global",

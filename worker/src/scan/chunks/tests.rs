@@ -3,11 +3,11 @@ use dm_schema::{SqlMode, TableDefaults, TableName};
 use dm_tests::{Database, DatabaseOptions};
 
 use super::*;
-use crate::{connection::source_of, scan::show_create, source::reader};
+use crate::{connection::test_source_config, scan::show_create, source::reader};
 
 /// Column definitions with a key, and the values of row `i` of 300. Rows 0 and 301 are inserted after the
 /// table is split.
-const TABLES: &[(&str, &str)] = &[
+const SPLITTABLE_TABLES: &[(&str, &str)] = &[
     ("id BIGINT UNSIGNED PRIMARY KEY", "CAST(i AS UNSIGNED) * i * 200000000000000"),
     ("`we``ird` INT PRIMARY KEY", "(i - 150) * 7"),
     ("d DECIMAL(30, 10) PRIMARY KEY", "(i - 150) / 7"),
@@ -35,24 +35,24 @@ const TABLES: &[(&str, &str)] = &[
     ("n INT, v INT, UNIQUE (n)", "IF(i % 3, i, NULL), i"),
     ("n INT NOT NULL, v INT, UNIQUE (n, v)", "i DIV 3, NULL"),
 ];
-const WHOLE: &[(&str, &str)] = &[
+const UNSPLITTABLE_TABLES: &[(&str, &str)] = &[
     ("n INT, KEY (n)", "i"),
     ("f DOUBLE PRIMARY KEY", "i / 3"),
     ("s VARCHAR(40) NOT NULL, UNIQUE (s(10))", "i"),
 ];
 const ROWS_PER_CHUNK: u64 = 20;
 
-async fn number(conn: &mut Conn, sql: String) -> u64 {
+async fn query_count(conn: &mut Conn, sql: String) -> u64 {
     let number: Option<u64> = conn.query_first(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
     number.unwrap()
 }
 
-async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
+async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) {
     let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
     let mut writer = source.conn().await.unwrap();
     writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
-    let mut conn = reader(&source_of(&source)).await.unwrap();
-    for (table_index, (columns, values)) in TABLES.iter().chain(WHOLE).enumerate() {
+    let mut conn = reader(&test_source_config(&source)).await.unwrap();
+    for (table_index, (columns, values)) in SPLITTABLE_TABLES.iter().chain(UNSPLITTABLE_TABLES).enumerate() {
         let name = TableName::new("d", format!("t{table_index}"));
         let table = name.quoted();
         let fill = |from: u32, to: u32| {
@@ -67,9 +67,9 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
         let create = show_create(&mut conn, "TABLE", &table).await.unwrap();
         let model =
             TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
-        let plan = ChunkPlan::cut(&mut conn, family, &table, &model, ROWS_PER_CHUNK).await.unwrap();
+        let plan = ChunkPlan::split_by_rows(&mut conn, family, &table, &model, ROWS_PER_CHUNK).await.unwrap();
         let chunks = plan.conditions.len();
-        if table_index < TABLES.len() {
+        if table_index < SPLITTABLE_TABLES.len() {
             assert!(chunks >= 9, "{columns}: {chunks} chunks: {:?}", plan.conditions);
         } else {
             assert_eq!(plan.conditions, [""], "{columns}");
@@ -80,14 +80,14 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
         }
         let mut read = 0;
         for condition in &plan.conditions {
-            read += number(&mut conn, format!("SELECT COUNT(*) FROM {table}{condition}")).await;
+            read += query_count(&mut conn, format!("SELECT COUNT(*) FROM {table}{condition}")).await;
         }
         assert_eq!(read, 302, "{columns}: rows in all chunks: {:?}", plan.conditions);
         let fits = plan.conditions.iter().map(|c| c.strip_prefix(" WHERE ").unwrap_or("TRUE"));
         let fits: Vec<String> = fits.map(|c| format!("(({c}) IS TRUE)")).collect();
         let misplaced = format!("SELECT COUNT(*) FROM {table} WHERE {} <> 1", fits.join(" + "));
         assert_eq!(
-            number(&mut conn, misplaced).await,
+            query_count(&mut conn, misplaced).await,
             0,
             "{columns}: rows that are not in exactly one chunk"
         );
@@ -96,12 +96,12 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
 
 #[tokio::test]
 async fn mariadb_tables_are_split_by_any_key() {
-    is_cut(dm_tests::Flavor::MariaDb, Flavor::MariaDb).await;
+    assert_chunks_partition_rows(dm_tests::Flavor::MariaDb, Flavor::MariaDb).await;
 }
 
 #[tokio::test]
 async fn mysql_tables_are_split_by_any_key() {
-    is_cut(dm_tests::Flavor::MySql, Flavor::MySql).await;
+    assert_chunks_partition_rows(dm_tests::Flavor::MySql, Flavor::MySql).await;
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn key_ranges_render_as_where_clauses() {
     let split_key = |columns: &str| {
         let create = format!("CREATE TABLE `t` ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4");
         let model = TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default());
-        SplitKey::of(&model.unwrap())
+        SplitKey::choose(&model.unwrap())
     };
     let key = split_key("`a` int NOT NULL, `s` varchar(9) NOT NULL, PRIMARY KEY (`a`,`s`)").unwrap();
     let bound = |a: &str, s: &str| key.bound(&[a.as_bytes(), s.as_bytes()]).unwrap();

@@ -15,13 +15,13 @@ use futures::future::try_join_all;
 use mysql_async::Conn;
 
 use super::{
-    Snapshot, begin, mysql_position, read_lock::ReadLock, source_error,
+    Snapshot, begin_snapshot, mysql_position, read_lock::ReadLock, source_error,
     table_fingerprints::TableFingerprints, unlocked,
 };
 use crate::{
     connection::{QueryTimeout, is_missing_object},
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     scan::table_changed_error,
     source::connect,
 };
@@ -29,19 +29,21 @@ use crate::{
 /// How long one lock attempt waits for running statements.
 const LOCK_WAIT_SECONDS: u32 = 5;
 const LOCK_ATTEMPTS: u32 = 6;
-const BETWEEN_ATTEMPTS: Duration = Duration::from_secs(2);
+const LOCK_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The timeout for all lock attempts, including the delays between them.
-const LOCK_DEADLINE: QueryTimeout = QueryTimeout::source(Duration::from_secs(60)).with_code(Code::LoadFailed);
+const ACQUIRE_LOCK_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(60)).with_code(Code::LoadFailed);
 /// How long the lock may block writes on the source.
-const LOCK_HELD: QueryTimeout = QueryTimeout::source(Duration::from_secs(5)).with_code(Code::LoadFailed);
+const HOLD_LOCK_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(5)).with_code(Code::LoadFailed);
 /// If the worker is frozen or disconnected for this long, the source closes the session, which releases the
 /// lock.
-const LOCK_HELD_SECONDS: u32 = 10;
+const SESSION_TIMEOUT_SECONDS: u32 = 10;
 
 /// The lock that blocks writes while the snapshot is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lock {
-    Everything,
+enum SnapshotLock {
+    Global,
     Tables,
 }
 
@@ -54,19 +56,20 @@ pub async fn open(
     fingerprints: &mut TableFingerprints,
     read_lock: &ReadLock,
 ) -> Result<Snapshot, Failure> {
-    let (locks, allows_no_lock): (&[Lock], _) = match context.subtask.mydumper.consistency {
-        Consistency::Auto => (&[Lock::Everything, Lock::Tables], true),
-        Consistency::Flush => (&[Lock::Everything], false),
-        Consistency::Lock => (&[Lock::Tables], false),
+    let (locks, allows_no_lock): (&[SnapshotLock], _) = match context.subtask.mydumper.consistency {
+        Consistency::Auto => (&[SnapshotLock::Global, SnapshotLock::Tables], true),
+        Consistency::Flush => (&[SnapshotLock::Global], false),
+        Consistency::Lock => (&[SnapshotLock::Tables], false),
         Consistency::None => (&[], true),
     };
     let mut rejections = Vec::new();
     for &lock in locks {
         let mut locker = connect(&context.source).await?;
-        match LOCK_DEADLINE.run(&lock.failure_message(), lock.take(&mut locker, fingerprints)).await {
+        match ACQUIRE_LOCK_TIMEOUT.run(&lock.failure_message(), lock.acquire(&mut locker, fingerprints)).await
+        {
             Ok(()) => {
-                fingerprints.all_locked = lock == Lock::Tables;
-                return under(lock, locker, conn, extra_conns, context, read_lock).await;
+                fingerprints.only_these_locked = lock == SnapshotLock::Tables;
+                return open_under_lock(lock, locker, conn, extra_conns, context, read_lock).await;
             }
             Err(failure) if failure.error.is(Code::DumpLockRefused) => {
                 tracing::info!(%failure, "the source rejected a lock for the snapshot");
@@ -76,7 +79,7 @@ pub async fn open(
         }
     }
     if allows_no_lock && context.gtid_mode() {
-        read_lock.take(&context.source).await?;
+        read_lock.acquire(&context.source).await?;
         return unlocked::open(context, conn).await;
     }
     let gtid_detail = match allows_no_lock {
@@ -92,12 +95,12 @@ pub async fn open(
     )
     .scope(Scope::Upstream)
     .cause(rejections.join("; "))
-    .workaround(grants(&context.source.from.user, locks)))
+    .workaround(grant_workaround(&context.source.from.user, locks)))
 }
 
 /// Returns the workaround that names the smallest privilege which allows one of `locks`.
-fn grants(user: &str, locks: &[Lock]) -> String {
-    let privilege = if locks == [Lock::Everything] { "RELOAD" } else { "LOCK TABLES" };
+fn grant_workaround(user: &str, locks: &[SnapshotLock]) -> String {
+    let privilege = if locks == [SnapshotLock::Global] { "RELOAD" } else { "LOCK TABLES" };
     let also = if locks.is_empty() { " and remove `--consistency none` from the task" } else { "" };
     format!(
         "Run `GRANT {privilege} ON *.* TO {user};` on the source (with the account's host, as `SELECT \
@@ -107,7 +110,7 @@ fn grants(user: &str, locks: &[Lock]) -> String {
 
 /// Returns the end of the binlog. A task without replication gets an empty position instead of an error,
 /// because it needs no position and its account may lack the privilege.
-async fn place(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocation, Failure> {
+async fn read_position(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocation, Failure> {
     match mysql_position(conn).await {
         Err(_) if !context.subtask.task_mode.syncs() => Ok(BinlogLocation::default()),
         result => result,
@@ -116,8 +119,8 @@ async fn place(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocati
 
 /// Starts the snapshot and reads its binlog position while `locker` holds the lock, then releases the lock.
 /// On a timeout the connection is dropped, which also releases the lock.
-async fn under(
-    lock: Lock,
+async fn open_under_lock(
+    lock: SnapshotLock,
     mut locker: Conn,
     mut conn: Conn,
     mut extra_conns: Vec<Conn>,
@@ -126,12 +129,12 @@ async fn under(
 ) -> Result<Snapshot, Failure> {
     let held = async {
         // The global lock would wait for this lock, so this one is acquired second.
-        read_lock.take(&context.source).await?;
-        let before = place(context, &mut locker).await?;
-        try_join_all(iter::once(&mut conn).chain(&mut extra_conns).map(begin)).await?;
+        read_lock.acquire(&context.source).await?;
+        let before = read_position(context, &mut locker).await?;
+        try_join_all(iter::once(&mut conn).chain(&mut extra_conns).map(begin_snapshot)).await?;
         // Writes to other tables may continue. The position may then be later than the GTID set, but no
         // transaction between the two changes a copied table.
-        let after = place(context, &mut locker).await?;
+        let after = read_position(context, &mut locker).await?;
         for sql in ["COMMIT", "UNLOCK TABLES"] {
             locker
                 .query_drop(sql)
@@ -140,21 +143,28 @@ async fn under(
         }
         Ok(BinlogLocation { gtids: before.gtids, ..after })
     };
-    let at = LOCK_HELD.run("cannot open the snapshot while the source is locked", held).await?;
+    let location = HOLD_LOCK_TIMEOUT.run("cannot open the snapshot while the source is locked", held).await?;
     // The lock is already released, so an error on disconnect does not matter.
     drop(locker.disconnect().await);
     let method = match lock {
-        Lock::Everything => "FLUSH TABLES WITH READ LOCK while the snapshot was opened",
-        Lock::Tables => "LOCK TABLES ... READ while the snapshot was opened",
+        SnapshotLock::Global => "FLUSH TABLES WITH READ LOCK while the snapshot was opened",
+        SnapshotLock::Tables => "LOCK TABLES ... READ while the snapshot was opened",
     };
-    Ok(Snapshot { conn, more: extra_conns, at, until: None, method, before: TableFingerprints::default() })
+    Ok(Snapshot {
+        conn,
+        extra_conns,
+        location,
+        upper_bound: None,
+        method,
+        fingerprints: TableFingerprints::default(),
+    })
 }
 
-impl Lock {
+impl SnapshotLock {
     /// Returns the lock statement as messages show it, without table names.
     fn name(self) -> &'static str {
         match self {
-            Self::Everything => "FLUSH TABLES WITH READ LOCK",
+            Self::Global => "FLUSH TABLES WITH READ LOCK",
             Self::Tables => "LOCK TABLES ... READ",
         }
     }
@@ -167,7 +177,7 @@ impl Lock {
     /// Builds the SQL statement that acquires this lock for the fingerprinted tables.
     fn statement(self, fingerprints: &TableFingerprints) -> String {
         match self {
-            Self::Everything => self.name().to_owned(),
+            Self::Global => self.name().to_owned(),
             Self::Tables => {
                 let tables: Vec<String> =
                     fingerprints.names().map(|name| format!("{} READ", name.quoted())).collect();
@@ -178,7 +188,7 @@ impl Lock {
 
     /// Acquires the lock on `conn`, and retries while running statements block it. A missing privilege is
     /// reported as [`Code::DumpLockRefused`].
-    async fn take(self, conn: &mut Conn, fingerprints: &TableFingerprints) -> Result<(), Failure> {
+    async fn acquire(self, conn: &mut Conn, fingerprints: &TableFingerprints) -> Result<(), Failure> {
         if self == Self::Tables && fingerprints.names().next().is_none() {
             return Ok(());
         }
@@ -186,7 +196,7 @@ impl Lock {
         // does not wait for open transactions.
         let wait = format!(
             "SET SESSION autocommit = 0, lock_wait_timeout = {LOCK_WAIT_SECONDS}, innodb_lock_wait_timeout = {LOCK_WAIT_SECONDS}, \
-             wait_timeout = {LOCK_HELD_SECONDS}, net_read_timeout = {LOCK_HELD_SECONDS}, net_write_timeout = {LOCK_HELD_SECONDS}"
+             wait_timeout = {SESSION_TIMEOUT_SECONDS}, net_read_timeout = {SESSION_TIMEOUT_SECONDS}, net_write_timeout = {SESSION_TIMEOUT_SECONDS}"
         );
         conn.query_drop(wait)
             .await
@@ -201,7 +211,7 @@ impl Lock {
                         "{} is blocked by a running statement or transaction on the source",
                         self.name()
                     );
-                    tokio::time::sleep(BETWEEN_ATTEMPTS).await;
+                    tokio::time::sleep(LOCK_RETRY_DELAY).await;
                 }
                 Err(mysql_async::Error::Server(e)) if matches!(e.code, 1044 | 1045 | 1142 | 1227) => {
                     return Err(Failure::new(
@@ -234,7 +244,7 @@ impl Lock {
             "Find the long-running statement or transaction with `SHOW PROCESSLIST` on the source, and end \
          it. The load retries automatically.",
         )
-        .next(Next::Retry))
+        .retry_policy(RetryPolicy::Retry))
     }
 }
 
@@ -244,14 +254,14 @@ mod tests {
     use dm_tests::{Database, DatabaseOptions};
 
     use super::*;
-    use crate::connection::source_of;
+    use crate::connection::test_source_config;
 
     /// The source must release the global read lock if the worker that holds it is frozen or disconnected.
     #[tokio::test]
     async fn the_source_releases_an_abandoned_read_lock() {
         let source = Database::start(dm_tests::Flavor::MySql, DatabaseOptions::default()).await.unwrap();
-        let mut frozen = connect(&source_of(&source)).await.unwrap();
-        Lock::Everything.take(&mut frozen, &TableFingerprints::default()).await.unwrap();
+        let mut frozen = connect(&test_source_config(&source)).await.unwrap();
+        SnapshotLock::Global.acquire(&mut frozen, &TableFingerprints::default()).await.unwrap();
         let mut writer = source.conn().await.unwrap();
         writer.query_drop("SET SESSION lock_wait_timeout = 60").await.unwrap();
         writer.query_drop("CREATE DATABASE after_the_lock").await.unwrap();

@@ -6,18 +6,20 @@ use dm_dial::Query as _;
 use futures::future::try_join_all;
 use mysql_async::Conn;
 
-use super::{Snapshot, begin, no_binlog, source_error, table_fingerprints::TableFingerprints};
+use super::{
+    Snapshot, begin_snapshot, no_binlog_position_error, source_error, table_fingerprints::TableFingerprints,
+};
 use crate::{failure::Failure, scan::QUERY_TIMEOUT};
 
 /// The maximum number of attempts to start all connections' snapshots without a commit between them.
-const TOGETHER: usize = 50;
+const MAX_ATTEMPTS: usize = 50;
 
 /// Starts a snapshot on all connections, and retries until they report the same binlog position. If they
 /// never do, keeps only the connections that agree with `conn`.
 pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>) -> Result<Snapshot, Failure> {
     let mut positions = Vec::new();
-    for _ in 0..TOGETHER {
-        let opening = iter::once(&mut conn).chain(&mut extra_conns).map(begin_mariadb);
+    for _ in 0..MAX_ATTEMPTS {
+        let opening = iter::once(&mut conn).chain(&mut extra_conns).map(begin_with_position);
         positions = QUERY_TIMEOUT.run("cannot open a snapshot on the source", try_join_all(opening)).await?;
         if positions.iter().all(|position| position == &positions[0]) {
             break;
@@ -25,16 +27,23 @@ pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>) -> Result<Snapshot
     }
     let mut others = positions.iter().skip(1);
     extra_conns.retain(|_| others.next() == positions.first());
-    let position = positions.into_iter().next().ok_or_else(no_binlog)?;
-    let at =
+    let position = positions.into_iter().next().ok_or_else(no_binlog_position_error)?;
+    let location =
         QUERY_TIMEOUT.run("cannot open a snapshot on the source", with_gtids(&mut conn, position)).await?;
     let method = "MariaDB consistent snapshot, no lock";
-    Ok(Snapshot { conn, more: extra_conns, at, until: None, method, before: TableFingerprints::default() })
+    Ok(Snapshot {
+        conn,
+        extra_conns,
+        location,
+        upper_bound: None,
+        method,
+        fingerprints: TableFingerprints::default(),
+    })
 }
 
 /// Starts a consistent snapshot on one connection, and returns its binlog position.
-async fn begin_mariadb(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
-    begin(conn).await?;
+async fn begin_with_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
+    begin_snapshot(conn).await?;
     let rows: Vec<(String, String)> = conn
         .query("SHOW STATUS LIKE 'binlog_snapshot_%'")
         .await
@@ -43,8 +52,8 @@ async fn begin_mariadb(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
         rows.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v.clone()).unwrap_or_default()
     };
     let (file, pos) = (find("Binlog_snapshot_file"), find("Binlog_snapshot_position"));
-    let pos: u64 = pos.parse().map_err(|_| no_binlog())?;
-    if file.is_empty() { Err(no_binlog()) } else { Ok(BinlogPosition { file, pos }) }
+    let pos: u64 = pos.parse().map_err(|_| no_binlog_position_error())?;
+    if file.is_empty() { Err(no_binlog_position_error()) } else { Ok(BinlogPosition { file, pos }) }
 }
 
 /// Returns a MariaDB binlog position together with the GTID position that corresponds to it.
@@ -53,6 +62,6 @@ pub async fn with_gtids(conn: &mut Conn, position: BinlogPosition) -> Result<Bin
         .exec_first("SELECT BINLOG_GTID_POS(?, ?)", (&position.file, position.pos))
         .await
         .map_err(|e| source_error(&e, "cannot read the snapshot's GTID position from the source"))?;
-    let gtids = gtids.flatten().ok_or_else(no_binlog)?;
+    let gtids = gtids.flatten().ok_or_else(no_binlog_position_error)?;
     Ok(BinlogLocation { position, gtids })
 }

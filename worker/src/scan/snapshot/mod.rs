@@ -18,25 +18,25 @@ use self::{read_lock::ReadLock, table_fingerprints::TableFingerprints};
 use super::{QUERY_TIMEOUT, definitions::lock_definition};
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
-    source::{binlog_end, connect, reader},
+    failure::{Failure, RetryPolicy, from_mysql},
+    source::{connect, read_binlog_status, reader},
 };
 
 /// An open snapshot: every read on its connections sees the source as it was at one moment.
 pub struct Snapshot {
     pub conn: Conn,
     /// Further connections with the same read view.
-    pub more: Vec<Conn>,
+    pub extra_conns: Vec<Conn>,
     /// The snapshot contains every transaction up to this position. Unless `upper_bound` is set, it contains
     /// no later one.
-    pub at: BinlogLocation,
+    pub location: BinlogLocation,
     /// Set if the position is inexact because the source could not be locked. The read view is then between
     /// `location` and this position.
-    pub until: Option<BinlogLocation>,
+    pub upper_bound: Option<BinlogLocation>,
     /// The locking method, as the progress report shows it.
     pub method: &'static str,
     /// The table definitions from before the snapshot was opened.
-    pub before: TableFingerprints,
+    pub fingerprints: TableFingerprints,
 }
 
 impl Snapshot {
@@ -56,27 +56,27 @@ impl Snapshot {
         let extra_conns = try_join_all((1..readers).map(|_| reader(source))).await?;
         let opened = match context.identity.flavor {
             Flavor::MariaDb => {
-                lock.take(source).await?;
+                lock.acquire(source).await?;
                 mariadb::open(conn, extra_conns).await?
             }
             Flavor::MySql => locked::open(context, conn, extra_conns, &mut fingerprints, lock).await?,
         };
-        Ok(Self { before: fingerprints, ..opened })
+        Ok(Self { fingerprints, ..opened })
     }
 
     /// Describes the locking method and the binlog position for the progress report.
-    pub fn shown(&self) -> String {
-        format!("{}: {}, gtid-set: {}", self.method, self.at.position.text(), self.at.gtids)
+    pub fn describe(&self) -> String {
+        format!("{}: {}, gtid-set: {}", self.method, self.location.position.text(), self.location.gtids)
     }
 
     /// Returns all connections, starting with `conn`.
     pub fn conns(&mut self) -> impl Iterator<Item = &mut Conn> + Send {
-        iter::once(&mut self.conn).chain(&mut self.more)
+        iter::once(&mut self.conn).chain(&mut self.extra_conns)
     }
 
     /// Takes the metadata locks of `tables` on every connection. A connection that opened a table later would
     /// queue behind an `ALTER TABLE` that is itself waiting for another connection of the snapshot.
-    pub async fn keep(&mut self, tables: &[TableName]) -> Result<(), Failure> {
+    pub async fn lock_definitions(&mut self, tables: &[TableName]) -> Result<(), Failure> {
         let locking = self.conns().map(async |conn| {
             for table in tables {
                 lock_definition(conn, table, 0).await?;
@@ -88,7 +88,7 @@ impl Snapshot {
 
     /// Returns the connections in the order of [`Self::conns`].
     pub fn into_conns(self) -> Vec<Conn> {
-        iter::once(self.conn).chain(self.more).collect()
+        iter::once(self.conn).chain(self.extra_conns).collect()
     }
 
     /// Closes the connections of a snapshot, which releases its read view and metadata locks.
@@ -104,8 +104,8 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
     let query = async {
         match context.identity.flavor {
             Flavor::MariaDb => {
-                let end = binlog_end(&mut conn).await?.ok_or_else(no_binlog)?;
-                mariadb::with_gtids(&mut conn, end.at.position).await
+                let end = read_binlog_status(&mut conn).await?.ok_or_else(no_binlog_position_error)?;
+                mariadb::with_gtids(&mut conn, end.location.position).await
             }
             Flavor::MySql => mysql_position(&mut conn).await,
         }
@@ -117,7 +117,7 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
 }
 
 /// Starts a transaction with a consistent snapshot.
-async fn begin(conn: &mut Conn) -> Result<(), Failure> {
+async fn begin_snapshot(conn: &mut Conn) -> Result<(), Failure> {
     let sql = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
     conn.query_drop(sql)
         .await
@@ -126,12 +126,12 @@ async fn begin(conn: &mut Conn) -> Result<(), Failure> {
 
 /// Reads the end of a MySQL server's binlog, and then its `gtid_executed`. The two reads are not atomic.
 async fn mysql_position(conn: &mut Conn) -> Result<BinlogLocation, Failure> {
-    let end = binlog_end(conn).await?.ok_or_else(no_binlog)?;
+    let end = read_binlog_status(conn).await?.ok_or_else(no_binlog_position_error)?;
     let gtids: Option<String> = conn
         .query_first("SELECT @@GLOBAL.gtid_executed")
         .await
         .map_err(|e| source_error(&e, "cannot read gtid_executed from the source"))?;
-    Ok(BinlogLocation { gtids: gtids.unwrap_or_default().replace(['\n', '\r'], ""), ..end.at })
+    Ok(BinlogLocation { gtids: gtids.unwrap_or_default().replace(['\n', '\r'], ""), ..end.location })
 }
 
 /// Converts the error of a query on the source into a failure with `message`.
@@ -139,9 +139,9 @@ fn source_error(error: &mysql_async::Error, message: &str) -> Failure {
     from_mysql(error, Scope::Upstream, message)
 }
 
-fn no_binlog() -> Failure {
+fn no_binlog_position_error() -> Failure {
     Failure::new(Code::DumpFailed, "the source reports no binlog position for a snapshot")
         .scope(Scope::Upstream)
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
         .workaround("Enable the binlog on the source (`log_bin`), then resume the task.")
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
-use dm_target::without_counter;
+use dm_target::strip_auto_increment;
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     catalog::TableSize,
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     scan::definitions::{list_tables, show_create, table_changed_error},
     source::reader,
 };
@@ -26,7 +26,7 @@ pub struct TableFingerprints {
     tables: BTreeMap<TableName, u64>,
     /// Whether only these tables were locked while the snapshot was opened. For any other table, the snapshot
     /// may then lack changes from before its position.
-    pub all_locked: bool,
+    pub only_these_locked: bool,
 }
 
 impl TableFingerprints {
@@ -52,17 +52,17 @@ impl TableFingerprints {
             }
             tables.retain(|name, _| existing.contains(name));
             existing.retain(|name| !tables.contains_key(name));
-            tables.extend(hashes(&mut hash_conns, existing).await?);
+            tables.extend(hash_definitions(&mut hash_conns, existing).await?);
         }
         for conn in hash_conns.into_iter().chain([conn]) {
             // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
         }
-        Ok(Self { tables, all_locked: false })
+        Ok(Self { tables, only_these_locked: false })
     }
 
     /// Fails if a fingerprinted table is missing from `listed`.
-    pub fn are_in(&self, listed: &[TableSize]) -> Result<(), Failure> {
+    pub fn verify_none_dropped(&self, listed: &[TableSize]) -> Result<(), Failure> {
         let listed: BTreeSet<&TableName> = listed.iter().map(|l| &l.name).collect();
         self.tables
             .keys()
@@ -76,20 +76,26 @@ impl TableFingerprints {
     }
 
     /// Returns whether the table existed before the snapshot.
-    pub fn knows(&self, name: &TableName) -> bool {
+    pub fn contains(&self, name: &TableName) -> bool {
         self.tables.contains_key(name)
     }
 
     /// Fails if `create` differs from the table's fingerprint. A new table is accepted unless the snapshot
     /// was opened under `LOCK TABLES`.
-    pub fn has(&self, name: &TableName, create: &str) -> Result<(), Failure> {
-        let same = self.tables.get(name).map_or(!self.all_locked, |before| *before == hash(create));
+    pub fn verify_unchanged(&self, name: &TableName, create: &str) -> Result<(), Failure> {
+        let same = self
+            .tables
+            .get(name)
+            .map_or(!self.only_these_locked, |before| *before == hash_definition(create));
         if same { Ok(()) } else { Err(table_changed_error(name)) }
     }
 }
 
 /// Hashes the definitions of the tables that still exist.
-async fn hashes(conns: &mut [Conn], names: BTreeSet<TableName>) -> Result<Vec<(TableName, u64)>, Failure> {
+async fn hash_definitions(
+    conns: &mut [Conn],
+    names: BTreeSet<TableName>,
+) -> Result<Vec<(TableName, u64)>, Failure> {
     let remaining = Mutex::new(names.into_iter());
     let reading = conns.iter_mut().map(async |conn| {
         let mut hashed = Vec::new();
@@ -97,9 +103,9 @@ async fn hashes(conns: &mut [Conn], names: BTreeSet<TableName>) -> Result<Vec<(T
             let next = remaining.lock().next();
             let Some(name) = next else { return Ok::<_, Failure>(hashed) };
             match show_create(conn, "TABLE", &name.quoted()).await {
-                Ok(create) => hashed.push((name, hash(&create))),
+                Ok(create) => hashed.push((name, hash_definition(&create))),
                 // The table was just dropped.
-                Err(failure) if failure.next == Next::Retry => {}
+                Err(failure) if failure.retry_policy == RetryPolicy::Retry => {}
                 Err(failure) => return Err(failure),
             }
         }
@@ -108,8 +114,8 @@ async fn hashes(conns: &mut [Conn], names: BTreeSet<TableName>) -> Result<Vec<(T
 }
 
 /// Hashes a `CREATE TABLE` statement without its `AUTO_INCREMENT` counter.
-fn hash(create: &str) -> u64 {
-    xxh3_64(without_counter(create).as_bytes())
+fn hash_definition(create: &str) -> u64 {
+    xxh3_64(strip_auto_increment(create).as_bytes())
 }
 
 #[cfg(test)]
@@ -119,8 +125,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        connection::source_of,
-        scan::{lock_definition, snapshot::begin},
+        connection::test_source_config,
+        scan::{lock_definition, snapshot::begin_snapshot},
     };
 
     #[tokio::test]
@@ -128,8 +134,8 @@ mod tests {
         for flavor in [Flavor::MariaDb, Flavor::MySql] {
             let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
             source.run(&["CREATE DATABASE d", "CREATE TABLE d.early (id INT PRIMARY KEY)"]).await.unwrap();
-            let mut conn = reader(&source_of(&source)).await.unwrap();
-            begin(&mut conn).await.unwrap();
+            let mut conn = reader(&test_source_config(&source)).await.unwrap();
+            begin_snapshot(&mut conn).await.unwrap();
             source.run(&["CREATE TABLE d.late (id INT PRIMARY KEY)"]).await.unwrap();
             for (table, existed) in [("early", true), ("late", false), ("gone", false)] {
                 let opened = lock_definition(&mut conn, &TableName::new("d", table), 1).await;

@@ -9,16 +9,16 @@ use dm_proto::error::{Code, Scope};
 use mysql_async::Conn;
 use tracing::info;
 
-use super::{Snapshot, begin, mysql_position, table_fingerprints::TableFingerprints};
+use super::{Snapshot, begin_snapshot, mysql_position, table_fingerprints::TableFingerprints};
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     scan::QUERY_TIMEOUT,
-    source::{self, logged},
+    source::{self, summarise_binlog_range},
 };
 
 /// The maximum number of attempts to open the snapshot. The first half insists on an exact position.
-const ATTEMPTS: usize = 20;
+const MAX_ATTEMPTS: usize = 20;
 pub const GRANT_LOCK_WORKAROUND: &str =
     "Grant LOCK TABLES or RELOAD to the source account, then run `resume-task`.";
 
@@ -27,20 +27,20 @@ pub const GRANT_LOCK_WORKAROUND: &str =
 pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, Failure> {
     let mut position_conn = source::connect(&context.source).await?;
     let mut between = 0;
-    for attempt in 1..=ATTEMPTS {
+    for attempt in 1..=MAX_ATTEMPTS {
         let opening = async {
             let before = mysql_position(&mut position_conn).await?;
-            begin(&mut conn).await?;
+            begin_snapshot(&mut conn).await?;
             Ok((before, mysql_position(&mut position_conn).await?))
         };
         let (before, after) = QUERY_TIMEOUT.run("cannot open a snapshot on the source", opening).await?;
         let set = GtidSet::parse(Flavor::MySql, &before.gtids).map_err(|e| {
             Failure::new(Code::GtidUnparseable, "cannot parse the source's gtid_executed").cause(e)
         })?;
-        let logged = logged(&context.source, &context.identity, set, &after.position).await?;
+        let logged = summarise_binlog_range(&context.source, &context.identity, set, &after.position).await?;
         between = logged.transactions;
         // A definition from one side of a DDL statement would not match rows from the other side.
-        if logged.definitions || (between > 0 && attempt < ATTEMPTS / 2) {
+        if logged.may_contain_ddl || (between > 0 && attempt < MAX_ATTEMPTS / 2) {
             continue;
         }
         // The connection only read, so an error on disconnect does not matter.
@@ -49,16 +49,16 @@ pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, 
         info!(attempt, between, "opened a snapshot without a lock because the source cannot be locked");
         return Ok(Snapshot {
             conn,
-            more: Vec::new(),
+            extra_conns: Vec::new(),
             // A transaction may commit between reading a position and reading its GTIDs. The later position
             // is after all of these GTIDs.
-            at: BinlogLocation { gtids: before.gtids, ..after.clone() },
-            until: (!exact).then(|| BinlogLocation { gtids: logged.gtids.to_string(), ..after }),
+            location: BinlogLocation { gtids: before.gtids, ..after.clone() },
+            upper_bound: (!exact).then(|| BinlogLocation { gtids: logged.gtids.to_string(), ..after }),
             method: match exact {
                 true => "no lock, no concurrent commits",
                 false => "no lock, concurrent commits will be replayed from the binlog",
             },
-            before: TableFingerprints::default(),
+            fingerprints: TableFingerprints::default(),
         });
     }
     Err(Failure::new(
@@ -69,6 +69,6 @@ pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, 
         ),
     )
     .scope(Scope::Upstream)
-    .next(Next::Retry)
+    .retry_policy(RetryPolicy::Retry)
     .workaround(GRANT_LOCK_WORKAROUND))
 }

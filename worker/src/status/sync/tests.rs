@@ -9,14 +9,14 @@ fn now() -> u32 {
 }
 
 /// Submits a single-row transaction that is `age` seconds old as its own batch.
-fn row(stats: &SyncStats, pos: u64, age: u32) {
-    stats.opened(now() - age);
-    stats.added(1);
-    stats.submitted(&txn(pos));
-    stats.closed();
+fn submit_row(stats: &SyncStats, pos: u64, age: u32) {
+    stats.begin_transaction(now() - age);
+    stats.add_to_batch(1);
+    stats.record_batch_submitted(&txn(pos));
+    stats.end_transaction();
 }
 
-fn near(stats: &SyncStats, age: u64) -> bool {
+fn lag_is_about(stats: &SyncStats, age: u64) -> bool {
     (age..age + 500).contains(&stats.lag_seconds())
 }
 
@@ -24,22 +24,22 @@ fn near(stats: &SyncStats, age: u64) -> bool {
 fn lag_is_measured_by_the_oldest_unapplied_transaction() {
     let stats = SyncStats::default();
     let mut executed = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", 4));
-    stats.opened(now() - 9000);
-    assert!(near(&stats, 9000));
-    stats.added(1);
-    stats.closed();
-    stats.opened(now() - 8000);
-    stats.added(1);
-    stats.submitted(&txn(10));
-    stats.closed();
-    row(&stats, 30, 5000);
+    stats.begin_transaction(now() - 9000);
+    assert!(lag_is_about(&stats, 9000));
+    stats.add_to_batch(1);
+    stats.end_transaction();
+    stats.begin_transaction(now() - 8000);
+    stats.add_to_batch(1);
+    stats.record_batch_submitted(&txn(10));
+    stats.end_transaction();
+    submit_row(&stats, 30, 5000);
     stats.set_drained(true);
-    assert!(near(&stats, 9000) && !stats.progress().synced);
+    assert!(lag_is_about(&stats, 9000) && !stats.progress().synced);
     executed.insert(&txn(10)).unwrap();
-    stats.acknowledged(&executed, 2, 0);
-    assert!(near(&stats, 5000) && !stats.progress().synced);
+    stats.record_acknowledged(&executed, 2, 0);
+    assert!(lag_is_about(&stats, 5000) && !stats.progress().synced);
     executed.insert(&txn(30)).unwrap();
-    stats.acknowledged(&executed, 3, 0);
+    stats.record_acknowledged(&executed, 3, 0);
     assert!(stats.lag_seconds() == 0 && stats.progress().synced);
     assert_eq!(stats.progress().total_rows, 3);
 }
@@ -50,25 +50,25 @@ fn out_of_order_commits_do_not_hide_older_lag() {
     let stats = SyncStats::default();
     let mut executed = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", 4));
     // The DDL arrives while a batch is being built, and that batch is submitted first.
-    stats.opened(now() - 9000);
-    stats.added(1);
-    stats.closed();
-    stats.opened(now() - 8000);
-    stats.submitted(&txn(10));
-    stats.begun(&txn(20));
-    stats.closed();
+    stats.begin_transaction(now() - 9000);
+    stats.add_to_batch(1);
+    stats.end_transaction();
+    stats.begin_transaction(now() - 8000);
+    stats.record_batch_submitted(&txn(10));
+    stats.record_concurrent_ddl(&txn(20));
+    stats.end_transaction();
     for pos in 30..40 {
-        row(&stats, pos, 1000);
+        submit_row(&stats, pos, 1000);
         executed.insert(&txn(pos)).unwrap();
     }
     stats.set_drained(true);
-    stats.acknowledged(&executed, 10, 0);
-    assert!(near(&stats, 9000));
+    stats.record_acknowledged(&executed, 10, 0);
+    assert!(lag_is_about(&stats, 9000));
     executed.insert(&txn(10)).unwrap();
-    stats.acknowledged(&executed, 11, 0);
-    assert!(near(&stats, 8000) && !stats.progress().synced);
+    stats.record_acknowledged(&executed, 11, 0);
+    assert!(lag_is_about(&stats, 8000) && !stats.progress().synced);
     executed.insert(&txn(20)).unwrap();
-    stats.acknowledged(&executed, 12, 0);
+    stats.record_acknowledged(&executed, 12, 0);
     assert!(stats.lag_seconds() == 0 && stats.progress().synced);
 }
 
@@ -77,16 +77,16 @@ fn out_of_order_commits_do_not_hide_older_lag() {
 fn position_is_applied_when_nothing_before_it_is_pending() {
     let position = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
     let stats = SyncStats::default();
-    stats.event(now(), &position(100));
+    stats.record_event(now(), &position(100));
     stats.set_drained(true);
     assert!(stats.has_applied(&position(100)) && !stats.has_applied(&position(101)));
     stats.restart("s".to_owned());
     stats.set_drained(true);
     assert!(!stats.has_applied(&position(4)), "nothing was read yet");
-    stats.applied(position(50));
+    stats.set_applied_position(position(50));
     assert!(stats.has_applied(&position(50)) && !stats.has_applied(&position(51)));
-    row(&stats, 120, 0);
-    stats.event(now(), &position(120));
+    submit_row(&stats, 120, 0);
+    stats.record_event(now(), &position(120));
     assert!(!stats.has_applied(&position(120)), "the transaction is in flight");
 }
 
@@ -105,7 +105,7 @@ fn synced_requires_reaching_the_polled_binlog_end() {
     let position = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
     let stats = SyncStats::default();
     stats.restart("s".to_owned());
-    stats.event(now(), &position(100));
+    stats.record_event(now(), &position(100));
     stats.set_drained(true);
     stats.set_end(end("s", 100, "0-1-5"));
     let progress = stats.progress();
@@ -131,9 +131,9 @@ fn synced_requires_reaching_the_polled_binlog_end() {
 fn unread_transactions_lag_since_the_last_catch_up() {
     let stats = SyncStats::default();
     stats.restart("s".to_owned());
-    stats.event(now(), &BinlogPosition { file: "b.000001".to_owned(), pos: 100 });
+    stats.record_event(now(), &BinlogPosition { file: "b.000001".to_owned(), pos: 100 });
     stats.set_drained(true);
-    stats.lock().level_at = Instant::now().checked_sub(std::time::Duration::from_secs(50));
+    stats.lock().caught_up_at = Instant::now().checked_sub(std::time::Duration::from_secs(50));
     assert_eq!(stats.lag_seconds(), 0);
     stats.set_end(end("s", 300, ""));
     assert!((50..60).contains(&stats.lag_seconds()));
@@ -144,8 +144,8 @@ fn unread_transactions_lag_since_the_last_catch_up() {
 #[test]
 fn skipped_transaction_leaves_no_lag() {
     let stats = SyncStats::default();
-    stats.opened(now() - 9000);
-    stats.closed();
+    stats.begin_transaction(now() - 9000);
+    stats.end_transaction();
     stats.set_drained(true);
     assert!(stats.lag_seconds() == 0 && stats.progress().synced);
 }

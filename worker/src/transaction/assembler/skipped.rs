@@ -5,7 +5,7 @@ use dm_binlog::{Event, EventHeader};
 use super::{Assembler, Transaction};
 use crate::{
     failure::Failure,
-    transaction::{operators::replaces_event, statement::statement, text, xid::decision},
+    transaction::{operators::replaces_event, statement::parse_statement, text, xid::parse_xa_resolution},
 };
 
 impl Assembler {
@@ -13,7 +13,7 @@ impl Assembler {
     pub(super) fn skips_contents(&self) -> bool {
         self.open
             .as_ref()
-            .is_some_and(|t| t.misread.is_some() || t.operator.as_ref().is_some_and(replaces_event))
+            .is_some_and(|t| t.deferred_failure.is_some() || t.operator.as_ref().is_some_and(replaces_event))
     }
 
     /// Defers `failure`, which `event` has caused, and skips to the end of the open transaction.
@@ -21,14 +21,14 @@ impl Assembler {
     /// A transaction that is already applied need not be understood. The user may have skipped it, which only
     /// the executed set records. In position mode, membership is not known before the end, so the failure is
     /// kept in the transaction.
-    pub fn skip_applied(
+    pub fn defer_failure(
         &mut self,
         failure: Failure,
         header: &EventHeader,
         event: &Event<'_>,
     ) -> Result<Option<Transaction>, Failure> {
         if let Some(open) = &mut self.open {
-            open.misread = Some(Box::new(failure));
+            open.deferred_failure = Some(Box::new(failure));
         }
         self.skip_event(header, event).map_err(|failure| self.first_failure(failure))
     }
@@ -36,18 +36,18 @@ impl Assembler {
     /// Returns the deferred failure of the open transaction, which is the root cause, or else `failure` with
     /// its location.
     pub(super) fn first_failure(&mut self, failure: Failure) -> Failure {
-        match self.open.as_mut().and_then(|open| open.misread.take()) {
+        match self.open.as_mut().and_then(|open| open.deferred_failure.take()) {
             Some(first) => *first,
-            None => self.located_from(self.start().0, failure),
+            None => self.add_location_from(self.current_start().0, failure),
         }
     }
 
     /// Discards the open transaction when a new binlog file starts: the server crashed while writing it, so
     /// it was never committed. Fails if the transaction has a deferred failure, because its end may then have
     /// been missed.
-    pub(super) fn forget_unfinished(&mut self) -> Result<(), Failure> {
-        if self.open.as_ref().is_some_and(|open| open.misread.is_some()) {
-            return Err(self.no_end());
+    pub(super) fn discard_unfinished(&mut self) -> Result<(), Failure> {
+        if self.open.as_ref().is_some_and(|open| open.deferred_failure.is_some()) {
+            return Err(self.unterminated_transaction_error());
         }
         self.open = None;
         Ok(())
@@ -67,7 +67,7 @@ impl Assembler {
             Event::Xid(_) | Event::XaPrepare(_) | Event::Payload(_) => true,
             Event::Rows(rows) => open.standalone && !open.begun && rows.ends_statement(),
             Event::Query(query) => {
-                let (text, garbled) = text::of_query(query);
+                let (text, garbled) = text::decode_query(query);
                 let upper = text.trim().to_ascii_uppercase();
                 let starts = |words: &[&str]| words.iter().any(|w| upper.starts_with(w));
                 if upper == "BEGIN" || starts(&["XA START", "XA BEGIN"]) {
@@ -75,24 +75,24 @@ impl Assembler {
                     false
                 } else if upper == "COMMIT" || upper == "ROLLBACK" || starts(&["XA COMMIT", "XA ROLLBACK"]) {
                     // The prepared XA transaction that this statement resolves is skipped with it.
-                    open.xa = decision(&text);
+                    open.xa = parse_xa_resolution(&text);
                     true
                 } else {
                     if open.ddl.is_none() {
-                        open.passed = text.clone().into_owned();
+                        open.skipped_sql = text.clone().into_owned();
                         open.schema = String::from_utf8_lossy(query.schema).into_owned();
-                        open.ddl = statement(query, &text, garbled, &author, header, open.begun).ok();
+                        open.ddl = parse_statement(query, &text, garbled, &author, header, open.begun).ok();
                     }
                     !open.begun
                 }
             }
             // Another transaction or file starts before this transaction has ended.
             Event::Gtid(_) | Event::AnonymousGtid(_) | Event::MariaGtid(_) | Event::Format(_) => {
-                return Err(self.no_end());
+                return Err(self.unterminated_transaction_error());
             }
             _ => false,
         };
-        if ends { self.finish().map(Some) } else { Ok(None) }
+        if ends { self.finish_transaction().map(Some) } else { Ok(None) }
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
         })
     }
 
-    fn with(operators: &[ErrorOperator]) -> Assembler {
+    fn assembler_with(operators: &[ErrorOperator]) -> Assembler {
         let mut assembler = Assembler::new(BinlogPosition::new("b.000001", 100), std::sync::Arc::default());
         assembler.set_operators(operators.into());
         assembler
@@ -149,7 +149,7 @@ mod tests {
         log_pos: u32,
         event: &Event<'_>,
     ) -> Result<Option<Transaction>, Failure> {
-        assembler.step(&mut Decoder::new(Flavor::MariaDb), &header(log_pos), event, &Bytes::new())
+        assembler.push_event(&mut Decoder::new(Flavor::MariaDb), &header(log_pos), event, &Bytes::new())
     }
 
     /// Feeds an event that fails and defers the failure, as the pipeline does for a transaction that may be
@@ -160,22 +160,22 @@ mod tests {
         event: &Event<'_>,
     ) -> Result<Option<Transaction>, Failure> {
         let failure = feed(assembler, log_pos, event).unwrap_err();
-        assembler.skip_applied(failure, &header(log_pos), event)
+        assembler.defer_failure(failure, &header(log_pos), event)
     }
 
-    const BROKEN: &str = "RENAME TABLE d.t";
+    const UNPARSEABLE_DDL: &str = "RENAME TABLE d.t";
 
     #[test]
     fn unparseable_statement_fails_unless_an_operator_matches_its_start() {
-        let mut assembler = with(&[]);
-        assert!(feed(&mut assembler, 150, &query(BROKEN)).is_err());
-        assert_eq!(assembler.start().0.pos, 100);
+        let mut assembler = assembler_with(&[]);
+        assert!(feed(&mut assembler, 150, &query(UNPARSEABLE_DDL)).is_err());
+        assert_eq!(assembler.current_start().0.pos, 100);
         for (pos, met) in [(100, true), (99, false), (120, false)] {
-            let mut assembler = with(&[skip(pos, "")]);
-            let passed = feed(&mut assembler, 150, &query(BROKEN));
+            let mut assembler = assembler_with(&[skip(pos, "")]);
+            let passed = feed(&mut assembler, 150, &query(UNPARSEABLE_DDL));
             assert_eq!(passed.is_ok(), met, "{pos}");
             if let Ok(Some(transaction)) = passed {
-                assert_eq!(transaction.passed, BROKEN);
+                assert_eq!(transaction.skipped_sql, UNPARSEABLE_DDL);
                 assert!(transaction.ddl.is_none() && transaction.operator.is_some());
                 assert_eq!((transaction.start.pos, transaction.end.pos), (100, 150));
             }
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn skip_covers_exactly_one_event_group() {
         // The operator names the second event, as DM's users do.
-        let mut assembler = with(&[skip(150, "")]);
+        let mut assembler = assembler_with(&[skip(150, "")]);
         assert!(feed(&mut assembler, 150, &query("BEGIN")).unwrap().is_none());
         assert!(feed(&mut assembler, 200, &query("INSERT INTO d.t VALUES (1)")).unwrap().is_none());
         let transaction = feed(&mut assembler, 250, &Event::Xid(7)).unwrap().unwrap();
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn failure_is_deferred_to_the_end_of_a_possibly_applied_transaction() {
-        let mut assembler = with(&[]);
+        let mut assembler = assembler_with(&[]);
         assert!(feed(&mut assembler, 150, &query("BEGIN")).unwrap().is_none());
         let change = query("INSERT INTO d.t VALUES (1)");
         assert!(feed(&mut assembler, 200, &change).is_err());
@@ -204,7 +204,7 @@ mod tests {
         assert!(feed(&mut assembler, 250, &change).unwrap().is_none());
         let transaction = feed(&mut assembler, 300, &Event::Xid(7)).unwrap().unwrap();
         assert_eq!((transaction.start.pos, transaction.end.pos), (100, 300));
-        let misread = transaction.misread.unwrap();
+        let misread = transaction.deferred_failure.unwrap();
         assert!(
             misread.error.is(Code::DmlStatement),
             "it counts if the transaction is not applied: {misread}"
@@ -216,10 +216,10 @@ mod tests {
     /// A standalone statement is the last event of its transaction.
     #[test]
     fn unparseable_statement_still_yields_its_transaction() {
-        let mut assembler = with(&[]);
-        let transaction = skip_applied(&mut assembler, 150, &query(BROKEN)).unwrap().unwrap();
+        let mut assembler = assembler_with(&[]);
+        let transaction = skip_applied(&mut assembler, 150, &query(UNPARSEABLE_DDL)).unwrap().unwrap();
         assert_eq!((transaction.start.pos, transaction.end.pos), (100, 150));
-        assert!(transaction.misread.unwrap().error.is(Code::DdlUnparseable));
+        assert!(transaction.deferred_failure.unwrap().error.is(Code::DdlUnparseable));
     }
 
     #[test]
@@ -241,12 +241,12 @@ mod tests {
             checksum: ChecksumAlgorithm::None,
         });
         for (log_pos, event) in [(250, next), (120, file)] {
-            let mut assembler = with(&[]);
+            let mut assembler = assembler_with(&[]);
             assert!(feed(&mut assembler, 150, &query("BEGIN")).unwrap().is_none());
             assert!(skip_applied(&mut assembler, 200, &change).unwrap().is_none());
             let failure = skip_applied(&mut assembler, log_pos, &event).unwrap_err();
             assert!(failure.error.is(Code::DmlStatement), "{failure}");
-            assert_eq!(assembler.start().0.pos, 100);
+            assert_eq!(assembler.current_start().0.pos, 100);
         }
     }
 
@@ -254,9 +254,12 @@ mod tests {
     fn operator_with_a_gtid_matches_only_that_transaction() {
         let name = "3e11fa47-71ca-11e1-9e33-c80aa9429562:7";
         let gtid = Gtid::parse(Flavor::MySql, name).unwrap();
-        let assembler = with(&[skip(100, name)]);
-        let position = assembler.start().0.clone();
-        assert!(crate::transaction::operators::find(&[skip(100, name)], &position, None).is_none());
-        assert!(crate::transaction::operators::find(&[skip(900, name)], &position, Some(&gtid)).is_some());
+        let assembler = assembler_with(&[skip(100, name)]);
+        let position = assembler.current_start().0.clone();
+        assert!(crate::transaction::operators::find_operator(&[skip(100, name)], &position, None).is_none());
+        assert!(
+            crate::transaction::operators::find_operator(&[skip(900, name)], &position, Some(&gtid))
+                .is_some()
+        );
     }
 }

@@ -8,52 +8,54 @@ use crate::{
     failure::Failure,
     transaction::{
         Transaction,
-        statement::{Statement, statement},
-        text::{self, short},
-        xid::{Xa, decision},
+        statement::{Statement, parse_statement},
+        text::{self, abbreviate_sql},
+        xid::{XaStep, parse_xa_resolution},
     },
 };
 
 impl Assembler {
     /// Handles a QUERY event (transaction control, DDL or statement-format DML), and returns the transaction
     /// if the event ends it.
-    pub(super) fn query(
+    pub(super) fn handle_query(
         &mut self,
         header: &EventHeader,
         query: &QueryEvent<'_>,
         start: BinlogPosition,
     ) -> Result<Option<Transaction>, Failure> {
-        let (text, garbled) = text::of_query(query);
+        let (text, garbled) = text::decode_query(query);
         match text.trim() {
             "BEGIN" => {
-                self.current(header, start).begun = true;
+                self.current_transaction(header, start).begun = true;
                 return Ok(None);
             }
-            "COMMIT" => return self.finish().map(Some),
+            "COMMIT" => return self.finish_transaction().map(Some),
             "ROLLBACK" => {
                 if let Some(open) = &mut self.open {
-                    open.void = true;
+                    open.is_noop = true;
                 }
-                return self.finish().map(Some);
+                return self.finish_transaction().map(Some);
             }
             _ => {}
         }
         let author = self.author.clone();
-        let current = self.current(header, start);
-        let statement = statement(query, &text, garbled, &author, header, current.begun)?;
+        let current = self.current_transaction(header, start);
+        let statement = parse_statement(query, &text, garbled, &author, header, current.begun)?;
         let kind = statement.statements.first().map(|s| s.kind);
         match kind {
             Some(DdlKind::Savepoint) => {
                 // Servers write the name in UTF-8, whatever the client's character set is.
                 let logged = std::str::from_utf8(&query.query).unwrap_or(text.as_ref());
-                if current.savepoints.statement(logged, statement.sql_mode, &mut current.events)? {
+                if current.savepoints.apply_statement(logged, statement.sql_mode, &mut current.events)? {
                     return Ok(None);
                 }
-                return Err(self
-                    .unsupported(header, &format!("a reference to an unknown savepoint: {}", short(&text))));
+                return Err(self.unsupported_event_error(
+                    header,
+                    &format!("a reference to an unknown savepoint: {}", abbreviate_sql(&text)),
+                ));
             }
-            Some(DdlKind::Xa(verb)) => return self.xa_statement(header, verb, &text),
-            Some(DdlKind::StatementDml) => return self.statement_change(&statement),
+            Some(DdlKind::Xa(verb)) => return self.handle_xa_statement(header, verb, &text),
+            Some(DdlKind::StatementDml) => return self.handle_statement_dml(&statement),
             _ => {}
         }
         // CREATE TABLE ... SELECT is logged as one transaction: the definition, then the rows.
@@ -61,7 +63,7 @@ impl Assembler {
         let first = current.ddl.is_none() && current.events.is_empty();
         if !current.begun && first {
             current.ddl = Some(statement);
-            return self.finish().map(Some);
+            return self.finish_transaction().map(Some);
         }
         if creates && first {
             current.ddl = Some(statement);
@@ -71,30 +73,34 @@ impl Assembler {
         if matches!(kind, Some(DdlKind::Skip(_))) {
             return Ok(None);
         }
-        Err(self.unsupported(header, &format!("a DDL statement inside a transaction: {}", short(&text))))
+        Err(self.unsupported_event_error(
+            header,
+            &format!("a DDL statement inside a transaction: {}", abbreviate_sql(&text)),
+        ))
     }
 
     /// Skips statement-format DML if none of its tables is migrated, and fails otherwise.
-    fn statement_change(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
+    fn handle_statement_dml(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
         let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
         let decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
-        let skippable = decoded && self.excluded.as_ref().is_some_and(|excluded| excluded.has_all(tables));
+        let skippable =
+            decoded && self.excluded.as_ref().is_some_and(|excluded| excluded.contains_all(tables));
         let Some(open) = self.open.as_mut().filter(|_| skippable) else {
             return Err(Failure::new(
                 Code::DmlStatement,
                 format!(
                     "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
-                    short(&statement.sql)
+                    abbreviate_sql(&statement.sql)
                 ),
             ));
         };
         open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
-        if open.begun { Ok(None) } else { self.finish().map(Some) }
+        if open.begun { Ok(None) } else { self.finish_transaction().map(Some) }
     }
 
     /// Handles XA START, END, COMMIT or ROLLBACK. Fails if the statement is out of place in the open
     /// transaction.
-    fn xa_statement(
+    fn handle_xa_statement(
         &mut self,
         header: &EventHeader,
         verb: XaVerb,
@@ -110,22 +116,28 @@ impl Assembler {
             // The XA_PREPARE event that follows ends the transaction.
             (XaVerb::End, _) if begun => return Ok(None),
             (XaVerb::Commit | XaVerb::Rollback, Some(open)) => {
-                if let Some(xa) = decision(text) {
+                if let Some(xa) = parse_xa_resolution(text) {
                     open.xa = Some(xa);
-                    return self.finish().map(Some);
+                    return self.finish_transaction().map(Some);
                 }
             }
             _ => {}
         }
-        Err(self.unsupported(header, &format!("an unexpected XA statement: {}", short(text))))
+        Err(self.unsupported_event_error(
+            header,
+            &format!("an unexpected XA statement: {}", abbreviate_sql(text)),
+        ))
     }
 
     /// Ends the open transaction at an XA_PREPARE event, and marks it as prepared unless it commits in one
     /// phase.
-    pub(super) fn xa_prepare(&mut self, event: &XaPrepare<'_>) -> Result<Option<Transaction>, Failure> {
-        let mut transaction = self.finish()?;
+    pub(super) fn handle_xa_prepare(
+        &mut self,
+        event: &XaPrepare<'_>,
+    ) -> Result<Option<Transaction>, Failure> {
+        let mut transaction = self.finish_transaction()?;
         if !event.one_phase {
-            transaction.xa = Some(Xa::Prepare(event.into()));
+            transaction.xa = Some(XaStep::Prepare(event.into()));
         }
         Ok(Some(transaction))
     }

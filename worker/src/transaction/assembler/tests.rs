@@ -2,7 +2,7 @@
 use dm_binlog::{Decoder, Flavor, type_code};
 
 use super::{
-    super::xid::{Xa, Xid},
+    super::xid::{XaStep, Xid},
     *,
 };
 use crate::rules::Rules;
@@ -14,13 +14,13 @@ fn space() -> Arc<SpoolSpace> {
 }
 
 /// Returns the buffered row events of a transaction.
-fn held(transaction: &Transaction) -> Vec<Bytes> {
+fn spooled_events(transaction: &Transaction) -> Vec<Bytes> {
     let mut reader = transaction.events.read().unwrap();
     let mut out = Vec::new();
-    while let Some(held) = reader.advance().unwrap() {
+    while let Some(held) = reader.next_event().unwrap() {
         match held {
-            Held::Rows(rows) => out.push(rows.event),
-            Held::Passed(passed) => panic!("{passed:?}"),
+            SpooledEvent::Rows(rows) => out.push(rows.event),
+            SpooledEvent::Excluded(passed) => panic!("{passed:?}"),
         }
     }
     out
@@ -33,7 +33,7 @@ struct Stream {
     pos: u32,
 }
 
-fn bytes(type_code: u8, body: &[u8], pos: u32, flags: u16) -> Vec<u8> {
+fn encode_event(type_code: u8, body: &[u8], pos: u32, flags: u16) -> Vec<u8> {
     let mut out = vec![0; 19];
     out[0] = 1;
     out[4] = type_code;
@@ -57,7 +57,7 @@ impl Stream {
         body.extend_from_slice(&[0; 18]);
         // Checksums are off, but this event always has room for a checksum.
         body.extend_from_slice(&[8, 0, 0, 0, 0, 0]);
-        let event = bytes(type_code::FORMAT_DESCRIPTION, &body, 0, 0x20);
+        let event = encode_event(type_code::FORMAT_DESCRIPTION, &body, 0, 0x20);
         assert!(stream.raw(event).unwrap().is_none());
         stream
     }
@@ -67,7 +67,7 @@ impl Stream {
         let (header, event) = self.decoder.decode(&raw).unwrap();
         // Make the events contiguous according to their headers.
         let header = EventHeader { event_size: 100, ..header };
-        self.assembler.step(&mut self.decoder, &header, &event, &raw)
+        self.assembler.push_event(&mut self.decoder, &header, &event, &raw)
     }
 
     fn feed(&mut self, type_code: u8, body: &[u8]) -> Result<Option<Transaction>, Failure> {
@@ -76,7 +76,7 @@ impl Stream {
 
     fn flagged(&mut self, type_code: u8, body: &[u8], flags: u16) -> Result<Option<Transaction>, Failure> {
         self.pos += 100;
-        self.raw(bytes(type_code, body, self.pos, flags))
+        self.raw(encode_event(type_code, body, self.pos, flags))
     }
 
     fn query(&mut self, sql: &str) -> Result<Option<Transaction>, Failure> {
@@ -116,7 +116,7 @@ fn fragments(event: &[u8]) -> Vec<Vec<u8>> {
 #[test]
 fn fragments_are_one_row_event() {
     let mut stream = Stream::new(Flavor::MariaDb);
-    let rows = bytes(type_code::WRITE_ROWS, &ROWS, 0, 0);
+    let rows = encode_event(type_code::WRITE_ROWS, &ROWS, 0, 0);
     let head = |stream: &mut Stream| {
         stream.maria_gtid(0, &[0; 6]).unwrap();
         stream.feed(type_code::TABLE_MAP, &MAP).unwrap();
@@ -128,7 +128,7 @@ fn fragments_are_one_row_event() {
         assert!(stream.feed(type_code::MARIA_PARTIAL_ROW_DATA, fragment).unwrap().is_none());
     }
     let done = stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap();
-    let held = held(&done);
+    let held = spooled_events(&done);
     assert_eq!((held.len(), &held[0][..]), (1, &rows[..]));
     assert_eq!((done.start.pos, done.end.pos), (100, stream.pos.into()));
 
@@ -136,11 +136,11 @@ fn fragments_are_one_row_event() {
     head(&mut stream);
     let start = stream.pos - 200;
     stream.feed(type_code::MARIA_PARTIAL_ROW_DATA, &cut[0]).unwrap();
-    stops(stream.feed(type_code::XID, &[1; 8]), Code::BinlogCorrupt, start, start + 300);
+    assert_stops(stream.feed(type_code::XID, &[1; 8]), Code::BinlogCorrupt, start, start + 300);
 }
 
 /// Asserts that `result` stops the task with `code` and names the range from `start` to `end`.
-fn stops(result: Result<Option<Transaction>, Failure>, code: Code, start: u32, end: u32) -> Failure {
+fn assert_stops(result: Result<Option<Transaction>, Failure>, code: Code, start: u32, end: u32) -> Failure {
     let failure = result.unwrap_err();
     let text = failure.to_string();
     assert!(failure.error.is(code), "{text}");
@@ -148,7 +148,7 @@ fn stops(result: Result<Option<Transaction>, Failure>, code: Code, start: u32, e
         let position = format!("{what}: [position: (f.000001, {pos})");
         assert!(text.contains(&position), "{position} is not in: {text}");
     }
-    assert_eq!(failure.next, crate::failure::Next::Person, "{text}");
+    assert_eq!(failure.retry_policy, crate::failure::RetryPolicy::Manual, "{text}");
     failure
 }
 
@@ -169,15 +169,15 @@ fn events_inside_a_transaction_may_have_no_position() {
     stream.maria_gtid(0, &[0; 6]).unwrap();
     for (type_code, body) in [(type_code::TABLE_MAP, &MAP[..]), (type_code::WRITE_ROWS, &ROWS)] {
         stream.pos += 100;
-        assert!(stream.raw(bytes(type_code, body, 0, 0)).unwrap().is_none());
+        assert!(stream.raw(encode_event(type_code, body, 0, 0)).unwrap().is_none());
     }
     assert_eq!(stream.assembler.position().pos, 400, "the event that proves the transaction begins there");
     let done = stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap();
     assert_eq!((done.start.pos, done.end.pos, done.events.len()), (100, 500, 1));
-    assert!(!stream.assembler.is_vague());
+    assert!(!stream.assembler.is_position_ambiguous());
     // The last event needs a position, because the stream resumes from there.
     stream.maria_gtid(0, &[0; 6]).unwrap();
-    stops(stream.raw(bytes(type_code::XID, &[1; 8], 0, 0)), Code::BinlogCorrupt, 600, 700);
+    assert_stops(stream.raw(encode_event(type_code::XID, &[1; 8], 0, 0)), Code::BinlogCorrupt, 600, 700);
 }
 
 /// Covers existing event types that are not decoded, and types that no server has yet.
@@ -187,10 +187,10 @@ fn an_event_that_may_carry_data_and_is_not_known_stops() {
         for flavor in [Flavor::MySql, Flavor::MariaDb] {
             let mut stream = Stream::new(flavor);
             stream.begin();
-            stops(stream.feed(type_code, &[0; 30]), Code::EventUnsupported, 100, 300);
+            assert_stops(stream.feed(type_code, &[0; 30]), Code::EventUnsupported, 100, 300);
             // The event also stops the task outside a transaction.
             let mut stream = Stream::new(flavor);
-            stops(stream.feed(type_code, &[0; 30]), Code::EventUnsupported, 100, 200);
+            assert_stops(stream.feed(type_code, &[0; 30]), Code::EventUnsupported, 100, 200);
             // An event with the ignorable flag is skipped.
             let mut stream = Stream::new(flavor);
             assert!(stream.flagged(type_code, &[0; 30], 0x80).unwrap().is_none());
@@ -200,13 +200,13 @@ fn an_event_that_may_carry_data_and_is_not_known_stops() {
     for type_code in 160..=172 {
         let mut stream = Stream::new(Flavor::MySql);
         stream.begin();
-        let raw = bytes(type_code, &[0; 40], 300, 0);
+        let raw = encode_event(type_code, &[0; 40], 300, 0);
         let stopped = match stream.decoder.decode(&raw) {
             Err(_) => true,
             Ok((header, event)) => {
                 stream
                     .assembler
-                    .step(&mut stream.decoder, &header, &event, &Bytes::from(raw.clone()))
+                    .push_event(&mut stream.decoder, &header, &event, &Bytes::from(raw.clone()))
                     .is_err()
                     || !event.carries_data()
             }
@@ -224,7 +224,7 @@ fn a_change_in_statement_format_stops() {
         stream.feed(type_code::INTVAR, &[2, 1, 0, 0, 0, 0, 0, 0, 0]).unwrap();
         stream.feed(type_code::RAND, &[0; 16]).unwrap();
         stream.feed(type_code::USER_VAR, &[1, 0, 0, 0, b'v', 1]).unwrap();
-        let failure = stops(stream.query(sql), Code::DmlStatement, 100, 600);
+        let failure = assert_stops(stream.query(sql), Code::DmlStatement, 100, 600);
         assert!(failure.to_string().contains(sql), "{failure}");
     }
 }
@@ -239,7 +239,7 @@ fn statement_format_dml_on_excluded_tables_is_skipped() {
     let task = dm_proto::config::TaskConfig::parse(&task).unwrap();
     let stream = || {
         let mut stream = Stream::new(Flavor::MySql);
-        stream.assembler.exclude(Excluded::new(Rules::new(&task.subtasks[0]).unwrap()));
+        stream.assembler.set_excluded_tables(ExcludedTables::new(Rules::new(&task.subtasks[0]).unwrap()));
         stream
     };
     for (sql, needs_check) in [
@@ -259,7 +259,7 @@ fn statement_format_dml_on_excluded_tables_is_skipped() {
     for sql in ["INSERT INTO shop.t VALUES (1)", "UPDATE o.t, shop.t SET a = 1", "CALL o.p()"] {
         let mut stream = stream();
         stream.begin();
-        stops(stream.query(sql), Code::DmlStatement, 100, 300);
+        assert_stops(stream.query(sql), Code::DmlStatement, 100, 300);
     }
     // LOAD DATA is logged as the file, followed by the statement.
     for (table, passes) in [("o.t", true), ("shop.t", false)] {
@@ -275,14 +275,15 @@ fn statement_format_dml_on_excluded_tables_is_skipped() {
 #[test]
 fn a_statement_that_is_not_understood_stops() {
     let mut stream = Stream::new(Flavor::MySql);
-    let failure = stops(stream.query("CREATE TABLE 'x"), Code::DdlUnparseable, 100, 200);
+    let failure = assert_stops(stream.query("CREATE TABLE 'x"), Code::DdlUnparseable, 100, 200);
     assert!(failure.to_string().contains("CREATE TABLE 'x"), "{failure}");
 }
 
 #[test]
 fn an_incident_stops() {
     let mut stream = Stream::new(Flavor::MySql);
-    let failure = stops(stream.feed(type_code::INCIDENT, b"\x01\0\x04LOST"), Code::BinlogCorrupt, 100, 200);
+    let failure =
+        assert_stops(stream.feed(type_code::INCIDENT, b"\x01\0\x04LOST"), Code::BinlogCorrupt, 100, 200);
     assert!(failure.to_string().contains("LOST"), "{failure}");
 }
 
@@ -299,14 +300,14 @@ fn xa_transactions_are_prepared_and_resolved() {
         assert!(stream.query("XA END X'67',X'62',1").unwrap().is_none());
         let body = [&[one_phase][..], XID].concat();
         let done = stream.feed(type_code::XA_PREPARE, &body).unwrap().unwrap();
-        assert_eq!(held(&done).len(), 1);
-        assert_eq!(done.xa, (one_phase == 0).then(|| Xa::Prepare(xid.clone())));
+        assert_eq!(spooled_events(&done).len(), 1);
+        assert_eq!(done.xa, (one_phase == 0).then(|| XaStep::Prepare(xid.clone())));
         assert_eq!((done.start.pos, done.end.pos), (100, 600));
     }
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
         for (sql, xa) in [
-            ("XA COMMIT X'67',X'62',1", Xa::Commit(xid.clone())),
-            ("XA ROLLBACK X'67',X'62',1", Xa::Rollback(xid.clone())),
+            ("XA COMMIT X'67',X'62',1", XaStep::Commit(xid.clone())),
+            ("XA ROLLBACK X'67',X'62',1", XaStep::Rollback(xid.clone())),
         ] {
             let mut stream = Stream::new(flavor);
             if flavor == Flavor::MariaDb {
@@ -323,18 +324,18 @@ fn xa_transactions_are_prepared_and_resolved() {
 fn misplaced_xa_statements_stop() {
     for sql in ["XA COMMIT 'g'", "XA COMMIT X'67' ONE PHASE", "XA PREPARE X'67'", "XA END X'67',X'62',1"] {
         let mut stream = Stream::new(Flavor::MySql);
-        stops(stream.query(sql), Code::EventUnsupported, 100, 200);
+        assert_stops(stream.query(sql), Code::EventUnsupported, 100, 200);
     }
     for sql in ["XA COMMIT X'67',X'62',1", "XA START X'67',X'62',1"] {
         let mut stream = Stream::new(Flavor::MySql);
         stream.begin();
         stream.feed(type_code::TABLE_MAP, &MAP).unwrap();
         stream.feed(type_code::WRITE_ROWS, &ROWS).unwrap();
-        stops(stream.query(sql), Code::EventUnsupported, 100, 500);
+        assert_stops(stream.query(sql), Code::EventUnsupported, 100, 500);
     }
     let mut stream = Stream::new(Flavor::MySql);
     let body = [&[0][..], XID].concat();
-    stops(stream.feed(type_code::XA_PREPARE, &body), Code::BinlogCorrupt, 100, 200);
+    assert_stops(stream.feed(type_code::XA_PREPARE, &body), Code::BinlogCorrupt, 100, 200);
 }
 
 /// Event headers have only the low 32 bits of the end position.
@@ -358,26 +359,26 @@ fn positions_continue_beyond_4_gib() {
         let event = if type_code == type_code::WRITE_ROWS { [&MAP[..0], &body[..]].concat() } else { body };
         // Rows need their map each time.
         if type_code == type_code::WRITE_ROWS {
-            stream.decoder.decode(&Bytes::from(bytes(type_code::TABLE_MAP, &MAP, 0, 0))).unwrap();
+            stream.decoder.decode(&Bytes::from(encode_event(type_code::TABLE_MAP, &MAP, 0, 0))).unwrap();
         }
-        done = stream.raw(bytes(type_code, &event, stream.pos, 0)).unwrap();
+        done = stream.raw(encode_event(type_code, &event, stream.pos, 0)).unwrap();
     }
     let done = done.unwrap();
     assert_eq!((done.start.pos, done.end.pos), (G4 - 300, G4 + 200));
-    assert!(!stream.assembler.is_vague());
+    assert!(!stream.assembler.is_position_ambiguous());
     // A transaction may end exactly at 4 GiB.
     let mut stream = Stream::new(Flavor::MySql);
     stream.pos = u32::MAX - 199;
     stream.assembler.position.pos = u64::from(stream.pos);
     stream.begin();
     stream.pos = 0;
-    let done = stream.raw(bytes(type_code::XID, &[1; 8], 0, 0)).unwrap().unwrap();
+    let done = stream.raw(encode_event(type_code::XID, &[1; 8], 0, 0)).unwrap().unwrap();
     assert_eq!(done.end.pos, G4);
     // The source omits applied transactions, and the size of the gap is known only modulo 4 GiB.
     stream.pos = 1000;
     stream.begin();
     assert_eq!(stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap().end.pos, G4 + 1200);
-    assert!(stream.assembler.is_vague());
+    assert!(stream.assembler.is_position_ambiguous());
 }
 
 #[test]
@@ -402,9 +403,9 @@ fn only_the_commit_phase_of_a_two_phase_alter_runs() {
 fn events_in_the_wrong_order_stop() {
     let mut stream = Stream::new(Flavor::MariaDb);
     stream.maria_gtid(0, &[0; 6]).unwrap();
-    stops(stream.maria_gtid(0, &[0; 6]), Code::BinlogCorrupt, 100, 300);
+    assert_stops(stream.maria_gtid(0, &[0; 6]), Code::BinlogCorrupt, 100, 300);
     let mut stream = Stream::new(Flavor::MySql);
-    stops(stream.feed(type_code::XID, &[0; 8]), Code::BinlogCorrupt, 100, 200);
+    assert_stops(stream.feed(type_code::XID, &[0; 8]), Code::BinlogCorrupt, 100, 200);
     let mut stream = Stream::new(Flavor::MySql);
     stream.feed(type_code::TABLE_MAP, &MAP).unwrap_err();
 }
@@ -419,37 +420,45 @@ fn payload(events: &[Vec<u8>]) -> Vec<u8> {
 #[test]
 fn payload_events_share_the_end_position_of_the_payload() {
     let events = [
-        bytes(type_code::QUERY, &query("BEGIN"), 0, 0),
-        bytes(type_code::TABLE_MAP, &MAP, 0, 0),
-        bytes(type_code::WRITE_ROWS, &ROWS, 0, 0),
-        bytes(type_code::XID, &[1; 8], 0, 0),
+        encode_event(type_code::QUERY, &query("BEGIN"), 0, 0),
+        encode_event(type_code::TABLE_MAP, &MAP, 0, 0),
+        encode_event(type_code::WRITE_ROWS, &ROWS, 0, 0),
+        encode_event(type_code::XID, &[1; 8], 0, 0),
     ];
     let mut stream = Stream::new(Flavor::MySql);
     let done = stream.feed(type_code::TRANSACTION_PAYLOAD, &payload(&events)).unwrap().unwrap();
     assert_eq!((done.start.pos, done.end.pos, done.events.len()), (100, 200, 1));
     // The inner events are read like uncompressed events.
     let mut events = done.events.read().unwrap();
-    let Some(Held::Rows(rows)) = events.advance().unwrap() else { panic!("{done:?}") };
-    assert_eq!((&*rows.table.table, rows.read().unwrap().count()), (&b"t"[..], 1));
+    let Some(SpooledEvent::Rows(rows)) = events.next_event().unwrap() else { panic!("{done:?}") };
+    assert_eq!((&*rows.table.table, rows.decode().unwrap().count()), (&b"t"[..], 1));
     stream.begin();
     assert_eq!(stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap().start.pos, 200);
 }
 
 #[test]
 fn an_error_inside_a_payload_stops() {
-    let begin = bytes(type_code::QUERY, &query("BEGIN"), 0, 0);
-    let rows = [bytes(type_code::TABLE_MAP, &MAP, 0, 0), bytes(type_code::WRITE_ROWS, &ROWS, 0, 0)].concat();
-    let commit = bytes(type_code::XID, &[1; 8], 0, 0);
+    let begin = encode_event(type_code::QUERY, &query("BEGIN"), 0, 0);
+    let rows =
+        [encode_event(type_code::TABLE_MAP, &MAP, 0, 0), encode_event(type_code::WRITE_ROWS, &ROWS, 0, 0)]
+            .concat();
+    let commit = encode_event(type_code::XID, &[1; 8], 0, 0);
     let cases = [
-        (Code::BinlogCorrupt, vec![begin.clone(), bytes(type_code::WRITE_ROWS, &ROWS, 0, 0), commit.clone()]),
         (
             Code::BinlogCorrupt,
-            vec![begin.clone(), bytes(type_code::TABLE_MAP, &MAP[..9], 0, 0), commit.clone()],
+            vec![begin.clone(), encode_event(type_code::WRITE_ROWS, &ROWS, 0, 0), commit.clone()],
+        ),
+        (
+            Code::BinlogCorrupt,
+            vec![begin.clone(), encode_event(type_code::TABLE_MAP, &MAP[..9], 0, 0), commit.clone()],
         ),
         (Code::BinlogCorrupt, vec![begin.clone(), rows.clone(), commit.clone(), rows.clone()]),
         (Code::BinlogCorrupt, vec![begin.clone(), rows.clone(), commit[..12].to_vec()]),
-        (Code::EventUnsupported, vec![begin.clone(), rows, bytes(99, &[1; 8], 0, 0), commit.clone()]),
-        (Code::DmlStatement, vec![begin, bytes(type_code::QUERY, &query("DELETE FROM t"), 0, 0), commit]),
+        (Code::EventUnsupported, vec![begin.clone(), rows, encode_event(99, &[1; 8], 0, 0), commit.clone()]),
+        (
+            Code::DmlStatement,
+            vec![begin, encode_event(type_code::QUERY, &query("DELETE FROM t"), 0, 0), commit],
+        ),
     ];
     for (n, (code, events)) in cases.iter().enumerate() {
         let mut stream = Stream::new(Flavor::MySql);

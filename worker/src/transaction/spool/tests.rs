@@ -27,21 +27,21 @@ pub fn table(id: u8) -> Arc<TableMap> {
 fn all(spool: &Spool) -> Vec<String> {
     let mut reader = spool.read().unwrap();
     let mut out = Vec::new();
-    while let Some(held) = reader.advance().unwrap() {
+    while let Some(held) = reader.next_event().unwrap() {
         out.push(text(&held));
     }
     out
 }
 
-fn text(held: &Held) -> String {
+fn text(held: &SpooledEvent) -> String {
     match held {
-        Held::Rows(r) => format!("{} of {:?} in {:?}", r.event.len(), r.event.first(), r.table.table),
-        Held::Passed(p) => format!("{:?} {} {:?}", p.kind, p.rows, p.table.table),
+        SpooledEvent::Rows(r) => format!("{} of {:?} in {:?}", r.event.len(), r.event.first(), r.table.table),
+        SpooledEvent::Excluded(p) => format!("{:?} {} {:?}", p.kind, p.rows, p.table.table),
     }
 }
 
-fn event(bytes: Vec<u8>) -> Held {
-    Held::Rows(HeldRows { resets_omitted: false, table: table(0), event: bytes.into() })
+fn event(bytes: Vec<u8>) -> SpooledEvent {
+    SpooledEvent::Rows(SpooledRows { resets_omitted: false, table: table(0), event: bytes.into() })
 }
 
 /// Compares a spool, in memory and on disk, with a `Vec` under random operations.
@@ -60,12 +60,12 @@ fn spool_behaves_like_a_list_with_rollback() {
                     let at = random.random_range(0..marks.len());
                     marks.truncate(at + 1);
                     let (mark, len) = marks[at];
-                    spool.go_back(mark).unwrap();
+                    spool.roll_back_to(mark).unwrap();
                     list.truncate(len);
                 }
                 n => {
                     let held = if n < 8 {
-                        Held::Passed(Passed {
+                        SpooledEvent::Excluded(ExcludedRows {
                             kind: [RowsKind::Write, RowsKind::Update, RowsKind::Delete][n as usize % 3],
                             rows: random.random(),
                             table: Arc::clone(&tables[n as usize % 2]),
@@ -73,7 +73,7 @@ fn spool_behaves_like_a_list_with_rollback() {
                     } else {
                         let len = random.random_range(1..if n == 19 { 700_000 } else { 3_000 });
                         let table = Arc::clone(&tables[n as usize % 2]);
-                        Held::Rows(HeldRows {
+                        SpooledEvent::Rows(SpooledRows {
                             resets_omitted: false,
                             table,
                             event: vec![step as u8; len].into(),
@@ -139,7 +139,10 @@ fn table_map_is_stored_once_regardless_of_its_id() {
     for id in 0..100 {
         let table = Arc::new(TableMap { table_id: id, ..TableMap::clone(&table(id as u8 % 2)) });
         spool
-            .push(Held::Rows(HeldRows { resets_omitted: false, table, event: vec![0].into() }), &space)
+            .push(
+                SpooledEvent::Rows(SpooledRows { resets_omitted: false, table, event: vec![0].into() }),
+                &space,
+            )
             .unwrap();
     }
     assert_eq!(spool.tables.all.len(), 2);

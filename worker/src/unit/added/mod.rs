@@ -3,14 +3,14 @@
 //!
 //! A table does not count as added if the unread part of the binlog creates it, or if the target has it under
 //! another name.
-mod addition;
-mod go_on;
-mod made;
+mod created_tables;
+mod decision;
 mod obstacles;
-mod verdict;
+mod resume;
+mod rule_change;
 
 pub use self::{
-    addition::{Addition, Changed, changed_by},
-    go_on::{store_rules, to_load},
-    verdict::{ADDED_TABLES, GoesOn, Verdict},
+    decision::{ADDED_TABLES, RuleChangeCheck, RuleChangeDecision},
+    resume::{check_added_tables, store_rules},
+    rule_change::{AffectedTables, RuleChange, objects_changed_by},
 };

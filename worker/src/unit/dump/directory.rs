@@ -12,21 +12,21 @@ use tokio::{fs, io::AsyncWriteExt};
 
 use crate::{
     context::SubtaskContext,
-    dump_files::{METADATA, check_format, file_name, folder_of},
-    failure::{Failure, Next},
+    dump_files::{METADATA_FILE, check_dump_format, dump_directory, escape_file_name},
+    failure::{Failure, RetryPolicy},
 };
 
 /// The text between the dump's name and the writer's epoch in the name of a temporary directory.
-const UNFINISHED: &str = ".unfinished-";
+const UNFINISHED_INFIX: &str = ".unfinished-";
 
 /// Rows are written as the source stores them, without conversion.
-const ROWS: &str = "binary";
+const ROWS_CHARSET: &str = "binary";
 /// The character set in which the source prints definitions.
-const DEFINITIONS: &str = "utf8mb4";
+const DEFINITIONS_CHARSET: &str = "utf8mb4";
 
 /// Returns the statements at the start of each file. They set the character set and UTC, disable foreign key
 /// checks, and allow 0 in an `AUTO_INCREMENT` column.
-fn header(charset: &str) -> String {
+fn file_header(charset: &str) -> String {
     format!(
         "/*!40101 SET NAMES {charset}*/;\n/*!40014 SET FOREIGN_KEY_CHECKS=0*/;\n\
          /*!40101 SET SQL_MODE='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'*/;\n/*!40103 SET TIME_ZONE='+00:00' */;\n"
@@ -39,25 +39,25 @@ pub struct DumpWriter {
     path: PathBuf,
     /// The temporary directory. It includes the epoch, because the source's previous worker may still be
     /// writing.
-    draft: PathBuf,
+    temporary_path: PathBuf,
 }
 
 impl DumpWriter {
     /// Creates the temporary directory, and removes the previous dump and the remains of earlier attempts.
     /// Fails rather than remove files that are not part of a dump.
     pub async fn prepare(context: &SubtaskContext) -> Result<Self, Failure> {
-        let path = folder_of(context);
-        check_format(&path).await?;
-        let temporary_path = PathBuf::from(format!("{}{UNFINISHED}{}", path.display(), context.epoch));
-        for stale in former_drafts(&path, context.epoch).await? {
-            remove(&stale).await?;
+        let path = dump_directory(context);
+        check_dump_format(&path).await?;
+        let temporary_path = PathBuf::from(format!("{}{UNFINISHED_INFIX}{}", path.display(), context.epoch));
+        for stale in list_stale_directories(&path, context.epoch).await? {
+            remove_dump(&stale).await?;
         }
-        remove(&path).await?;
-        remove(&temporary_path).await?;
+        remove_dump(&path).await?;
+        remove_dump(&temporary_path).await?;
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
-        builder.create(&temporary_path).await.map_err(|e| not_written(&temporary_path, &e))?;
-        Ok(Self { path, draft: temporary_path })
+        builder.create(&temporary_path).await.map_err(|e| write_error(&temporary_path, &e))?;
+        Ok(Self { path, temporary_path })
     }
 
     /// Writes a database's definition to `<schema>-schema-create.sql`, or a table's to
@@ -68,23 +68,32 @@ impl DumpWriter {
         table: Option<&str>,
         create: &str,
     ) -> Result<(), Failure> {
-        let schema = file_name(schema);
+        let schema = escape_file_name(schema);
         let (name, text) = match table {
             None => (
                 format!("{schema}-schema-create.sql"),
                 create.replacen("CREATE DATABASE ", "CREATE DATABASE IF NOT EXISTS ", 1),
             ),
-            Some(table) => (format!("{schema}.{}-schema.sql", file_name(table)), create.to_owned()),
+            Some(table) => (format!("{schema}.{}-schema.sql", escape_file_name(table)), create.to_owned()),
         };
-        self.write_file(&name, &format!("{}{text};\n", header(DEFINITIONS))).await
+        self.write_file(&name, &format!("{}{text};\n", file_header(DEFINITIONS_CHARSET))).await
     }
 
     /// Creates a table's data file with the sequence number `number`, and writes its header.
-    pub async fn data_file(&self, schema: &str, table: &str, number: u64) -> Result<DataFile, Failure> {
-        let path = self.draft.join(format!("{}.{}.{number:013}.sql", file_name(schema), file_name(table)));
-        let file = fs::File::create(&path).await.map_err(|e| not_written(&path, &e))?;
+    pub async fn create_data_file(
+        &self,
+        schema: &str,
+        table: &str,
+        number: u64,
+    ) -> Result<DataFile, Failure> {
+        let path = self.temporary_path.join(format!(
+            "{}.{}.{number:013}.sql",
+            escape_file_name(schema),
+            escape_file_name(table)
+        ));
+        let file = fs::File::create(&path).await.map_err(|e| write_error(&path, &e))?;
         let mut file = DataFile { path, file, bytes: 0 };
-        file.write(header(ROWS).as_bytes()).await?;
+        file.write(file_header(ROWS_CHARSET).as_bytes()).await?;
         Ok(file)
     }
 
@@ -96,24 +105,24 @@ impl DumpWriter {
             at.position.file,
             at.position.pos,
             at.gtids,
-            now()
+            metadata_timestamp()
         );
-        self.write_file(METADATA, &text).await?;
+        self.write_file(METADATA_FILE, &text).await?;
         let renaming = async {
-            fs::File::open(&self.draft).await?.sync_all().await?;
+            fs::File::open(&self.temporary_path).await?.sync_all().await?;
             // The rename fails if another worker has finished a dump of this source in the meantime.
-            fs::rename(&self.draft, &self.path).await?;
+            fs::rename(&self.temporary_path, &self.path).await?;
             // Make the rename durable before the masters record that the dump has finished.
             fs::File::open(parent(&self.path)).await?.sync_all().await
         };
-        renaming.await.map_err(|e| not_written(&self.path, &e))?;
+        renaming.await.map_err(|e| write_error(&self.path, &e))?;
         Ok(self.path)
     }
 
     /// Writes a file into the temporary directory and syncs it to disk.
     async fn write_file(&self, name: &str, text: &str) -> Result<(), Failure> {
-        let path = self.draft.join(name);
-        let file = fs::File::create(&path).await.map_err(|e| not_written(&path, &e))?;
+        let path = self.temporary_path.join(name);
+        let file = fs::File::create(&path).await.map_err(|e| write_error(&path, &e))?;
         let mut file = DataFile { path, file, bytes: 0 };
         file.write(text.as_bytes()).await?;
         file.close().await
@@ -136,7 +145,7 @@ pub struct DataFile {
 
 impl DataFile {
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.file.write_all(bytes).await.map_err(|e| not_written(&self.path, &e))?;
+        self.file.write_all(bytes).await.map_err(|e| write_error(&self.path, &e))?;
         self.bytes += bytes.len() as u64;
         Ok(())
     }
@@ -147,7 +156,7 @@ impl DataFile {
             Ok(()) => self.file.sync_all().await,
             Err(e) => Err(e),
         };
-        synced.map_err(|e| not_written(&self.path, &e))
+        synced.map_err(|e| write_error(&self.path, &e))
     }
 }
 
@@ -157,11 +166,13 @@ fn parent(path: &Path) -> &Path {
 }
 
 /// Lists the temporary directories that attempts with a lower epoch have left for this dump.
-async fn former_drafts(path: &Path, epoch: u64) -> Result<Vec<PathBuf>, Failure> {
-    let prefix =
-        path.file_name().map(|name| format!("{}{UNFINISHED}", name.to_string_lossy())).unwrap_or_default();
+async fn list_stale_directories(path: &Path, epoch: u64) -> Result<Vec<PathBuf>, Failure> {
+    let prefix = path
+        .file_name()
+        .map(|name| format!("{}{UNFINISHED_INFIX}", name.to_string_lossy()))
+        .unwrap_or_default();
     let mut stale = Vec::new();
-    for entry in entries(parent(path)).await? {
+    for entry in list_directory(parent(path)).await? {
         let name = entry.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         let writer_epoch = name.strip_prefix(&prefix).and_then(|epoch| epoch.parse::<u64>().ok());
         if writer_epoch.is_some_and(|writer_epoch| writer_epoch < epoch) {
@@ -172,7 +183,7 @@ async fn former_drafts(path: &Path, epoch: u64) -> Result<Vec<PathBuf>, Failure>
 }
 
 /// Lists the entries of a directory. A missing directory counts as empty.
-async fn entries(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+async fn list_directory(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     let reading = async {
         let mut entries = fs::read_dir(path).await?;
         let mut all = Vec::new();
@@ -184,49 +195,49 @@ async fn entries(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     match reading.await {
         Ok(all) => Ok(all),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(e) => Err(unreadable(path, &e)),
+        Err(e) => Err(read_directory_error(path, &e)),
     }
 }
 
 /// Removes a dump directory. Fails without removing anything if it contains a file that is not part of a
 /// dump.
-async fn remove(directory: &Path) -> Result<(), Failure> {
-    let files = entries(directory).await?;
+async fn remove_dump(directory: &Path) -> Result<(), Failure> {
+    let files = list_directory(directory).await?;
     let is_dump_file =
-        |path: &&PathBuf| path.ends_with(METADATA) || path.extension().is_some_and(|e| e == "sql");
+        |path: &&PathBuf| path.ends_with(METADATA_FILE) || path.extension().is_some_and(|e| e == "sql");
     if let Some(foreign_file) = files.iter().find(|path| !is_dump_file(path)) {
         let (foreign_file, directory) = (foreign_file.display(), directory.display());
         return Err(Failure::new(
             Code::DumpFailed,
             format!("cannot replace the dump directory {directory}: {foreign_file} is not a dump file"),
         )
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
         .workaround(
             "Move the file away, or set another `dir` in the task's `loaders`. Then resume the task.",
         ));
     }
     match fs::remove_dir_all(directory).await {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(not_written(directory, &e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(write_error(directory, &e)),
         _ => Ok(()),
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> Failure {
+fn read_directory_error(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Code::DumpFailed, format!("cannot read directory {} for the dump", path.display()))
         .cause(error)
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
 }
 
 /// Returns the current UTC time in the format of the `metadata` file.
-pub fn now() -> String {
+pub fn metadata_timestamp() -> String {
     Utc::now().format("%Y-%m-%d %H:%M:%S").to_string()
 }
 
 /// Returns the failure for a dump file that cannot be written. It is not retried automatically.
-fn not_written(path: &Path, error: &io::Error) -> Failure {
+fn write_error(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Code::DumpFailed, format!("cannot write dump file {}", path.display()))
         .cause(error)
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
         .workaround(
             "Free disk space on the worker, or set another `dir` in the task's `loaders`. Then resume the \
              task.",

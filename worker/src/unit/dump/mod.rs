@@ -14,17 +14,17 @@ use dm_proto::{
 use dm_schema::TableName;
 use tracing::info;
 
-use self::{directory::DumpWriter, table::TableDump};
+use self::{directory::DumpWriter, table::TableFileWriter};
 use crate::{
     catalog::TableSize,
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     rules::Rules,
-    scan::{DatabaseList, Progress, Snapshot, TableDefinition, list_tables, lock_of_all},
+    scan::{DatabaseList, Progress, Snapshot, TableDefinition, list_tables, read_lock_for_dump},
     unit::UnitEnd,
 };
 
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The databases and tables to dump.
 #[derive(Default)]
@@ -48,13 +48,13 @@ pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
     let reporter = async {
         loop {
             context.status.set_load(progress.report(u64::MAX));
-            tokio::time::sleep(PROGRESS_EVERY).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
     };
     let end = tokio::select! {
         biased;
         () = context.drain.cancelled() => Ok(UnitEnd::Drained),
-        end = write(context, &progress) => end.map(|()| UnitEnd::Finished),
+        end = write_dump(context, &progress) => end.map(|()| UnitEnd::Finished),
         () = reporter => Ok(UnitEnd::Drained),
     };
     context.status.set_load(progress.report(u64::MAX));
@@ -62,27 +62,27 @@ pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
 }
 
 /// Opens a snapshot, and writes all definitions and rows to the dump directory.
-async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Failure> {
+async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(), Failure> {
     let output = DumpWriter::prepare(context).await?;
     let rules = Rules::new(&context.subtask)?;
     let flavor = context.identity.flavor;
-    let wanted = |name: &TableName| Ok(rules.copies(name));
-    let lock = lock_of_all(context, wanted).await?;
+    let wanted = |name: &TableName| Ok(rules.selects_for_load(name));
+    let lock = read_lock_for_dump(context, wanted).await?;
     let mut snapshot = Snapshot::open(context, 1, wanted, &lock).await?;
-    if snapshot.until.is_some() {
+    if snapshot.upper_bound.is_some() {
         let message = "cannot get an exact binlog position for the dump: the source cannot be locked, and is being \
          written to continuously";
         return Err(Failure::new(Code::DumpLockRefused, message)
             .scope(Scope::Upstream)
-            .next(Next::Person)
+            .retry_policy(RetryPolicy::Manual)
             .workaround("Grant RELOAD (or FLUSH_TABLES) to the source account, then run `resume-task`."));
     }
-    let started = directory::now();
-    let at = snapshot.at.clone();
+    let started = directory::metadata_timestamp();
+    let at = snapshot.location.clone();
     info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %output, "snapshot opened for a dump");
-    progress.set_snapshot(snapshot.shown());
-    let mut plan = plan(&mut snapshot, &rules).await?;
-    plan.tables.sort_by_key(|table| !lock.has(&table.source));
+    progress.set_snapshot(snapshot.describe());
+    let mut plan = plan_dump(&mut snapshot, &rules).await?;
+    plan.tables.sort_by_key(|table| !lock.covers(&table.source));
     for database in plan.databases.iter() {
         output.write_definition(&database.source, None, &database.create).await?;
     }
@@ -103,14 +103,20 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
             output
                 .write_definition(&table.source.schema, Some(&table.source.table), &table.definition.create)
                 .await?;
-            progress.begin(index);
-            TableDump::new(context, &output, &table.source, &table.definition.model, rules.condition())?
-                .write(&mut snapshot.conn, flavor, progress, index)
-                .await?;
-            progress.read_whole(index);
-            lock.is_read(&table.source);
+            progress.start_table(index);
+            TableFileWriter::new(
+                context,
+                &output,
+                &table.source,
+                &table.definition.model,
+                rules.where_condition(),
+            )?
+            .write(&mut snapshot.conn, flavor, progress, index)
+            .await?;
+            progress.mark_fully_read(index);
+            lock.mark_read(&table.source);
         }
-        lock.all_read();
+        lock.mark_all_read();
         Ok(())
     };
     tokio::try_join!(writing, lock.hold())?;
@@ -122,16 +128,16 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
 
 /// Reads the definitions of all databases and tables to dump. They keep their source names, because routes
 /// apply when the dump is loaded. Tables of online schema change tools are dumped like any other.
-async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
+async fn plan_dump(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
     let mut plan = DumpPlan::default();
-    let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.before);
+    let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.fingerprints);
     let all = list_tables(conn).await?;
-    fingerprints.are_in(&all)?;
+    fingerprints.verify_none_dropped(&all)?;
     for TableSize { name, rows, .. } in all {
-        if rules.copies(&name) {
+        if rules.selects_for_load(&name) {
             let definition = TableDefinition::read(conn, fingerprints, &name).await?;
             // Reject ambiguous routes, as a load does.
-            rules.extracted(&name)?;
+            rules.extracted_columns(&name)?;
             plan.databases.read_if_missing(conn, &name.schema, &name.schema).await?;
             plan.tables.push(DumpTable { source: name, definition, rows_estimate: rows });
         }
@@ -141,12 +147,13 @@ async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failur
             "there is nothing to dump: no source table matches the block-allow-list and `extra-args`";
         return Err(Failure::new(Code::DumpFailed, message)
             .scope(Scope::Upstream)
-            .next(Next::Person)
+            .retry_policy(RetryPolicy::Manual)
             .workaround(
                 "Check the patterns in the task's block-allow-list, and in `extra-args` of its `mydumpers`.",
             ));
     }
-    let migrated = |schema: &str| rules.databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
+    let migrated =
+        |schema: &str| rules.target_databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
     let own_name = |schema: &str| Ok(migrated(schema)?.then(|| schema.to_owned()).into_iter().collect());
     plan.databases.read_remaining(conn, own_name).await?;
     Ok(plan)

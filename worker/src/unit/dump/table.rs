@@ -7,29 +7,29 @@ use mysql_async::Conn;
 use super::directory::{DataFile, DumpWriter};
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     scan::{Progress, RowQuery, RowReader, text_values},
 };
 
 /// The writer of one table's data files.
-pub struct TableDump<'a> {
-    folder: &'a DumpWriter,
+pub struct TableFileWriter<'a> {
+    output: &'a DumpWriter,
     source: &'a TableName,
     writer: LoadWriter,
     /// The SQL condition that selects the rows to dump.
     condition: Option<String>,
     /// The size at which a new file is started.
-    file_bytes: u64,
+    max_file_bytes: u64,
     /// The size at which a new statement is started.
-    statement_bytes: usize,
+    max_statement_bytes: usize,
     file: Option<DataFile>,
-    files: u64,
+    file_count: u64,
     statement: Vec<u8>,
     rows: u64,
     bytes: u64,
 }
 
-impl<'a> TableDump<'a> {
+impl<'a> TableFileWriter<'a> {
     /// Creates a writer for the rows that match `condition`. Fails if the table's columns cannot be written
     /// as SQL.
     pub fn new(
@@ -42,17 +42,17 @@ impl<'a> TableDump<'a> {
         // Omit the database name, so that the file can be loaded into any database.
         let mut target = model.clone();
         target.name = TableName::new("", &source.table);
-        let writer = LoadWriter::new(model, &target).map_err(|e| unwritable(source, &e))?;
+        let writer = LoadWriter::new(model, &target).map_err(|e| encoding_error(source, &e))?;
         let settings = &context.subtask.mydumper;
         Ok(Self {
-            folder: output,
+            output,
             source,
             writer,
             condition,
-            file_bytes: settings.file_bytes,
-            statement_bytes: usize::try_from(settings.statement_size_bytes).unwrap_or(usize::MAX),
+            max_file_bytes: settings.file_bytes,
+            max_statement_bytes: usize::try_from(settings.statement_size_bytes).unwrap_or(usize::MAX),
             file: None,
-            files: 0,
+            file_count: 0,
             statement: Vec::new(),
             rows: 0,
             bytes: 0,
@@ -84,16 +84,18 @@ impl<'a> TableDump<'a> {
             self.bytes += values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
             let first = self.rows == 0;
             if first {
-                self.writer.begin(&mut self.statement);
+                self.writer.push_insert_header(&mut self.statement);
             }
-            self.writer.row(&mut self.statement, first, &values).map_err(|e| unwritable(source, &e))?;
+            self.writer
+                .push_row(&mut self.statement, first, &values)
+                .map_err(|e| encoding_error(source, &e))?;
             self.rows += 1;
-            if self.statement.len() >= self.statement_bytes {
-                self.end_statement(progress, index).await?;
+            if self.statement.len() >= self.max_statement_bytes {
+                self.flush_statement(progress, index).await?;
             }
         }
         drop(rows);
-        self.end_statement(progress, index).await?;
+        self.flush_statement(progress, index).await?;
         match self.file.take() {
             Some(file) => file.close().await,
             None => Ok(()),
@@ -102,33 +104,36 @@ impl<'a> TableDump<'a> {
 
     /// Appends the buffered `INSERT` statement to the current file, or to a new file if the current one is
     /// full.
-    async fn end_statement(&mut self, progress: &Progress, index: usize) -> Result<(), Failure> {
+    async fn flush_statement(&mut self, progress: &Progress, index: usize) -> Result<(), Failure> {
         if self.rows == 0 {
             return Ok(());
         }
         self.statement.extend_from_slice(b";\n");
-        if let Some(full) = self.file.take_if(|f| f.bytes >= self.file_bytes) {
+        if let Some(full) = self.file.take_if(|f| f.bytes >= self.max_file_bytes) {
             full.close().await?;
         }
         if self.file.is_none() {
-            self.file =
-                Some(self.folder.data_file(&self.source.schema, &self.source.table, self.files).await?);
-            self.files += 1;
+            self.file = Some(
+                self.output
+                    .create_data_file(&self.source.schema, &self.source.table, self.file_count)
+                    .await?,
+            );
+            self.file_count += 1;
         }
         if let Some(file) = &mut self.file {
             file.write(&self.statement).await?;
         }
-        progress.add_read(index, std::mem::take(&mut self.rows), std::mem::take(&mut self.bytes));
+        progress.add_read_rows(index, std::mem::take(&mut self.rows), std::mem::take(&mut self.bytes));
         self.statement.clear();
         Ok(())
     }
 }
 
 /// Returns the failure for a table or value that cannot be written as SQL.
-fn unwritable(table: &TableName, error: &dm_schema::WriteError) -> Failure {
+fn encoding_error(table: &TableName, error: &dm_schema::WriteError) -> Failure {
     Failure::new(Code::DumpFailed, format!("cannot dump table {table}"))
         .scope(Scope::Upstream)
         .cause(error)
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
         .workaround("Exclude the table with block-allow-list, or fix the value on the source.")
 }

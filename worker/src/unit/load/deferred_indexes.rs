@@ -22,39 +22,41 @@ use crate::{
     failure::Failure,
     rules::Rules,
     scan::{Progress, parse_definition},
-    target::TargetDefinitions,
-    translation::{self, SESSION, rename},
+    target::TargetCatalog,
+    translation::{self, DEFINITION_SESSION, rename_definition},
 };
 
 /// For a smaller table, the `ALTER TABLE` costs more than it saves.
-const LEAST_ROWS: u64 = 2000;
+const MIN_ROWS_TO_DEFER: u64 = 2000;
 /// Tables that are ready share one DDL record and its round trips, up to this many rows. Beyond that, the
 /// index build takes longer than the round trips.
-const TOGETHER_ROWS: u64 = 500_000;
-const TOGETHER: usize = 20;
+const MAX_BATCH_ROWS: u64 = 500_000;
+const MAX_BATCH_TABLES: usize = 20;
 
 /// A table whose rows have all been queued for the target.
 pub struct CopiedTable {
     pub source: TableName,
     /// The table's index in the progress, with which its batches are tagged.
-    pub index: usize,
-    pub rows: u64,
+    pub progress_index: usize,
+    pub estimated_rows: u64,
 }
 
 /// Marks in the manifest the tables whose secondary indexes are deferred. Such a table is not small, is
 /// created by the load, has no other writer, and is not part of any foreign key.
-pub async fn postpone(
+pub async fn choose_deferred_indexes(
     context: &SubtaskContext,
     plan: &LoadPlan,
     manifest: &mut LoadManifest,
 ) -> Result<(), Failure> {
-    for (entry, table) in manifest.tables.iter_mut().zip(&plan.tables).filter(|(t, _)| t.made && t.may_empty)
+    for (entry, table) in
+        manifest.tables.iter_mut().zip(&plan.tables).filter(|(t, _)| t.created_by_load && t.may_empty)
     {
-        let (model, small) = (table.model(), table.chunks.len() <= 1 && table.rows_estimate < LEAST_ROWS);
-        entry.keys_later =
-            !small && model.foreign_keys.is_empty() && model.keys.iter().any(|key| can_wait(key, model));
+        let (model, small) =
+            (table.model(), table.chunks.len() <= 1 && table.rows_estimate < MIN_ROWS_TO_DEFER);
+        entry.defers_indexes =
+            !small && model.foreign_keys.is_empty() && model.keys.iter().any(|key| is_deferrable(key, model));
     }
-    if !manifest.tables.iter().any(|t| t.keys_later) {
+    if !manifest.tables.iter().any(|t| t.defers_indexes) {
         return Ok(());
     }
     let mut parents = BTreeSet::new();
@@ -65,17 +67,18 @@ pub async fn postpone(
         }
     }
     // The target may already have a child table that references a table which does not exist yet.
-    let target_parents = TargetDefinitions::new(context).foreign_keys().await?;
+    let target_parents = TargetCatalog::new(context).foreign_keys().await?;
     let target_parents: BTreeSet<TableName> =
         target_parents.into_iter().map(|(_, parent, _)| parent).collect();
     for entry in &mut manifest.tables {
-        entry.keys_later &= !parents.contains(&entry.source()) && !target_parents.contains(&entry.target());
+        entry.defers_indexes &=
+            !parents.contains(&entry.source()) && !target_parents.contains(&entry.target());
     }
     Ok(())
 }
 
 /// Returns whether an index can be added later, because its absence only slows down reads.
-fn can_wait(key: &Key, model: &TableModel) -> bool {
+fn is_deferrable(key: &Key, model: &TableModel) -> bool {
     let first = key.parts.first().and_then(|part| part.column.as_ref());
     // The server requires an index on an AUTO_INCREMENT column.
     let is_auto_increment =
@@ -84,17 +87,17 @@ fn can_wait(key: &Key, model: &TableModel) -> bool {
 }
 
 /// Returns the name of the deferrable index that a line of `SHOW CREATE TABLE` defines, if any.
-fn late<'m>(line: &str, model: &'m TableModel) -> Option<&'m str> {
+fn deferrable_index_name<'m>(line: &str, model: &'m TableModel) -> Option<&'m str> {
     let key = line.strip_prefix("  KEY ")?;
     let matches_line = |k: &&Key| key.starts_with(&(quote_identifier(&k.name) + " "));
-    model.keys.iter().filter(|k| can_wait(k, model)).find(matches_line).map(|k| k.name.as_str())
+    model.keys.iter().filter(|k| is_deferrable(k, model)).find(matches_line).map(|k| k.name.as_str())
 }
 
 /// Removes the deferrable indexes from the output of `SHOW CREATE TABLE`.
-pub fn without_late(create: &str, model: &TableModel) -> String {
+pub fn without_deferred_indexes(create: &str, model: &TableModel) -> String {
     let mut kept: Vec<&str> = Vec::new();
     let mut open = true;
-    for line in create.lines().filter(|line| late(line, model).is_none()) {
+    for line in create.lines().filter(|line| deferrable_index_name(line, model).is_none()) {
         if open && line.starts_with(')') {
             open = false;
             if let Some(last) = kept.last_mut() {
@@ -122,12 +125,12 @@ impl IndexBuilder<'_> {
         manifest: &LoadManifest,
         mut copied: UnboundedReceiver<CopiedTable>,
     ) -> Result<(), Failure> {
-        let dialect = translation::of(self.context);
-        let deferred = manifest.tables.iter().filter(|t| t.keys_later && !t.gone);
+        let dialect = translation::binlog_dialect(self.context);
+        let deferred = manifest.tables.iter().filter(|t| t.defers_indexes && !t.dropped);
         let mut pending: BTreeMap<TableName, &ManifestTable> = deferred.map(|t| (t.source(), t)).collect();
-        let mut definitions = TargetDefinitions::new(self.context);
+        let mut definitions = TargetCatalog::new(self.context);
         // A TiDB DDL job can be found again only if its statement has its own record.
-        let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
+        let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
         let mut waiting = VecDeque::new();
         loop {
             let first = match waiting.pop_front() {
@@ -141,49 +144,52 @@ impl IndexBuilder<'_> {
                 continue;
             }
             self.attachment
-                .settled(&[first.index as u64])
+                .drain_tables(&[first.progress_index as u64])
                 .await
                 .map_err(|e| target_error(self.context, &e))?;
             waiting
                 .extend(iter::from_fn(|| copied.try_recv().ok()).filter(|t| pending.contains_key(&t.source)));
             let mut ready = vec![first];
             while let Some(next) = waiting.front() {
-                let rows = next.rows + ready.iter().map(|t| t.rows).sum::<u64>();
-                let is_committed =
-                    matches!(self.attachment.settled(&[next.index as u64]).now_or_never(), Some(Ok(())));
-                if !is_committed || rows > TOGETHER_ROWS || ready.len() >= max_tables {
+                let rows = next.estimated_rows + ready.iter().map(|t| t.estimated_rows).sum::<u64>();
+                let is_committed = matches!(
+                    self.attachment.drain_tables(&[next.progress_index as u64]).now_or_never(),
+                    Some(Ok(()))
+                );
+                if !is_committed || rows > MAX_BATCH_ROWS || ready.len() >= max_tables {
                     break;
                 }
                 ready.extend(waiting.pop_front());
             }
             let tables: Vec<&ManifestTable> =
                 ready.iter().filter_map(|t| pending.remove(&t.source)).collect();
-            self.add_keys(&tables, &dialect, &mut definitions).await?;
-            ready.iter().for_each(|table| self.progress.has_keys(table.index));
+            self.add_indexes(&tables, &dialect, &mut definitions).await?;
+            ready.iter().for_each(|table| self.progress.mark_indexes_built(table.progress_index));
         }
         for entry in pending.into_values() {
-            self.add_keys(&[entry], &dialect, &mut definitions).await?;
+            self.add_indexes(&[entry], &dialect, &mut definitions).await?;
         }
         Ok(())
     }
 
     /// Adds the missing deferred indexes of `tables`, with one `ALTER TABLE` per table.
-    async fn add_keys(
+    async fn add_indexes(
         &self,
         tables: &[&ManifestTable],
         dialect: &Dialect,
-        definitions: &mut TargetDefinitions,
+        definitions: &mut TargetCatalog,
     ) -> Result<(), Failure> {
         let targets: Vec<TableName> = tables.iter().map(|entry| entry.target()).collect();
-        definitions.read_ahead(targets.iter().collect()).await?;
+        definitions.prefetch_definitions(targets.iter().collect()).await?;
         let (mut names, mut statements) = (Vec::new(), Vec::new());
         for (entry, target) in tables.iter().zip(&targets) {
-            let existing = definitions.model(target).await?.map(|existing| existing.keys).unwrap_or_default();
-            let mut changes = missing(entry, &existing, self.rules, dialect)?;
+            let existing =
+                definitions.read_model(target).await?.map(|existing| existing.keys).unwrap_or_default();
+            let mut changes = missing_index_clauses(entry, &existing, self.rules, dialect)?;
             if changes.is_empty() {
                 continue;
             }
-            if self.context.lessons.makes_keys_by_copy() {
+            if self.context.retry_hints.builds_indexes_by_table_copy() {
                 changes.push("ALGORITHM=COPY".to_owned());
             }
             info!(table = %target, changes = %changes.join(", "), "adding the deferred secondary indexes");
@@ -191,7 +197,7 @@ impl IndexBuilder<'_> {
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
         let Some((first, more)) = statements.split_first() else { return Ok(()) };
-        self.progress.set_keys_of(Some(names.join(", ")));
+        self.progress.set_indexing_tables(Some(names.join(", ")));
         let step = DdlStep {
             txn: None,
             ordinal: 0,
@@ -200,21 +206,21 @@ impl IndexBuilder<'_> {
             // After a crash, the load checks again which indexes are missing.
             class: DdlClass::Neither,
             objects: Vec::new(),
-            session: SESSION.iter().map(|&s| s.to_owned()).collect(),
-            beside: true,
+            session: DEFINITION_SESSION.iter().map(|&s| s.to_owned()).collect(),
+            concurrent: true,
         };
-        self.attachment.ddl_beside(step, more).await.map_err(|e| {
-            let name = names.get(self.attachment.refused_statement()).unwrap_or(&names[0]);
+        self.attachment.execute_load_ddl(step, more).await.map_err(|e| {
+            let name = names.get(self.attachment.rejected_statement()).unwrap_or(&names[0]);
             let message = format!("cannot add the secondary indexes of table {name} on the target");
             ddl_error(self.context, &e, message).scope(Scope::Downstream)
         })?;
-        self.progress.set_keys_of(None);
+        self.progress.set_indexing_tables(None);
         Ok(())
     }
 }
 
 /// Returns an `ADD KEY` clause for each deferred index of the table that is not in `existing`.
-fn missing(
+fn missing_index_clauses(
     entry: &ManifestTable,
     existing: &[Key],
     rules: &Rules,
@@ -222,9 +228,11 @@ fn missing(
 ) -> Result<Vec<String>, Failure> {
     let source = entry.source();
     let model = parse_definition(&entry.create, &source)?;
-    let create = translation::translate(dialect, &rename(&entry.create, &source, &entry.target(), rules)?);
+    let create =
+        translation::translate(dialect, &rename_definition(&entry.create, &source, &entry.target(), rules)?);
     let is_missing = |line: &&str| {
-        late(line, &model).is_some_and(|name| !existing.iter().any(|k| k.name.eq_ignore_ascii_case(name)))
+        deferrable_index_name(line, &model)
+            .is_some_and(|name| !existing.iter().any(|k| k.name.eq_ignore_ascii_case(name)))
     };
     let add = |line: &str| format!("ADD {}", line.trim_start().trim_end_matches(','));
     Ok(create.lines().filter(is_missing).map(add).collect())
@@ -244,7 +252,7 @@ mod tests {
         let create = "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `a` int DEFAULT NULL COMMENT '),\\n  KEY `a` (`a`)',\n  \
                       `b` text,\n  PRIMARY KEY (`a`),\n  UNIQUE KEY `u` (`b`(9)),\n  KEY `count` (`id`),\n  KEY `a` (`a`),\n  \
                       FULLTEXT KEY `f` (`b`),\n  KEY `a``b` (`a`,`b`(3))\n) ENGINE=InnoDB";
-        let without = without_late(create, &model(create));
+        let without = without_deferred_indexes(create, &model(create));
         let kept = create.replace(",\n  KEY `a` (`a`),\n  FULLTEXT", ",\n  FULLTEXT");
         assert_eq!(without, kept.replace(",\n  KEY `a``b` (`a`,`b`(3))\n", "\n"));
         assert_eq!(model(&without).keys.len(), 4);

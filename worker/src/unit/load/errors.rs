@@ -7,7 +7,7 @@ use dm_target::TargetError;
 
 use super::plan::LoadTable;
 use crate::{
-    checkpoint::reload_advice::load_anew, context::SubtaskContext, failure::Failure,
+    checkpoint::reload_advice::reload_instructions, context::SubtaskContext, failure::Failure,
     target::errors::target_failure,
 };
 
@@ -30,29 +30,30 @@ pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String)
 }
 
 /// Returns the failure for an interrupted load whose task has been given different rules.
-pub fn other_rules(context: &SubtaskContext) -> Failure {
+pub fn rules_changed_error(context: &SubtaskContext) -> Failure {
     let (task, source) = (&context.task, &context.source_id);
     let message = format!(
         "cannot resume the load of task {task} from source {source}: its block-allow-list, routes, \
          online-ddl rules or case-sensitive setting changed, so newly included tables would never be \
          copied"
     );
-    let workaround = format!("Start the task with its previous rules, or start over. {}", load_anew());
+    let workaround =
+        format!("Start the task with its previous rules, or start over. {}", reload_instructions());
     Failure::new(Code::LoadNotRestartable, message).reload_workaround(workaround)
 }
 
 /// Returns the failure for a load manifest that is damaged or has an unknown format.
-pub fn unreadable_note(error: impl fmt::Display) -> Failure {
+pub fn invalid_manifest_error(error: impl fmt::Display) -> Failure {
     Failure::new(
         Code::CheckpointBroken,
         "cannot parse the manifest of the interrupted load in the target's meta schema",
     )
     .cause(error)
-    .reload_workaround(load_anew())
+    .reload_workaround(reload_instructions())
 }
 
 /// Returns the failure for a non-empty target table without a key. A load would duplicate its rows silently.
-pub fn not_twice(target: &TableName) -> Failure {
+pub fn keyless_table_not_empty_error(target: &TableName) -> Failure {
     Failure::new(
         Code::LoadFailed,
         format!(
@@ -67,9 +68,9 @@ pub fn not_twice(target: &TableName) -> Failure {
 }
 
 /// Returns the failure for a table or value that cannot be written to the target table.
-pub fn unwritable(table: &LoadTable, error: &WriteError) -> Failure {
+pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
     if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
-        return crate::tables::unwritable(&table.source, &table.target, error.clone());
+        return crate::tables::unwritable_table_error(&table.source, &table.target, error.clone());
     }
     Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source)).cause(error)
 }

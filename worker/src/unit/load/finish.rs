@@ -10,16 +10,16 @@ use super::{
 };
 use crate::{
     checkpoint::{
-        followed::{AddedTo, Followed},
-        packed::pack,
-        start_point,
-        verify_source::still_has,
+        build_start_point,
+        compression::compress_if_large,
+        rule_history::{BaseStream, StoredRules},
+        verify_source::check_binlog_retained,
     },
     context::SubtaskContext,
     failure::Failure,
     rules::stored::rules_text,
-    tables::AtTarget,
-    unit::added::Addition,
+    tables::PersistedDefinitions,
+    unit::added::RuleChange,
 };
 
 /// Marks the load as finished, and stores which snapshots each table was read from.
@@ -29,7 +29,7 @@ use crate::{
 pub async fn finish_load(
     context: &SubtaskContext,
     attachment: &Attachment,
-    added: Option<&AddedTo>,
+    added: Option<&BaseStream>,
     mut manifest: LoadManifest,
     copy_end: Option<BinlogLocation>,
     checkpoint: Option<&CheckpointRow>,
@@ -41,20 +41,20 @@ pub async fn finish_load(
         ));
     };
     // The source's binlog may have been reset while the tables were read.
-    still_has(context, &first.point, &manifest.proof).await?;
+    check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
     // With GTIDs, the first snapshot's binlog file may belong to another server.
     let with_file = if context.gtid_mode() { last } else { first };
     let begin =
         BinlogLocation { position: with_file.point.at.position.clone(), gtids: first.point.at.gtids.clone() };
     if let Some(until) = copy_end {
-        manifest.changed_until(SnapshotPoint::new(context, &until));
+        manifest.record_copy_end(SnapshotPoint::new(context, &until));
     }
     if let Some((added, checkpoint)) = added.zip(checkpoint) {
-        join_stream(context, attachment, &manifest, added, checkpoint).await?;
+        add_tables_to_checkpoint(context, attachment, &manifest, added, checkpoint).await?;
     } else {
         let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
-        let mut start: StartPoint = start_point(context, attachment, &begin, models).await?;
-        start.windows = manifest.loaded();
+        let mut start: StartPoint = build_start_point(context, attachment, &begin, models).await?;
+        start.windows = manifest.applied_before_text();
         attachment.finish_load(start).await.map_err(|e| target_error(context, &e))?;
     }
     info!(snapshots = manifest.snapshots.len(), "load finished");
@@ -63,25 +63,27 @@ pub async fn finish_load(
 
 /// Atomically adds to the checkpoint the new rules, the definitions of the added tables, and the ranges of
 /// their changes that replication must skip.
-async fn join_stream(
+async fn add_tables_to_checkpoint(
     context: &SubtaskContext,
     attachment: &Attachment,
     manifest: &LoadManifest,
-    added: &AddedTo,
+    added: &BaseStream,
     checkpoint: &CheckpointRow,
 ) -> Result<(), Failure> {
     let subtask = &context.subtask;
-    let addition = Addition::of(&added.rules, &rules_text(subtask))?;
-    let (mut stored, _) = AtTarget::read(checkpoint)?;
+    let addition = RuleChange::parse(&added.rules, &rules_text(subtask))?;
+    let (mut stored, _) = PersistedDefinitions::from_checkpoint(checkpoint)?;
     // Remove stale definitions from an earlier period in which the task included these tables.
-    stored.tables.retain(|table| !addition.has(&table.name()));
+    stored.tables.retain(|table| !addition.adds(&table.name()));
     for table in &manifest.tables {
-        stored.add_created(&table.source(), table.create.clone());
+        stored.add_table(&table.source(), table.create.clone());
     }
     let tables = AddedTables {
-        schemas: pack(stored.encode(), attachment.max_packet()),
-        windows: format!("{}\n{}", checkpoint.windows, manifest.loaded()).trim_start().to_owned(),
-        rules: Followed::by(subtask).encode(),
+        schemas: compress_if_large(stored.encode(), attachment.max_packet()),
+        windows: format!("{}\n{}", checkpoint.windows, manifest.applied_before_text())
+            .trim_start()
+            .to_owned(),
+        rules: StoredRules::from_config(subtask).encode(),
     };
     attachment.finish_added_load(tables).await.map_err(|e| target_error(context, &e))
 }

@@ -7,12 +7,12 @@ use dm_schema::TableName;
 use dm_target::{ChunkState, LoadState};
 use serde::{Deserialize, Serialize};
 
-use super::errors::unreadable_note;
+use super::errors::invalid_manifest_error;
 use crate::{
     checkpoint::{
-        applied_before::{AddedRules, AppliedBefore, Loaded, LoadedTable},
-        followed::AddedTo,
-        packed::{pack, unpack},
+        applied_before::{AddedRules, AppliedBefore, LoadOverlap, LoadedTable},
+        compression::{compress_if_large, decompress_if_needed},
+        rule_history::BaseStream,
     },
     context::SubtaskContext,
     failure::Failure,
@@ -31,14 +31,14 @@ pub struct LoadManifest {
     pub rules: Option<String>,
     /// The source fingerprint, which verifies that the source still has its binlog since the first snapshot.
     #[serde(default, rename = "proof")]
-    pub proof: String,
+    pub source_fingerprint: String,
     /// The sources that had been removed from the task when the load started, see
     /// [`super::overwrite::list_removed_sources`].
     #[serde(default, rename = "strangers")]
-    pub strangers: Vec<String>,
+    pub removed_sources: Vec<String>,
     /// Set if the tables are being added to an existing task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub added: Option<AddedTo>,
+    pub added: Option<BaseStream>,
 }
 
 /// The position of a snapshot from which chunks were read.
@@ -48,7 +48,7 @@ pub struct SnapshotPoint {
     /// Whether the source logged full row images at the time. Only then can later changes be replayed over
     /// rows that already contain them.
     #[serde(rename = "whole_rows")]
-    pub whole_rows: bool,
+    pub full_row_images: bool,
 }
 
 impl SnapshotPoint {
@@ -58,8 +58,8 @@ impl SnapshotPoint {
         if !context.gtid_mode() {
             at.gtids.clear();
         }
-        let point = ServerLocation { server: context.identity.text(), at };
-        Self { point, whole_rows: logs_whole_rows(context) }
+        let point = ServerLocation { server: context.identity.unique_id(), at };
+        Self { point, full_row_images: logs_full_row_images(context) }
     }
 }
 
@@ -74,17 +74,17 @@ pub struct ManifestTable {
     pub create: String,
     /// The table's chunks have the IDs `first_chunk..end_chunk`.
     #[serde(rename = "first")]
-    pub first: u64,
+    pub first_chunk: u64,
     #[serde(rename = "end")]
-    pub end: u64,
+    pub end_chunk: u64,
     /// The table's rows on the target come from the snapshots `first_snapshot..=last_snapshot`.
     #[serde(rename = "from")]
-    pub from: usize,
+    pub first_snapshot: usize,
     #[serde(rename = "to")]
-    pub to: usize,
+    pub last_snapshot: usize,
     /// Whether the source dropped the table before it was completely copied.
     #[serde(default, rename = "gone")]
-    pub gone: bool,
+    pub dropped: bool,
     /// Whether the load may delete and overwrite the target table's rows. The table was missing or empty, and
     /// only this source table can have written to it.
     pub may_empty: bool,
@@ -94,17 +94,17 @@ pub struct ManifestTable {
     #[serde(default)]
     pub replaces: bool,
     #[serde(rename = "made")]
-    pub made: bool,
+    pub created_by_load: bool,
     /// Whether the target table must be emptied before more rows are written.
     #[serde(default, rename = "empty")]
-    pub empty: bool,
+    pub must_empty: bool,
     /// Whether the secondary indexes are added after the rows.
     #[serde(default, rename = "keys_later")]
-    pub keys_later: bool,
+    pub defers_indexes: bool,
     /// Whether the table is non-transactional and unlocked. Its rows may then be from any time between
     /// `first_snapshot` and the end of the copy.
     #[serde(default, rename = "moves")]
-    pub moves: bool,
+    pub changes_during_read: bool,
 }
 
 impl ManifestTable {
@@ -116,70 +116,73 @@ impl ManifestTable {
         TableName::new(&self.target_schema, &self.target_table)
     }
 
-    pub fn chunks(&self) -> Range<u64> {
-        self.first..self.end
+    pub fn chunk_ids(&self) -> Range<u64> {
+        self.first_chunk..self.end_chunk
     }
 
     /// Returns whether rows may be written again, because they can only overwrite this table's own rows or
     /// rows that the load may replace.
-    pub fn may_repeat(&self) -> bool {
+    pub fn may_overwrite(&self) -> bool {
         self.may_empty || self.replaces
     }
 
     /// Returns whether all rows of the table are on the target.
-    pub fn is_whole(&self, state: &LoadState) -> bool {
-        let own = |chunk: &&ChunkState| self.chunks().contains(&chunk.chunk.id);
-        !self.empty && state.chunks.iter().filter(own).all(|chunk| chunk.done)
+    pub fn is_complete(&self, state: &LoadState) -> bool {
+        let own = |chunk: &&ChunkState| self.chunk_ids().contains(&chunk.chunk.id);
+        !self.must_empty && state.chunks.iter().filter(own).all(|chunk| chunk.done)
     }
 }
 
 impl LoadManifest {
     /// Decodes a stored manifest, which may be compressed.
     pub fn parse(bytes: &[u8]) -> Result<Self, Failure> {
-        let text = unpack(bytes).map_err(unreadable_note)?;
-        serde_json::from_slice(&text).map_err(unreadable_note)
+        let text = decompress_if_needed(bytes).map_err(invalid_manifest_error)?;
+        serde_json::from_slice(&text).map_err(invalid_manifest_error)
     }
 
     /// Serialises the manifest, and compresses it if the target's `max_packet` requires that.
     pub fn encode(&self, max_packet: usize) -> Result<Vec<u8>, Failure> {
         let text = serde_json::to_vec(self).map_err(|e| Failure::internal(e.to_string()))?;
-        Ok(pack(text, max_packet))
+        Ok(compress_if_large(text, max_packet))
     }
 
     /// Records the binlog position at the end of the copy. Tables that changed while they were read may
     /// contain changes up to that position.
-    pub fn changed_until(&mut self, point: SnapshotPoint) {
+    pub fn record_copy_end(&mut self, point: SnapshotPoint) {
         let end = self.snapshots.len();
         self.snapshots.push(point);
-        self.tables.iter_mut().filter(|t| t.moves && !t.gone).for_each(|t| t.to = end);
+        self.tables
+            .iter_mut()
+            .filter(|t| t.changes_during_read && !t.dropped)
+            .for_each(|t| t.last_snapshot = end);
     }
 
     /// Returns the checkpoint text that tells replication which changes each table already contains. The text
     /// is empty if replication starts at the only snapshot.
-    pub fn loaded(&self) -> String {
+    pub fn applied_before_text(&self) -> String {
         let rules = self.added.clone().zip(self.rules.clone());
         let added = rules.map(|(added, newer)| AddedRules { former: added.rules, newer });
-        let later = self.tables.iter().filter(|t| t.to > 0 || t.gone || added.is_some());
+        let later = self.tables.iter().filter(|t| t.last_snapshot > 0 || t.dropped || added.is_some());
         let tables: Vec<LoadedTable> = later
             .map(|t| LoadedTable {
                 schema: t.schema.clone(),
                 table: t.table.clone(),
-                has: t.from,
-                may: t.to,
-                gone: t.gone,
+                has: t.first_snapshot,
+                may: t.last_snapshot,
+                gone: t.dropped,
             })
             .collect();
         if tables.is_empty() && added.is_none() {
             return String::new();
         }
         let points = self.snapshots.iter().map(|s| s.point.clone()).collect();
-        AppliedBefore::Loaded(Loaded { points, tables, added }).to_text()
+        AppliedBefore::Loaded(LoadOverlap { points, tables, added }).to_text()
     }
 }
 
 /// Returns whether the source logs full row images. MariaDB's `FULL_NODUP` does not count, because it omits
 /// columns.
-pub fn logs_whole_rows(context: &SubtaskContext) -> bool {
+pub fn logs_full_row_images(context: &SubtaskContext) -> bool {
     let identity = &context.identity;
     identity.variable("binlog_row_image").eq_ignore_ascii_case("FULL")
         && identity.variable("binlog_row_value_options").is_empty()
@@ -197,10 +200,10 @@ mod tests {
             "tables":[{"schema":"a","table":"t","target_schema":"b","target_table":"u","create":"CREATE TABLE",
             "first":0,"end":3,"from":0,"to":1,"may_empty":true,"made":true}]}"#;
         let manifest = LoadManifest::parse(golden).unwrap();
-        assert_eq!((manifest.tables[0].chunks(), manifest.tables[0].empty), (0..3, false));
-        assert_eq!((&manifest.rules, manifest.strangers.len()), (&None, 0));
+        assert_eq!((manifest.tables[0].chunk_ids(), manifest.tables[0].must_empty), (0..3, false));
+        assert_eq!((&manifest.rules, manifest.removed_sources.len()), (&None, 0));
         assert_eq!(LoadManifest::parse(&manifest.encode(1 << 20).unwrap()).unwrap(), manifest);
-        assert!(manifest.loaded().contains(r#""may":1"#), "{}", manifest.loaded());
+        assert!(manifest.applied_before_text().contains(r#""may":1"#), "{}", manifest.applied_before_text());
         assert!(LoadManifest::parse(br#"{"snapshot":"an older form"}"#).is_err());
     }
 }

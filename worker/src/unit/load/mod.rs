@@ -24,7 +24,7 @@ mod restore;
 use std::{convert::Infallible, time::Duration};
 
 use dm_proto::config::OnDuplicate;
-use dm_target::{Attachment, Feature, Resume, TargetError};
+use dm_target::{Attachment, Feature, ResumeState, TargetError};
 use tokio::sync::{mpsc::unbounded_channel, watch};
 use tracing::warn;
 
@@ -38,20 +38,20 @@ use self::{
     restore::Restore,
 };
 use crate::{
-    checkpoint::followed::AddedTo,
+    checkpoint::rule_history::BaseStream,
     context::SubtaskContext,
-    failure::{Failure, Next},
-    rules::{Rules, stored::rules_of},
-    scan::{Progress, Throttle, within_limit},
+    failure::{Failure, RetryPolicy},
+    rules::{Rules, stored::parse_rules_text},
+    scan::{Progress, Throttle, apply_rate_limit},
     unit::{Unit, UnitEnd},
 };
 
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The unit that does the work of both DM's dump unit and its load unit.
 pub struct LoadUnit {
     /// Set if the load copies only tables that were added to an existing task.
-    pub added: Option<AddedTo>,
+    pub added: Option<BaseStream>,
 }
 
 #[tonic::async_trait]
@@ -64,7 +64,7 @@ impl Unit for LoadUnit {
         self: Box<Self>,
         context: &SubtaskContext,
         attachment: Attachment,
-        resume: Resume,
+        resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
         let replace_configured = context.subtask.loader.on_duplicate == OnDuplicate::Replace;
         let load = Load {
@@ -72,7 +72,7 @@ impl Unit for LoadUnit {
             attachment: &attachment,
             progress: Progress::new(),
             throttle: Throttle::new(context),
-            replaces: replace_configured || resume.begun_anew,
+            replaces: replace_configured || resume.meta_was_removed,
             added: self.added,
         };
         let end = tokio::select! {
@@ -82,9 +82,9 @@ impl Unit for LoadUnit {
             result = load.run(&resume) => result.map(|()| UnitEnd::Finished),
             never = load.report_periodically() => match never {},
         };
-        load.show();
+        load.publish_progress();
         let closed = attachment.close().await.map_err(|e| target_error(context, &e));
-        let end = end.map_err(|failure| load.ask_for_the_reason(failure))?;
+        let end = end.map_err(|failure| load.retry_with_fallback(failure))?;
         closed?;
         Ok(end)
     }
@@ -99,16 +99,16 @@ struct Load<'a> {
     /// Whether loaded rows may replace target rows that have the same key. The operator has either configured this, or
     /// deleted the checkpoint of the previous run that wrote those rows.
     replaces: bool,
-    added: Option<AddedTo>,
+    added: Option<BaseStream>,
 }
 
 impl Load<'_> {
     /// Runs the load to its end, from the source or from dump files.
-    async fn run(&self, resume: &Resume) -> Result<(), Failure> {
+    async fn run(&self, resume: &ResumeState) -> Result<(), Failure> {
         let Self { context, attachment, ref progress, ref throttle, replaces, .. } = *self;
         let mut rules = Rules::new(&context.subtask)?;
         if let Some(added) = &self.added {
-            rules = rules.copying_beyond(rules_of(&added.rules)?);
+            rules = rules.loading_only_added_tables(parse_rules_text(&added.rules)?);
         }
         if let Some(record) = &resume.unfinished_ddl {
             // The statement is the load's own, and the load checks again which tables and indexes are missing.
@@ -123,7 +123,7 @@ impl Load<'_> {
     }
 
     /// Runs all phases of a load from a snapshot of the source.
-    async fn load_from_source(&self, rules: &Rules, resume: &Resume) -> Result<(), Failure> {
+    async fn load_from_source(&self, rules: &Rules, resume: &ResumeState) -> Result<(), Failure> {
         let Self { context, attachment, ref progress, ref throttle, replaces, .. } = *self;
         let added = self.added.as_ref();
 
@@ -142,8 +142,8 @@ impl Load<'_> {
             rules,
             max_packet: resume.max_allowed_packet,
             lock: &read_lock,
-            created: created_receiver,
-            whole: copied_sender,
+            created_tables: created_receiver,
+            copied_tables: copied_sender,
         };
         let copy = copier.run(snapshot, &plan, &manifest);
         let ddl = async {
@@ -165,33 +165,37 @@ impl Load<'_> {
     ///   small for sorting.
     /// - `LOAD DATA` that caused warnings is retried with `INSERT`, whose error names the row instead of only
     ///   counting warnings.
-    fn ask_for_the_reason(&self, failure: Failure) -> Failure {
-        let rejected = self.attachment.failure().is_some_and(|error| error.refuses_ddl());
+    fn retry_with_fallback(&self, failure: Failure) -> Failure {
+        let rejected = self.attachment.failure().is_some_and(|error| error.is_ddl_error());
         let can_copy = !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
-        if rejected && can_copy && self.progress.makes_keys() && self.context.lessons.make_keys_by_copy() {
+        if rejected
+            && can_copy
+            && self.progress.is_building_indexes()
+            && self.context.retry_hints.switch_indexes_to_table_copy()
+        {
             warn!(%failure, "the target could not build the secondary indexes in place; retrying with ALGORITHM=COPY");
-            return failure.next(Next::Retry);
+            return failure.retry_policy(RetryPolicy::Retry);
         }
         let warned = matches!(self.attachment.failure(), Some(TargetError::Warned { .. }));
-        if !warned || !self.context.lessons.load_with_statements() {
+        if !warned || !self.context.retry_hints.switch_load_to_inserts() {
             return failure;
         }
         warn!(%failure, "the target rejected rows of LOAD DATA; retrying with INSERT statements");
-        failure.next(Next::Retry)
+        failure.retry_policy(RetryPolicy::Retry)
     }
 
     /// Publishes the progress at a fixed interval until the future is dropped.
     async fn report_periodically(&self) -> Infallible {
         loop {
-            self.show();
-            tokio::time::sleep(PROGRESS_EVERY).await;
+            self.publish_progress();
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
     }
 
     /// Updates the subtask's status with the current progress and remaining time.
-    fn show(&self) {
+    fn publish_progress(&self) {
         let report = self.progress.report(self.attachment.stats().rows);
-        let (limit, pause) = self.throttle.state();
-        self.context.status.set_load(within_limit(report, &limit, pause));
+        let (limit, pause) = self.throttle.limit_and_delay();
+        self.context.status.set_load(apply_rate_limit(report, &limit, pause));
     }
 }

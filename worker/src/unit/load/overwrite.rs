@@ -9,13 +9,13 @@ use mysql_async::Conn;
 use super::{manifest::ManifestTable, plan::LoadTable};
 use crate::{
     catalog::{self, Occupancy},
-    connection::{Ask as _, QueryTimeout},
+    connection::{BatchQuery as _, QueryTimeout},
     context::{SubtaskContext, foreign_key_checks},
     failure::Failure,
     rules::Rules,
     scan::{GRANT_LOCK_WORKAROUND, parse_definition},
-    target::TargetDefinitions,
-    translation::as_made,
+    target::TargetCatalog,
+    translation::target_definition,
 };
 
 const TARGET_QUERY_TIMEOUT: QueryTimeout =
@@ -36,7 +36,9 @@ pub async fn target_occupancies(
     tables: &[&TableName],
 ) -> Result<Vec<Occupancy>, Failure> {
     let message = "cannot check which tables are empty on the target";
-    TARGET_SCAN_TIMEOUT.query(message, catalog::table_occupancies(&mut context.reading.clone(), tables)).await
+    TARGET_SCAN_TIMEOUT
+        .query(message, catalog::table_occupancies(&mut context.target_connection.clone(), tables))
+        .await
 }
 
 /// The source tables that may write to each target table, according to the rules.
@@ -52,25 +54,25 @@ impl TargetWriters {
     pub fn new(context: &SubtaskContext, migrated: Vec<(TableName, TableName)>) -> Result<Self, Failure> {
         let mut own: HashMap<_, Vec<_>> = HashMap::new();
         for (source, target) in migrated {
-            own.entry(folded(&target)).or_default().push(source);
+            own.entry(lowercase_name(&target)).or_default().push(source);
         }
-        Ok(Self { others: context.others.iter().map(Rules::new).collect::<Result<_, _>>()?, own })
+        Ok(Self { others: context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?, own })
     }
 
     /// Returns whether `source` is the only table of the task that can write to `target`.
-    pub fn only(&self, source: &TableName, target: &TableName) -> bool {
-        !self.others.iter().any(|rules| rules.may_feed(target))
-            && self.own.get(&folded(target)).is_none_or(|own| own.iter().all(|name| name == source))
+    pub fn is_sole_writer(&self, source: &TableName, target: &TableName) -> bool {
+        !self.others.iter().any(|rules| rules.may_write_to(target))
+            && self.own.get(&lowercase_name(target)).is_none_or(|own| own.iter().all(|name| name == source))
     }
 }
 
-fn folded(name: &TableName) -> TableName {
+fn lowercase_name(name: &TableName) -> TableName {
     TableName::new(name.schema.to_ascii_lowercase(), name.table.to_ascii_lowercase())
 }
 
 /// Lists the sources that have written to the target but are no longer part of the task, each with its last
 /// epoch and attempt. It is unknown which tables they wrote to.
-pub async fn former_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
+pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
     let message = "cannot read the task's previous sources from the target's meta schema";
     let lanes = TableName::new(context.subtask.meta_schema.as_str(), format!("{}_lane", context.task));
     let sql = format!(
@@ -78,8 +80,9 @@ pub async fn former_sources(context: &SubtaskContext) -> Result<Vec<String>, Fai
         lanes.quoted()
     );
     let found: Vec<(String, String)> =
-        TARGET_QUERY_TIMEOUT.query(message, context.reading.clone().rows(sql)).await?;
-    let known = |id: &str| id == context.source_id || context.others.iter().any(|o| o.source_id == id);
+        TARGET_QUERY_TIMEOUT.query(message, context.target_connection.clone().query_rows(sql)).await?;
+    let known =
+        |id: &str| id == context.source_id || context.other_subtasks.iter().any(|o| o.source_id == id);
     Ok(found.into_iter().filter(|(id, _)| !known(id)).map(|(_, last_run)| last_run).collect())
 }
 
@@ -89,7 +92,7 @@ pub async fn former_sources(context: &SubtaskContext) -> Result<Vec<String>, Fai
 /// Both tables must have an identifying key, the target must have no additional stored data, and each of its
 /// unique keys must also be unique on the source. `created_by_load` means that the target's definition is the
 /// load's translation of the source's.
-pub fn replaceable(source: &TableModel, target: &TableModel, created_by_load: bool) -> bool {
+pub fn is_replace_safe(source: &TableModel, target: &TableModel, created_by_load: bool) -> bool {
     let same_values = |name: &str| {
         created_by_load
             || source.column(name).zip(target.column(name)).is_some_and(|(a, b)| {
@@ -118,28 +121,33 @@ pub struct ExistingRows<'a> {
     rules: &'a Rules,
     dialect: Dialect,
     /// Removed sources may have written to any table.
-    strangers: bool,
+    has_removed_sources: bool,
 }
 
 impl<'a> ExistingRows<'a> {
     pub fn new(rules: &'a Rules, dialect: Dialect, removed_sources: &[String]) -> Self {
-        Self { rules, dialect, strangers: !removed_sources.is_empty() }
+        Self { rules, dialect, has_removed_sources: !removed_sources.is_empty() }
     }
 
     /// Returns whether each row of `table` can only replace its own earlier copy. The caller must have
     /// checked that `table` is the target table's sole writer.
-    pub async fn give_way(
+    pub async fn can_replace(
         &self,
         table: &LoadTable,
-        target_catalog: &mut TargetDefinitions,
+        target_catalog: &mut TargetCatalog,
     ) -> Result<bool, Failure> {
-        if self.strangers {
+        if self.has_removed_sources {
             return Ok(false);
         }
-        let Some(found) = target_catalog.model(&table.target).await? else { return Ok(false) };
-        let translated =
-            as_made(&table.definition.create, &table.source, &table.target, self.rules, &self.dialect)?;
-        Ok(replaceable(&parse_definition(&translated, &table.target)?, &found, false))
+        let Some(found) = target_catalog.read_model(&table.target).await? else { return Ok(false) };
+        let translated = target_definition(
+            &table.definition.create,
+            &table.source,
+            &table.target,
+            self.rules,
+            &self.dialect,
+        )?;
+        Ok(is_replace_safe(&parse_definition(&translated, &table.target)?, &found, false))
     }
 }
 
@@ -154,8 +162,9 @@ pub fn check_replayable(
     full_row_images: bool,
 ) -> Result<(), Failure> {
     let (source, source_table) = (&table.source, (&table.source, table.model()));
-    let at_target = (entry.may_repeat(), entry.made);
-    let Some(reason) = unrepeatable(context, rules, source_table, at_target, target, full_row_images) else {
+    let at_target = (entry.may_overwrite(), entry.created_by_load);
+    let Some(reason) = replay_obstacle(context, rules, source_table, at_target, target, full_row_images)
+    else {
         return Ok(());
     };
     Err(Failure::new(
@@ -174,7 +183,7 @@ pub fn check_replayable(
 ///
 /// `exclusive` means that the target table contains only this table's rows. `target` is `None` if the target
 /// table does not exist yet.
-pub fn unrepeatable(
+pub fn replay_obstacle(
     context: &SubtaskContext,
     rules: &Rules,
     (source, model): (&TableName, &TableModel),
@@ -190,7 +199,7 @@ pub fn unrepeatable(
         "it has no key that identifies its rows"
     } else if !exclusive || !rules.keeps_all_rows(source) {
         "the target table may contain other rows, or only some rows are migrated"
-    } else if !replaceable(model, target.unwrap_or(model), created_by_load) {
+    } else if !is_replace_safe(model, target.unwrap_or(model), created_by_load) {
         "its keys differ on the target"
     } else if !cascades_are_logged && !model.foreign_keys.is_empty() {
         "foreign keys link it to other tables"
@@ -211,7 +220,8 @@ mod tests {
             TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
         };
         let source = model("id int PRIMARY KEY, u varchar(9) UNIQUE, v int");
-        let is_safe = |columns: &str, created_by_load| replaceable(&source, &model(columns), created_by_load);
+        let is_safe =
+            |columns: &str, created_by_load| is_replace_safe(&source, &model(columns), created_by_load);
         assert!(is_safe("id int PRIMARY KEY, u varchar(9) UNIQUE, v int", false));
         assert!(is_safe("id int PRIMARY KEY, u varchar(9), v int, KEY (v)", false));
         assert!(

@@ -2,7 +2,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use dm_binlog::Flavor;
-use dm_schema::{Extracted, TableModel, TableName};
+use dm_schema::{ExtractedColumn, TableModel, TableName};
 use dm_target::LoadChunk;
 use futures::future::try_join_all;
 use mysql_async::Conn;
@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// Up to this many open tables do not slow down a connection.
-const FEW: usize = 100;
-const LONG_ROW: u64 = 1024;
+const SHARE_ALL_TABLES_LIMIT: usize = 100;
+const LONG_ROW_BYTES: u64 = 1024;
 /// The number of target table definitions that are read in one round trip.
-pub const AHEAD: usize = 100;
+pub const PREFETCH_TABLES: usize = 100;
 
 /// The databases and tables that this attempt copies, in order.
 #[derive(Default)]
@@ -27,32 +27,37 @@ pub struct LoadPlan {
     pub databases: DatabaseList,
     pub tables: Vec<LoadTable>,
     /// Every migrated table of the source, with its target name.
-    pub feeders: Vec<(TableName, TableName)>,
+    pub routed_tables: Vec<(TableName, TableName)>,
     /// The tables that earlier attempts have copied completely, with their row counts.
-    pub before: Vec<(TableName, u64)>,
+    pub completed_tables: Vec<(TableName, u64)>,
 }
 
 impl LoadPlan {
     /// Lists the tables in the snapshot, and concurrently reads their definitions and splits them into
     /// chunks.
-    pub async fn make(snapshot: &mut Snapshot, flavor: Flavor, rules: &Rules) -> Result<Self, Failure> {
+    pub async fn from_snapshot(
+        snapshot: &mut Snapshot,
+        flavor: Flavor,
+        rules: &Rules,
+    ) -> Result<Self, Failure> {
         let mut plan = Self::default();
         let all = list_tables(&mut snapshot.conn).await?;
-        snapshot.before.are_in(&all)?;
-        plan.feeders = rules.feeders(all.iter().map(|listed| &listed.name))?;
+        snapshot.fingerprints.verify_none_dropped(&all)?;
+        plan.routed_tables = rules.routed_tables(all.iter().map(|listed| &listed.name))?;
         let mut copied = Vec::new();
         for listed in all {
-            copied.extend(rules.copied_as(&listed.name)?.map(|target| (listed, target)));
+            copied.extend(rules.load_target_of(&listed.name)?.map(|target| (listed, target)));
         }
         for table in read_tables(snapshot, rules, &copied).await? {
-            plan.add(&mut snapshot.conn, table).await?;
+            plan.add_table(&mut snapshot.conn, table).await?;
         }
         // Lock the definitions on all connections before splitting, which may take minutes.
-        plan.share(snapshot, |table| table.rows_estimate > ChunkPlan::rows(table.row_bytes)).await?;
-        plan.cut(snapshot, flavor).await?;
+        plan.share_tables(snapshot, |table| table.rows_estimate > ChunkPlan::rows_per_chunk(table.row_bytes))
+            .await?;
+        plan.split_tables(snapshot, flavor).await?;
         // The statistics may have underestimated a table.
-        plan.share(snapshot, |table| table.chunks.len() > 1).await?;
-        plan.databases.read_remaining(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
+        plan.share_tables(snapshot, |table| table.chunks.len() > 1).await?;
+        plan.databases.read_remaining(&mut snapshot.conn, |schema| rules.databases_to_create(schema)).await?;
         Ok(plan)
     }
 
@@ -60,34 +65,35 @@ impl LoadPlan {
     ///
     /// Any other table stays with the connection that opened it, because for each statement the server
     /// searches all tables that the connection holds.
-    pub async fn share(
+    pub async fn share_tables(
         &mut self,
         snapshot: &mut Snapshot,
         is_large: impl Fn(&LoadTable) -> bool,
     ) -> Result<(), Failure> {
-        let few = self.tables.len() <= FEW;
+        let few = self.tables.len() <= SHARE_ALL_TABLES_LIMIT;
         let mut shared = Vec::new();
         for table in &mut self.tables {
             if (few || is_large(table)) && table.reader.take().is_some() {
                 shared.push(table.source.clone());
             }
         }
-        snapshot.keep(&shared).await
+        snapshot.lock_definitions(&shared).await
     }
 
     /// Splits all tables into chunks concurrently, and numbers the chunks in plan order.
-    async fn cut(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
+    async fn split_tables(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
         let tables = &self.tables;
         let queue = Mutex::new(TableQueue::new(tables));
         let splitting = snapshot.conns().enumerate().map(async |(reader, conn)| {
             let mut ranges = Vec::new();
             loop {
-                let next = queue.lock().take(reader);
+                let next = queue.lock().pop(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(ranges) };
                 let LoadTable { source, definition, row_bytes, .. } = &tables[index];
                 ranges.push((
                     index,
-                    ChunkPlan::make(conn, flavor, &source.quoted(), &definition.model, *row_bytes).await?,
+                    ChunkPlan::split_by_size(conn, flavor, &source.quoted(), &definition.model, *row_bytes)
+                        .await?,
                 ));
             }
         });
@@ -95,7 +101,7 @@ impl LoadPlan {
         ranges.sort_by_key(|(index, _)| *index);
         let mut next = 0;
         for (table, (_, ranges)) in self.tables.iter_mut().zip(ranges) {
-            table.take_chunks(ranges, &mut next);
+            table.set_chunks(ranges, &mut next);
         }
         Ok(())
     }
@@ -106,13 +112,13 @@ impl LoadPlan {
     }
 
     /// Returns the number of rows that earlier attempts have copied and that are not copied again.
-    pub fn kept(&self) -> u64 {
-        let completed = self.before.iter().map(|(_, rows)| rows);
-        completed.chain(self.tables.iter().map(|t| &t.rows_before)).sum()
+    pub fn previous_rows(&self) -> u64 {
+        let completed = self.completed_tables.iter().map(|(_, rows)| rows);
+        completed.chain(self.tables.iter().map(|t| &t.previous_rows)).sum()
     }
 
     /// Appends a table, and reads the definition of its database if the plan does not have it yet.
-    pub async fn add(&mut self, conn: &mut Conn, table: LoadTable) -> Result<(), Failure> {
+    pub async fn add_table(&mut self, conn: &mut Conn, table: LoadTable) -> Result<(), Failure> {
         self.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
         self.tables.push(table);
         Ok(())
@@ -126,7 +132,8 @@ async fn read_tables(
     rules: &Rules,
     copied: &[(TableSize, TableName)],
 ) -> Result<Vec<LoadTable>, Failure> {
-    let (fingerprints, readers) = (&std::mem::take(&mut snapshot.before), 1 + snapshot.more.len());
+    let (fingerprints, readers) =
+        (&std::mem::take(&mut snapshot.fingerprints), 1 + snapshot.extra_conns.len());
     let reading = snapshot.conns().enumerate().map(async |(reader, conn)| {
         let mut read = Vec::new();
         for (listed, target) in copied.iter().skip(reader).step_by(readers) {
@@ -148,7 +155,7 @@ pub struct Chunk {
     pub condition: String,
     /// The number of batches that earlier attempts have committed. A key range is nevertheless read from its
     /// start.
-    pub pieces: u32,
+    pub committed_batches: u32,
     /// Whether the target may already contain these rows, or other rows with the same keys.
     pub replace: bool,
 }
@@ -159,17 +166,17 @@ pub struct LoadTable {
     pub target: TableName,
     pub definition: TableDefinition,
     /// The columns that a route adds, which only the target has.
-    pub extracted: Vec<Extracted>,
+    pub extracted: Vec<ExtractedColumn>,
     pub rows_estimate: u64,
     /// The average row length, according to the source's statistics.
     pub row_bytes: u64,
     pub chunks: Vec<Chunk>,
     /// The rows that earlier attempts have copied.
-    pub rows_before: u64,
+    pub previous_rows: u64,
     /// Whether the secondary indexes are added after the rows.
-    pub keys_later: bool,
+    pub defers_indexes: bool,
     /// Whether the table is non-transactional and read without a lock.
-    pub moves: bool,
+    pub changes_during_read: bool,
     /// Whether the rows replace target rows that have the same key.
     pub replaces: bool,
     /// The only snapshot connection that has opened the table, or `None` if all connections have.
@@ -187,9 +194,9 @@ impl LoadTable {
             rows_estimate: 0,
             row_bytes: 0,
             chunks: Vec::new(),
-            rows_before: 0,
-            keys_later: false,
-            moves: false,
+            previous_rows: 0,
+            defers_indexes: false,
+            changes_during_read: false,
             replaces: false,
             reader: None,
         }
@@ -206,7 +213,7 @@ impl LoadTable {
     ) -> Result<Self, Failure> {
         let definition = TableDefinition::read(conn, fingerprints, &size.name).await?;
         Ok(Self {
-            extracted: rules.extracted(&size.name)?,
+            extracted: rules.extracted_columns(&size.name)?,
             rows_estimate: size.rows,
             row_bytes: size.row_bytes,
             reader: Some(0),
@@ -223,28 +230,29 @@ impl LoadTable {
     /// byte by byte.
     pub fn has_long_rows(&self) -> bool {
         // The statistics of a small table count its empty pages, too.
-        self.row_bytes >= LONG_ROW && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
+        self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
     /// Splits the table into new chunks, numbers them from `next_id`, and advances `next_id`.
-    pub async fn cut(&mut self, conn: &mut Conn, flavor: Flavor, next_id: &mut u64) -> Result<(), Failure> {
+    pub async fn split(&mut self, conn: &mut Conn, flavor: Flavor, next_id: &mut u64) -> Result<(), Failure> {
         let ranges =
-            ChunkPlan::make(conn, flavor, &self.source.quoted(), self.model(), self.row_bytes).await?;
-        self.take_chunks(ranges, next_id);
+            ChunkPlan::split_by_size(conn, flavor, &self.source.quoted(), self.model(), self.row_bytes)
+                .await?;
+        self.set_chunks(ranges, next_id);
         Ok(())
     }
 
     /// Replaces the table's chunks with `ranges`, numbers them from `next_id`, and advances `next_id`.
-    pub fn take_chunks(&mut self, ranges: ChunkPlan, next_id: &mut u64) {
+    pub fn set_chunks(&mut self, ranges: ChunkPlan, next_id: &mut u64) {
         self.chunks = (*next_id..)
             .zip(ranges.conditions)
-            .map(|(id, condition)| Chunk { id, condition, pieces: 0, replace: false })
+            .map(|(id, condition)| Chunk { id, condition, committed_batches: 0, replace: false })
             .collect();
         *next_id += self.chunks.len() as u64;
     }
 
     /// Returns the chunk records to store on the target.
-    pub fn records(&self) -> impl Iterator<Item = LoadChunk> {
+    pub fn chunk_records(&self) -> impl Iterator<Item = LoadChunk> {
         self.chunks.iter().map(|chunk| LoadChunk {
             id: chunk.id,
             schema: self.source.schema.clone(),
@@ -267,7 +275,7 @@ impl TableQueue {
     }
 
     /// Returns the reader's own queue or the shared queue, whichever starts with the earlier table.
-    pub fn coming(&mut self, reader: usize) -> &mut VecDeque<usize> {
+    pub fn queue_for(&mut self, reader: usize) -> &mut VecDeque<usize> {
         let first = |owner: &Option<usize>| {
             self.0.get(owner).and_then(VecDeque::front).copied().unwrap_or(usize::MAX)
         };
@@ -276,7 +284,7 @@ impl TableQueue {
     }
 
     /// Removes and returns the plan index of the first table that this reader may read.
-    pub fn take(&mut self, reader: usize) -> Option<usize> {
-        self.coming(reader).pop_front()
+    pub fn pop(&mut self, reader: usize) -> Option<usize> {
+        self.queue_for(reader).pop_front()
     }
 }

@@ -2,24 +2,24 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::{config::SourceConfig, worker::Stage};
-use dm_relay::Flow;
+use dm_relay::RelayAvailability;
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
 use super::{
     desired::DesiredRelay,
-    ending::{Ending, Kind},
-    keep::keep_room,
+    interruption::{Interruption, InterruptionKind},
+    retention::purge_periodically,
     shared_writer::SharedWriter,
 };
 use crate::{
     context::{Backoff, Process},
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     status::RelayStatus,
 };
 
 /// The retry delay on a full disk. It is long because reopening the log reads a whole file.
-const FULL: Duration = Duration::from_secs(10);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Owns the only writer of the log.
 pub struct RelayActor {
@@ -51,22 +51,22 @@ impl RelayActor {
             self.desired.clone(),
         );
         tokio::select! {
-            () = self.live() => {}
-            never = keep_room(&process, &source_id, &status, desired) => match never {},
+            () = self.reconcile() => {}
+            never = purge_periodically(&process, &source_id, &status, desired) => match never {},
         }
         self.process.metrics.relay.forget(&self.source_id);
     }
 
     /// Starts, stops and retries the relay stream according to the desired state, until it is withdrawn or
     /// the process shuts down.
-    async fn live(&mut self) {
+    async fn reconcile(&mut self) {
         let mut backoff = Backoff::default();
         let mut tried = None;
         let shutdown = self.process.shutdown.clone();
         loop {
             let desired = self.desired.borrow_and_update().clone();
             let Some(desired) = desired.filter(|_| !shutdown.is_cancelled()) else { break };
-            let (interruption, ran_for) = match desired.read() {
+            let (interruption, ran_for) = match desired.resolve() {
                 Ok((Stage::Running, source)) => {
                     // An error stays visible during retries with the same desired state.
                     if tried.replace(desired.clone()) != Some(desired.clone()) {
@@ -78,7 +78,7 @@ impl RelayActor {
                 }
                 Ok((stage, _)) => {
                     tried = None;
-                    self.rest(stage, desired.resume_serial, None).await;
+                    self.stop_writing(stage, desired.resume_serial, None).await;
                     (None, Duration::ZERO)
                 }
                 Err(error) => (Some(Failure::from(error).into()), Duration::ZERO),
@@ -87,7 +87,9 @@ impl RelayActor {
                 // The desired state has changed, or the process is shutting down.
                 None if self.desired.has_changed().unwrap_or(true) || shutdown.is_cancelled() => continue,
                 None => None,
-                Some(interruption) => self.failed(&desired, interruption, backoff.pause(ran_for)).await,
+                Some(interruption) => {
+                    self.handle_failure(&desired, interruption, backoff.next_delay(ran_for)).await
+                }
             };
             let pause = async {
                 match retry_delay {
@@ -101,12 +103,12 @@ impl RelayActor {
                 () = pause => {}
             }
         }
-        self.rest(Stage::Stopped, 0, None).await;
+        self.stop_writing(Stage::Stopped, 0, None).await;
     }
 
     /// Relays the source's binlog and returns the error that ends it, or `None` if the desired state changes
     /// or the process shuts down.
-    async fn attempt(&mut self, desired: &DesiredRelay, source: Arc<SourceConfig>) -> Option<Ending> {
+    async fn attempt(&mut self, desired: &DesiredRelay, source: Arc<SourceConfig>) -> Option<Interruption> {
         let (mut changes, shutdown) = (self.desired.clone(), self.process.shutdown.clone());
         tokio::select! {
             interruption = self.follow(source, desired.resume_serial) => Some(interruption),
@@ -116,8 +118,9 @@ impl RelayActor {
     }
 
     /// Closes the writer, tells readers that the log has stopped growing, and reports `stage`.
-    async fn rest(&mut self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
-        let stop_readers = || self.status.log().inspect(|log| log.set_flow(Flow::Off));
+    async fn stop_writing(&mut self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
+        let stop_readers =
+            || self.status.log().inspect(|log| log.set_availability(RelayAvailability::Inactive));
         // Readers need not wait for a slow disk.
         stop_readers();
         if let Some(writer) = self.writer.take()
@@ -131,28 +134,28 @@ impl RelayActor {
     }
 
     /// Reports an interruption and returns the retry delay, or `None` if the operator must intervene.
-    async fn failed(
+    async fn handle_failure(
         &mut self,
         desired: &DesiredRelay,
-        interruption: Ending,
+        interruption: Interruption,
         pause: Duration,
     ) -> Option<Duration> {
-        let (failure, full) = (&interruption.failure, interruption.kind == Kind::DiskFull);
-        let unreachable = failure.next == Next::Unreachable && self.writer.is_some();
+        let (failure, full) = (&interruption.failure, interruption.kind == InterruptionKind::DiskFull);
+        let unreachable = failure.retry_policy == RetryPolicy::Unreachable && self.writer.is_some();
         warn!(error = %failure, "relay log interrupted");
-        self.process.metrics.relay.exited(failure);
+        self.process.metrics.relay.count_exit(failure);
         if unreachable {
             // Readers can continue with the events that are already stored.
             if let Some(log) = self.status.log() {
-                log.set_flow(Flow::Away);
+                log.set_availability(RelayAvailability::SourceUnreachable);
             }
             self.status.set_stage(Stage::Running, desired.resume_serial, Some(failure));
             return Some(pause);
         }
-        self.rest(Stage::Paused, desired.resume_serial, Some(failure)).await;
-        match failure.next {
-            Next::Person => None,
-            _ if full => Some(FULL),
+        self.stop_writing(Stage::Paused, desired.resume_serial, Some(failure)).await;
+        match failure.retry_policy {
+            RetryPolicy::Manual => None,
+            _ if full => Some(DISK_FULL_RETRY_DELAY),
             _ => Some(pause),
         }
     }

@@ -16,7 +16,7 @@ pub struct DesiredRelay {
 }
 
 impl DesiredRelay {
-    pub fn of(source: &BoundSource) -> Self {
+    pub fn from_bound_source(source: &BoundSource) -> Self {
         let relay = source.relay.unwrap_or_default();
         Self {
             config: source.config.as_str().into(),
@@ -30,7 +30,7 @@ impl DesiredRelay {
     }
 
     /// Parses the source's configuration and returns it with the effective stage of the relay log.
-    pub fn read(&self) -> Result<(Stage, Arc<SourceConfig>), Error> {
+    pub fn resolve(&self) -> Result<(Stage, Arc<SourceConfig>), Error> {
         let source = SourceConfig::parse(&self.config)?;
         let configured = if source.relay.enable { Stage::Running } else { Stage::Stopped };
         Ok((self.stage.unwrap_or(configured), Arc::new(source)))

@@ -3,31 +3,31 @@ use std::{sync::Arc, time::Instant};
 
 use dm_binlog::{EventHeader, Flavor, type_code};
 use dm_proto::{config::SourceConfig, worker::Stage};
-use dm_relay::{Flow, RelayLog, Writer};
+use dm_relay::{RelayAvailability, RelayLog, RelayWriter};
 use dm_replication::{BinlogClient, ReplicationErrorKind};
 use tracing::{info, warn};
 
 use super::{
     actor::RelayActor,
-    begin,
-    ending::{Ending, Kind},
-    folder::folder_of,
+    directory::relay_directory,
+    interruption::{Interruption, InterruptionKind},
     shared_writer::SharedWriter,
+    start_position,
     watch::watch_source,
 };
 use crate::{
     metrics::SourceRelayMetrics,
     source::{self, SourceIdentity, binlog_failure, connect_binlog},
-    stream::{Feed, Reader},
+    stream::{BinlogFeed, BinlogReader},
 };
 
 /// Bytes of events that are written and flushed together.
-const BATCH: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
 impl RelayActor {
     /// Writes the source's binlog to the relay log until an error occurs, and returns it. Safe to cancel.
-    pub(super) async fn follow(&mut self, source: Arc<SourceConfig>, serial: u64) -> Ending {
-        match self.connect(&source, serial).await {
+    pub(super) async fn follow(&mut self, source: Arc<SourceConfig>, serial: u64) -> Interruption {
+        match self.connect_and_relay(&source, serial).await {
             Ok(never) => match never {},
             Err(interruption) => interruption,
         }
@@ -35,31 +35,34 @@ impl RelayActor {
 
     /// Connects to the source and relays its binlog until an error occurs. Restarts the log if the binlog
     /// does not continue the stored events.
-    async fn connect(
+    async fn connect_and_relay(
         &mut self,
         source: &Arc<SourceConfig>,
         serial: u64,
-    ) -> Result<std::convert::Infallible, Ending> {
-        let metrics = self.process.metrics.relay.of(&self.source_id);
+    ) -> Result<std::convert::Infallible, Interruption> {
+        let metrics = self.process.metrics.relay.for_source(&self.source_id);
         let mut conn = source::connect(source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
         // The connection only read, so a failure to close it is harmless.
         let _ = conn.disconnect().await;
-        let writer = self.writer(source, &identity, &metrics).await?;
+        let writer = self.reuse_or_open_writer(source, &identity, &metrics).await?;
         loop {
-            let resumed = writer.with(Writer::resume).await?;
+            let resumed = writer.with(RelayWriter::resume).await?;
             let resuming = resumed.is_some();
             let at = match resumed {
                 Some(at) => at,
-                None => begin::place(&self.process, &self.source_id, source, &identity).await?,
+                None => {
+                    start_position::choose_start_position(&self.process, &self.source_id, source, &identity)
+                        .await?
+                }
             };
             let client = connect_binlog(source, &identity, at.clone()).await?;
-            let verified = prove(&writer, client, resuming).await;
+            let verified = verify_continuity(&writer, client, resuming).await;
             let client = match verified {
                 Ok(client) => client,
-                Err(interruption) if interruption.kind == Kind::AnotherHistory => {
+                Err(interruption) if interruption.kind == InterruptionKind::Diverged => {
                     warn!(reason = %interruption.failure, "restarting the relay log");
-                    writer.with(Writer::begin_anew).await?;
+                    writer.with(RelayWriter::restart_in_new_subdir).await?;
                     continue;
                 }
                 Err(interruption) => return Err(interruption),
@@ -67,7 +70,7 @@ impl RelayActor {
             info!(?at, "writing the source's binlog to the relay log");
             self.status.set_stage(Stage::Running, serial, None);
             return tokio::select! {
-                ended = self.write_on(&writer, client, &metrics) => ended,
+                ended = self.relay_events(&writer, client, &metrics) => ended,
                 failure = watch_source(source, &self.status, &metrics) => Err(failure.into()),
             };
         }
@@ -75,21 +78,21 @@ impl RelayActor {
 
     /// Returns the previous writer if it is intact and belongs to the same server, and otherwise opens a new
     /// one.
-    async fn writer(
+    async fn reuse_or_open_writer(
         &mut self,
         source: &SourceConfig,
         identity: &SourceIdentity,
         metrics: &Arc<SourceRelayMetrics>,
-    ) -> Result<SharedWriter, Ending> {
-        let server = identity.text();
+    ) -> Result<SharedWriter, Interruption> {
+        let server = identity.unique_id();
         if let Some(writer) = &self.writer {
             let expected = server.clone();
-            if writer.with(move |writer| writer.server() == expected && !writer.is_broken()).await? {
+            if writer.with(move |writer| writer.server() == expected && !writer.has_failed()).await? {
                 return Ok(writer.clone());
             }
             self.writer = None;
         }
-        let directory = folder_of(&self.process.settings, &source.relay, &self.source_id);
+        let directory = relay_directory(&self.process.settings, &source.relay, &self.source_id);
         let log = match self
             .status
             .log()
@@ -99,29 +102,30 @@ impl RelayActor {
             None => {
                 // The previous log holds its directory until its last reader is gone.
                 if let Some(previous) = self.status.log() {
-                    previous.set_flow(Flow::Off);
+                    previous.set_availability(RelayAvailability::Inactive);
                 }
                 self.status.set_log(None);
                 let opened = RelayLog::open(&directory, identity.flavor);
-                let log = opened.map_err(|e| Ending::of_log(&e, metrics))?;
+                let log = opened.map_err(|e| Interruption::from_relay_error(&e, metrics))?;
                 info!(folder = %directory.display(), "opened the relay log");
                 self.status.set_log(Some(Arc::clone(&log)));
                 log
             }
         };
-        let writer = SharedWriter::open(log, server, uuid(identity), Arc::clone(metrics)).await?;
+        let writer =
+            SharedWriter::open(log, server, subdirectory_uuid(identity), Arc::clone(metrics)).await?;
         self.writer = Some(writer.clone());
         Ok(writer)
     }
 
     /// Writes the events from `client` in batches until the stream or a write fails.
-    async fn write_on(
+    async fn relay_events(
         &self,
         writer: &SharedWriter,
         client: BinlogClient,
         metrics: &SourceRelayMetrics,
-    ) -> Result<std::convert::Infallible, Ending> {
-        let mut reader = Reader::start(Feed::of(client));
+    ) -> Result<std::convert::Infallible, Interruption> {
+        let mut reader = BinlogReader::start(BinlogFeed::from_client(client));
         let mut last_report = Instant::now();
         loop {
             let waiting = Instant::now();
@@ -133,14 +137,14 @@ impl RelayActor {
                 match event {
                     Ok(event) => {
                         if is_heartbeat(&event) {
-                            self.status.heartbeat();
+                            self.status.count_heartbeat();
                         }
                         bytes += event.len();
                         events.push(event);
                     }
                     Err(failure) => lost = Some(failure),
                 }
-                next = if bytes < BATCH && lost.is_none() { reader.try_next() } else { None };
+                next = if bytes < MAX_BATCH_BYTES && lost.is_none() { reader.try_next() } else { None };
             }
             writer.write(events).await?;
             if let Some(failure) = lost {
@@ -162,11 +166,11 @@ fn is_heartbeat(event: &[u8]) -> bool {
 
 /// Feeds events to the writer until the source has repeated the last stored event or started a new file. When
 /// `resuming`, a missing event means that the binlog has diverged.
-async fn prove(
+async fn verify_continuity(
     writer: &SharedWriter,
     mut client: BinlogClient,
     resuming: bool,
-) -> Result<BinlogClient, Ending> {
+) -> Result<BinlogClient, Interruption> {
     loop {
         let event = match client.next().await {
             Ok(event) => event,
@@ -176,12 +180,12 @@ async fn prove(
                     && (error.kind == ReplicationErrorKind::Purged || error.code == Some(1236))
                     && error.kind != ReplicationErrorKind::DuplicateServerId =>
             {
-                return Err(Ending::another_history(error));
+                return Err(Interruption::diverged(error));
             }
             Err(error) => return Err(binlog_failure(&error).into()),
         };
         if resuming && is_heartbeat(&event) {
-            return Err(Ending::another_history(
+            return Err(Interruption::diverged(
                 "the source has no event at the position of the last stored event",
             ));
         }
@@ -192,7 +196,7 @@ async fn prove(
 }
 
 /// Returns the server id that DM uses in the names of relay log subdirectories.
-fn uuid(identity: &SourceIdentity) -> String {
+fn subdirectory_uuid(identity: &SourceIdentity) -> String {
     match identity.flavor {
         Flavor::MySql => identity.variable("server_uuid").to_owned(),
         Flavor::MariaDb => format!("{}-{}", identity.variable("gtid_domain_id"), identity.server_id),

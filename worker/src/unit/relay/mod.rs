@@ -3,15 +3,15 @@
 //! The unit belongs to the source, and no subtask waits for it. If the relay log lacks the events that a
 //! subtask needs, the subtask reads from the source and switches over once the log has caught up.
 mod actor;
-mod begin;
 mod desired;
-mod ending;
-mod folder;
+mod directory;
 mod follow;
-mod keep;
+mod interruption;
+mod retention;
 mod shared_writer;
+mod start_position;
 mod watch;
 
 pub use actor::RelayActor;
 pub use desired::DesiredRelay;
-pub use keep::purge_by_hand;
+pub use retention::purge_on_request;

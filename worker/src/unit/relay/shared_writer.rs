@@ -2,11 +2,11 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use dm_relay::{RelayError, RelayLog, Writer};
+use dm_relay::{RelayError, RelayLog, RelayWriter};
 use parking_lot::Mutex;
 use tracing::Span;
 
-use super::ending::Ending;
+use super::interruption::Interruption;
 use crate::{failure::Failure, metrics::SourceRelayMetrics};
 
 /// A handle to the relay log's only writer. A started operation runs to completion even if its caller is
@@ -14,7 +14,7 @@ use crate::{failure::Failure, metrics::SourceRelayMetrics};
 #[derive(Clone)]
 pub struct SharedWriter {
     /// `None` after [`Self::close`].
-    writer: Arc<Mutex<Option<Writer>>>,
+    writer: Arc<Mutex<Option<RelayWriter>>>,
     metrics: Arc<SourceRelayMetrics>,
 }
 
@@ -25,17 +25,17 @@ impl SharedWriter {
         server: String,
         uuid: String,
         metrics: Arc<SourceRelayMetrics>,
-    ) -> Result<Self, Ending> {
-        let opened = blocking(move || Writer::open(log, &server, &uuid)).await?;
-        let writer = opened.map_err(|e| Ending::of_log(&e, &metrics))?;
+    ) -> Result<Self, Interruption> {
+        let opened = blocking(move || RelayWriter::open(log, &server, &uuid)).await?;
+        let writer = opened.map_err(|e| Interruption::from_relay_error(&e, &metrics))?;
         Ok(Self { writer: Arc::new(Mutex::new(Some(writer))), metrics })
     }
 
     /// Runs `work` on a blocking thread with exclusive access to the writer. Fails if the writer is closed.
     pub async fn with<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Writer) -> T + Send + 'static,
-    ) -> Result<T, Ending> {
+        work: impl FnOnce(&mut RelayWriter) -> T + Send + 'static,
+    ) -> Result<T, Interruption> {
         let writer = Arc::clone(&self.writer);
         let done = blocking(move || writer.lock().as_mut().map(work)).await?;
         done.ok_or_else(|| {
@@ -45,32 +45,32 @@ impl SharedWriter {
 
     /// Waits for a write in progress, updates `relay.meta`, and rejects all later work. That includes a write that was
     /// cancelled before its thread started, which would otherwise tell readers that the log still grows.
-    pub async fn close(self) -> Result<(), Ending> {
+    pub async fn close(self) -> Result<(), Interruption> {
         let writer = Arc::clone(&self.writer);
         let take = move || writer.lock().take();
         let written = blocking(move || take().map_or(Ok(()), |mut writer| writer.write_meta())).await?;
-        written.map_err(|e| Ending::of_log(&e, &self.metrics))
+        written.map_err(|e| Interruption::from_relay_error(&e, &self.metrics))
     }
 
     /// Writes `events` durably. Returns whether the stream is confirmed to continue the stored events.
-    pub async fn write(&self, events: Vec<Bytes>) -> Result<bool, Ending> {
+    pub async fn write(&self, events: Vec<Bytes>) -> Result<bool, Interruption> {
         let metrics = Arc::clone(&self.metrics);
         let written = self.with(move |writer| {
             let began = Instant::now();
             for event in &events {
-                writer.take(event)?;
+                writer.append(event)?;
                 metrics.write_size.observe(event.len() as f64);
             }
             writer.flush()?;
             metrics.write_duration.observe(began.elapsed().as_secs_f64());
-            Ok::<_, RelayError>(writer.is_proven())
+            Ok::<_, RelayError>(writer.is_verified())
         });
-        written.await?.map_err(|e| Ending::of_log(&e, &self.metrics))
+        written.await?.map_err(|e| Interruption::from_relay_error(&e, &self.metrics))
     }
 }
 
 /// Runs `work` on a blocking thread in the current span, and converts a panic to an error.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Ending> {
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Interruption> {
     let span = Span::current();
     let done = tokio::task::spawn_blocking(move || span.in_scope(work)).await;
     done.map_err(|e| Failure::internal(format!("the relay log's writer thread failed: {e}")).into())
@@ -89,7 +89,7 @@ mod tests {
     async fn no_work_runs_after_the_writer_is_closed() {
         let directory = tempfile::tempdir().unwrap();
         let log = RelayLog::open(directory.path(), Flavor::MySql).unwrap();
-        let metrics = Metrics::new("w", Default::default()).unwrap().relay.of("s");
+        let metrics = Metrics::new("w", Default::default()).unwrap().relay.for_source("s");
         let writer =
             SharedWriter::open(log, "mysql:u".to_owned(), "u".to_owned(), metrics).await.ok().unwrap();
         let late = writer.clone();

@@ -2,22 +2,23 @@
 use dm_proto::worker::ShardDdl;
 
 use super::{
-    checkpoint::writer::CheckpointWriter, rows::batcher::Batcher, shard_report::ShardReporter, target::Target,
+    checkpoint::writer::CheckpointWriter, rows::batcher::Batcher, shard_report::ShardReporter,
+    target::SyncTarget,
 };
 use crate::{
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
     failure::Failure,
-    tables::{catalog::Catalog, registry::Tables},
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
 };
 
 /// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
 /// checkpoint and the masters.
 pub struct ApplyState<'a> {
     context: &'a SubtaskContext,
-    target: Target<'a>,
+    target: SyncTarget<'a>,
     checkpoint: &'a CheckpointWriter<'a>,
-    tables: Tables,
+    tables: TableRegistry,
     batcher: Batcher<'a>,
     shards: ShardReporter<'a>,
 }
@@ -25,24 +26,24 @@ pub struct ApplyState<'a> {
 impl<'a> ApplyState<'a> {
     pub fn new(
         context: &'a SubtaskContext,
-        target: Target<'a>,
+        target: SyncTarget<'a>,
         checkpoint: &'a CheckpointWriter<'a>,
-        tables: Tables,
+        tables: TableRegistry,
         batcher: Batcher<'a>,
     ) -> Self {
         Self { context, target, checkpoint, tables, batcher, shards: ShardReporter::new(context, target) }
     }
 
-    pub fn target(&self) -> Target<'a> {
+    pub fn target(&self) -> SyncTarget<'a> {
         self.target
     }
 
     /// Returns the source's table definitions at the current binlog position, with the task's rules.
-    pub fn catalog(&self) -> &Catalog {
-        &self.tables.catalog
+    pub fn catalog(&self) -> &SchemaTracker {
+        &self.tables.tracker
     }
 
-    pub fn tables_mut(&mut self) -> &mut Tables {
+    pub fn tables_mut(&mut self) -> &mut TableRegistry {
         &mut self.tables
     }
 
@@ -69,7 +70,7 @@ impl<'a> ApplyState<'a> {
     /// Submits the open batch and waits until the target has applied every change to one table.
     pub async fn drain_table(&mut self, table_id: u64) -> Result<(), Failure> {
         self.batcher.flush().await?;
-        self.target.settled(&[table_id]).await
+        self.target.drain_tables(&[table_id]).await
     }
 
     /// Returns whether a concurrent DDL statement has started whose new definitions are not in effect yet.
@@ -82,7 +83,7 @@ impl<'a> ApplyState<'a> {
     pub async fn wait_for_concurrent_ddl(&mut self) -> Result<(), Failure> {
         if self.has_concurrent_ddl() {
             self.batcher.flush().await?;
-            self.target.ddl_ended().await?;
+            self.target.wait_for_ddl().await?;
             self.poll_concurrent_ddl().await?;
         }
         Ok(())
@@ -90,7 +91,7 @@ impl<'a> ApplyState<'a> {
 
     /// Puts the new definitions of the concurrent DDL statement into effect if the target has finished it.
     pub async fn poll_concurrent_ddl(&mut self) -> Result<(), Failure> {
-        if !self.has_concurrent_ddl() || self.target.has_ddl() {
+        if !self.has_concurrent_ddl() || self.target.is_ddl_running() {
             return Ok(());
         }
         self.tables.end_ddl();
@@ -124,14 +125,14 @@ impl<'a> ApplyState<'a> {
 
     /// Adds the table list, which the task's other sources read, to the next checkpoint if it has changed.
     pub async fn stage_changed_table_list(&mut self) {
-        if let Some(names) = self.tables.catalog.listed.take_changed() {
+        if let Some(names) = self.tables.tracker.listed.take_changed() {
             self.checkpoint.store_listed(names).await;
         }
     }
 
     /// Reports this source's shards to the masters, with the DDL statement that blocks the stream, if any.
     pub fn publish_shards(&mut self, ddl: Option<ShardDdl>) -> Result<(), Failure> {
-        self.shards.publish(&self.tables.catalog, ddl)
+        self.shards.publish(&self.tables.tracker, ddl)
     }
 
     /// Reports the shards again once the stream has reached the position at which their definitions were read.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`Assembler`] | events, until their transaction is complete |
 //! | [`PreparedXa`] | XA transactions, from XA PREPARE to XA COMMIT or XA ROLLBACK |
-//! | [`ProofCandidates`] | transactions that can serve as the source fingerprint |
+//! | [`FingerprintCandidates`] | transactions that can serve as the source fingerprint |
 //! | [`RowApplier`] | row events |
 //! | [`DdlExecutor`] | DDL statements |
 //! | [`OperatorExecutor`] | transactions for which a binlog operator is set |
@@ -14,63 +14,63 @@ use bytes::Bytes;
 use dm_binlog::{BinlogPosition, Decoder, Event};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
-use dm_target::{ExecutedSet, Resume, TxnId};
+use dm_target::{ExecutedSet, ResumeState, TxnId};
 use tracing::warn;
 
 use super::{
     apply_state::ApplyState,
-    checkpoint::{proof_candidates::ProofCandidates, writer::CheckpointWriter},
+    checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
     ddl::{DdlEvent, DdlExecutor, DdlOrigins, register_shards},
-    operators::{executor::OperatorExecutor, pending::Operators, stop::stopped},
+    operators::{executor::OperatorExecutor, pending::PendingOperators, stop::with_stop_point},
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
-    start::Start,
-    target::{Target, with_detail},
+    start::StreamStart,
+    target::{SyncTarget, with_detail},
 };
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     metrics::SubtaskSyncMetrics,
     rules::Rules,
-    source::{damaged, fingerprint},
-    stream::{LastEvent, Reader},
+    source::{corrupt_event_failure, hash_event},
+    stream::{BinlogReader, LastEvent},
     transaction::{
         assembler::{Assembler, Transaction},
-        excluded::Excluded,
+        excluded::ExcludedTables,
         gtid_order::GtidOrder,
-        location::Location,
-        operators::{is_of_one_event, replaces_event},
+        location::TransactionLocation,
+        operators::{is_caused_by_event, replaces_event},
         prepared_xa::PreparedXa,
         recent::RecentTransactions,
         spool_space::SpoolSpace,
-        xid::{Xa, Xid},
+        xid::{XaStep, Xid},
     },
 };
 
 /// The number of heartbeats between two queries for the end of the binlog. An idle source sends one per
 /// second.
-const HEARTBEATS_PER_LOOK: u32 = 10;
+const HEARTBEATS_PER_RESET_CHECK: u32 = 10;
 
 /// How long a stopping subtask that merges shards waits for its concurrent DDL statement.
-const LAST_DDL: Duration = Duration::from_secs(5);
+const SHARD_DDL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads and applies the binlog during one attempt of the sync unit.
 pub struct Pipeline<'a> {
     context: &'a SubtaskContext,
     metrics: &'a SubtaskSyncMetrics,
-    target: Target<'a>,
+    target: SyncTarget<'a>,
     checkpoint: &'a CheckpointWriter<'a>,
     recent: &'a RecentTransactions,
     decoder: Decoder,
     assembler: Assembler,
     /// The executed set when the stream started. Its transactions are skipped.
-    executed: ExecutedSet,
-    candidates: ProofCandidates,
+    executed_at_start: ExecutedSet,
+    fingerprint_candidates: FingerprintCandidates,
     prepared_xa: PreparedXa,
-    order: GtidOrder,
+    gtid_order: GtidOrder,
     state: ApplyState<'a>,
     rows: RowApplier<'a>,
     ddl: DdlExecutor<'a>,
-    operators: Operators<'a>,
+    operators: PendingOperators<'a>,
     side_effects: SideEffectGuard<'a>,
     ddl_origins: DdlOrigins,
     /// The heartbeats since the last query for the end of the binlog.
@@ -83,23 +83,23 @@ impl<'a> Pipeline<'a> {
     pub fn new(
         context: &'a SubtaskContext,
         metrics: &'a SubtaskSyncMetrics,
-        target: Target<'a>,
+        target: SyncTarget<'a>,
         checkpoint: &'a CheckpointWriter<'a>,
         recent: &'a RecentTransactions,
-        start: Start,
-        resume: &Resume,
+        start: StreamStart,
+        resume: &ResumeState,
     ) -> Result<Self, Failure> {
         let begin = match &start.at {
             StartAt::Position(position) => position.clone(),
             StartAt::Gtid(_) => BinlogPosition::new("", 4),
         };
-        let order = GtidOrder::behind(&start.at);
-        let space = SpoolSpace::of(context);
+        let gtid_order = GtidOrder::starting_after(&start.at);
+        let space = SpoolSpace::for_subtask(context);
         let mut assembler = Assembler::new(begin, Arc::clone(&space));
         assembler.set_source(&context.identity);
-        assembler.exclude(Excluded::new(Rules::new(&context.subtask)?));
+        assembler.set_excluded_tables(ExcludedTables::new(Rules::new(&context.subtask)?));
         let batcher = Batcher::new(target, context, resume);
-        let operators = Operators::new(context);
+        let operators = PendingOperators::new(context);
         assembler.set_operators(operators.list().clone());
         Ok(Self {
             context,
@@ -109,10 +109,10 @@ impl<'a> Pipeline<'a> {
             recent,
             decoder: Decoder::new(context.identity.flavor),
             assembler,
-            candidates: ProofCandidates::new(&context.identity, &start.executed),
-            executed: start.executed,
+            fingerprint_candidates: FingerprintCandidates::new(&context.identity, &start.executed),
+            executed_at_start: start.executed,
             prepared_xa: PreparedXa::new(space),
-            order,
+            gtid_order,
             state: ApplyState::new(context, target, checkpoint, start.tables, batcher),
             rows: RowApplier::new(context, metrics, start.safe_mode),
             ddl: DdlExecutor::new(context, metrics, checkpoint, recent, start.done_ddl),
@@ -126,24 +126,26 @@ impl<'a> Pipeline<'a> {
 
     /// Applies the binlog until an error occurs or `context.drain` is cancelled. Submits all completely read
     /// transactions to the target before it returns.
-    pub async fn run(&mut self, reader: &mut Reader) -> Result<(), Failure> {
-        if reader.began_relayed {
-            self.order.begins_with_its_file();
+    pub async fn run(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
+        if reader.started_from_relay {
+            self.gtid_order.allow_events_before_start();
         }
-        self.operators.forget_executed(&self.target.executed());
-        self.assembler.author.collations = Arc::new(self.state.tables_mut().source().collations().await?);
+        self.operators.consume_executed(&self.target.executed());
+        self.assembler.author.collations =
+            Arc::new(self.state.tables_mut().source_catalog().collations().await?);
         self.state.tables_mut().list_source_tables().await;
         self.state.tables_mut().read_charsets().await?;
         if self.state.stage_changed_definitions().await {
             self.checkpoint.write().await?;
         }
         let mut result = match register_shards(self.context, &mut self.state).await {
-            Ok(()) => self.follow(reader).await,
+            Ok(()) => self.event_loop(reader).await,
             failed => failed,
         };
         if result.is_ok() && self.state.catalog().merges_shards {
             // Other shards are blocked until a running DDL statement has released its turn.
-            let ended = tokio::time::timeout(LAST_DDL, self.state.wait_for_concurrent_ddl()).await;
+            let ended =
+                tokio::time::timeout(SHARD_DDL_STOP_TIMEOUT, self.state.wait_for_concurrent_ddl()).await;
             result = ended.unwrap_or(Ok(()));
         }
         if let Err(failure) = &mut result
@@ -151,7 +153,7 @@ impl<'a> Pipeline<'a> {
         {
             let position = format!(
                 "executed set {}, binlog read up to {}",
-                self.target.low(),
+                self.target.low_watermark(),
                 self.assembler.position().text()
             );
             *failure = with_detail(failure.clone(), &position);
@@ -163,19 +165,19 @@ impl<'a> Pipeline<'a> {
              them again");
         }
         if let Err(failure) = &result
-            && matches!(failure.next, Next::Retry | Next::Unreachable)
-            && self.target.has_ddl()
+            && matches!(failure.retry_policy, RetryPolicy::Retry | RetryPolicy::Unreachable)
+            && self.target.is_ddl_running()
         {
             warn!(%failure, "waiting for the running DDL on the target before retrying");
             // The result can be ignored, because the unit receives errors of the target from the attachment.
-            self.context.drain.run_until_cancelled(self.target.ddl_ended()).await;
+            self.context.drain.run_until_cancelled(self.target.wait_for_ddl()).await;
         }
         result
     }
 
     /// Handles events until the subtask is stopped. Flushes the open batch whenever no event is ready and a
     /// lane is idle.
-    async fn follow(&mut self, reader: &mut Reader) -> Result<(), Failure> {
+    async fn event_loop(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
         loop {
             // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
             tokio::task::consume_budget().await;
@@ -183,11 +185,11 @@ impl<'a> Pipeline<'a> {
                 Some(event) => event,
                 None if !self.state.has_open_batch() => {
                     // The stream is not drained while the rest of a transaction has yet to arrive.
-                    self.context.status.sync.set_drained(!self.assembler.is_open());
+                    self.context.status.sync.set_drained(!self.assembler.in_transaction());
                     let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event,
-                        ended = self.target.ddl_ended(), if self.state.has_concurrent_ddl() => {
+                        ended = self.target.wait_for_ddl(), if self.state.has_concurrent_ddl() => {
                             ended?;
                             self.state.poll_concurrent_ddl().await?;
                             continue;
@@ -199,7 +201,7 @@ impl<'a> Pipeline<'a> {
                     biased;
                     // The task has caught up, so a small batch is sent at once. While all lanes are busy,
                     // waiting for more events adds no latency.
-                    () = self.target.idle_lane() => {
+                    () = self.target.wait_for_idle_lane() => {
                         self.state.flush().await?;
                         continue;
                     }
@@ -210,7 +212,7 @@ impl<'a> Pipeline<'a> {
             let event = match event {
                 Ok(event) => event,
                 Err(failure) => {
-                    self.reconnect(reader, failure).await?;
+                    self.reconnect_during_ddl(reader, failure).await?;
                     continue;
                 }
             };
@@ -218,9 +220,9 @@ impl<'a> Pipeline<'a> {
                 return self.state.flush().await;
             }
             self.context.status.sync.set_relayed(reader.is_relayed());
-            self.event(&event).await?;
+            self.handle_event(&event).await?;
             match self.state.has_concurrent_ddl() {
-                true => self.last_event.follow(&event),
+                true => self.last_event.record_event(&event),
                 false => self.last_event = LastEvent::default(),
             }
         }
@@ -229,114 +231,130 @@ impl<'a> Pipeline<'a> {
     /// Reopens a lost binlog stream while a concurrent DDL statement runs. A new attempt would abort and
     /// restart that statement, which may have run for hours. Returns the stream's error `lost` if no DDL is
     /// running, if the DDL finishes first, or if the stream cannot be resumed.
-    async fn reconnect(&mut self, reader: &mut Reader, lost: Failure) -> Result<(), Failure> {
-        if !self.state.has_concurrent_ddl() || lost.next != Next::Unreachable {
+    async fn reconnect_during_ddl(
+        &mut self,
+        reader: &mut BinlogReader,
+        lost: Failure,
+    ) -> Result<(), Failure> {
+        if !self.state.has_concurrent_ddl() || lost.retry_policy != RetryPolicy::Unreachable {
             return Err(lost);
         }
         warn!(failure = %lost, "lost the binlog connection; reconnecting while the DDL on the target continues");
         self.state.flush().await?;
         self.context.status.sync.set_drained(false);
         let continued = tokio::select! {
-            continued = self.last_event.continue_behind(self.context, &self.assembler.position().file) => continued,
-            ended = self.target.ddl_ended() => ended.map(|()| None)?,
+            continued = self.last_event.resume_stream(self.context, &self.assembler.position().file) => continued,
+            ended = self.target.wait_for_ddl() => ended.map(|()| None)?,
             () = self.context.drain.cancelled() => None,
         };
         std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
         // The new stream starts at a file position, so the source does not omit the applied transactions.
-        self.order.begins_with_its_file();
+        self.gtid_order.allow_events_before_start();
         Ok(())
     }
 
     /// Decodes one binlog event, and applies the transaction that the event completes, if any.
-    async fn event(&mut self, raw: &Bytes) -> Result<(), Failure> {
+    async fn handle_event(&mut self, raw: &Bytes) -> Result<(), Failure> {
         let begin = self.assembler.position().pos;
         let decoded = self.decoder.decode(raw);
-        let (header, event) =
-            decoded.map_err(|e| self.assembler.located(damaged(self.assembler.position().text(), e)))?;
+        let (header, event) = decoded.map_err(|e| {
+            self.assembler.add_location(corrupt_event_failure(self.assembler.position().text(), e))
+        })?;
         self.metrics.event_size.observe(raw.len() as f64);
-        self.candidates.event(&header, &event);
+        self.fingerprint_candidates.record_times(&header, &event);
         if let Event::MariaGtidList(list) = &event {
-            self.order.file_follows(&list.gtids);
+            self.gtid_order.record_gtid_list(&list.gtids);
         }
         if let Event::Heartbeat(file) = &event {
             let mut position = self.assembler.position().clone();
             let pos = u64::from(header.log_pos);
-            if *file == position.file.as_bytes() && pos >= position.pos && !self.assembler.is_open() {
+            if *file == position.file.as_bytes() && pos >= position.pos && !self.assembler.in_transaction() {
                 // The source has sent every event before this position, or has omitted it as already applied.
                 position.pos = pos;
-                self.idle_at(&position);
+                self.advance_idle_position(&position);
             }
-            self.context.status.sync.event(0, &position);
+            self.context.status.sync.record_event(0, &position);
             self.state.refresh_shard_report()?;
-            return self.heartbeat().await;
+            return self.check_for_binlog_reset().await;
         }
         if let Some(list) = self.operators.refresh() {
             self.assembler.set_operators(list.clone());
-            self.operators.forget_executed(&self.target.executed());
+            self.operators.consume_executed(&self.target.executed());
         }
-        let read = match self.assembler.step(&mut self.decoder, &header, &event, raw) {
+        let read = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
             Err(failure)
-                if is_of_one_event(&failure)
-                    && self.assembler.open.as_ref().is_some_and(|open| open.may_be_in(&self.executed)) =>
+                if is_caused_by_event(&failure)
+                    && self
+                        .assembler
+                        .open
+                        .as_ref()
+                        .is_some_and(|open| open.may_be_in(&self.executed_at_start)) =>
             {
-                self.assembler.skip_applied(failure, &header, &event)
+                self.assembler.defer_failure(failure, &header, &event)
             }
             read => read,
         };
         let finished = read.map_err(|failure| {
-            let (at, gtid) = self.assembler.start();
-            stopped(failure, self.context, at, gtid)
+            let (at, gtid) = self.assembler.current_start();
+            with_stop_point(failure, self.context, at, gtid)
         })?;
         if finished.is_some() {
             // Clear the flag before the position advances. A status report would otherwise show this
             // transaction as applied.
             self.context.status.sync.set_drained(false);
         }
-        self.context.status.sync.event(header.timestamp, self.assembler.position());
+        self.context.status.sync.record_event(header.timestamp, self.assembler.position());
         let Some(transaction) = finished else { return Ok(()) };
-        self.context.status.sync.opened(transaction.timestamp);
-        let txn = transaction.name(&self.executed)?;
+        self.context.status.sync.begin_transaction(transaction.timestamp);
+        let txn = transaction.txn_id(&self.executed_at_start)?;
         if let TxnId::Gtid(gtid) = &txn {
-            self.order.check(gtid, &transaction.start).map_err(|f| f.context(transaction.location()))?;
+            self.gtid_order.check(gtid, &transaction.start).map_err(|f| f.context(transaction.location()))?;
         }
-        let end = (begin, fingerprint(&header, raw, self.decoder.checksum()));
-        let source = self.state.tables_mut().source();
-        let candidate = self.candidates.of(&transaction, &txn, end, &mut self.assembler, source).await?;
-        self.transaction(txn, transaction).await?;
-        self.context.status.sync.closed();
+        let end = (begin, hash_event(&header, raw, self.decoder.checksum()));
+        let source = self.state.tables_mut().source_catalog();
+        let candidate = self
+            .fingerprint_candidates
+            .candidate_for(&transaction, &txn, end, &mut self.assembler, source)
+            .await?;
+        self.apply_transaction(txn, transaction).await?;
+        self.context.status.sync.end_transaction();
         self.state.refresh_shard_report()?;
         // A submitted transaction becomes the source fingerprint once it is applied. A concurrent DDL
         // statement is no candidate: it can take hours, and would hold back the later candidates.
         if let Some(candidate) = candidate
             && !(self.state.has_concurrent_ddl() && self.recent.ddl_of(&candidate.txn).is_some())
         {
-            self.checkpoint.proof.offer(candidate);
+            self.checkpoint.fingerprint.offer(candidate);
         }
         Ok(())
     }
 
     /// Advances the checkpoint to the end of an idle source's binlog, so that earlier files can be purged
     /// even if no transaction arrives.
-    fn idle_at(&self, position: &BinlogPosition) {
+    fn advance_idle_position(&self, position: &BinlogPosition) {
         let checkpoint = self.checkpoint;
-        checkpoint.dm.passed(position, !matches!(self.executed, ExecutedSet::Position(_)));
+        checkpoint
+            .positions
+            .record_sent_up_to(position, !matches!(self.executed_at_start, ExecutedSet::Position(_)));
         let read = BinlogPosition::new(&position.file, self.assembler.position().pos);
-        if !self.state.has_open_batch() && self.target.pass(&read) {
-            checkpoint.dm.idle(position);
-            checkpoint.proof.reached(&position.file, self.candidates.created());
+        if !self.state.has_open_batch() && self.target.advance_resume_position(&read) {
+            checkpoint.positions.record_idle_position(position);
+            checkpoint
+                .fingerprint
+                .record_rotation(&position.file, self.fingerprint_candidates.file_created_at());
         }
     }
 
     /// Counts a heartbeat, and periodically fails if the source's binlog ends before the position already
     /// read. After a reset of the binlog, the dump thread can keep sending heartbeats as if the source were
     /// idle.
-    async fn heartbeat(&mut self) -> Result<(), Failure> {
+    async fn check_for_binlog_reset(&mut self) -> Result<(), Failure> {
         self.heartbeats += 1;
-        if self.context.status.sync.is_relayed() || self.heartbeats < HEARTBEATS_PER_LOOK {
+        if self.context.status.sync.is_relayed() || self.heartbeats < HEARTBEATS_PER_RESET_CHECK {
             return Ok(());
         }
         self.heartbeats = 0;
-        let end = self.state.tables_mut().source().end().await?.position;
+        let end = self.state.tables_mut().source_catalog().binlog_end().await?.position;
         let read_position = self.assembler.position();
         if end >= *read_position {
             return Ok(());
@@ -351,61 +369,69 @@ impl<'a> Pipeline<'a> {
                 read_position.text()
             ),
         )
-        .next(Next::Retry))
+        .retry_policy(RetryPolicy::Retry))
     }
 
     /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a
     /// transaction that is already in the executed set.
-    async fn transaction(&mut self, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
+    async fn apply_transaction(&mut self, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
         let operator = transaction.operator.take();
-        let is_executed = self.executed.contains(&txn);
-        self.checkpoint.dm.ended(&txn, &transaction.end, is_executed);
+        let is_executed = self.executed_at_start.contains(&txn);
+        self.checkpoint.positions.record_end(&txn, &transaction.end, is_executed);
         if is_executed {
             if let Some(operator) = operator {
-                self.operators.consumed(&operator, "its event is in the executed set");
+                self.operators.mark_consumed(&operator, "its event is in the executed set");
             }
             return Ok(());
         }
         let replaced = operator.as_ref().is_some_and(replaces_event);
-        if let Some(failure) = transaction.misread.take()
+        if let Some(failure) = transaction.deferred_failure.take()
             && !replaced
         {
-            return Err(stopped(*failure, self.context, transaction.position(), transaction.gtid.as_ref()));
+            return Err(with_stop_point(
+                *failure,
+                self.context,
+                transaction.position(),
+                transaction.gtid.as_ref(),
+            ));
         }
         self.state.poll_concurrent_ddl().await?;
-        let location = Location::of(&transaction);
+        let location = TransactionLocation::from_transaction(&transaction);
         let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
-        let stop = |failure: Failure| stopped(location.locate(failure), self.context, &start, gtid.as_ref());
-        self.ddl_origins.check(&self.state, self.rows.loop_guard(), &txn, &transaction).map_err(stop)?;
+        let stop =
+            |failure: Failure| with_stop_point(location.locate(failure), self.context, &start, gtid.as_ref());
+        self.ddl_origins
+            .check_and_mark(&self.state, self.rows.loop_guard(), &txn, &transaction)
+            .map_err(stop)?;
         self.side_effects
             .check_statement_writes(self.state.tables_mut(), &transaction)
             .await
             .map_err(stop)?;
         let prepare_txn = match transaction.xa.take() {
             // A skipped or replaced XA PREPARE is not held: it enters the executed set at once.
-            Some(Xa::Prepare(xid)) if !replaced => {
+            Some(XaStep::Prepare(xid)) if !replaced => {
                 return match operator {
-                    None => self.hold(xid, txn, transaction).map_err(stop),
-                    Some(_) => Err(stop(cannot_inject())),
+                    None => self.hold_prepared_xa(xid, txn, transaction).map_err(stop),
+                    Some(_) => Err(stop(inject_before_xa_prepare_error())),
                 };
             }
-            Some(Xa::Prepare(_)) | None => None,
+            Some(XaStep::Prepare(_)) | None => None,
             Some(xa) => {
-                let decided = self.prepared_xa.decide(&xa, &mut transaction, replaced);
-                self.context.status.sync.set_prepared_xa(self.prepared_xa.text());
+                let decided = self.prepared_xa.resolve(&xa, &mut transaction, replaced);
+                self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
                 decided.map_err(stop)?
             }
         };
-        self.recent.note(&txn, &start, transaction.end.pos);
+        self.recent.record(&txn, &start, transaction.end.pos);
         if let Some(prepare_txn) = prepare_txn {
             if replaced {
                 // Record the XA PREPARE first. If the worker crashes afterwards, the binlog operator is still
                 // pending.
                 self.state.wait_for_concurrent_ddl().await?;
                 self.state.flush().await?;
-                self.target.skip(&prepare_txn).await?;
+                self.target.skip_transaction(&prepare_txn).await?;
             } else {
-                self.state.batcher_mut().join(prepare_txn);
+                self.state.batcher_mut().attach_to_next(prepare_txn);
             }
         }
         if !replaced {
@@ -427,26 +453,26 @@ impl<'a> Pipeline<'a> {
             (None, None) => rows.apply_rows(state, &txn, &transaction).await,
         };
         if !self.operators.list().is_empty() {
-            let ddl = self.recent.ddl_start().filter(|_| self.target.has_ddl());
-            let open = ddl.iter().flatten().chain(self.prepared_xa.starts());
-            self.operators.forget_passed(&transaction.end, operator.as_ref(), open);
+            let ddl = self.recent.ddl_start().filter(|_| self.target.is_ddl_running());
+            let open = ddl.iter().flatten().chain(self.prepared_xa.start_positions());
+            self.operators.consume_passed(&transaction.end, operator.as_ref(), open);
         }
         result.map_err(stop)
     }
 
     /// Keeps a prepared XA transaction until its commit or rollback. It remains a gap in the executed set
     /// until then.
-    fn hold(&mut self, xid: Xid, txn: TxnId, transaction: Transaction) -> Result<(), Failure> {
+    fn hold_prepared_xa(&mut self, xid: Xid, txn: TxnId, transaction: Transaction) -> Result<(), Failure> {
         let start = transaction.start.clone();
-        self.prepared_xa.hold(xid, txn.clone(), transaction)?;
-        self.target.hold(&txn, &start)?;
-        self.checkpoint.dm.hold(&txn);
-        self.context.status.sync.set_prepared_xa(self.prepared_xa.text());
+        self.prepared_xa.insert(xid, txn.clone(), transaction)?;
+        self.target.hold_transaction(&txn, &start)?;
+        self.checkpoint.positions.mark_hole(&txn);
+        self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
         Ok(())
     }
 }
 
-fn cannot_inject() -> Failure {
+fn inject_before_xa_prepare_error() -> Failure {
     Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
         .workaround("Inject the statements at the position of the transaction's XA COMMIT.")
 }

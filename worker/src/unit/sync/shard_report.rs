@@ -7,30 +7,30 @@ use dm_target::ExecutedSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    checkpoint::stored::StoredTable, context::SubtaskContext, failure::Failure, tables::catalog::Catalog,
-    unit::sync::target::Target,
+    checkpoint::stored::StoredTable, context::SubtaskContext, failure::Failure,
+    tables::schema_tracker::SchemaTracker, unit::sync::target::SyncTarget,
 };
 
 /// Publishes the definitions of this source's shards in the subtask's status.
 pub struct ShardReporter<'a> {
     context: &'a SubtaskContext,
-    target: Target<'a>,
+    target: SyncTarget<'a>,
     /// The position from which all definitions that the last report has withheld are valid. They were read from the
     /// source ahead of the stream.
     withheld_until: Option<BinlogPosition>,
 }
 
 impl<'a> ShardReporter<'a> {
-    pub fn new(context: &'a SubtaskContext, target: Target<'a>) -> Self {
+    pub fn new(context: &'a SubtaskContext, target: SyncTarget<'a>) -> Self {
         Self { context, target, withheld_until: None }
     }
 
     /// Reports all shards, and the DDL statement that blocks the stream. Does nothing unless the task merges shards.
-    pub fn publish(&mut self, catalog: &Catalog, ddl: Option<ShardDdl>) -> Result<(), Failure> {
+    pub fn publish(&mut self, catalog: &SchemaTracker, ddl: Option<ShardDdl>) -> Result<(), Failure> {
         if !catalog.merges_shards {
             return Ok(());
         }
-        let (_, applied) = self.context.status.sync.places();
+        let (_, applied) = self.context.status.sync.positions();
         let (report, withheld_until) = build_shard_report(catalog, &applied, &self.target.executed())?;
         self.withheld_until = withheld_until;
         self.context.status.set_shards(ShardReport { ddl, ..report });
@@ -39,7 +39,7 @@ impl<'a> ShardReporter<'a> {
 
     /// Returns whether the stream has caught up with the definitions that the last report has withheld.
     pub fn is_outdated(&self) -> bool {
-        let (_, applied) = self.context.status.sync.places();
+        let (_, applied) = self.context.status.sync.positions();
         self.withheld_until.as_ref().is_some_and(|until| applied >= *until)
     }
 }
@@ -47,7 +47,7 @@ impl<'a> ShardReporter<'a> {
 /// Builds the report of all shards. Definitions that are ahead of the stream are withheld; the second result
 /// is the position from which all of those are valid.
 fn build_shard_report(
-    catalog: &Catalog,
+    catalog: &SchemaTracker,
     applied: &BinlogPosition,
     executed: &ExecutedSet,
 ) -> Result<(ShardReport, Option<BinlogPosition>), Failure> {
@@ -67,11 +67,11 @@ fn build_shard_report(
         let Some(target) = catalog.rules.target_of(&name)?.filter(|t| catalog.is_merged(t)) else { continue };
         let Some(stored) = catalog.get(&name) else { continue };
         let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
-        let newer = is_newer(stored, applied, executed);
+        let newer = is_ahead_of_stream(stored, applied, executed);
         if newer && withheld_until.as_ref().is_none_or(|until| *until < known) {
             withheld_until = Some(known);
         }
-        let shape = if newer { String::new() } else { shape_of(stored) };
+        let shape = if newer { String::new() } else { reported_definition(stored) };
         report.tables.push(ShardTable {
             schema: name.schema,
             table: name.table,
@@ -89,13 +89,13 @@ fn build_shard_report(
 
 /// Returns the text by which the masters compare a shard's definition. The text is empty if the definition
 /// cannot be parsed; the task then stops at the table's next row.
-fn shape_of(stored: &StoredTable) -> String {
-    stored.written().map(|model| model.shape()).unwrap_or_default()
+fn reported_definition(stored: &StoredTable) -> String {
+    stored.model_with_target_names().map(|model| model.shape()).unwrap_or_default()
 }
 
 /// Returns whether a definition was read from the source at a position that the stream has not reached, so
 /// that the next rows may still use an older definition.
-pub fn is_newer(stored: &StoredTable, applied: &BinlogPosition, executed: &ExecutedSet) -> bool {
+pub fn is_ahead_of_stream(stored: &StoredTable, applied: &BinlogPosition, executed: &ExecutedSet) -> bool {
     let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
     if known.file.is_empty() || *applied >= known {
         return false;

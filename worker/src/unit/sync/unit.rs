@@ -8,43 +8,43 @@ use std::{
 };
 
 use dm_replication::StartAt;
-use dm_target::{Attachment, ExecutedSet, Resume, ResumePoint, TargetError, TxnId};
+use dm_target::{Attachment, ExecutedSet, ResumePoint, ResumeState, TargetError, TxnId};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use super::{
     checkpoint::writer::CheckpointWriter,
-    operators::stop::stopped,
+    operators::stop::with_stop_point,
     pipeline::Pipeline,
-    rows::batcher::usual_rows,
-    start::{Start, resume::prepare},
-    target::{Target, with_detail},
+    rows::batcher::base_row_limit,
+    start::{StreamStart, resume::prepare_stream_start},
+    target::{SyncTarget, with_detail},
 };
 use crate::{
-    checkpoint::verify_source::{Verified, verify_source},
+    checkpoint::verify_source::{SourceVerification, verify_source_fingerprint},
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     metrics::SubtaskSyncMetrics,
     source::binlog_failure,
     status::NeededBinlog,
-    stream::{Feed, Reader},
+    stream::{BinlogFeed, BinlogReader},
     target::errors::target_failure,
     transaction::recent::RecentTransactions,
     unit::{
         Unit, UnitEnd,
-        validate::{Origin, ValidationTask, explained},
+        validate::{SyncOrigin, ValidationTask, explain_duplicate_key},
     },
 };
 
 /// How long to wait for the attachment to close after an error. The next takeover does not need a clean
 /// close.
-const CLOSE_AFTER_ERROR: Duration = Duration::from_secs(3);
+const CLOSE_AFTER_ERROR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// MySQL's error number `ER_DUP_ENTRY`.
 const DUPLICATE_KEY: u16 = 1062;
 
 /// How long a stopping unit waits for its submitted batches. Closing the attachment has its own timeout.
-const DRAIN: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The unit that replicates the binlog.
 pub struct SyncUnit;
@@ -59,12 +59,12 @@ impl Unit for SyncUnit {
         self: Box<Self>,
         context: &SubtaskContext,
         attachment: Attachment,
-        resume: Resume,
+        resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
-        context.status.sync.restart(context.identity.text());
-        let metrics = context.process.metrics.sync.of(&context.task, &context.source_id);
+        context.status.sync.restart(context.identity.unique_id());
+        let metrics = context.process.metrics.sync.for_subtask(&context.task, &context.source_id);
         let target = |e| target_failure(&context.process, &context.task, &context.source_id, &e);
-        let checkpoint = CheckpointWriter::new(Target::new(&attachment, context));
+        let checkpoint = CheckpointWriter::new(SyncTarget::new(&attachment, context));
         let counted = AtomicU64::new(0);
         let recent = RecentTransactions::default();
         let pipeline_failure = Mutex::new(None);
@@ -72,10 +72,10 @@ impl Unit for SyncUnit {
         let end = tokio::select! {
             biased;
             error = attachment.failed() => Err(target(error)),
-            error = checkpoint.run(&metrics.flush_interval, || observe(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
+            error = checkpoint.run(&metrics.flush_interval, || report_progress(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {
                 let end =
-                    Box::pin(follow(context, &attachment, &resume, &checkpoint, &metrics, &recent, &pipeline_failure)).await;
+                    Box::pin(replicate(context, &attachment, &resume, &checkpoint, &metrics, &recent, &pipeline_failure)).await;
                 *pipeline_failure.lock() = end.as_ref().err().cloned();
                 drop(checkpoint.pause().await);
                 end
@@ -85,33 +85,40 @@ impl Unit for SyncUnit {
         match end {
             Ok(()) => {
                 // The DM-compatible checkpoint can record a clean stop only after everything is applied.
-                if let Ok(drained) = tokio::time::timeout(DRAIN, attachment.drain()).await {
+                if let Ok(drained) = tokio::time::timeout(DRAIN_TIMEOUT, attachment.drain()).await {
                     drained.map_err(target)?;
                 }
                 checkpoint.write().await?;
                 attachment.close().await.map_err(target)?;
-                observe(context, &attachment, &checkpoint, &metrics, &counted);
+                report_progress(context, &attachment, &checkpoint, &metrics, &counted);
                 Ok(UnitEnd::Drained)
             }
             Err(failure) => {
-                if let Ok(Err(error)) = tokio::time::timeout(CLOSE_AFTER_ERROR, attachment.close()).await {
+                if let Ok(Err(error)) =
+                    tokio::time::timeout(CLOSE_AFTER_ERROR_TIMEOUT, attachment.close()).await
+                {
                     warn!(%error, "cannot close the connections to the target gracefully after an error");
                 }
-                if attachment.failure().is_some_and(|error| error.refuses_ddl() && error.passes()) {
-                    context.lessons.ddl_was_refused(context.epoch);
+                if attachment.failure().is_some_and(|error| error.is_ddl_error() && error.is_transient()) {
+                    context.retry_hints.record_rejected_ddl(context.epoch);
                 }
                 if attachment.failure().is_some_and(|error| error.is_too_large())
-                    && context.lessons.make_batches_smaller()
+                    && context.retry_hints.shrink_batches()
                 {
-                    return Err(failure.next(Next::Retry));
+                    return Err(failure.retry_policy(RetryPolicy::Retry));
                 }
                 let pipeline_failure = pipeline_failure.into_inner();
-                let mut failure = blame(pipeline_failure.unwrap_or(failure), context, &attachment, &recent);
+                let mut failure = locate_rejected_transaction(
+                    pipeline_failure.unwrap_or(failure),
+                    context,
+                    &attachment,
+                    &recent,
+                );
                 if matches!(attachment.failure(), Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
-                    failure = Box::pin(explained(context, failure)).await;
+                    failure = Box::pin(explain_duplicate_key(context, failure)).await;
                 }
-                if failure.next == Next::Person {
-                    context.status.give_back_turn(&failure.error.message);
+                if failure.retry_policy == RetryPolicy::Manual {
+                    context.status.yield_shard_ddl_turn(&failure.error.message);
                 }
                 Err(failure)
             }
@@ -121,16 +128,16 @@ impl Unit for SyncUnit {
 
 /// Returns the failure with the position of the transaction that the target has rejected. If the rejected
 /// batch had several transactions, requests a retry with smaller batches to isolate the transaction.
-fn blame(
+fn locate_rejected_transaction(
     failure: Failure,
     context: &SubtaskContext,
     attachment: &Attachment,
     recent: &RecentTransactions,
 ) -> Failure {
     // An XA PREPARE shares the batch of its XA COMMIT, and only the commit can be rejected.
-    let rejected: Vec<_> = attachment.refused();
+    let rejected: Vec<_> = attachment.rejected_transactions();
     let known: Vec<_> = rejected.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
-    let rejected = if known.is_empty() || recent.may_lack(&rejected) { rejected } else { known };
+    let rejected = if known.is_empty() || recent.may_have_evicted(&rejected) { rejected } else { known };
     let Some(error) = attachment.failure().filter(|_| !rejected.is_empty()) else { return failure };
     // Rebuild the failure: the pipeline has attributed it to the later transaction that it was working on.
     let mut failure = target_failure(&context.process, &context.task, &context.source_id, &error);
@@ -140,7 +147,7 @@ fn blame(
     }
     // A statement that has timed out may do so on every retry, so it is isolated as well.
     let timed_out = matches!(error, TargetError::Unanswered { .. });
-    if failure.next != Next::Person && !timed_out {
+    if failure.retry_policy != RetryPolicy::Manual && !timed_out {
         return failure;
     }
     match rejected.as_slice() {
@@ -148,7 +155,7 @@ fn blame(
         [txn] => {
             if timed_out {
                 // Send the transaction alone on the retry too, so that the failures count as identical.
-                context.lessons.send_one_by_one();
+                context.retry_hints.send_one_by_one();
             }
             let Some(start) = recent.start_of(txn) else {
                 return with_detail(failure, &format!("in transaction {txn}"));
@@ -158,34 +165,34 @@ fn blame(
                 TxnId::Position { .. } => None,
             };
             let position =
-                ddl.map(|ddl| ddl.place).or_else(|| recent.location_of(txn, gtid)).unwrap_or_default();
-            stopped(failure.context(position), context, &start, gtid)
+                ddl.map(|ddl| ddl.location).or_else(|| recent.location_of(txn, gtid)).unwrap_or_default();
+            with_stop_point(failure.context(position), context, &start, gtid)
         }
         // Prepared XA transactions can take a batch of the usual size beyond its limit, hence the factor.
-        grown if grown.len() as u64 > 2 * usual_rows(context) => {
+        grown if grown.len() as u64 > 2 * base_row_limit(context) => {
             warn!(transactions = grown.len(), error = %failure, "the target rejected a large batch; retrying with smaller batches to find the failing \
              transaction");
-            context.lessons.send_usual_batches();
-            failure.next(Next::Retry)
+            context.retry_hints.send_usual_batches();
+            failure.retry_policy(RetryPolicy::Retry)
         }
         several => {
             warn!(transactions = several.len(), error = %failure, "the target rejected a batch; retrying its transactions one by one to find the failing \
              transaction");
-            context.lessons.send_one_by_one();
-            failure.next(Next::Retry)
+            context.retry_hints.send_one_by_one();
+            failure.retry_policy(RetryPolicy::Retry)
         }
     }
 }
 
 /// Opens the binlog at the applied file position if that is known and valid on this server, and otherwise by
 /// the executed set. The second way can take seconds, because the server scans a binlog file.
-async fn open(context: &SubtaskContext, start: &mut Start) -> Result<Reader, Failure> {
-    if let Some(known) = start.known.take() {
+async fn open_binlog(context: &SubtaskContext, start: &mut StreamStart) -> Result<BinlogReader, Failure> {
+    if let Some(known) = start.applied_up_to.take() {
         let at = StartAt::at_or_before(known.clone());
         // The error can be ignored: opening by the executed set reports any real problem.
-        if let Ok(feed) = Feed::open(context, at.clone()).await {
-            let (reader, verified) = verified(context, start, feed).await?;
-            if verified == Verified::InPlace {
+        if let Ok(feed) = BinlogFeed::open(context, at.clone()).await {
+            let (reader, verified) = start_verified_reader(context, start, feed).await?;
+            if verified == SourceVerification::PositionConfirmed {
                 info!(place = %known.text(), "reading the binlog from the last applied position");
                 (start.at, start.position) = (at, Some(known));
                 return Ok(reader);
@@ -193,20 +200,20 @@ async fn open(context: &SubtaskContext, start: &mut Start) -> Result<Reader, Fai
             reader.stop().await;
         }
     }
-    let feed = Feed::open(context, start.at.clone()).await.map_err(|e| binlog_failure(&e))?;
-    verified(context, start, feed).await.map(|(reader, _)| reader)
+    let feed = BinlogFeed::open(context, start.at.clone()).await.map_err(|e| binlog_failure(&e))?;
+    start_verified_reader(context, start, feed).await.map(|(reader, _)| reader)
 }
 
 /// Starts a reader on an open stream and verifies the source fingerprint. The stream must be opened first, or
 /// a binlog reset right after the verification would go unnoticed.
-async fn verified(
+async fn start_verified_reader(
     context: &SubtaskContext,
-    start: &Start,
-    feed: Feed,
-) -> Result<(Reader, Verified), Failure> {
-    let reader = Reader::start(feed);
+    start: &StreamStart,
+    feed: BinlogFeed,
+) -> Result<(BinlogReader, SourceVerification), Failure> {
+    let reader = BinlogReader::start(feed);
     let by_position = matches!(start.executed, ExecutedSet::Position(_));
-    match verify_source(context, start.proof.as_ref(), by_position).await {
+    match verify_source_fingerprint(context, start.fingerprint.as_ref(), by_position).await {
         Ok(verified) => Ok((reader, verified)),
         Err(failure) => {
             reader.stop().await;
@@ -217,54 +224,56 @@ async fn verified(
 
 /// Opens the binlog, initialises the checkpoint writer and runs the pipeline. This is the first contact with
 /// the source after the takeover. The pipeline's error is also stored in `pipeline_failure`.
-async fn follow(
+async fn replicate(
     context: &SubtaskContext,
     attachment: &Attachment,
-    resume: &Resume,
+    resume: &ResumeState,
     checkpoint: &CheckpointWriter<'_>,
     metrics: &SubtaskSyncMetrics,
     recent: &RecentTransactions,
     pipeline_failure: &Mutex<Option<Failure>>,
 ) -> Result<(), Failure> {
     let beginning = async {
-        let mut start = prepare(context, attachment, resume).await?;
-        let server = context.identity.text();
+        let mut start = prepare_stream_start(context, attachment, resume).await?;
+        let server = context.identity.unique_id();
         context.status.set_needed_binlog(NeededBinlog::From { server, at: start.at.clone() });
-        let reader = open(context, &mut start).await?;
+        let reader = open_binlog(context, &mut start).await?;
         Ok::<_, Failure>((start, reader))
     };
     let (mut start, mut reader) = tokio::select! {
         begun = beginning => begun?,
         () = context.drain.cancelled() => return Ok(()),
     };
-    checkpoint.begin(std::mem::take(&mut start.at_target)).await;
-    checkpoint.dm.start(start.position.clone().unwrap_or_default());
-    checkpoint.proof.begin(start.proof.clone().filter(|proof| proof.server == context.identity.text()));
-    checkpoint.validation.begin(origin(&start));
+    checkpoint.initialise(std::mem::take(&mut start.persisted)).await;
+    checkpoint.positions.set_start(start.position.clone().unwrap_or_default());
+    checkpoint
+        .fingerprint
+        .initialise(start.fingerprint.clone().filter(|proof| proof.server == context.identity.unique_id()));
+    checkpoint.validation.set_origin(validation_origin(&start));
     if start.dm_table {
         // On the first start, nothing after the start position has been applied.
         let until = match start.fresh {
             true => None,
             false => {
-                let mut end = start.tables.source().end().await?;
+                let mut end = start.tables.source_catalog().binlog_end().await?;
                 if matches!(start.executed, ExecutedSet::Position(_)) {
                     end.gtids.clear();
                 }
                 Some(end)
             }
         };
-        checkpoint.dm.begin(context, until);
+        checkpoint.positions.enable_dm_row(context, until);
     } else {
         warn!(
             "the DM-compatible checkpoint table is missing on the target; switching back to DM will \
              require a new load"
         );
     }
-    let identity = context.identity.text();
+    let identity = context.identity.unique_id();
     if resume.checkpoint.as_ref().is_some_and(|c| c.source_identity != identity) {
         checkpoint.set_identity(identity).await;
     }
-    let target = Target::new(attachment, context);
+    let target = SyncTarget::new(attachment, context);
     let result = match Pipeline::new(context, metrics, target, checkpoint, recent, start, resume) {
         Ok(mut pipeline) => pipeline.run(&mut reader).await,
         Err(failure) => Err(failure),
@@ -277,17 +286,17 @@ async fn follow(
 }
 
 /// Returns the position from which this attempt applies transactions, for the validator.
-fn origin(start: &Start) -> Origin {
+fn validation_origin(start: &StreamStart) -> SyncOrigin {
     let gtids = match start.executed.resume_point() {
         ResumePoint::Gtid(set) => Some(set),
         ResumePoint::Position(_) => None,
     };
-    Origin { at: start.at.clone(), gtids }
+    SyncOrigin { at: start.at.clone(), gtids }
 }
 
 /// Copies the attachment's statistics into the subtask's status and metrics. `counted` is the number of
 /// transactions that earlier calls have reported.
-fn observe(
+fn report_progress(
     context: &SubtaskContext,
     attachment: &Attachment,
     checkpoint: &CheckpointWriter<'_>,
@@ -296,15 +305,15 @@ fn observe(
 ) {
     let stats = attachment.stats();
     let sync = &context.status.sync;
-    sync.acknowledged(&attachment.executed(), stats.transactions, stats.rows_missed);
-    let low = attachment.low();
-    if let need @ NeededBinlog::From { .. } = NeededBinlog::after(&low, &context.identity.text()) {
+    sync.record_acknowledged(&attachment.executed(), stats.transactions, stats.rows_missed);
+    let low = attachment.low_watermark();
+    if let need @ NeededBinlog::From { .. } = NeededBinlog::after(&low, &context.identity.unique_id()) {
         context.status.set_needed_binlog(need);
     }
-    sync.applied(checkpoint.dm.applied(&low));
-    metrics.rows.applied(&low);
+    sync.set_applied_position(checkpoint.positions.applied_position(&low));
+    metrics.rows.count_applied(&low);
     sync.set_low(low);
-    metrics.show(sync);
+    metrics.set_positions(sync);
     metrics.lag.observe(sync.lag_seconds() as f64);
     metrics.spool_bytes.set(i64::try_from(sync.spool_bytes()).unwrap_or(i64::MAX));
     metrics.rows_filtered.set(i64::try_from(sync.rows_filtered()).unwrap_or(i64::MAX));

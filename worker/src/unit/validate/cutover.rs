@@ -3,7 +3,7 @@ use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_proto::worker::{Validation, ValidationReport};
 
 /// Returns the cutover position and the cutover GTID set. Each is empty if it is not set or has been reached.
-pub fn left(desired: &Validation, report: &ValidationReport, flavor: Flavor) -> (String, String) {
+pub fn pending_cutover(desired: &Validation, report: &ValidationReport, flavor: Flavor) -> (String, String) {
     let behind = match (BinlogPosition::parse(&desired.cutover_binlog), BinlogPosition::parse(&report.binlog))
     {
         (None, _) => false,
@@ -37,7 +37,7 @@ mod tests {
             ..ValidationReport::default()
         };
         let shown = |desired: &Validation, report: &ValidationReport| {
-            let (binlog, gtid) = left(desired, report, Flavor::MariaDb);
+            let (binlog, gtid) = pending_cutover(desired, report, Flavor::MariaDb);
             (!binlog.is_empty(), !gtid.is_empty())
         };
         let wanted = desired("(b.000002, 100)", "");

@@ -7,11 +7,11 @@
 //! The validator runs concurrently with one attempt of the sync unit ([`task`]) and never blocks it. Its
 //! writes are committed with the sync unit's checkpoints ([`sync_link`]), so that the fence covers them.
 mod comparison;
+mod connections;
 mod cutover;
 mod desired;
-mod ends;
+mod duplicate_key;
 mod pending;
-mod refused_rows;
 mod store;
 mod stream;
 mod sync_link;
@@ -21,6 +21,6 @@ mod transactions;
 mod validator;
 mod watermark;
 
-pub use refused_rows::explained;
-pub use sync_link::{Origin, SyncLink};
+pub use duplicate_key::explain_duplicate_key;
+pub use sync_link::{SyncLink, SyncOrigin};
 pub use task::ValidationTask;

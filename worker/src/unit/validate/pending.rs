@@ -7,12 +7,12 @@ use std::{
 
 use dm_binlog::BinlogPosition;
 use dm_proto::worker::RowCounts;
-use dm_schema::ROW_ITSELF;
+use dm_schema::ROW_EXISTENCE_BIT;
 
 use super::watermark::{Watermark, Watermarks};
 
 /// The approximate memory that an entry needs in addition to its key.
-const ENTRY_BYTES: usize = 200;
+const ENTRY_OVERHEAD_BYTES: usize = 200;
 
 /// One row of the source: its table, and the condition that finds it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -34,12 +34,12 @@ pub enum ChangeKind {
 pub struct RowChanged {
     pub row: RowId,
     pub kind: ChangeKind,
-    /// A bit mask of the changed columns. It includes [`ROW_ITSELF`] if the row was inserted or deleted.
+    /// A bit mask of the changed columns. It includes [`ROW_EXISTENCE_BIT`] if the row was inserted or deleted.
     pub touched: u64,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct PendingRow {
     counts: RowCounts,
     /// The end of the first transaction whose change has not been compared.
     end: BinlogPosition,
@@ -58,19 +58,19 @@ struct Entry {
 
 /// The result of rechecking a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Judgement {
+pub enum RecheckOutcome {
     /// The row is equal, keeps changing, or has not differed for long enough.
-    Open,
+    NoError,
     /// The row has differed in unchanged columns for the whole error delay.
     Error,
 }
 
 /// The rows that await validation.
 #[derive(Debug, Default)]
-pub struct Pending {
-    rows: HashMap<Arc<RowId>, Entry>,
+pub struct PendingRows {
+    rows: HashMap<Arc<RowId>, PendingRow>,
     /// The rows that have not been compared since they changed, each once and in binlog order.
-    fresh: VecDeque<Arc<RowId>>,
+    unchecked: VecDeque<Arc<RowId>>,
     /// The rows that differed, in the order of their rechecks. Some may have been resolved since.
     suspects: VecDeque<Arc<RowId>>,
     marks: Watermarks,
@@ -80,21 +80,21 @@ pub struct Pending {
     processed: RowCounts,
 }
 
-impl Pending {
+impl PendingRows {
     /// Creates an empty set, with all changes before `from` counted as processed.
     pub fn new(from: Watermark, processed: RowCounts) -> Self {
         Self { marks: Watermarks::new(from), processed, ..Self::default() }
     }
 
     /// Records a row change of the transaction that ends at `end`.
-    pub fn note(&mut self, change: RowChanged, end: &BinlogPosition) {
+    pub fn record(&mut self, change: RowChanged, end: &BinlogPosition) {
         self.version += 1;
         let row = Arc::new(change.row);
-        let mark = self.marks.take();
-        count(&mut self.waiting, change.kind, 1);
+        let mark = self.marks.pin();
+        add_count(&mut self.waiting, change.kind, 1);
         if let Some(entry) = self.rows.get_mut(&row) {
-            self.marks.give_back(entry.mark);
-            count(&mut entry.counts, change.kind, 1);
+            self.marks.unpin(entry.mark);
+            add_count(&mut entry.counts, change.kind, 1);
             (entry.mark, entry.version) = (mark, self.version);
             entry.touched |= change.touched;
             if entry.suspect || entry.queued {
@@ -104,9 +104,9 @@ impl Pending {
             entry.end.clone_from(end);
         } else {
             let mut counts = RowCounts::default();
-            count(&mut counts, change.kind, 1);
-            self.bytes += ENTRY_BYTES + row.condition.len();
-            let entry = Entry {
+            add_count(&mut counts, change.kind, 1);
+            self.bytes += ENTRY_OVERHEAD_BYTES + row.condition.len();
+            let entry = PendingRow {
                 counts,
                 end: end.clone(),
                 queued: true,
@@ -118,22 +118,22 @@ impl Pending {
             };
             self.rows.insert(Arc::clone(&row), entry);
         }
-        self.fresh.push_back(row);
+        self.unchecked.push_back(row);
     }
 
     /// Records a change only if its row is already pending, and returns whether it was. This is used when the
     /// set is full.
-    pub fn note_if_known(&mut self, change: RowChanged, end: &BinlogPosition) -> bool {
+    pub fn record_if_pending(&mut self, change: RowChanged, end: &BinlogPosition) -> bool {
         let known = self.rows.contains_key(&change.row);
         if known {
-            self.note(change, end);
+            self.record(change, end);
         }
         known
     }
 
     /// Marks all pending rows of `tables` (all tables if `None`) as changed. DDL and XA commits can change
     /// rows without row events.
-    pub fn touch(&mut self, tables: Option<&[u32]>) {
+    pub fn touch_tables(&mut self, tables: Option<&[u32]>) {
         for (row, entry) in &mut self.rows {
             if tables.is_none_or(|tables| tables.contains(&row.table)) {
                 entry.touched = !0;
@@ -142,34 +142,34 @@ impl Pending {
     }
 
     /// Records that the binlog has been read up to `mark`.
-    pub fn mark(&mut self, mark: Watermark) {
+    pub fn advance_watermark(&mut self, mark: Watermark) {
         self.marks.push(mark);
     }
 
     /// Pins the latest watermark, for rows that are not visible yet, and returns its number.
-    pub fn hold_mark(&mut self) -> u64 {
-        self.marks.take()
+    pub fn pin_watermark(&mut self) -> u64 {
+        self.marks.pin()
     }
 
     /// Releases a watermark that [`Self::pin_watermark`] returned.
-    pub fn release_mark(&mut self, mark: u64) {
-        self.marks.give_back(mark);
+    pub fn unpin_watermark(&mut self, mark: u64) {
+        self.marks.unpin(mark);
     }
 
     /// Returns the watermark before which every change has been processed.
-    pub fn done_to(&mut self) -> &Watermark {
-        self.marks.least()
+    pub fn processed_up_to(&mut self) -> &Watermark {
+        self.marks.oldest_pinned()
     }
 
     /// Dequeues up to `limit` unchecked rows whose change `is_applied`, each with its current version.
-    pub fn take_fresh(
+    pub fn take_unchecked(
         &mut self,
         limit: usize,
         is_applied: impl Fn(&BinlogPosition) -> bool,
     ) -> Vec<(Arc<RowId>, u64)> {
         let mut taken = Vec::new();
         while taken.len() < limit {
-            let Some(row) = self.fresh.front() else { break };
+            let Some(row) = self.unchecked.front() else { break };
             let entry = self.rows.get_mut(row);
             if entry.as_ref().is_some_and(|e| !is_applied(&e.end)) {
                 break;
@@ -178,20 +178,20 @@ impl Pending {
                 entry.queued = false;
                 entry.version
             });
-            taken.extend(self.fresh.pop_front().zip(version));
+            taken.extend(self.unchecked.pop_front().zip(version));
         }
         taken
     }
 
     /// Removes a row that was equal on both servers, unless it has changed since `version`.
-    pub fn same(&mut self, row: &RowId, version: u64) {
+    pub fn mark_equal(&mut self, row: &RowId, version: u64) {
         if self.rows.get(row).is_some_and(|e| e.version == version) {
             self.remove(row);
         }
     }
 
     /// Queues a row for a recheck, because it differed or could not be read.
-    pub fn suspect(&mut self, row: &RowId) {
+    pub fn mark_suspect(&mut self, row: &RowId) {
         if let Some((row, entry)) =
             self.rows.get_key_value(row).map(|(row, _)| Arc::clone(row)).and_then(|row| {
                 let entry = self.rows.get_mut(&row).filter(|e| !e.suspect)?;
@@ -204,13 +204,13 @@ impl Pending {
     }
 
     /// Returns the number of rows that await a recheck.
-    pub fn suspects(&self) -> usize {
+    pub fn suspect_count(&self) -> usize {
         self.suspects.len()
     }
 
     /// Returns up to `limit` suspect rows in round-robin order, and starts tracking their changes for
     /// [`Self::finish_recheck`].
-    pub fn begin_proof(&mut self, limit: usize) -> Vec<(Arc<RowId>, u64)> {
+    pub fn begin_recheck(&mut self, limit: usize) -> Vec<(Arc<RowId>, u64)> {
         let count = self.suspects.len().min(limit);
         let mut chosen = Vec::with_capacity(count);
         for row in self.suspects.drain(..count).collect::<Vec<_>>() {
@@ -228,7 +228,7 @@ impl Pending {
     /// `differs` is the bit mask of differing columns. Columns that the binlog has changed since the recheck
     /// began, or that are in `changed_on_source`, do not count. Any other difference is an error once it has
     /// lasted for `delay`.
-    pub fn judge(
+    pub fn finish_recheck(
         &mut self,
         row: &RowId,
         version: u64,
@@ -236,53 +236,53 @@ impl Pending {
         changed_on_source: u64,
         now: Duration,
         delay: Duration,
-    ) -> Judgement {
+    ) -> RecheckOutcome {
         if differs == 0 {
-            self.same(row, version);
+            self.mark_equal(row, version);
             // A row that has changed since is still pending, and is rechecked.
             if let Some(entry) = self.rows.get_mut(row) {
                 entry.differs_since = None;
             }
-            return Judgement::Open;
+            return RecheckOutcome::NoError;
         }
-        let Some(entry) = self.rows.get_mut(row) else { return Judgement::Open };
+        let Some(entry) = self.rows.get_mut(row) else { return RecheckOutcome::NoError };
         if differs & !(entry.touched | changed_on_source) == 0 {
             entry.differs_since = None;
-            return Judgement::Open;
+            return RecheckOutcome::NoError;
         }
         let since = *entry.differs_since.get_or_insert(now);
         if now.saturating_sub(since) < delay {
-            return Judgement::Open;
+            return RecheckOutcome::NoError;
         }
         self.remove(row);
-        Judgement::Error
+        RecheckOutcome::Error
     }
 
     /// Removes a row that cannot be compared, and returns how many of its changes go unvalidated.
-    pub fn give_up(&mut self, row: &RowId) -> u64 {
-        let Some(Entry { counts, .. }) = self.remove(row) else { return 0 };
+    pub fn abandon(&mut self, row: &RowId) -> u64 {
+        let Some(PendingRow { counts, .. }) = self.remove(row) else { return 0 };
         for (kind, n) in [
             (ChangeKind::Insert, counts.inserted),
             (ChangeKind::Update, counts.updated),
             (ChangeKind::Delete, counts.deleted),
         ] {
-            uncount(&mut self.processed, kind, n);
+            subtract_count(&mut self.processed, kind, n);
         }
         counts.inserted + counts.updated + counts.deleted
     }
 
     /// Removes a row and counts its changes as processed.
-    fn remove(&mut self, row: &RowId) -> Option<Entry> {
+    fn remove(&mut self, row: &RowId) -> Option<PendingRow> {
         let entry = self.rows.remove(row)?;
-        self.bytes = self.bytes.saturating_sub(ENTRY_BYTES + row.condition.len());
-        self.marks.give_back(entry.mark);
+        self.bytes = self.bytes.saturating_sub(ENTRY_OVERHEAD_BYTES + row.condition.len());
+        self.marks.unpin(entry.mark);
         for (kind, n) in [
             (ChangeKind::Insert, entry.counts.inserted),
             (ChangeKind::Update, entry.counts.updated),
             (ChangeKind::Delete, entry.counts.deleted),
         ] {
-            count(&mut self.processed, kind, n);
-            uncount(&mut self.waiting, kind, n);
+            add_count(&mut self.processed, kind, n);
+            subtract_count(&mut self.waiting, kind, n);
         }
         Some(entry)
     }
@@ -297,8 +297,8 @@ impl Pending {
     }
 
     /// Returns the number of rows that await their first comparison.
-    pub fn fresh(&self) -> usize {
-        self.fresh.len()
+    pub fn unchecked_count(&self) -> usize {
+        self.unchecked.len()
     }
 
     /// Returns the numbers of pending changes and of processed changes.
@@ -307,16 +307,16 @@ impl Pending {
     }
 }
 
-fn count(counts: &mut RowCounts, kind: ChangeKind, n: u64) {
-    *of(counts, kind) += n;
+fn add_count(counts: &mut RowCounts, kind: ChangeKind, n: u64) {
+    *counter_mut(counts, kind) += n;
 }
 
-fn uncount(counts: &mut RowCounts, kind: ChangeKind, n: u64) {
-    let counter = of(counts, kind);
+fn subtract_count(counts: &mut RowCounts, kind: ChangeKind, n: u64) {
+    let counter = counter_mut(counts, kind);
     *counter = counter.saturating_sub(n);
 }
 
-fn of(counts: &mut RowCounts, kind: ChangeKind) -> &mut u64 {
+fn counter_mut(counts: &mut RowCounts, kind: ChangeKind) -> &mut u64 {
     match kind {
         ChangeKind::Insert => &mut counts.inserted,
         ChangeKind::Update => &mut counts.updated,
@@ -325,7 +325,7 @@ fn of(counts: &mut RowCounts, kind: ChangeKind) -> &mut u64 {
 }
 
 /// The difference mask of a row that exists on only one server.
-pub const MISSING: u64 = ROW_ITSELF;
+pub const ROW_MISSING: u64 = ROW_EXISTENCE_BIT;
 
 #[cfg(test)]
 mod tests;

@@ -16,12 +16,12 @@ use crate::{
 };
 
 /// Limits the report only. The table keeps all errors.
-const REPORTED: usize = 200;
-const LONGEST: usize = 1000;
+const MAX_REPORTED_ERRORS: usize = 200;
+const MAX_STORED_ROW_CHARS: usize = 1000;
 
 /// The progress that an earlier attempt has stored.
 #[derive(Debug, Clone)]
-pub struct Stored {
+pub struct StoredProgress {
     /// The revision of the desired state that started the validation.
     pub revision: u64,
     pub mark: Watermark,
@@ -32,17 +32,17 @@ pub struct Stored {
 
 /// A summary of the row errors that are stored on the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Errors {
+pub struct StoredErrors {
     /// The numbers of new, ignored and resolved errors.
     pub counts: [u64; 3],
-    pub last: u64,
+    pub last_id: u64,
     /// The most recent errors.
     pub rows: Vec<RowError>,
 }
 
 /// Reads the validator's tables, and builds the SQL that writes them, for one source.
 #[derive(Debug, Clone)]
-pub struct Store {
+pub struct ValidationStore {
     progress: String,
     errors: String,
     source: String,
@@ -50,15 +50,15 @@ pub struct Store {
     flavor: Flavor,
 }
 
-fn text(value: &str) -> String {
+fn utf8_literal(value: &str) -> String {
     format!("_utf8mb4{}", quote_string(value))
 }
 
-fn failed(message: &'static str) -> impl Fn(mysql_async::Error) -> Failure {
+fn map_target_error(message: &'static str) -> impl Fn(mysql_async::Error) -> Failure {
     move |error| from_mysql(&error, Scope::Downstream, message)
 }
 
-impl Store {
+impl ValidationStore {
     pub fn new(context: &SubtaskContext) -> Self {
         let table = |suffix: &str| {
             let name = format!("{}_{suffix}", context.task);
@@ -67,45 +67,45 @@ impl Store {
         Self {
             progress: table("validation"),
             errors: table("validation_error"),
-            source: text(&context.source_id),
-            server: context.identity.text(),
+            source: utf8_literal(&context.source_id),
+            server: context.identity.unique_id(),
             flavor: context.identity.flavor,
         }
     }
 
     /// Creates the tables if they are missing. This needs no fence, because empty tables are harmless.
-    pub async fn create(&self, conn: &mut Conn) -> Result<(), Failure> {
-        const KEY: &str = "VARCHAR(191) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
-        const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+    pub async fn create_tables(&self, conn: &mut Conn) -> Result<(), Failure> {
+        const SOURCE_ID_TYPE: &str = "VARCHAR(191) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+        const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
         /// Verdicts refer to id ranges, but each TiDB server would allocate ids from its own range. Other
         /// servers ignore the comment.
         const RISING_IDS: &str = "/*T![auto_id_cache] AUTO_ID_CACHE=1 */";
         for sql in [
             format!(
-                "CREATE TABLE IF NOT EXISTS {} (`source_id` {KEY}, `revision` BIGINT UNSIGNED NOT NULL, \
+                "CREATE TABLE IF NOT EXISTS {} (`source_id` {SOURCE_ID_TYPE}, `revision` BIGINT UNSIGNED NOT NULL, \
                  `server` TEXT NOT NULL, `binlog_name` TEXT NOT NULL, `binlog_pos` BIGINT UNSIGNED NOT NULL, \
                  `gtids` MEDIUMTEXT, `inserted` BIGINT UNSIGNED NOT NULL, `updated` BIGINT UNSIGNED NOT NULL, \
-                 `deleted` BIGINT UNSIGNED NOT NULL, PRIMARY KEY (`source_id`)) {END}",
+                 `deleted` BIGINT UNSIGNED NOT NULL, PRIMARY KEY (`source_id`)) {TABLE_OPTIONS}",
                 self.progress
             ),
             format!(
-                "CREATE TABLE IF NOT EXISTS {} (`id` BIGINT UNSIGNED NOT NULL AUTO_INCREMENT, `source_id` {KEY}, \
+                "CREATE TABLE IF NOT EXISTS {} (`id` BIGINT UNSIGNED NOT NULL AUTO_INCREMENT, `source_id` {SOURCE_ID_TYPE}, \
                  `row_hash` CHAR(32) NOT NULL, `source_table` TEXT NOT NULL, `target_table` TEXT NOT NULL, \
                  `source_data` MEDIUMTEXT NOT NULL, `target_data` MEDIUMTEXT NOT NULL, `kind` INT NOT NULL, \
                  `state` INT NOT NULL, `found_at_ms` BIGINT UNSIGNED NOT NULL, PRIMARY KEY (`id`), \
-                 UNIQUE KEY `row_of_source` (`source_id`, `row_hash`)) {END} {RISING_IDS}",
+                 UNIQUE KEY `row_of_source` (`source_id`, `row_hash`)) {TABLE_OPTIONS} {RISING_IDS}",
                 self.errors
             ),
         ] {
-            conn.query_drop(sql)
-                .await
-                .map_err(failed("cannot create the validation tables in the target's meta schema"))?;
+            conn.query_drop(sql).await.map_err(map_target_error(
+                "cannot create the validation tables in the target's meta schema",
+            ))?;
         }
         Ok(())
     }
 
     /// Returns the progress that an earlier attempt has stored, if any.
-    pub async fn progress(&self, conn: &mut Conn) -> Result<Option<Stored>, Failure> {
+    pub async fn read_progress(&self, conn: &mut Conn) -> Result<Option<StoredProgress>, Failure> {
         let sql = format!(
             "SELECT `revision`, `server`, `binlog_name`, `binlog_pos`, `gtids`, `inserted`, `updated`, `deleted` \
              FROM {} WHERE `source_id` = {}",
@@ -114,12 +114,12 @@ impl Store {
         let row: Option<Row> = conn
             .query_first(sql)
             .await
-            .map_err(failed("cannot read the validation's progress from the target"))?;
+            .map_err(map_target_error("cannot read the validation's progress from the target"))?;
         let Some(row) = row else { return Ok(None) };
         let number = |n: usize| row.get_opt::<u64, _>(n).and_then(Result::ok).unwrap_or_default();
         let word = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok);
         let gtids = word(4).and_then(|text| GtidSet::parse(self.flavor, &text).ok());
-        Ok(Some(Stored {
+        Ok(Some(StoredProgress {
             revision: number(0),
             server: word(1).unwrap_or_default(),
             mark: Watermark {
@@ -131,14 +131,14 @@ impl Store {
     }
 
     /// Returns the counts of the stored row errors, and the most recent errors.
-    pub async fn errors(&self, conn: &mut Conn) -> Result<Errors, Failure> {
-        let map_error = failed("cannot read the validation's row errors from the target");
+    pub async fn read_errors(&self, conn: &mut Conn) -> Result<StoredErrors, Failure> {
+        let map_error = map_target_error("cannot read the validation's row errors from the target");
         let sql = format!(
             "SELECT `state`, COUNT(*), MAX(`id`) FROM {} WHERE `source_id` = {} GROUP BY `state`",
             self.errors, self.source
         );
         let counted: Vec<(i32, u64, u64)> = conn.query(sql).await.map_err(&map_error)?;
-        let mut errors = Errors::default();
+        let mut errors = StoredErrors::default();
         for (state, count, last) in counted {
             let index = match RowErrorState::try_from(state) {
                 Ok(RowErrorState::RowErrorIgnored) => 1,
@@ -146,11 +146,11 @@ impl Store {
                 _ => 0,
             };
             errors.counts[index] += count;
-            errors.last = errors.last.max(last);
+            errors.last_id = errors.last_id.max(last);
         }
         let sql = format!(
             "SELECT `id`, `source_table`, `target_table`, `source_data`, `target_data`, `kind`, `state`, `found_at_ms` \
-             FROM {} WHERE `source_id` = {} ORDER BY `id` DESC LIMIT {REPORTED}",
+             FROM {} WHERE `source_id` = {} ORDER BY `id` DESC LIMIT {MAX_REPORTED_ERRORS}",
             self.errors, self.source
         );
         type Columns = (u64, String, String, String, String, i32, i32, u64);
@@ -170,13 +170,13 @@ impl Store {
     }
 
     /// Returns the SQL that records that all changes before `mark` are processed.
-    pub fn write_progress(&self, revision: u64, mark: &Watermark, processed: RowCounts) -> String {
-        let gtids = mark.gtids.as_ref().map_or("NULL".to_owned(), |set| text(&set.to_string()));
+    pub fn progress_sql(&self, revision: u64, mark: &Watermark, processed: RowCounts) -> String {
+        let gtids = mark.gtids.as_ref().map_or("NULL".to_owned(), |set| utf8_literal(&set.to_string()));
         let values = format!(
             "`revision` = {revision}, `server` = {}, `binlog_name` = {}, `binlog_pos` = {}, `gtids` = {gtids}, \
              `inserted` = {}, `updated` = {}, `deleted` = {}",
-            text(&self.server),
-            text(&mark.position.file),
+            utf8_literal(&self.server),
+            utf8_literal(&mark.position.file),
             mark.position.pos,
             processed.inserted,
             processed.updated,
@@ -190,8 +190,8 @@ impl Store {
 
     /// Returns the SQL that stores a row error. A resolved error of the same row becomes new again, and an
     /// ignored one stays ignored.
-    pub fn write_error(&self, hash: u128, error: &RowError) -> String {
-        let cut = |value: &str| text(&value.chars().take(LONGEST).collect::<String>());
+    pub fn row_error_sql(&self, hash: u128, error: &RowError) -> String {
+        let cut = |value: &str| utf8_literal(&value.chars().take(MAX_STORED_ROW_CHARS).collect::<String>());
         let (new, resolved) = (RowErrorState::RowErrorNew as i32, RowErrorState::RowErrorResolved as i32);
         let values = format!(
             "`source_data` = {}, `target_data` = {}, `kind` = {}, `found_at_ms` = {}",
@@ -205,13 +205,13 @@ impl Store {
              `state` = {new}, {values} ON DUPLICATE KEY UPDATE `state` = IF(`state` = {resolved}, {new}, `state`), {values}",
             self.errors,
             self.source,
-            text(&error.source),
-            text(&error.target)
+            utf8_literal(&error.source),
+            utf8_literal(&error.target)
         )
     }
 
     /// Returns the SQL that ignores, resolves or clears a range of row errors, as the user has requested.
-    pub fn write_verdict(&self, verdict: &RowVerdict) -> Option<String> {
+    pub fn verdict_sql(&self, verdict: &RowVerdict) -> Option<String> {
         let state = match verdict.kind() {
             RowVerdictKind::VerdictNone => return None,
             RowVerdictKind::VerdictIgnore => Some(RowErrorState::RowErrorIgnored as i32),

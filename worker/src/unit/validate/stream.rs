@@ -11,46 +11,46 @@ use dm_schema::{RowFinder, TableName, ddl::DdlKind};
 
 use super::{
     pending::{ChangeKind, RowChanged, RowId},
-    tables::Answer,
-    transactions::assembler,
+    tables::RowEventHandling,
+    transactions::new_assembler,
     validator::Validator,
     watermark::Watermark,
 };
 use crate::{
     failure::Failure,
-    source::{connect_binlog, damaged},
-    stream::{Feed, Reader},
+    source::{connect_binlog, corrupt_event_failure},
+    stream::{BinlogFeed, BinlogReader},
     transaction::{
         Transaction,
         assembler::Assembler,
-        operators::is_of_one_event,
-        spool::Held,
-        xid::{Xa, Xid},
+        operators::is_caused_by_event,
+        spool::SpooledEvent,
+        xid::{XaStep, Xid},
     },
 };
 
-const MARK_EVERY: Duration = Duration::from_millis(200);
+const WATERMARK_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of changes that are recorded between two capacity checks.
-const AT_ONCE: usize = 256;
-const ROOM_EVERY: Duration = Duration::from_millis(50);
+const RECORD_BATCH_SIZE: usize = 256;
+const CAPACITY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The changes of a prepared XA transaction, which are not visible yet.
-struct Prepared {
+struct PreparedChanges {
     changes: Vec<RowChanged>,
     mark: u64,
 }
 
 /// The validator's own binlog stream.
-pub(super) struct Stream<'a> {
+pub(super) struct ValidationStream<'a> {
     validator: &'a Validator<'a>,
     decoder: Decoder,
     assembler: Assembler,
     gtids: Option<GtidSet>,
-    prepared: HashMap<Xid, Prepared>,
+    prepared: HashMap<Xid, PreparedChanges>,
     marked: Instant,
 }
 
-impl<'a> Stream<'a> {
+impl<'a> ValidationStream<'a> {
     pub fn new(validator: &'a Validator<'a>, at: &StartAt, gtids: Option<GtidSet>) -> Result<Self, Failure> {
         let context = validator.context;
         let flavor = context.identity.flavor;
@@ -61,7 +61,7 @@ impl<'a> Stream<'a> {
         Ok(Self {
             validator,
             decoder: Decoder::new(flavor),
-            assembler: assembler(context, begin)?,
+            assembler: new_assembler(context, begin)?,
             gtids,
             prepared: HashMap::new(),
             marked: Instant::now(),
@@ -72,10 +72,10 @@ impl<'a> Stream<'a> {
     pub async fn run(mut self, at: StartAt) -> Result<(), Failure> {
         let context = self.validator.context;
         let client = connect_binlog(&context.source, &context.identity, at).await?;
-        let mut reader = Reader::start(Feed::of(client));
+        let mut reader = BinlogReader::start(BinlogFeed::from_client(client));
         let failure = loop {
             let step = match reader.next().await {
-                Ok(event) => self.event(&event).await,
+                Ok(event) => self.handle_event(&event).await,
                 Err(failure) => Err(failure),
             };
             if let Err(failure) = step {
@@ -86,36 +86,38 @@ impl<'a> Stream<'a> {
         Err(failure)
     }
 
-    async fn event(&mut self, raw: &Bytes) -> Result<(), Failure> {
-        let (header, event) =
-            self.decoder.decode(raw).map_err(|e| damaged(self.assembler.position().text(), e))?;
+    async fn handle_event(&mut self, raw: &Bytes) -> Result<(), Failure> {
+        let (header, event) = self
+            .decoder
+            .decode(raw)
+            .map_err(|e| corrupt_event_failure(self.assembler.position().text(), e))?;
         if let Event::Heartbeat(file) = &event {
             // The heartbeat's position also covers the transactions that the source has omitted.
             let position = BinlogPosition::new(String::from_utf8_lossy(file), header.log_pos.into());
-            self.reached(&position);
-            if !self.assembler.is_open() {
-                self.validator.pending().mark(Watermark { position, gtids: self.gtids.clone() });
+            self.advance_read_position(&position);
+            if !self.assembler.in_transaction() {
+                self.validator.pending().advance_watermark(Watermark { position, gtids: self.gtids.clone() });
             }
             return Ok(());
         }
-        let finished = match self.assembler.step(&mut self.decoder, &header, &event, raw) {
+        let finished = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
             // The sync unit stops at this event, or the user has skipped it. The validator needs only the
             // transaction's end.
-            Err(failure) if is_of_one_event(&failure) => {
-                self.assembler.skip_applied(failure, &header, &event)?
+            Err(failure) if is_caused_by_event(&failure) => {
+                self.assembler.defer_failure(failure, &header, &event)?
             }
             step => step?,
         };
         if let Some(transaction) = finished {
-            self.transaction(transaction).await?;
+            self.handle_transaction(transaction).await?;
         }
         let position = self.assembler.position().clone();
-        self.reached(&position);
+        self.advance_read_position(&position);
         Ok(())
     }
 
-    fn reached(&self, position: &BinlogPosition) {
-        self.validator.read.send_if_modified(|read| {
+    fn advance_read_position(&self, position: &BinlogPosition) {
+        self.validator.read_position.send_if_modified(|read| {
             let further = *position > *read;
             if further {
                 read.clone_from(position);
@@ -126,73 +128,73 @@ impl<'a> Stream<'a> {
 
     /// Records the row changes of a transaction, invalidates the tables that its DDL affects, and advances
     /// the watermark.
-    async fn transaction(&mut self, mut transaction: Transaction) -> Result<(), Failure> {
-        let changes = self.changes(&transaction).await?;
+    async fn handle_transaction(&mut self, mut transaction: Transaction) -> Result<(), Failure> {
+        let changes = self.row_changes(&transaction).await?;
         let end = &transaction.end;
-        match reach(&transaction) {
-            Reach::Nothing => {}
-            Reach::Tables(names) => {
-                let numbers = self.validator.tables.lock().await.forget(&names);
-                self.validator.pending().touch(Some(&numbers));
+        match ddl_scope(&transaction) {
+            DdlScope::Nothing => {}
+            DdlScope::Tables(names) => {
+                let numbers = self.validator.tables.lock().await.invalidate(&names);
+                self.validator.pending().touch_tables(Some(&numbers));
             }
-            Reach::All => {
-                self.validator.tables.lock().await.forget_all();
-                self.validator.pending().touch(None);
+            DdlScope::All => {
+                self.validator.tables.lock().await.invalidate_all();
+                self.validator.pending().touch_tables(None);
             }
         }
         match transaction.xa.take() {
-            Some(Xa::Prepare(xid)) => {
-                let mark = self.validator.pending().hold_mark();
-                self.prepared.insert(xid, Prepared { changes, mark });
+            Some(XaStep::Prepare(xid)) => {
+                let mark = self.validator.pending().pin_watermark();
+                self.prepared.insert(xid, PreparedChanges { changes, mark });
             }
-            Some(xa @ (Xa::Commit(_) | Xa::Rollback(_))) => {
-                let (Xa::Commit(xid) | Xa::Rollback(xid) | Xa::Prepare(xid)) = &xa;
+            Some(xa @ (XaStep::Commit(_) | XaStep::Rollback(_))) => {
+                let (XaStep::Commit(xid) | XaStep::Rollback(xid) | XaStep::Prepare(xid)) = &xa;
                 let prepared = self.prepared.remove(xid);
-                if matches!(xa, Xa::Commit(_)) {
+                if matches!(xa, XaStep::Commit(_)) {
                     // The commit may include rows that were prepared before this stream started.
-                    self.validator.pending().touch(None);
+                    self.validator.pending().touch_tables(None);
                     let rows = prepared.as_ref().map(|p| p.changes.clone()).unwrap_or_default();
-                    self.note(rows, end).await;
+                    self.record_changes(rows, end).await;
                 }
                 if let Some(prepared) = prepared {
-                    self.validator.pending().release_mark(prepared.mark);
+                    self.validator.pending().unpin_watermark(prepared.mark);
                 }
             }
-            None => self.note(changes, end).await,
+            None => self.record_changes(changes, end).await,
         }
         if let (Some(set), Some(gtid)) = (&mut self.gtids, &transaction.gtid) {
             set.add(gtid);
         }
-        if self.marked.elapsed() >= MARK_EVERY || self.validator.pending().len() == 0 {
+        if self.marked.elapsed() >= WATERMARK_INTERVAL || self.validator.pending().len() == 0 {
             self.marked = Instant::now();
             let mark = Watermark { position: transaction.end, gtids: self.gtids.clone() };
-            self.validator.pending().mark(mark);
+            self.validator.pending().advance_watermark(mark);
         }
         Ok(())
     }
 
     /// Returns the changes of a transaction that can be validated, and counts the others as skipped.
-    async fn changes(&mut self, transaction: &Transaction) -> Result<Vec<RowChanged>, Failure> {
+    async fn row_changes(&mut self, transaction: &Transaction) -> Result<Vec<RowChanged>, Failure> {
         let mut changes = Vec::new();
         let mut events = transaction.events.read()?;
-        while let Some(held) = events.advance()? {
-            let Held::Rows(held) = held else { continue };
-            let rows = held.read().map_err(|e| damaged(transaction.end.text(), e))?;
-            let handling = self.validator.tables.lock().await.rows(&rows.table).await?;
+        while let Some(held) = events.next_event()? {
+            let SpooledEvent::Rows(held) = held else { continue };
+            let rows = held.decode().map_err(|e| corrupt_event_failure(transaction.end.text(), e))?;
+            let handling = self.validator.tables.lock().await.handling_for(&rows.table).await?;
             let before = changes.len();
             match handling {
-                Answer::Rows(table, finder) => {
-                    let keyless = read(&rows, table, &finder, &mut changes)
-                        .map_err(|e| damaged(transaction.end.text(), e))?;
+                RowEventHandling::Track(table, finder) => {
+                    let keyless = collect_row_changes(&rows, table, &finder, &mut changes)
+                        .map_err(|e| corrupt_event_failure(transaction.end.text(), e))?;
                     if keyless > 0 {
                         let reason = "the row images lack the key";
-                        self.validator.tables.lock().await.leave_out(table, keyless, reason);
+                        self.validator.tables.lock().await.record_skipped(table, keyless, reason);
                     }
                 }
-                Answer::LeaveOut(Some((table, reason))) => {
-                    self.validator.tables.lock().await.leave_out(table, rows.count(), reason);
+                RowEventHandling::Skip(Some((table, reason))) => {
+                    self.validator.tables.lock().await.record_skipped(table, rows.count(), reason);
                 }
-                Answer::LeaveOut(None) => {}
+                RowEventHandling::Skip(None) => {}
             }
             if changes.len() - before > 1000 {
                 tokio::task::yield_now().await;
@@ -203,10 +205,10 @@ impl<'a> Stream<'a> {
 
     /// Adds changes to the pending rows. If the set is full, waits while comparisons can still free capacity,
     /// and then skips the changes of rows that are not pending yet.
-    async fn note(&self, changes: Vec<RowChanged>, end: &BinlogPosition) {
-        for batch in changes.chunks(AT_ONCE) {
-            while self.validator.is_full() && self.validator.pending().fresh() > 0 {
-                tokio::time::sleep(ROOM_EVERY).await;
+    async fn record_changes(&self, changes: Vec<RowChanged>, end: &BinlogPosition) {
+        for batch in changes.chunks(RECORD_BATCH_SIZE) {
+            while self.validator.is_full() && self.validator.pending().unchecked_count() > 0 {
+                tokio::time::sleep(CAPACITY_POLL_INTERVAL).await;
             }
             let full = self.validator.is_full();
             let mut skipped = Vec::new();
@@ -215,8 +217,8 @@ impl<'a> Stream<'a> {
                 for change in batch.iter().cloned() {
                     let table = change.row.table;
                     if !full {
-                        pending.note(change, end);
-                    } else if !pending.note_if_known(change, end) {
+                        pending.record(change, end);
+                    } else if !pending.record_if_pending(change, end) {
                         skipped.push(table);
                     }
                 }
@@ -224,14 +226,14 @@ impl<'a> Stream<'a> {
             for table in skipped {
                 let reason = "too many rows differ, so the limit of pending rows is reached \
                      (max-pending-row-count, max-pending-row-size)";
-                self.validator.tables.lock().await.leave_out(table, 1, reason);
+                self.validator.tables.lock().await.record_skipped(table, 1, reason);
             }
         }
     }
 }
 
 /// The tables that a transaction may have changed without row events.
-enum Reach {
+enum DdlScope {
     Nothing,
     Tables(Vec<TableName>),
     All,
@@ -239,9 +241,9 @@ enum Reach {
 
 /// Returns the tables that a transaction's statement affects. An unparsed or database-wide statement may
 /// affect all.
-fn reach(transaction: &Transaction) -> Reach {
-    let Some(statement) = transaction.ddl.as_ref().filter(|_| !transaction.is_misread()) else {
-        return if transaction.is_misread() { Reach::All } else { Reach::Nothing };
+fn ddl_scope(transaction: &Transaction) -> DdlScope {
+    let Some(statement) = transaction.ddl.as_ref().filter(|_| !transaction.has_deferred_failure()) else {
+        return if transaction.has_deferred_failure() { DdlScope::All } else { DdlScope::Nothing };
     };
     let mut names = Vec::new();
     for statement in &statement.statements {
@@ -250,15 +252,15 @@ fn reach(transaction: &Transaction) -> Reach {
             kind if kind.is_ddl() && !statement.tables.iter().any(TableName::is_schema) => {
                 names.extend(statement.tables.iter().cloned());
             }
-            _ => return Reach::All,
+            _ => return DdlScope::All,
         }
     }
-    if names.is_empty() { Reach::Nothing } else { Reach::Tables(names) }
+    if names.is_empty() { DdlScope::Nothing } else { DdlScope::Tables(names) }
 }
 
 /// Appends the changes of a row event to `changes`, and returns how many were skipped because their image
 /// lacks the key.
-pub(super) fn read(
+pub(super) fn collect_row_changes(
     rows: &RowsEvent<'_>,
     table: u32,
     finder: &RowFinder,
@@ -270,7 +272,7 @@ pub(super) fn read(
         let (before, after) = (row.before.as_deref(), row.after.as_deref());
         let mut push = |image, rest, kind, touched| {
             let mut condition = Vec::new();
-            match finder.condition(&mut condition, image, rest) {
+            match finder.push_condition(&mut condition, image, rest) {
                 Ok(()) => changes.push(RowChanged {
                     row: RowId { table, condition: condition.into() },
                     kind,
@@ -280,12 +282,12 @@ pub(super) fn read(
             }
         };
         match (before, after) {
-            (Some(before), Some(after)) if finder.moves(before, after) => {
+            (Some(before), Some(after)) if finder.changes_key(before, after) => {
                 push(before, None, ChangeKind::Delete, !0);
                 push(after, Some(before), ChangeKind::Insert, !0);
             }
             (Some(before), Some(after)) => {
-                push(before, None, ChangeKind::Update, finder.touched(before, after));
+                push(before, None, ChangeKind::Update, finder.changed_columns(before, after));
             }
             (Some(before), None) => push(before, None, ChangeKind::Delete, !0),
             (None, Some(after)) => push(after, None, ChangeKind::Insert, !0),

@@ -5,11 +5,11 @@ use dm_replication::StartAt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-const AT_ONCE: usize = 256 << 10;
+const MAX_BYTES_PER_CHECKPOINT: usize = 256 << 10;
 
 /// Where the sync unit started to read. This attempt has applied nothing before it.
 #[derive(Debug, Clone)]
-pub struct Origin {
+pub struct SyncOrigin {
     pub at: StartAt,
     /// The GTIDs before the start, or `None` if the source has no GTIDs.
     pub gtids: Option<GtidSet>,
@@ -21,35 +21,35 @@ struct Outbox {
     /// The progress update, which must not be written before `statements`.
     progress: Option<String>,
     /// The last progress update that was queued.
-    known: String,
+    last_progress: String,
     /// The number of statements that have been queued so far.
-    last: u64,
+    total_queued: u64,
 }
 
 /// Passes the start position to the validator, and the validator's SQL to the checkpoints, for one attempt of
 /// the sync unit.
 #[derive(Debug)]
 pub struct SyncLink {
-    origin: watch::Sender<Option<Origin>>,
+    origin: watch::Sender<Option<SyncOrigin>>,
     outbox: Mutex<Outbox>,
     /// The number of statements that have been committed.
-    written: watch::Sender<u64>,
+    committed: watch::Sender<u64>,
 }
 
 impl Default for SyncLink {
     fn default() -> Self {
-        Self { origin: watch::Sender::new(None), outbox: Mutex::default(), written: watch::Sender::new(0) }
+        Self { origin: watch::Sender::new(None), outbox: Mutex::default(), committed: watch::Sender::new(0) }
     }
 }
 
 impl SyncLink {
     /// Publishes where the sync unit starts.
-    pub fn begin(&self, origin: Origin) {
+    pub fn set_origin(&self, origin: SyncOrigin) {
         self.origin.send_replace(Some(origin));
     }
 
     /// Waits until the sync unit has published where it starts.
-    pub async fn origin(&self) -> Option<Origin> {
+    pub async fn wait_for_origin(&self) -> Option<SyncOrigin> {
         let mut origin = self.origin.subscribe();
         let known = origin.wait_for(Option::is_some).await;
         known.ok().and_then(|origin| origin.clone())
@@ -57,36 +57,36 @@ impl SyncLink {
 
     /// Queues statements for the next checkpoints, and returns the number to pass to
     /// [`Self::wait_until_committed`].
-    pub fn put(&self, statements: impl IntoIterator<Item = String>) -> u64 {
+    pub fn enqueue(&self, statements: impl IntoIterator<Item = String>) -> u64 {
         let mut outbox = self.lock();
         for statement in statements {
             outbox.statements.push(statement);
-            outbox.last += 1;
+            outbox.total_queued += 1;
         }
-        outbox.last
+        outbox.total_queued
     }
 
     /// Queues a progress update, which replaces any update that is not written yet.
-    pub fn put_progress(&self, statement: String) {
+    pub fn enqueue_progress(&self, statement: String) {
         let mut outbox = self.lock();
-        if outbox.known != statement {
-            outbox.known.clone_from(&statement);
+        if outbox.last_progress != statement {
+            outbox.last_progress.clone_from(&statement);
             outbox.progress = Some(statement);
         }
     }
 
     /// Waits until the first `number` statements are committed on the target.
-    pub async fn written(&self, number: u64) {
+    pub async fn wait_until_committed(&self, number: u64) {
         // The wait cannot fail, because `self` owns the sender.
-        let _ = self.written.subscribe().wait_for(|n| *n >= number).await;
+        let _ = self.committed.subscribe().wait_for(|n| *n >= number).await;
     }
 
     /// Dequeues the statements for the next checkpoint, with the count to pass to [`Self::mark_committed`]
     /// afterwards.
-    pub fn take(&self) -> (Vec<String>, u64) {
+    pub fn take_batch(&self) -> (Vec<String>, u64) {
         let mut outbox = self.lock();
         let (mut bytes, mut count) = (0, 0);
-        while count < outbox.statements.len() && bytes < AT_ONCE {
+        while count < outbox.statements.len() && bytes < MAX_BYTES_PER_CHECKPOINT {
             bytes += outbox.statements[count].len();
             count += 1;
         }
@@ -98,9 +98,9 @@ impl SyncLink {
     }
 
     /// Records that `count` more statements are committed.
-    pub fn sent(&self, count: u64) {
+    pub fn mark_committed(&self, count: u64) {
         if count > 0 {
-            self.written.send_modify(|n| *n += count);
+            self.committed.send_modify(|n| *n += count);
         }
     }
 
@@ -116,13 +116,13 @@ mod tests {
     #[test]
     fn progress_is_never_written_before_what_it_covers() {
         let sync_link = SyncLink::default();
-        assert_eq!(sync_link.put(["a".repeat(AT_ONCE), "b".to_owned()]), 2);
-        sync_link.put_progress("old".to_owned());
-        sync_link.put_progress("new".to_owned());
-        let (first, count) = sync_link.take();
+        assert_eq!(sync_link.enqueue(["a".repeat(MAX_BYTES_PER_CHECKPOINT), "b".to_owned()]), 2);
+        sync_link.enqueue_progress("old".to_owned());
+        sync_link.enqueue_progress("new".to_owned());
+        let (first, count) = sync_link.take_batch();
         assert_eq!((first.len(), count), (1, 1));
-        let (second, count) = sync_link.take();
+        let (second, count) = sync_link.take_batch();
         assert_eq!((second, count), (vec!["b".to_owned(), "new".to_owned()], 1));
-        assert!(sync_link.take().0.is_empty());
+        assert!(sync_link.take_batch().0.is_empty());
     }
 }

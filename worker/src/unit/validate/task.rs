@@ -13,31 +13,31 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info, warn};
 
 use super::{
-    desired::{DesiredValidation, verdicts},
-    ends::patient,
-    pending::Pending,
-    store::{Errors, Store, Stored},
-    stream::Stream,
-    sync_link::{Origin, SyncLink},
+    connections::configure_session,
+    desired::{DesiredValidation, row_verdicts},
+    pending::PendingRows,
+    store::{StoredErrors, StoredProgress, ValidationStore},
+    stream::ValidationStream,
+    sync_link::{SyncLink, SyncOrigin},
     validator::Validator,
     watermark::Watermark,
 };
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    source::{find_start_time, gtids_at},
+    source::{gtids_at, position_at_start_time},
     target,
 };
 
-const SHOW_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay doubles after each failure, up to the maximum.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const GREATEST_PAUSE: Duration = Duration::from_secs(60);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// A run that lasts this long resets the retry delay.
-const LASTED: Duration = Duration::from_secs(120);
+const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(120);
 /// A run that lasts this long clears the previous run's error from the report.
-const WELL: Duration = Duration::from_secs(5);
-const STOP: Duration = Duration::from_secs(5);
+const CLEAR_ERROR_AFTER: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Owns the validator's async task, whose failures never affect the sync unit.
 pub struct ValidationTask {
@@ -52,7 +52,7 @@ impl ValidationTask {
         let validation = async move {
             let stop = context.drain.clone();
             tokio::select! {
-                () = Box::pin(attend(&context, &sync_link)) => {}
+                () = Box::pin(supervise(&context, &sync_link)) => {}
                 () = stop.cancelled() => {}
             }
         };
@@ -64,7 +64,7 @@ impl ValidationTask {
     pub async fn stop(mut self) {
         self.stop.cancel();
         if let Some(mut task) = self.task.take()
-            && tokio::time::timeout(STOP, &mut task).await.is_err()
+            && tokio::time::timeout(STOP_TIMEOUT, &mut task).await.is_err()
         {
             task.abort();
         }
@@ -82,12 +82,12 @@ impl Drop for ValidationTask {
 
 /// Runs the validation as the desired state requires. Restarts it when that state changes, and with backoff
 /// after a failure.
-async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
-    let Some(origin) = sync_link.origin().await else { return };
+async fn supervise(context: &SubtaskContext, sync_link: &SyncLink) {
+    let Some(origin) = sync_link.wait_for_origin().await else { return };
     let mut desired = context.desired.clone();
-    let mut pause = FIRST_PAUSE;
+    let mut pause = INITIAL_RETRY_DELAY;
     loop {
-        let wanted = DesiredValidation::of(desired.borrow_and_update().as_ref(), &context.subtask);
+        let wanted = DesiredValidation::resolve(desired.borrow_and_update().as_ref(), &context.subtask);
         let Some(wanted) = wanted else {
             context.status.set_validation(None);
             if desired.changed().await.is_err() {
@@ -98,19 +98,19 @@ async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
         let mut observed = context.desired.clone();
         let began = tokio::time::Instant::now();
         let changed = async {
-            let other = |d: &Option<crate::desired::Desired>| {
-                DesiredValidation::of(d.as_ref(), &context.subtask).as_ref() != Some(&wanted)
+            let other = |d: &Option<crate::desired::DesiredSubtask>| {
+                DesiredValidation::resolve(d.as_ref(), &context.subtask).as_ref() != Some(&wanted)
             };
             observed.wait_for(other).await.is_ok()
         };
         let failure = tokio::select! {
-            failure = Box::pin(run(context, sync_link, &wanted, &origin)) => failure,
+            failure = Box::pin(run_until_failure(context, sync_link, &wanted, &origin)) => failure,
             still_desired = changed => {
                 if still_desired { continue } else { return }
             }
         };
-        if began.elapsed() >= LASTED {
-            pause = FIRST_PAUSE;
+        if began.elapsed() >= RESET_BACKOFF_AFTER {
+            pause = INITIAL_RETRY_DELAY;
         }
         let failure = match failure.error.is(Code::SourceLacksTransactions) {
             true => failure.workaround(format!(
@@ -126,16 +126,16 @@ async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
             () = tokio::time::sleep(pause) => {}
             changed = desired.changed() => if changed.is_err() { return },
         }
-        pause = (pause * 2).min(GREATEST_PAUSE);
+        pause = (pause * 2).min(MAX_RETRY_DELAY);
     }
 }
 
 /// Runs the validation until it fails, and returns the failure.
-async fn run(
+async fn run_until_failure(
     context: &SubtaskContext,
     sync_link: &SyncLink,
     wanted: &DesiredValidation,
-    origin: &Origin,
+    origin: &SyncOrigin,
 ) -> Failure {
     match try_run(context, sync_link, wanted, origin).await {
         Ok(()) => Failure::internal("the validation exited unexpectedly"),
@@ -149,16 +149,16 @@ async fn try_run(
     context: &SubtaskContext,
     sync_link: &SyncLink,
     wanted: &DesiredValidation,
-    origin: &Origin,
+    origin: &SyncOrigin,
 ) -> Result<(), Failure> {
-    let store = Store::new(context);
+    let store = ValidationStore::new(context);
     let mut conn = target::connect(&context.subtask).await?;
-    patient(&mut conn, Scope::Downstream).await?;
-    store.create(&mut conn).await?;
-    let stored = store.progress(&mut conn).await?;
+    configure_session(&mut conn, Scope::Downstream).await?;
+    store.create_tables(&mut conn).await?;
+    let stored = store.read_progress(&mut conn).await?;
     let mut report = ValidationReport {
         stage: if wanted.mode.is_some() { Stage::Running } else { Stage::Stopped }.into(),
-        mode: wanted.shown.as_str().to_owned(),
+        mode: wanted.reported_mode.as_str().to_owned(),
         ..ValidationReport::default()
     };
     if let Some(stored) = &stored {
@@ -166,14 +166,14 @@ async fn try_run(
         report.binlog_gtid = stored.mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default();
         report.processed = Some(stored.processed);
     }
-    fill(&mut report, store.errors(&mut conn).await?);
+    copy_errors_to_report(&mut report, store.read_errors(&mut conn).await?);
     report.error = context.status.validation_error();
     context.status.set_validation(Some(report.clone()));
     let found = Notify::new();
     let Some(mode) = wanted.mode else {
-        return attend_errors(context, sync_link, &store, conn, &found, None, report).await;
+        return report_and_apply_verdicts(context, sync_link, &store, conn, &found, None, report).await;
     };
-    let (at, mut mark) = beginning(context, wanted, stored.as_ref(), origin).await?;
+    let (at, mut mark) = choose_start(context, wanted, stored.as_ref(), origin).await?;
     if mark.gtids.is_none() && mark.is_known() && context.gtid_mode() {
         mark.gtids = gtids_before(context, &mark).await?;
     }
@@ -182,45 +182,45 @@ async fn try_run(
     let gtids = mark.gtids.clone();
     if mark.is_known() {
         // Store the start, so that it survives a crash of this process.
-        sync_link.put_progress(store.write_progress(wanted.revision, &mark, processed));
+        sync_link.enqueue_progress(store.progress_sql(wanted.revision, &mark, processed));
     }
-    let pending = Pending::new(mark, processed);
+    let pending = PendingRows::new(mark, processed);
     let validator = Validator::new(context, sync_link, &store, mode, wanted.revision, pending)?;
-    let stream = Stream::new(&validator, &at, gtids)?;
+    let stream = ValidationStream::new(&validator, &at, gtids)?;
     let (done, ..) = tokio::try_join!(
-        attend_errors(context, sync_link, &store, conn, &found, Some(&validator), report),
+        report_and_apply_verdicts(context, sync_link, &store, conn, &found, Some(&validator), report),
         Box::pin(stream.run(at)),
-        Box::pin(validator.look(&found)),
+        Box::pin(validator.run_comparisons(&found)),
     )?;
     Ok(done)
 }
 
 /// Returns where the validator's stream starts, and the matching watermark: at a newly requested start time,
 /// at the stored progress, or else at the sync unit's position.
-async fn beginning(
+async fn choose_start(
     context: &SubtaskContext,
     wanted: &DesiredValidation,
-    stored: Option<&Stored>,
-    origin: &Origin,
+    stored: Option<&StoredProgress>,
+    origin: &SyncOrigin,
 ) -> Result<(StartAt, Watermark), Failure> {
     if !wanted.start_time.is_empty() && stored.is_none_or(|s| s.revision != wanted.revision) {
-        let position = find_start_time(&context.source, &context.identity, &wanted.start_time).await?;
+        let position = position_at_start_time(&context.source, &context.identity, &wanted.start_time).await?;
         return Ok((StartAt::at_or_before(position.clone()), Watermark { position, gtids: None }));
     }
-    let now = context.identity.text();
+    let now = context.identity.unique_id();
     match stored {
         Some(stored) if stored.server == now && !stored.mark.position.file.is_empty() => {
             let position = &stored.mark.position;
             Ok((StartAt::at_or_before(position.clone()), stored.mark.clone()))
         }
         // Positions are meaningless on another server.
-        Some(Stored { mark: Watermark { gtids: Some(gtids), .. }, .. }) => {
+        Some(StoredProgress { mark: Watermark { gtids: Some(gtids), .. }, .. }) => {
             let mark = Watermark { gtids: Some(gtids.clone()), ..Watermark::default() };
             Ok((StartAt::Gtid(gtids.clone()), mark))
         }
         // The user has just started the validation, perhaps long after the sync unit started.
-        None if wanted.revision > 0 && !context.status.sync.places().1.file.is_empty() => {
-            let position = context.status.sync.places().1;
+        None if wanted.revision > 0 && !context.status.sync.positions().1.file.is_empty() => {
+            let position = context.status.sync.positions().1;
             let applied = context.status.sync.progress().applied_binlog_gtid;
             let gtids = GtidSet::parse(context.identity.flavor, &applied).ok().filter(|set| !set.is_empty());
             Ok((StartAt::at_or_before(position.clone()), Watermark { position, gtids }))
@@ -253,58 +253,58 @@ async fn gtids_before(context: &SubtaskContext, mark: &Watermark) -> Result<Opti
     set.map(Some).map_err(|e| Failure::internal(format!("cannot parse the source's GTID set {text:?}: {e}")))
 }
 
-fn fill(report: &mut ValidationReport, errors: Errors) {
+fn copy_errors_to_report(report: &mut ValidationReport, errors: StoredErrors) {
     [report.errors_new, report.errors_ignored, report.errors_resolved] = errors.counts;
-    report.last_error = report.last_error.max(errors.last);
+    report.last_error = report.last_error.max(errors.last_id);
     report.rows = errors.rows;
 }
 
 /// Publishes the validation report periodically, and stores the user's verdicts on row errors on the target.
-async fn attend_errors(
+async fn report_and_apply_verdicts(
     context: &SubtaskContext,
     sync_link: &SyncLink,
-    store: &Store,
+    store: &ValidationStore,
     mut conn: Conn,
     found: &Notify,
     validator: Option<&Validator<'_>>,
     mut report: ValidationReport,
 ) -> Result<(), Failure> {
     let mut changes = context.desired.clone();
-    let mut ticks = tokio::time::interval(SHOW_EVERY);
+    let mut ticks = tokio::time::interval(REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut applied: BTreeSet<u64> = BTreeSet::new();
     let began = tokio::time::Instant::now();
     loop {
-        if began.elapsed() >= WELL {
+        if began.elapsed() >= CLEAR_ERROR_AFTER {
             report.error = None;
         }
         let desired = changes.borrow_and_update().clone();
-        let requested: Vec<RowVerdict> = verdicts(desired.as_ref());
+        let requested: Vec<RowVerdict> = row_verdicts(desired.as_ref());
         applied.retain(|id| requested.iter().any(|v| v.id == *id));
         let new: Vec<&RowVerdict> = requested.iter().filter(|v| !applied.contains(&v.id)).collect();
         if !new.is_empty() {
-            let last = sync_link.put(new.iter().filter_map(|v| store.write_verdict(v)));
-            sync_link.written(last).await;
+            let last = sync_link.enqueue(new.iter().filter_map(|v| store.verdict_sql(v)));
+            sync_link.wait_until_committed(last).await;
             applied.extend(new.iter().map(|v| v.id));
-            fill(&mut report, store.errors(&mut conn).await?);
+            copy_errors_to_report(&mut report, store.read_errors(&mut conn).await?);
             report.verdicts_done = applied.iter().copied().collect();
             context.status.set_validation(Some(report.clone()));
         }
         report.verdicts_done = applied.iter().copied().collect();
         let cutover = desired.and_then(|d| d.validation).unwrap_or_default();
         if let Some(validator) = validator {
-            validator.show(&mut report).await;
+            validator.update_report(&mut report).await;
         }
         (report.cutover_binlog, report.cutover_gtid) =
-            super::cutover::left(&cutover, &report, context.identity.flavor);
-        context.status.show_validation(&report);
+            super::cutover::pending_cutover(&cutover, &report, context.identity.flavor);
+        context.status.update_validation_counters(&report);
         tokio::select! {
             _ = ticks.tick() => {}
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             () = found.notified() => {
                 // The new errors are already queued, so wait for everything that has been queued so far.
-                sync_link.written(sync_link.put([])).await;
-                fill(&mut report, store.errors(&mut conn).await?);
+                sync_link.wait_until_committed(sync_link.enqueue([])).await;
+                copy_errors_to_report(&mut report, store.read_errors(&mut conn).await?);
                 context.status.set_validation(Some(report.clone()));
             }
         }

@@ -9,20 +9,25 @@ use crate::{
     rules::Rules,
     transaction::{
         assembler::Assembler,
-        excluded::Excluded,
-        spool_space::{MEMORY_BYTES, SpoolSpace},
+        excluded::ExcludedTables,
+        spool_space::{SPOOL_MEMORY_LIMIT_BYTES, SpoolSpace},
     },
 };
 
 /// Creates an assembler that starts at `begin`. It has its own spool quota, so that it cannot exhaust the
 /// sync unit's.
-pub fn assembler(context: &SubtaskContext, begin: BinlogPosition) -> Result<Assembler, Failure> {
+pub fn new_assembler(context: &SubtaskContext, begin: BinlogPosition) -> Result<Assembler, Failure> {
     let settings = &context.process.settings;
     let limit = settings.spool_limit_bytes;
-    let room =
-        SpoolSpace::new(settings.data_dir.clone(), limit, MEMORY_BYTES, Arc::default(), Arc::default());
+    let room = SpoolSpace::new(
+        settings.data_dir.clone(),
+        limit,
+        SPOOL_MEMORY_LIMIT_BYTES,
+        Arc::default(),
+        Arc::default(),
+    );
     let mut assembler = Assembler::new(begin, Arc::new(room));
     assembler.set_source(&context.identity);
-    assembler.exclude(Excluded::new(Rules::new(&context.subtask)?));
+    assembler.set_excluded_tables(ExcludedTables::new(Rules::new(&context.subtask)?));
     Ok(assembler)
 }

@@ -10,7 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{
-    ends::Ends, pending::Pending, store::Store, sync_link::SyncLink, tables::Tables, watermark::Watermark,
+    connections::ConnectionPool, pending::PendingRows, store::ValidationStore, sync_link::SyncLink,
+    tables::ValidatedTables, watermark::Watermark,
 };
 use crate::{context::SubtaskContext, failure::Failure};
 
@@ -18,25 +19,25 @@ use crate::{context::SubtaskContext, failure::Failure};
 pub(super) struct Validator<'a> {
     pub context: &'a SubtaskContext,
     pub sync_link: &'a SyncLink,
-    pub store: &'a Store,
+    pub store: &'a ValidationStore,
     pub settings: ValidatorConfig,
     pub revision: u64,
-    pub tables: tokio::sync::Mutex<Tables>,
-    pub ends: Ends,
+    pub tables: tokio::sync::Mutex<ValidatedTables>,
+    pub connections: ConnectionPool,
     /// The position that the validator's stream has reached.
-    pub read: watch::Sender<BinlogPosition>,
+    pub read_position: watch::Sender<BinlogPosition>,
     pub began: Instant,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingRows>,
 }
 
 impl<'a> Validator<'a> {
     pub fn new(
         context: &'a SubtaskContext,
         sync_link: &'a SyncLink,
-        store: &'a Store,
+        store: &'a ValidationStore,
         mode: ValidationMode,
         revision: u64,
-        pending: Pending,
+        pending: PendingRows,
     ) -> Result<Self, Failure> {
         Ok(Self {
             context,
@@ -44,15 +45,15 @@ impl<'a> Validator<'a> {
             store,
             settings: context.subtask.validator.clone(),
             revision,
-            tables: tokio::sync::Mutex::new(Tables::new(context, mode == ValidationMode::Full)?),
-            ends: Ends::new(context.clone()),
-            read: watch::Sender::default(),
+            tables: tokio::sync::Mutex::new(ValidatedTables::new(context, mode == ValidationMode::Full)?),
+            connections: ConnectionPool::new(context.clone()),
+            read_position: watch::Sender::default(),
             began: Instant::now(),
             pending: Mutex::new(pending),
         })
     }
 
-    pub fn pending(&self) -> MutexGuard<'_, Pending> {
+    pub fn pending(&self) -> MutexGuard<'_, PendingRows> {
         self.pending.lock()
     }
 
@@ -65,21 +66,21 @@ impl<'a> Validator<'a> {
 
     /// Queues the progress for the next checkpoint. Returns the watermark and the numbers of pending and
     /// processed changes.
-    pub fn write_progress(&self) -> (Watermark, RowCounts, RowCounts) {
+    pub fn enqueue_progress(&self) -> (Watermark, RowCounts, RowCounts) {
         let (mark, (waiting, processed)) = {
             let mut pending = self.pending();
-            (pending.done_to().clone(), pending.counts())
+            (pending.processed_up_to().clone(), pending.counts())
         };
         if mark.is_known() {
-            self.sync_link.put_progress(self.store.write_progress(self.revision, &mark, processed));
+            self.sync_link.enqueue_progress(self.store.progress_sql(self.revision, &mark, processed));
         }
         (mark, waiting, processed)
     }
 
     /// Updates the report and the metrics, and queues the progress for the next checkpoint.
-    pub async fn show(&self, report: &mut ValidationReport) {
-        let (mark, waiting, processed) = self.write_progress();
-        let applied = self.context.status.sync.places().1;
+    pub async fn update_report(&self, report: &mut ValidationReport) {
+        let (mark, waiting, processed) = self.enqueue_progress();
+        let applied = self.context.status.sync.positions().1;
         let (task, source) = (&self.context.task, &self.context.source_id);
         self.context.process.metrics.validation.set(task, source, report, (&mark.position, &applied));
         report.binlog = mark.position.text();
@@ -87,7 +88,7 @@ impl<'a> Validator<'a> {
         (report.processed, report.pending) = (Some(processed), Some(waiting));
         // Do not wait for the lock, whose holder may be reading a definition from a server.
         if let Ok(tables) = self.tables.try_lock() {
-            report.tables = tables.shown(&report.rows);
+            report.tables = tables.to_report(&report.rows);
         }
     }
 }

@@ -47,14 +47,14 @@ impl Watermarks {
     }
 
     /// Pins the latest watermark and returns its sequence number.
-    pub fn take(&mut self) -> u64 {
+    pub fn pin(&mut self) -> u64 {
         if let Some(last) = self.marks.back_mut() {
             last.1 += 1;
         }
         self.first + self.marks.len() as u64 - 1
     }
 
-    pub fn give_back(&mut self, number: u64) {
+    pub fn unpin(&mut self, number: u64) {
         let index = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         if let Some(mark) = self.marks.get_mut(index) {
             mark.1 = mark.1.saturating_sub(1);
@@ -62,7 +62,7 @@ impl Watermarks {
     }
 
     /// Returns the oldest pinned watermark, or the latest if none is pinned, and drops all earlier ones.
-    pub fn least(&mut self) -> &Watermark {
+    pub fn oldest_pinned(&mut self) -> &Watermark {
         while self.marks.len() > 1 && self.marks[0].1 == 0 {
             self.marks.pop_front();
             self.first += 1;

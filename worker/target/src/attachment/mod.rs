@@ -1,11 +1,11 @@
 //! All target connections of one source.
 
-mod beside;
+mod concurrent_ddl;
 mod connections;
-mod former;
+mod fence_self_test;
 mod placement;
-mod proof;
-mod take_over;
+mod previous_owner;
+mod takeover;
 mod tasks;
 
 use std::fmt;
@@ -19,20 +19,22 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::placement::{PIECES_AT_ONCE, forced_lane, remember_lane};
-use crate::batch::Batch;
-use crate::ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep};
-use crate::distance::Distance;
-use crate::error::TargetError;
-use crate::executed::ExecutedSet;
-use crate::lane::Work;
-use crate::literal::ident;
-use crate::load::LoadChunk;
-use crate::resume::{AddedTables, CheckpointUpdate, Resume, StartPoint, TargetStats};
-use crate::shared::{Shared, State};
-use crate::spec::TargetSpec;
-use crate::times::Times;
-use crate::txn::TxnId;
+use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, remember_lane};
+use crate::{
+    batch::Batch,
+    ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep},
+    error::TargetError,
+    executed::ExecutedSet,
+    lane::QueuedBatch,
+    literal::quote_identifier,
+    load::LoadChunk,
+    resume::{AddedTables, CheckpointUpdate, ResumeState, StartPoint, TargetStats},
+    round_trip::RoundTripTime,
+    shared::{Shared, State},
+    spec::TargetSpec,
+    times::ExecutionTimes,
+    txn::TxnId,
+};
 
 /// All target connections of one source. They are opened together, and an error on one closes them all.
 ///
@@ -40,7 +42,7 @@ use crate::txn::TxnId;
 /// in source order by a single caller.
 pub struct Attachment {
     shared: Arc<Shared>,
-    lanes: Mutex<Option<Vec<UnboundedSender<Work>>>>,
+    lanes: Mutex<Option<Vec<UnboundedSender<QueuedBatch>>>>,
     tasks: tokio::sync::Mutex<JoinSet<()>>,
 }
 
@@ -63,8 +65,8 @@ impl Drop for Attachment {
 impl Attachment {
     /// Takes over the target (steps 0 to 4 of the protocol) and returns the stored progress. If the target
     /// has a higher epoch or belongs to another cluster, nothing is written and no connection is killed.
-    pub async fn take_over(spec: TargetSpec) -> Result<(Self, Resume), TargetError> {
-        let (shared, lanes, resume) = Box::pin(take_over::take_over(spec)).await?;
+    pub async fn take_over(spec: TargetSpec) -> Result<(Self, ResumeState), TargetError> {
+        let (shared, lanes, resume) = Box::pin(takeover::take_over(spec)).await?;
         Ok((Self::start_tasks(shared, lanes), resume))
     }
 
@@ -81,9 +83,9 @@ impl Attachment {
             Ok(permit) => permit,
             Err(_) => tokio::select! {
                 biased;
-                () = shared.dead.cancelled() => return Err(shared.reason()),
+                () = shared.dead.cancelled() => return Err(shared.failure_reason()),
                 permit = Arc::clone(&shared.queue).acquire_many_owned(permits) => {
-                    permit.map_err(|_| shared.reason())?
+                    permit.map_err(|_| shared.failure_reason())?
                 }
             },
         };
@@ -117,23 +119,23 @@ impl Attachment {
         remember_lane(&mut state, &batch, placement.lane, number);
         let in_flight = state.in_flight + 1;
         shared.set_in_flight(&mut state, in_flight);
-        let work = Work { number, batch, waits: placement.waits, bytes };
+        let work = QueuedBatch { number, batch, waits: placement.waits, bytes };
         let lanes = self.lanes.lock();
         // Sending under the state lock keeps each lane's queue in source order.
         let sent =
             lanes.as_ref().and_then(|l| l.get(placement.lane as usize)).is_some_and(|l| l.send(work).is_ok());
-        if sent { Ok(()) } else { Err(shared.reason()) }
+        if sent { Ok(()) } else { Err(shared.failure_reason()) }
     }
 
     /// Waits until fewer batches are in flight than there are lanes, or the attachment has failed. A batch
     /// that is closed earlier would stay small and only wait behind others.
-    pub async fn idle_lane(&self) {
-        self.below(u64::from(self.shared.spec.lanes)).await;
+    pub async fn wait_for_idle_lane(&self) {
+        self.wait_for_in_flight_below(u64::from(self.shared.spec.lanes)).await;
     }
 
     /// Waits until fewer than `batches` are in flight, or the attachment has failed. The parts of a
     /// transaction run serially, so queueing many of them only costs memory.
-    pub async fn below(&self, batches: u64) {
+    pub async fn wait_for_in_flight_below(&self, batches: u64) {
         let mut in_flight = self.shared.in_flight.subscribe();
         tokio::select! {
             biased;
@@ -145,10 +147,11 @@ impl Attachment {
 
     /// Waits until `chunk` may submit another batch, or the attachment has failed. All batches of a chunk use
     /// one lane, so more of them would take queue space from the chunks of other lanes.
-    pub async fn room_for_piece(&self, chunk: u64) {
+    pub async fn wait_for_chunk_capacity(&self, chunk: u64) {
         let before = {
             let state = self.shared.state();
-            let open = state.open_chunks.get(&chunk).filter(|open| open.last.len() >= PIECES_AT_ONCE);
+            let open =
+                state.open_chunks.get(&chunk).filter(|open| open.last.len() >= MAX_IN_FLIGHT_PER_CHUNK);
             open.and_then(|open| Some((open.lane, *open.last.front()?)))
         };
         let Some((lane, number)) = before else { return };
@@ -164,16 +167,16 @@ impl Attachment {
 
     /// Keeps a prepared XA transaction, which begins at `start` in the binlog, as a hole in the executed set.
     /// The batch of its commit or rollback fills the hole. Must be called in source order.
-    pub fn hold(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
+    pub fn mark_hole(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.shared.check_alive()?;
-        self.shared.state().tracker.hold(txn, start)
+        self.shared.state().tracker.mark_hole(txn, start)
     }
 
     /// Advances the resume position of a position-based stream to `position`, where no transaction ends.
     /// Everything before it must have been submitted. Returns false and does nothing while a batch is in
     /// flight.
-    pub fn pass(&self, position: &BinlogPosition) -> bool {
-        self.shared.state().tracker.pass(position)
+    pub fn advance_position(&self, position: &BinlogPosition) -> bool {
+        self.shared.state().tracker.advance_position(position)
     }
 
     /// Waits until every batch is acknowledged and no concurrent DDL is running.
@@ -182,7 +185,7 @@ impl Attachment {
     }
 
     /// Drains all batches, then executes one DDL statement between its intent record and its done record.
-    pub async fn ddl(&self, step: DdlStep) -> Result<(), TargetError> {
+    pub async fn execute_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         check_ready(&self.shared.state())?;
         self.shared.drained().await?;
@@ -198,7 +201,7 @@ impl Attachment {
     /// other tables continue. The caller must first drain the affected tables with [`Self::drain_tables`].
     ///
     /// Concurrent calls run one at a time. `more` must be empty if the server executes DDL as jobs.
-    pub async fn ddl_beside(&self, step: DdlStep, more: &[String]) -> Result<(), TargetError> {
+    pub async fn execute_load_ddl(&self, step: DdlStep, more: &[String]) -> Result<(), TargetError> {
         let (mut sql, mut starts) = (step.sql, vec![0]);
         for statement in more {
             // A definition from a file may end in a comment.
@@ -206,24 +209,26 @@ impl Attachment {
             starts.push(sql.len());
             sql.extend_from_slice(statement.as_bytes());
         }
-        self.shared.run_several(DdlStep { sql, ..step }, &starts).await
+        self.shared.run_ddl_statements(DdlStep { sql, ..step }, &starts).await
     }
 
     /// Returns the names of the target's databases.
     pub async fn databases(&self) -> Result<Vec<String>, TargetError> {
         let sql = "SELECT schema_name FROM information_schema.schemata";
-        self.shared.with_ddl(async |shared, link| link.rows(sql, shared.spec.limits.packet).await).await
+        self.shared
+            .with_ddl_link(async |shared, link| link.rows(sql, shared.spec.limits.statement).await)
+            .await
     }
 
     /// Determines whether an unfinished DDL has run, from its jobs or by comparing `SHOW CREATE` with the
     /// recorded definitions. Returns `None` if the operator must decide.
     pub async fn decide_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
-        self.shared.judge_ddl(record).await
+        self.shared.decide_ddl(record).await
     }
 
     /// Applies `decision` to the unfinished DDL that the takeover found, and records the DDL as done.
     pub async fn resolve_ddl(&self, record: &DdlRecord, decision: DdlDecision) -> Result<(), TargetError> {
-        self.shared.settle_ddl(record, decision).await
+        self.shared.resolve_ddl(record, decision).await
     }
 
     /// Drains all batches, then adds `txn` to the executed set without running it, because the operator skips
@@ -235,7 +240,7 @@ impl Attachment {
         if self.shared.state().tracker.acked().contains(txn) {
             return Err(TargetError::Misuse { message: format!("transaction {txn} is already applied") });
         }
-        self.shared.with_control_lane(async |shared, control| shared.join_skipped(control, txn).await).await
+        self.shared.with_control_lane(async |shared, control| shared.record_skipped(control, txn).await).await
     }
 
     /// Deletes the record of the unfinished DDL that the takeover found, so that other statements can replace
@@ -248,13 +253,13 @@ impl Attachment {
 
     /// Returns the transactions of the batch or concurrent DDL that the target rejected, at least one of
     /// which cannot be applied. The list is empty if the attachment failed for another reason.
-    pub fn refused(&self) -> Vec<TxnId> {
-        self.shared.state().refused.clone()
+    pub fn rejected_transactions(&self) -> Vec<TxnId> {
+        self.shared.state().rejected_transactions.clone()
     }
 
     /// Returns the index of the statement of [`Self::execute_load_ddl`] that the target rejected.
-    pub fn refused_statement(&self) -> usize {
-        self.shared.state().refused_statement
+    pub fn rejected_statement(&self) -> usize {
+        self.shared.state().rejected_statement
     }
 
     /// Sets the text that the intent of each DDL statement of `txn` writes to the target's binlog, like [`Batch::origins`].
@@ -267,8 +272,8 @@ impl Attachment {
     }
 
     /// Returns the round-trip time to the target, as measured during the takeover.
-    pub fn distance(&self) -> Distance {
-        self.shared.distance
+    pub fn round_trip_time(&self) -> RoundTripTime {
+        self.shared.round_trip_time
     }
 
     /// Starts a new generation of the main stream, and returns its number, which position-based transaction
@@ -294,7 +299,9 @@ impl Attachment {
         let _order = self.shared.order.lock().await;
         check_ready(&self.shared.state())?;
         self.shared.drained().await?;
-        self.shared.with_control_lane(async |shared, control| shared.add_to_main(control, added).await).await
+        self.shared
+            .with_control_lane(async |shared, control| shared.add_tables_to_main_stream(control, added).await)
+            .await
     }
 
     /// Drains all batches and starts a new generation of the main stream. With `finish`, it also finishes the
@@ -302,11 +309,11 @@ impl Attachment {
     async fn start(&self, start: StartPoint, finish: bool) -> Result<u64, TargetError> {
         let _order = self.shared.order.lock().await;
         // An unfinished DDL does not block a restart, which deletes its record.
-        let check = if finish { check_ready } else { check_loading };
+        let check = if finish { check_ready } else { check_load_not_finished };
         check(&self.shared.state())?;
         self.shared.drained().await?;
         self.shared
-            .with_control_lane(async |shared, control| shared.start_main(control, start, finish).await)
+            .with_control_lane(async |shared, control| shared.start_main_stream(control, start, finish).await)
             .await
     }
 
@@ -339,16 +346,17 @@ impl Attachment {
     }
 
     /// Truncates a table under the fence, to restart its interrupted load.
-    pub async fn empty_table(&self, schema: &str, table: &str) -> Result<(), TargetError> {
-        self.ddl(DdlStep {
+    pub async fn truncate_table(&self, schema: &str, table: &str) -> Result<(), TargetError> {
+        self.execute_ddl(DdlStep {
             txn: None,
             ordinal: 0,
             last: false,
-            sql: format!("TRUNCATE TABLE {}.{}", ident(schema), ident(table)).into_bytes(),
+            sql: format!("TRUNCATE TABLE {}.{}", quote_identifier(schema), quote_identifier(table))
+                .into_bytes(),
             class: DdlClass::Repeatable,
             objects: Vec::new(),
             session: Vec::new(),
-            beside: false,
+            concurrent: false,
         })
         .await
     }
@@ -366,7 +374,7 @@ impl Attachment {
     }
 
     /// Returns the transactions before the oldest unacknowledged batch.
-    pub fn low(&self) -> ExecutedSet {
+    pub fn low_watermark(&self) -> ExecutedSet {
         self.shared.state().tracker.low().clone()
     }
 
@@ -389,14 +397,14 @@ impl Attachment {
     }
 
     /// Returns the execution times that were recorded since the last call.
-    pub fn take_times(&self) -> Times {
+    pub fn take_times(&self) -> ExecutionTimes {
         std::mem::take(&mut self.shared.state().times)
     }
 
     /// Returns a flag that becomes true after a graceful close: every request got a response, so none can
     /// still reach the target.
-    pub fn closed_in_order(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.shared.in_order)
+    pub fn closed_gracefully(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.shared.closed_gracefully)
     }
 
     /// Returns the error that failed the attachment, if any.
@@ -407,7 +415,7 @@ impl Attachment {
     /// Waits until the attachment fails or is closed, and returns the reason.
     pub async fn failed(&self) -> TargetError {
         self.shared.dead.cancelled().await;
-        self.shared.reason()
+        self.shared.failure_reason()
     }
 
     /// Drains all batches, writes a final checkpoint and closes every connection, which releases the locks.
@@ -439,23 +447,23 @@ impl Attachment {
         let mut ddl = self.shared.ddl.lock().await;
         let mut control = self.shared.control.lock().await;
         // The request of a cancelled operation may still be executed.
-        self.shared.in_order.store(outcome.is_ok() && !ddl.busy && !control.busy, Ordering::Release);
-        ddl.link.shut().await;
-        control.link.shut().await;
+        self.shared.closed_gracefully.store(outcome.is_ok() && !ddl.busy && !control.busy, Ordering::Release);
+        ddl.link.disconnect().await;
+        control.link.disconnect().await;
         outcome
     }
 }
 
 /// Fails if an unfinished DDL is unresolved or this attachment has finished its load.
 fn check_ready(state: &State) -> Result<(), TargetError> {
-    if state.unfinished {
+    if state.has_unfinished_ddl {
         let message = "a DDL statement with an unknown outcome must be resolved first".to_owned();
         return Err(TargetError::Misuse { message });
     }
-    check_loading(state)
+    check_load_not_finished(state)
 }
 
-fn check_loading(state: &State) -> Result<(), TargetError> {
+fn check_load_not_finished(state: &State) -> Result<(), TargetError> {
     if state.load_finished {
         let message = "the load has finished; take over with the main stream".to_owned();
         return Err(TargetError::Misuse { message });

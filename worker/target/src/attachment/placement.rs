@@ -6,7 +6,7 @@ use crate::batch::Batch;
 use crate::shared::{OpenChunk, State};
 use crate::txn::TxnId;
 
-pub(super) const PIECES_AT_ONCE: usize = 3;
+pub(super) const MAX_IN_FLIGHT_PER_CHUNK: usize = 3;
 
 /// Returns the lane that `batch` must use, or `None` if any lane will do. The parts of a transaction and the
 /// batches of a chunk run serially on one lane.
@@ -15,7 +15,7 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
         let open = state.open_chunks.get(&mark.chunk).map(|open| open.lane);
         // A new chunk takes the lane with the fewest open chunks, so that chunks do not wait for each other.
         let others = |lane: u32| state.open_chunks.values().filter(|open| open.lane == lane).count();
-        return open.or_else(|| state.detector.least(others));
+        return open.or_else(|| state.detector.cheapest_lane(others));
     }
     let concerns =
         |txn: &TxnId| batch.part.as_ref().is_some_and(|p| p.txn == *txn) || batch.txns.contains(txn);
@@ -46,7 +46,7 @@ pub(super) fn remember_lane(state: &mut State, batch: &Batch, lane: u32, number:
             let open = state.open_chunks.entry(mark.chunk);
             let open = open.or_insert_with(|| OpenChunk { lane, last: VecDeque::new() });
             open.last.push_back(number);
-            if open.last.len() > PIECES_AT_ONCE {
+            if open.last.len() > MAX_IN_FLIGHT_PER_CHUNK {
                 open.last.pop_front();
             }
         }

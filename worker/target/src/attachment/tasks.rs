@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::Attachment;
-use crate::lane::{Lane, Work};
+use crate::lane::{Lane, QueuedBatch};
 use crate::shared::Shared;
 
 impl Attachment {
@@ -18,7 +18,7 @@ impl Attachment {
         let mut tasks = JoinSet::new();
         let mut senders = Vec::with_capacity(lanes.len());
         for lane in lanes {
-            let (sender, queue): (_, UnboundedReceiver<Work>) = unbounded_channel();
+            let (sender, queue): (_, UnboundedReceiver<QueuedBatch>) = unbounded_channel();
             senders.push(sender);
             tasks.spawn(lane.run(Arc::clone(&shared), queue).in_current_span());
         }
@@ -39,18 +39,18 @@ async fn keep_control_alive(shared: Arc<Shared>) {
         // A connection that is in use needs no ping.
         if let Ok(mut control) = shared.control.try_lock()
             && !control.busy
-            && let Err(error) = control.link.ping(shared.spec.limits.packet).await
+            && let Err(error) = control.link.ping(shared.spec.limits.statement).await
         {
             shared.fail(error);
         }
         if let Ok(mut ddl) = shared.ddl.try_lock()
             && !ddl.busy
-            && let Err(error) = ddl.link.ping(shared.spec.limits.packet).await
+            && let Err(error) = ddl.link.ping(shared.spec.limits.statement).await
         {
             shared.fail(error);
         }
     }
     // A running operation is cancelled too, and releases its lock.
-    shared.ddl.lock().await.link.shut().await;
-    shared.control.lock().await.link.shut().await;
+    shared.ddl.lock().await.link.disconnect().await;
+    shared.control.lock().await.link.disconnect().await;
 }

@@ -70,7 +70,7 @@ impl MariaDbExecuted {
 
     /// Adds the sequence numbers `first..=last`, except those that the domain's watermark covers.
     fn insert_run(&mut self, domain: u32, server: u32, first: u64, last: u64) {
-        let low = self.low.last_of(domain).map_or(0, seq_of);
+        let low = self.low.last_in_domain(domain).map_or(0, sequence_number);
         let (mut first, mut last) = (first.max(low.saturating_add(1)), last);
         if first > last {
             return;
@@ -98,7 +98,7 @@ impl MariaDbExecuted {
     }
 
     /// Marks a pending transaction, which the domain's watermark must not pass.
-    pub(super) fn hold(&mut self, domain: u32, seq: u64) {
+    pub(super) fn mark_hole(&mut self, domain: u32, seq: u64) {
         self.holes.insert((domain, seq));
     }
 
@@ -115,7 +115,7 @@ impl MariaDbExecuted {
             self.drop_below_low(domain);
         }
         // Absorb the run that followed a filled hole.
-        let next = self.low.last_of(domain).map_or(0, seq_of).saturating_add(1);
+        let next = self.low.last_in_domain(domain).map_or(0, sequence_number).saturating_add(1);
         if let Some(run) = self.done.get(&domain).and_then(|runs| runs.get(&next)).copied() {
             self.low.add(domain, run.server, run.last);
             self.drop_below_low(domain);
@@ -124,7 +124,7 @@ impl MariaDbExecuted {
 
     /// Drops the explicit members that the domain's watermark covers.
     fn drop_below_low(&mut self, domain: u32) {
-        let low = self.low.last_of(domain).map_or(0, seq_of);
+        let low = self.low.last_in_domain(domain).map_or(0, sequence_number);
         let Some(runs) = self.done.get_mut(&domain) else { return };
         let above = runs.split_off(&low.saturating_add(1));
         // A run that begins below and ends above the low keeps its end.
@@ -155,7 +155,7 @@ impl MariaDbExecuted {
     pub(super) fn prune(&mut self, covered: &Self) {
         let mut kept = Self::up_to(self.low.clone());
         for (&domain, runs) in &self.done {
-            let low = covered.low.last_of(domain).map_or(0, seq_of);
+            let low = covered.low.last_in_domain(domain).map_or(0, sequence_number);
             for (&first, run) in runs {
                 let mut at = first.max(low.saturating_add(1));
                 // Remove the ranges that are explicit members of `covered`.
@@ -199,7 +199,7 @@ impl MariaDbExecuted {
     }
 }
 
-fn seq_of(gtid: dm_binlog::Gtid) -> u64 {
+fn sequence_number(gtid: dm_binlog::Gtid) -> u64 {
     match gtid {
         dm_binlog::Gtid::MariaDb { seq, .. } => seq,
         dm_binlog::Gtid::MySql { gno, .. } => gno,

@@ -12,7 +12,7 @@ pub use position::PositionExecuted;
 
 use crate::error::TargetError;
 use crate::format::check_format;
-use crate::txn::{Mode, TxnId};
+use crate::txn::{TxnId, TxnIdMode};
 
 /// The set of applied source transactions. It records membership, never order.
 ///
@@ -39,11 +39,11 @@ pub enum ResumePoint {
 
 impl ExecutedSet {
     /// Creates an empty set.
-    pub fn empty(mode: Mode, generation: u64) -> Self {
+    pub fn empty(mode: TxnIdMode, generation: u64) -> Self {
         match mode {
-            Mode::MySqlGtid => Self::MySql(GtidSet::new(Flavor::MySql)),
-            Mode::MariaDbGtid => Self::MariaDb(MariaDbExecuted::default()),
-            Mode::Position => Self::Position(PositionExecuted::new(generation)),
+            TxnIdMode::MySqlGtid => Self::MySql(GtidSet::new(Flavor::MySql)),
+            TxnIdMode::MariaDbGtid => Self::MariaDb(MariaDbExecuted::default()),
+            TxnIdMode::Position => Self::Position(PositionExecuted::new(generation)),
         }
     }
 
@@ -61,11 +61,11 @@ impl ExecutedSet {
     }
 
     /// Returns how the set identifies transactions.
-    pub fn mode(&self) -> Mode {
+    pub fn mode(&self) -> TxnIdMode {
         match self {
-            Self::MySql(_) => Mode::MySqlGtid,
-            Self::MariaDb(_) => Mode::MariaDbGtid,
-            Self::Position(_) => Mode::Position,
+            Self::MySql(_) => TxnIdMode::MySqlGtid,
+            Self::MariaDb(_) => TxnIdMode::MariaDbGtid,
+            Self::Position(_) => TxnIdMode::Position,
         }
     }
 
@@ -107,7 +107,7 @@ impl ExecutedSet {
             (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
                 set.insert(end);
             }
-            (set, txn) => return Err(wrong_kind(set, txn)),
+            (set, txn) => return Err(mode_mismatch_error(set, txn)),
         }
         Ok(())
     }
@@ -129,23 +129,25 @@ impl ExecutedSet {
 
     /// Moves the watermark to `position`. All earlier transactions, except holes, must be applied. Does
     /// nothing for GTID sets.
-    pub fn pass(&mut self, position: &BinlogPosition) {
+    pub fn advance_position(&mut self, position: &BinlogPosition) {
         if let Self::Position(set) = self {
-            set.pass(position);
+            set.advance_position(position);
         }
     }
 
     /// Marks a prepared XA transaction or a concurrent DDL, which begins at `start`, as a hole. The watermark
     /// does not cover a hole until its transaction is added.
-    pub fn hold(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
+    pub fn mark_hole(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         match (self, txn) {
             // A MySQL set has no watermark that could cover the hole.
             (Self::MySql(_), TxnId::Gtid(Gtid::MySql { .. })) => {}
-            (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, seq, .. })) => set.hold(*domain, *seq),
-            (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
-                set.hold(end.clone(), start.clone());
+            (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, seq, .. })) => {
+                set.mark_hole(*domain, *seq)
             }
-            (set, txn) => return Err(wrong_kind(set, txn)),
+            (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
+                set.mark_hole(end.clone(), start.clone());
+            }
+            (set, txn) => return Err(mode_mismatch_error(set, txn)),
         }
         Ok(())
     }
@@ -215,7 +217,7 @@ impl ExecutedSet {
     }
 }
 
-fn wrong_kind(set: &ExecutedSet, txn: &TxnId) -> TargetError {
+fn mode_mismatch_error(set: &ExecutedSet, txn: &TxnId) -> TargetError {
     TargetError::Misuse {
         message: format!("transaction {txn} does not belong to an executed set of {:?}", set.mode()),
     }

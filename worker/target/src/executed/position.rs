@@ -46,7 +46,7 @@ impl PositionExecuted {
     }
 
     /// Marks the transaction from `start` to `end` as pending.
-    pub(super) fn hold(&mut self, end: BinlogPosition, start: BinlogPosition) {
+    pub(super) fn mark_hole(&mut self, end: BinlogPosition, start: BinlogPosition) {
         self.holes.insert(end, start);
     }
 
@@ -86,11 +86,11 @@ impl PositionExecuted {
     /// Adds the transaction that ends at `end` and moves the watermark to it.
     pub(super) fn advance(&mut self, end: &BinlogPosition) {
         self.holes.remove(end);
-        self.pass(end);
+        self.advance_position(end);
     }
 
     /// Moves the watermark to `position`. Holes remain, including one that ends exactly there.
-    pub(super) fn pass(&mut self, position: &BinlogPosition) {
+    pub(super) fn advance_position(&mut self, position: &BinlogPosition) {
         if !self.below_low(position) {
             self.low = Some(position.clone());
             self.drop_below_low();
@@ -144,7 +144,7 @@ impl PositionExecuted {
                 let (end, start) = hole.split_once('=').ok_or("invalid hole")?;
                 let hole = BinlogPosition::parse(end).zip(BinlogPosition::parse(start));
                 let (end, start) = hole.ok_or("invalid hole")?;
-                set.hold(end, start);
+                set.mark_hole(end, start);
                 continue;
             }
             let (file, positions) = part.rsplit_once(':').ok_or("invalid file")?;

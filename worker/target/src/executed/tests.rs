@@ -6,26 +6,26 @@ use dm_binlog::BinlogPosition;
 use proptest::prelude::*;
 
 use super::ExecutedSet;
-use crate::txn::{Mode, TxnId};
+use crate::txn::{TxnId, TxnIdMode};
 
-const MODES: [Mode; 3] = [Mode::MySqlGtid, Mode::MariaDbGtid, Mode::Position];
+const MODES: [TxnIdMode; 3] = [TxnIdMode::MySqlGtid, TxnIdMode::MariaDbGtid, TxnIdMode::Position];
 const COUNT: u64 = 60;
 
 /// Returns the id of transaction `i`. MariaDB ids alternate between two domains.
-fn txn(mode: Mode, i: u64) -> TxnId {
+fn txn(mode: TxnIdMode, i: u64) -> TxnId {
     match mode {
-        Mode::MySqlGtid => {
+        TxnIdMode::MySqlGtid => {
             TxnId::parse(mode, &format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{}", i + 1)).unwrap()
         }
-        Mode::MariaDbGtid => TxnId::parse(mode, &format!("{}-1-{}", i % 2, i / 2 + 1)).unwrap(),
-        Mode::Position => {
+        TxnIdMode::MariaDbGtid => TxnId::parse(mode, &format!("{}-1-{}", i % 2, i / 2 + 1)).unwrap(),
+        TxnIdMode::Position => {
             let end = BinlogPosition::new(format!("b.{:06}", 999_998 + i / 15), i * 100);
             TxnId::Position { generation: 3, end }
         }
     }
 }
 
-fn set(mode: Mode, upto: u64, members: &BTreeSet<u64>) -> ExecutedSet {
+fn set(mode: TxnIdMode, upto: u64, members: &BTreeSet<u64>) -> ExecutedSet {
     let mut set = ExecutedSet::empty(mode, 3);
     for i in 0..upto {
         set.advance(&txn(mode, i)).unwrap();
@@ -77,7 +77,7 @@ proptest! {
             }
             assert_members(&moved, |i| i < a_low || i < advance || a.contains(&i))?;
             // The base of a watermark claims nothing above the first hole, except in MySQL's exact sets.
-            if mode != Mode::MySqlGtid {
+            if mode != TxnIdMode::MySqlGtid {
                 assert_members(&first.without_explicit(), |i| i < a_low)?;
             }
         }
@@ -99,7 +99,7 @@ proptest! {
             let mut early = set.clone();
             for i in 0..upto {
                 if held.contains(&i) {
-                    set.hold(&txn(mode, i), &BinlogPosition::new("b.999998", i * 100 + 1)).unwrap();
+                    set.mark_hole(&txn(mode, i), &BinlogPosition::new("b.999998", i * 100 + 1)).unwrap();
                 } else {
                     set.advance(&txn(mode, i)).unwrap();
                 }
@@ -165,7 +165,7 @@ fn positions_of_another_generation_are_not_members() {
     let old = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000009", 500));
     let txn = |generation| TxnId::Position { generation, end: BinlogPosition::new("b.000001", 4) };
     assert!(old.contains(&txn(1)) && !old.contains(&txn(2)));
-    let mut merged = ExecutedSet::empty(Mode::Position, 2);
+    let mut merged = ExecutedSet::empty(TxnIdMode::Position, 2);
     merged.merge(&old).unwrap();
     assert!(merged.is_empty());
 }
@@ -178,5 +178,5 @@ fn stored_positions_are_read() {
     assert_eq!(set.to_string(), golden);
     let txn = |file, pos| TxnId::Position { generation: 3, end: BinlogPosition::new(file, pos) };
     assert!(set.contains(&txn("b.000010", 4)) && !set.contains(&txn("b.000008", 90)));
-    assert_eq!(TxnId::parse(Mode::Position, "3/b.000010:4"), Some(txn("b.000010", 4)));
+    assert_eq!(TxnId::parse(TxnIdMode::Position, "3/b.000010:4"), Some(txn("b.000010", 4)));
 }

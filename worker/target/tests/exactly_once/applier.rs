@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use dm_target::{
-    Attachment, Batch, Broken, CheckpointUpdate, DdlBeside, DdlDecision, ExecutedSet, Mode, StartPoint,
-    TargetAddress, TargetError, TargetSpec, Verdict,
+    Attachment, Batch, Broken, CheckpointUpdate, ConcurrentDdl, DdlDecision, ExecutedSet, Recovery,
+    StartPoint, TargetAddress, TargetError, TargetSpec, TxnIdMode,
 };
 use rustix::process::{Signal, getpid, kill_process};
 
@@ -22,7 +22,7 @@ fn var(name: &str) -> String {
 
 /// Arms a failpoint from `name:nth:action`. At the nth hit, the process kills or stops itself. A stopped
 /// process continues once it is thawed and the file `APPLIER_GO` exists.
-fn arm(hold: &str) {
+fn arm_failpoint(hold: &str) {
     let mut fields = hold.rsplitn(3, ':');
     let (Some(action), Some(nth), Some(name)) = (fields.next(), fields.next(), fields.next()) else { return };
     let (nth, signal) =
@@ -46,9 +46,9 @@ fn arm(hold: &str) {
 #[ignore = "the child process of the other tests"]
 fn applier_process() {
     let mode = match var("MODE").as_str() {
-        "MySqlGtid" => Mode::MySqlGtid,
-        "MariaDbGtid" => Mode::MariaDbGtid,
-        _ => Mode::Position,
+        "MySqlGtid" => TxnIdMode::MySqlGtid,
+        "MariaDbGtid" => TxnIdMode::MariaDbGtid,
+        _ => TxnIdMode::Position,
     };
     let address = TargetAddress {
         host: "127.0.0.1".to_owned(),
@@ -81,7 +81,7 @@ fn applier_process() {
         spec.limits.ping = Duration::from_secs(3600);
     }
     let history = History::new(7, var("COUNT").parse().unwrap(), var("DDL").parse().unwrap());
-    arm(&var("HOLD"));
+    arm_failpoint(&var("HOLD"));
     println!("START epoch={epoch}");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     let result = runtime.block_on(async {
@@ -92,13 +92,13 @@ fn applier_process() {
                 Err(e) => {
                     println!("ERROR epoch={epoch} {e:?}");
                     let deadline = *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT);
-                    match e.verdict() {
-                        Verdict::Superseded => return format!("superseded epoch={epoch}"),
-                        Verdict::NeedsPerson => return format!("stopped epoch={epoch}"),
-                        Verdict::Retryable if Instant::now() >= deadline => {
+                    match e.recovery() {
+                        Recovery::Superseded => return format!("superseded epoch={epoch}"),
+                        Recovery::Manual => return format!("stopped epoch={epoch}"),
+                        Recovery::Retryable if Instant::now() >= deadline => {
                             return format!("gave up epoch={epoch}");
                         }
-                        Verdict::Retryable => tokio::time::sleep(Duration::from_millis(50)).await,
+                        Recovery::Retryable => tokio::time::sleep(Duration::from_millis(50)).await,
                     }
                 }
             }
@@ -120,11 +120,11 @@ pub async fn apply(
         let start = StartPoint {
             executed: ExecutedSet::empty(spec.mode, 1),
             source_identity: "synthetic".to_owned(),
-            position_proof: String::new(),
+            source_fingerprint: String::new(),
             schemas: b"\x00\xff".to_vec(),
             windows: String::new(),
             rules: Vec::new(),
-            beside: Vec::new(),
+            extra_statements: Vec::new(),
         };
         generation = attachment.begin(start).await?;
     }
@@ -159,7 +159,7 @@ pub async fn apply(
                     if !batch.txns.is_empty() {
                         attachment.submit(std::mem::take(&mut batch)).await?;
                     }
-                    attachment.ddl_ended().await?;
+                    attachment.wait_for_ddl().await?;
                     busy = None;
                 }
                 History::add_rows(&mut batch, schema, ops, i % 2 == 0);
@@ -182,10 +182,10 @@ pub async fn apply(
                 match busy {
                     Some(table) => {
                         let start = History::start(&txn);
-                        let concurrent = DdlBeside { txn, start, tables: vec![table], steps: vec![step] };
+                        let concurrent = ConcurrentDdl { txn, start, tables: vec![table], steps: vec![step] };
                         attachment.begin_ddl(concurrent).await?;
                     }
-                    None => attachment.ddl(step).await?,
+                    None => attachment.execute_ddl(step).await?,
                 }
             }
         }

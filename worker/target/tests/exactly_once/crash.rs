@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use dm_target::Mode;
+use dm_target::TxnIdMode;
 use dm_tests::Flavor;
 use rand::RngExt as _;
 
 use crate::history::{History, NO_KEYS};
-use crate::support::{Child, DEADLINE, gtid_mode, prepare, read, server};
+use crate::support::{Child, TEST_TIMEOUT, gtid_mode, prepare, read_tables, start_target};
 
 const STEPS: [(&str, u64); 17] = [
     ("target::before_kill", 1),
@@ -30,8 +30,8 @@ const STEPS: [(&str, u64); 17] = [
 ];
 
 /// Kills one applier at each failpoint, lets a final applier finish, and verifies the tables.
-async fn killed_at_every_step(flavor: Flavor, mode: Mode) {
-    let db = server(flavor).await;
+async fn killed_at_every_step(flavor: Flavor, mode: TxnIdMode) {
+    let db = start_target(flavor).await;
     prepare(&db, "steps", mode).await;
     let mut child = Child::new(&db, "steps", mode, 2500, 37);
     for (step, nth) in STEPS {
@@ -44,33 +44,33 @@ async fn killed_at_every_step(flavor: Flavor, mode: Mode) {
     child.hold.clear();
     child.epoch += 1;
     let mut running = child.start(&db);
-    dm_tests::wait_until(DEADLINE, "the applier to begin", async || {
+    dm_tests::wait_until(TEST_TIMEOUT, "the applier to begin", async || {
         Ok(child.output().contains(&format!("START epoch={}", child.epoch)))
     })
     .await
     .unwrap();
     child.finish(&db).await;
-    running.wait_ended(DEADLINE).await.unwrap();
-    assert_eq!(read(&db, "steps").await, History::new(7, 2500, 37).expected, "{}", child.output());
+    running.wait_for_exit(TEST_TIMEOUT).await.unwrap();
+    assert_eq!(read_tables(&db, "steps").await, History::new(7, 2500, 37).expected, "{}", child.output());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_every_step_on_mariadb() {
-    killed_at_every_step(Flavor::MariaDb, Mode::MariaDbGtid).await;
+    killed_at_every_step(Flavor::MariaDb, TxnIdMode::MariaDbGtid).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_every_step_on_mysql() {
-    killed_at_every_step(Flavor::MySql, Mode::MySqlGtid).await;
+    killed_at_every_step(Flavor::MySql, TxnIdMode::MySqlGtid).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_every_step_with_positions() {
-    killed_at_every_step(Flavor::MariaDb, Mode::Position).await;
+    killed_at_every_step(Flavor::MariaDb, TxnIdMode::Position).await;
 }
 
 async fn killed_at_random(flavor: Flavor) {
-    let db = server(flavor).await;
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "random", mode).await;
     let mut child = Child::new(&db, "random", mode, 6000, 97);
@@ -86,7 +86,7 @@ async fn killed_at_random(flavor: Flavor) {
     }
     child.finish(&db).await;
     let expected = History::new(7, 6000, 97).expected;
-    assert_eq!(read(&db, "random").await, expected, "killed after {waits:?} ms: {}", child.output());
+    assert_eq!(read_tables(&db, "random").await, expected, "killed after {waits:?} ms: {}", child.output());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,14 +102,14 @@ async fn killed_at_random_moments_on_mysql() {
 /// Negative control: an applier that commits rows without recording them is detected.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_without_record_are_caught() {
-    let db = server(Flavor::MariaDb).await;
-    prepare(&db, "unsaid", Mode::MariaDbGtid).await;
-    let mut child = Child::new(&db, "unsaid", Mode::MariaDbGtid, 300, NO_KEYS);
+    let db = start_target(Flavor::MariaDb).await;
+    prepare(&db, "unsaid", TxnIdMode::MariaDbGtid).await;
+    let mut child = Child::new(&db, "unsaid", TxnIdMode::MariaDbGtid, 300, NO_KEYS);
     child.broken = "done".to_owned();
     child.hold = "target::after_send:20:kill".to_owned();
     child.run(&db).await;
     child.hold.clear();
     child.epoch += 1;
     child.run(&db).await;
-    assert_ne!(read(&db, "unsaid").await, History::new(7, 300, NO_KEYS).expected);
+    assert_ne!(read_tables(&db, "unsaid").await, History::new(7, 300, NO_KEYS).expected);
 }

@@ -3,28 +3,30 @@
 use std::time::Duration;
 
 use dm_target::{Attachment, TargetError};
-use dm_tests::{Database, Flavor, Running, wait_until};
+use dm_tests::{ChildProcess, Database, Flavor, wait_until};
 use mysql_async::prelude::Queryable as _;
 
 use crate::history::{History, NO_KEYS};
-use crate::lanes::start;
-use crate::support::{Child, DEADLINE, gtid_mode, prepare, read, server, spec};
+use crate::lanes::empty_start_point;
+use crate::support::{Child, TEST_TIMEOUT, gtid_mode, prepare, read_tables, spec, start_target};
 
 const COUNT: u64 = 1200;
 
 /// Starts an applier that stops itself (SIGSTOP) at a failpoint, and waits until it has.
-async fn stopped_at(db: &Database, child: &mut Child, hold: &str) -> Running {
+async fn stopped_at(db: &Database, child: &mut Child, hold: &str) -> ChildProcess {
     child.hold = format!("{hold}:stop");
     let running = child.start(db);
-    wait_until(DEADLINE, "the applier to hold", async || Ok(child.output().contains("HELD"))).await.unwrap();
+    wait_until(TEST_TIMEOUT, "the applier to hold", async || Ok(child.output().contains("HELD")))
+        .await
+        .unwrap();
     running.freeze().unwrap();
     running
 }
 
 /// Freezes an applier at failpoint `hold`, and thaws it after another one has taken over. `broken` and
 /// `successor` name the safeguards to disable in each. Returns the output and whether the tables are correct.
-async fn frozen(flavor: Flavor, hold: &str, broken: &str, successor: &str) -> (String, bool) {
-    let db = server(flavor).await;
+async fn freeze_and_take_over(flavor: Flavor, hold: &str, broken: &str, successor: &str) -> (String, bool) {
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "frozen", mode).await;
     let ddl_every = if broken.is_empty() { 50 } else { NO_KEYS };
@@ -37,11 +39,11 @@ async fn frozen(flavor: Flavor, hold: &str, broken: &str, successor: &str) -> (S
     new.broken = successor.to_owned();
     new.finish(&db).await;
     let expected = History::new(7, COUNT, ddl_every).expected;
-    assert_eq!(read(&db, "frozen").await, expected, "before the thaw: {}", new.output());
-    std::fs::write(old.go(), b"").unwrap();
+    assert_eq!(read_tables(&db, "frozen").await, expected, "before the thaw: {}", new.output());
+    std::fs::write(old.resume_file(), b"").unwrap();
     running.thaw().unwrap();
-    running.wait_ended(DEADLINE).await.unwrap();
-    let found = read(&db, "frozen").await;
+    running.wait_for_exit(TEST_TIMEOUT).await.unwrap();
+    let found = read_tables(&db, "frozen").await;
     let right = found == expected;
     (format!("{}{found:?}\n{}", old.output(), new.output()), right)
 }
@@ -50,7 +52,7 @@ async fn frozen_worker(flavor: Flavor) {
     let mut tries = 0;
     let (output, first) = loop {
         // The new owner cannot kill lanes, as without the privilege, so only the fence protects the rows.
-        let (output, right) = frozen(flavor, "target::before_send:40", "", "kill").await;
+        let (output, right) = freeze_and_take_over(flavor, "target::before_send:40", "", "kill").await;
         assert!(right, "{output}");
         let first = output.lines().find(|l| l.starts_with("ERROR")).unwrap_or_default().to_owned();
         tries += 1;
@@ -78,13 +80,14 @@ async fn a_frozen_worker_is_rejected_on_mysql() {
 /// Negative control: without the fence, the thawed worker must corrupt the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_fence_a_frozen_worker_corrupts() {
-    let (output, right) = frozen(Flavor::MariaDb, "target::before_send:40", "fence", "kill").await;
+    let (output, right) =
+        freeze_and_take_over(Flavor::MariaDb, "target::before_send:40", "fence", "kill").await;
     assert!(!right, "{output}");
 }
 
 async fn frozen_before_ddl(flavor: Flavor) {
     // The first DDL of the history is a TRUNCATE: sent late, it would remove rows that came after it.
-    let (output, right) = frozen(flavor, "target::before_ddl:1", "", "").await;
+    let (output, right) = freeze_and_take_over(flavor, "target::before_ddl:1", "", "").await;
     assert!(right, "{output}");
     assert!(output.contains("RESULT superseded epoch=2"), "{output}");
 }
@@ -103,23 +106,24 @@ async fn a_worker_frozen_before_a_ddl_cannot_send_it_late_on_mysql() {
 /// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_kill_a_late_truncate_corrupts() {
-    let (output, right) = frozen(Flavor::MariaDb, "target::before_ddl:1", "", "kill nowait").await;
+    let (output, right) =
+        freeze_and_take_over(Flavor::MariaDb, "target::before_ddl:1", "", "kill nowait").await;
     assert!(!right, "{output}");
 }
 
-async fn raw_refusal(flavor: Flavor) {
-    let db = server(flavor).await;
+async fn check_stale_request_is_rejected(flavor: Flavor) {
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "raw", mode).await;
     let old = spec(&db, "raw", 3, mode);
     let (first, _) = Attachment::take_over(old.clone()).await.unwrap();
-    first.begin(start(&old)).await.unwrap();
+    first.begin(empty_start_point(&old)).await.unwrap();
     // Take over again with the same epoch and without KILL, so that only the attempt id fences the first
     // attachment.
     let mut again = old.clone();
     again.broken.no_kill = true;
     again.broken.no_ddl_kill = true;
-    again.limits.former_ddl = Duration::from_millis(300);
+    again.limits.previous_ddl = Duration::from_millis(300);
     // The previous DDL connection is still open, so the takeover fails, but only after it has claimed the
     // lane rows.
     let error = Attachment::take_over(again).await.unwrap_err();
@@ -130,7 +134,7 @@ async fn raw_refusal(flavor: Flavor) {
     first.submit(batch).await.unwrap();
     let error = first.drain().await.unwrap_err();
     assert!(matches!(error, TargetError::Refused1242 { .. }), "{error:?}");
-    assert_eq!(read(&db, "raw").await.accounts[&1], 1);
+    assert_eq!(read_tables(&db, "raw").await.accounts[&1], 1);
     // A takeover with a lower epoch learns the owner's epoch and kills no connection.
     let (owner, resume) = Attachment::take_over(spec(&db, "raw", 5, mode)).await.unwrap();
     assert!(resume.epoch_changed && resume.executed.is_empty());
@@ -142,16 +146,16 @@ async fn raw_refusal(flavor: Flavor) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_request_gets_1242_and_a_lower_epoch_is_fenced_on_mariadb() {
-    raw_refusal(Flavor::MariaDb).await;
+    check_stale_request_is_rejected(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_request_gets_1242_and_a_lower_epoch_is_fenced_on_mysql() {
-    raw_refusal(Flavor::MySql).await;
+    check_stale_request_is_rejected(Flavor::MySql).await;
 }
 
-async fn races(flavor: Flavor) {
-    let db = server(flavor).await;
+async fn check_concurrent_takeovers(flavor: Flavor) {
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "races", mode).await;
     for round in 0..6_u64 {
@@ -162,7 +166,7 @@ async fn races(flavor: Flavor) {
         let mut tries = 0;
         let owner = loop {
             let error = match newer {
-                Ok((attachment, _)) => match attachment.begin(start(&b)).await {
+                Ok((attachment, _)) => match attachment.begin(empty_start_point(&b)).await {
                     Ok(_) => break attachment,
                     Err(error) => error,
                 },
@@ -175,7 +179,7 @@ async fn races(flavor: Flavor) {
         };
         // The lower epoch cannot write, even if its takeover succeeded.
         if let Ok((attachment, _)) = older {
-            let rejected = attachment.begin(start(&a)).await;
+            let rejected = attachment.begin(empty_start_point(&a)).await;
             assert!(rejected.is_err(), "epoch {} wrote after epoch {} owned the target", a.epoch, b.epoch);
         }
         owner.close().await.unwrap();
@@ -184,27 +188,27 @@ async fn races(flavor: Flavor) {
     last.lanes = 3;
     let (owner, resume) = Attachment::take_over(last.clone()).await.unwrap();
     assert!(resume.checkpoint.is_some());
-    owner.begin(start(&last)).await.unwrap();
+    owner.begin(empty_start_point(&last)).await.unwrap();
     owner.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn higher_epoch_wins_concurrent_takeovers_on_mariadb() {
-    races(Flavor::MariaDb).await;
+    check_concurrent_takeovers(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn higher_epoch_wins_concurrent_takeovers_on_mysql() {
-    races(Flavor::MySql).await;
+    check_concurrent_takeovers(Flavor::MySql).await;
 }
 
-async fn waiting_packet(flavor: Flavor) {
-    let db = server(flavor).await;
+async fn check_blocked_request_is_killed(flavor: Flavor) {
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "waiting", mode).await;
     let old = spec(&db, "waiting", 1, mode);
     let (first, _) = Attachment::take_over(old.clone()).await.unwrap();
-    first.begin(start(&old)).await.unwrap();
+    first.begin(empty_start_point(&old)).await.unwrap();
     let mut other = db.conn().await.unwrap();
     other.query_drop("BEGIN").await.unwrap();
     other.query_drop("UPDATE waiting.acc SET n = n WHERE id = 1").await.unwrap();
@@ -213,7 +217,7 @@ async fn waiting_packet(flavor: Flavor) {
     batch.push_statement(b"UPDATE waiting.acc SET n = 77 WHERE id = 1", Some(1), true);
     first.submit(batch.clone()).await.unwrap();
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%SET n = 77%' AND id <> CONNECTION_ID()";
-    wait_until(DEADLINE, "the request to wait for the lock", async || {
+    wait_until(TEST_TIMEOUT, "the request to wait for the lock", async || {
         let mut conn = db.conn().await?;
         Ok(conn.query_first::<u64, _>(waiting).await? == Some(1))
     })
@@ -227,15 +231,15 @@ async fn waiting_packet(flavor: Flavor) {
     second.submit(batch).await.unwrap();
     second.close().await.unwrap();
     assert!(first.drain().await.is_err());
-    assert_eq!(read(&db, "waiting").await.accounts[&1], 77);
+    assert_eq!(read_tables(&db, "waiting").await.accounts[&1], 77);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_waits_for_a_lock_is_killed_and_applied_once_on_mariadb() {
-    waiting_packet(Flavor::MariaDb).await;
+    check_blocked_request_is_killed(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_waits_for_a_lock_is_killed_and_applied_once_on_mysql() {
-    waiting_packet(Flavor::MySql).await;
+    check_blocked_request_is_killed(Flavor::MySql).await;
 }

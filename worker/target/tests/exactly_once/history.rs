@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dm_binlog::BinlogPosition;
-use dm_target::{Batch, DdlClass, DdlObject, DdlStep, Mode, TxnId};
+use dm_target::{Batch, DdlClass, DdlObject, DdlStep, TxnId, TxnIdMode};
 
 /// Accounts whose value depends on the order of their updates.
 pub const ACCOUNTS: u64 = 12;
@@ -93,7 +93,7 @@ impl History {
             } else {
                 Change::Rows(
                     (0..1 + random.below(4))
-                        .map(|_| Self::op(&mut random, &tables, i, ddl_every != NO_KEYS))
+                        .map(|_| Self::random_op(&mut random, &tables, i, ddl_every != NO_KEYS))
                         .collect(),
                 )
             };
@@ -126,7 +126,7 @@ impl History {
         Self { changes, expected: tables }
     }
 
-    fn op(random: &mut Random, tables: &Tables, i: u64, keys: bool) -> Op {
+    fn random_op(random: &mut Random, tables: &Tables, i: u64, keys: bool) -> Op {
         match random.below(10) {
             0..=3 => Op::Account { id: random.below(ACCOUNTS), d: random.below(1000) },
             4 | 5 if keys => Op::Log { id: i },
@@ -145,13 +145,13 @@ impl History {
     }
 
     /// Returns the id of transaction `i`, counted from 1.
-    pub fn txn(mode: Mode, generation: u64, i: u64) -> TxnId {
+    pub fn txn(mode: TxnIdMode, generation: u64, i: u64) -> TxnId {
         match mode {
-            Mode::MySqlGtid => {
+            TxnIdMode::MySqlGtid => {
                 TxnId::parse(mode, &format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{i}")).unwrap()
             }
-            Mode::MariaDbGtid => TxnId::parse(mode, &format!("{}-1-{}", i % 2, i.div_ceil(2))).unwrap(),
-            Mode::Position => {
+            TxnIdMode::MariaDbGtid => TxnId::parse(mode, &format!("{}-1-{}", i % 2, i.div_ceil(2))).unwrap(),
+            TxnIdMode::Position => {
                 let file = format!("bin.{:06}", 999_990 + i / 100);
                 TxnId::Position { generation, end: BinlogPosition::new(file, 4 + (i % 100) * 300) }
             }
@@ -211,7 +211,7 @@ impl History {
             class,
             objects,
             session: vec!["SET SESSION sql_mode = ''".to_owned()],
-            beside: !matches!(change, Change::Create(_)),
+            concurrent: !matches!(change, Change::Create(_)),
         })
     }
 

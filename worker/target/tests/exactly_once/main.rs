@@ -3,14 +3,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod applier;
-mod beside;
-mod controls;
+mod concurrent_ddl;
 mod crash;
 mod fence;
 mod history;
 mod lanes;
 mod load;
 mod meta;
+mod negative_controls;
 mod slow;
 mod support;
 mod target_loss;

@@ -4,11 +4,11 @@ use dm_target::{Attachment, TargetError, TargetSpec, create_meta, remove_meta};
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable as _;
 
-use crate::lanes::start;
-use crate::support::{gtid_mode, prepare, server, spec};
+use crate::lanes::empty_start_point;
+use crate::support::{gtid_mode, prepare, spec, start_target};
 
 async fn meta_stages(flavor: Flavor) {
-    let db = server(flavor).await;
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     let mut plain = spec(&db, "stages", 1, mode);
     assert!(matches!(create_meta(&plain).await, Err(TargetError::Misuse { .. })));
@@ -22,7 +22,7 @@ async fn meta_stages(flavor: Flavor) {
     create_meta(&creating).await.unwrap();
 
     let (attachment, _) = Attachment::take_over(plain.clone()).await.unwrap();
-    attachment.begin(start(&plain)).await.unwrap();
+    attachment.begin(empty_start_point(&plain)).await.unwrap();
     attachment.close().await.unwrap();
 
     // Another cluster.
@@ -86,19 +86,19 @@ async fn meta_tables_fit_the_767_byte_key_limit() {
     prepare(&db, "short", mode).await;
     let spec = spec(&db, "short", 1, mode);
     let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
-    attachment.begin(start(&spec)).await.unwrap();
+    attachment.begin(empty_start_point(&spec)).await.unwrap();
     attachment.close().await.unwrap();
 }
 
 /// Checks that `remove_meta` deletes the previous run's rows, including DM's, and that the previous owner can
 /// neither write nor remove anything afterwards.
-async fn removal(flavor: Flavor) {
-    let db = server(flavor).await;
+async fn check_remove_meta(flavor: Flavor) {
+    let db = start_target(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "gone", mode).await;
     let first = spec(&db, "gone", 5, mode);
     let (zombie, _) = Attachment::take_over(first.clone()).await.unwrap();
-    zombie.begin(start(&first)).await.unwrap();
+    zombie.begin(empty_start_point(&first)).await.unwrap();
     let mut conn = db.conn().await.unwrap();
     let rows = "INSERT INTO dm_meta.gone_syncer_checkpoint (id, cp_schema, cp_table, table_info) VALUES \
                 ('source-1', '', '', 'null'), ('source-2', '', '', 'null')";
@@ -125,7 +125,7 @@ async fn removal(flavor: Flavor) {
     // The previous owner cannot remove the new owner's rows.
     let (attachment, resume) = Attachment::take_over(second.clone()).await.unwrap();
     assert!(resume.checkpoint.is_none() && resume.generation == 0);
-    attachment.begin(start(&second)).await.unwrap();
+    attachment.begin(empty_start_point(&second)).await.unwrap();
     let late = TargetSpec { may_create: true, ..first };
     assert!(matches!(remove_meta(&late).await, Err(TargetError::Fenced { epoch_found: 6, .. })));
     let mut foreign = TargetSpec { cluster_id: "cluster-b".to_owned(), epoch: 9, ..late };
@@ -140,10 +140,10 @@ async fn removal(flavor: Flavor) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn previous_progress_is_removed_on_mariadb() {
-    removal(Flavor::MariaDb).await;
+    check_remove_meta(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn previous_progress_is_removed_on_mysql() {
-    removal(Flavor::MySql).await;
+    check_remove_meta(Flavor::MySql).await;
 }

@@ -7,34 +7,34 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable as _;
 
 use crate::history::History;
-use crate::lanes::{account, start};
-use crate::support::{DEADLINE, gtid_mode, prepare, read, server, spec};
+use crate::lanes::{account_batch, empty_start_point};
+use crate::support::{TEST_TIMEOUT, gtid_mode, prepare, read_tables, spec, start_target};
 
 /// A batch waits for another lane for longer than `wait_timeout`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lane_that_waits_for_another_stays_connected() {
-    let db = server(Flavor::MariaDb).await;
+    let db = start_target(Flavor::MariaDb).await;
     let mode = gtid_mode(Flavor::MariaDb);
     prepare(&db, "idle", mode).await;
     let spec = spec(&db, "idle", 1, mode);
     let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
-    attachment.begin(start(&spec)).await.unwrap();
+    attachment.begin(empty_start_point(&spec)).await.unwrap();
     let (mut first, mut second) = (db.conn().await.unwrap(), db.conn().await.unwrap());
     for (conn, id) in [(&mut first, 1), (&mut second, 2)] {
         conn.query_drop("BEGIN").await.unwrap();
         conn.query_drop(format!("UPDATE idle.acc SET n = n WHERE id = {id}")).await.unwrap();
     }
-    attachment.submit(account(mode, "idle", 1, 1)).await.unwrap();
-    attachment.submit(account(mode, "idle", 2, 2)).await.unwrap();
+    attachment.submit(account_batch(mode, "idle", 1, 1)).await.unwrap();
+    attachment.submit(account_batch(mode, "idle", 2, 2)).await.unwrap();
     // This batch shares the second batch's lane, and depends on the first batch on another lane.
-    let mut both = account(mode, "idle", 3, 2);
+    let mut both = account_batch(mode, "idle", 3, 2);
     both.tokens.push(1);
     attachment.submit(both).await.unwrap();
     second.query_drop("ROLLBACK").await.unwrap();
-    wait_until(DEADLINE, "the second", async || Ok(attachment.stats().transactions > 0)).await.unwrap();
+    wait_until(TEST_TIMEOUT, "the second", async || Ok(attachment.stats().transactions > 0)).await.unwrap();
     // The sessions' wait_timeout is ten seconds.
     let idle = Instant::now();
-    wait_until(DEADLINE, "wait_timeout to pass", async || {
+    wait_until(TEST_TIMEOUT, "wait_timeout to pass", async || {
         assert_eq!(attachment.failure(), None);
         Ok(idle.elapsed() > Duration::from_secs(12))
     })
@@ -43,32 +43,32 @@ async fn a_lane_that_waits_for_another_stays_connected() {
     first.query_drop("ROLLBACK").await.unwrap();
     attachment.drain().await.unwrap();
     attachment.close().await.unwrap();
-    let tables = read(&db, "idle").await;
+    let tables = read_tables(&db, "idle").await;
     assert_eq!((tables.accounts[&1], tables.accounts[&2]), (2, 4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn timeout_applies_per_statement_not_per_request() {
     for flavor in Flavor::ALL {
-        let db = server(flavor).await;
+        let db = start_target(flavor).await;
         let mode = gtid_mode(flavor);
         prepare(&db, "slow", mode).await;
         let mut spec = spec(&db, "slow", 1, mode);
-        spec.limits.packet = Duration::from_millis(1500);
+        spec.limits.statement = Duration::from_millis(1500);
         let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
-        attachment.begin(start(&spec)).await.unwrap();
-        let mut batch = account(mode, "slow", 1, 1);
+        attachment.begin(empty_start_point(&spec)).await.unwrap();
+        let mut batch = account_batch(mode, "slow", 1, 1);
         for _ in 0..4 {
             batch.push_statement(b"UPDATE slow.acc SET n = n + SLEEP(0.5) WHERE id = 3", Some(1), true);
         }
         attachment.submit(batch).await.unwrap();
         attachment.drain().await.unwrap();
-        let mut batch = account(mode, "slow", 2, 1);
+        let mut batch = account_batch(mode, "slow", 2, 1);
         batch.push_statement(b"UPDATE slow.acc SET n = n + SLEEP(30) WHERE id = 3", Some(1), true);
         attachment.submit(batch).await.unwrap();
         let error = attachment.drain().await.unwrap_err();
         assert!(matches!(error, TargetError::Unanswered { .. }), "{error:?}");
-        assert_eq!(read(&db, "slow").await.accounts[&1], 2);
+        assert_eq!(read_tables(&db, "slow").await.accounts[&1], 2);
     }
 }
 
@@ -77,7 +77,7 @@ async fn timeout_applies_per_statement_not_per_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn retried_request_resets_foreign_key_checks() {
     for flavor in Flavor::ALL {
-        let db = server(flavor).await;
+        let db = start_target(flavor).await;
         let mode = gtid_mode(flavor);
         prepare(&db, "family", mode).await;
         db.run(&[
@@ -90,7 +90,7 @@ async fn retried_request_resets_foreign_key_checks() {
         .unwrap();
         let spec = spec(&db, "family", 1, mode);
         let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
-        attachment.begin(start(&spec)).await.unwrap();
+        attachment.begin(empty_start_point(&spec)).await.unwrap();
         let mut other = db.conn().await.unwrap();
         other.query_drop("BEGIN").await.unwrap();
         other.query_drop("SELECT * FROM family.p WHERE id = 1 FOR UPDATE").await.unwrap();
@@ -101,7 +101,7 @@ async fn retried_request_resets_foreign_key_checks() {
         batch.push_statement(b"DELETE FROM family.p WHERE id = 1", Some(1), true);
         batch.check_foreign_keys(false);
         attachment.submit(batch).await.unwrap();
-        wait_until(DEADLINE, "a lock wait to be retried", async || Ok(attachment.stats().retries > 0))
+        wait_until(TEST_TIMEOUT, "a lock wait to be retried", async || Ok(attachment.stats().retries > 0))
             .await
             .unwrap();
         other.query_drop("ROLLBACK").await.unwrap();
@@ -116,13 +116,13 @@ async fn retried_request_resets_foreign_key_checks() {
 /// of the second must not overwrite the mark of the first, even with one lane.
 #[tokio::test(flavor = "multi_thread")]
 async fn part_mark_survives_parts_of_another_transaction() {
-    let db = server(Flavor::MariaDb).await;
+    let db = start_target(Flavor::MariaDb).await;
     let mode = gtid_mode(Flavor::MariaDb);
     prepare(&db, "marks", mode).await;
     let mut spec = spec(&db, "marks", 1, mode);
     spec.lanes = 1;
     let part = |i: u64| {
-        let mut batch = account(mode, "marks", i, i);
+        let mut batch = account_batch(mode, "marks", i, i);
         batch.txns.clear();
         batch.part = Some(PartMark { txn: History::txn(mode, 1, i), ordinal: 1, checksum: i });
         batch
@@ -130,7 +130,7 @@ async fn part_mark_survives_parts_of_another_transaction() {
     for i in [1, 2] {
         let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
         if i == 1 {
-            attachment.begin(start(&spec)).await.unwrap();
+            attachment.begin(empty_start_point(&spec)).await.unwrap();
         }
         attachment.submit(part(i)).await.unwrap();
         attachment.drain().await.unwrap();
@@ -151,6 +151,6 @@ async fn part_mark_survives_parts_of_another_transaction() {
     let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
     assert!(resume.parts.is_empty());
     attachment.close().await.unwrap();
-    let tables = read(&db, "marks").await;
+    let tables = read_tables(&db, "marks").await;
     assert_eq!((tables.accounts[&1], tables.accounts[&2]), (2, 3));
 }

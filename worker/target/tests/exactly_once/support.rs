@@ -3,27 +3,27 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dm_target::{Mode, TargetAddress, TargetSpec, create_meta};
-use dm_tests::{Database, DatabaseOptions, Flavor, Program, Running, TARGET_USER};
+use dm_target::{TargetAddress, TargetSpec, TxnIdMode, create_meta};
+use dm_tests::{ChildProcess, Database, DatabaseOptions, Flavor, Program, TARGET_USER};
 use mysql_async::prelude::Queryable as _;
 
 use crate::history::{ACCOUNTS, Tables};
 
-pub const DEADLINE: Duration = Duration::from_secs(120);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn server(flavor: Flavor) -> Database {
+pub async fn start_target(flavor: Flavor) -> Database {
     Database::start_target(flavor, DatabaseOptions::default()).await.unwrap()
 }
 
 /// Returns the GTID mode of a source of this flavour. The mode does not depend on the target.
-pub fn gtid_mode(flavor: Flavor) -> Mode {
+pub fn gtid_mode(flavor: Flavor) -> TxnIdMode {
     match flavor {
-        Flavor::MySql => Mode::MySqlGtid,
-        Flavor::MariaDb => Mode::MariaDbGtid,
+        Flavor::MySql => TxnIdMode::MySqlGtid,
+        Flavor::MariaDb => TxnIdMode::MariaDbGtid,
     }
 }
 
-pub fn spec(db: &Database, task: &str, epoch: u64, mode: Mode) -> TargetSpec {
+pub fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> TargetSpec {
     let address = TargetAddress {
         host: "127.0.0.1".to_owned(),
         port: db.port(),
@@ -36,7 +36,7 @@ pub fn spec(db: &Database, task: &str, epoch: u64, mode: Mode) -> TargetSpec {
 }
 
 /// Creates the tables of the history in database `schema`, and the meta tables of task `schema`.
-pub async fn prepare(db: &Database, schema: &str, mode: Mode) {
+pub async fn prepare(db: &Database, schema: &str, mode: TxnIdMode) {
     let mut conn = db.conn().await.unwrap();
     for sql in [
         format!("CREATE DATABASE {schema}"),
@@ -57,7 +57,7 @@ pub async fn prepare(db: &Database, schema: &str, mode: Mode) {
 }
 
 /// Reads the contents of the history's tables from the target.
-pub async fn read(db: &Database, schema: &str) -> Tables {
+pub async fn read_tables(db: &Database, schema: &str) -> Tables {
     let mut conn = db.conn().await.unwrap();
     let pairs = |rows: Vec<(u64, u64)>| rows.into_iter().collect();
     let tables = Tables {
@@ -89,7 +89,7 @@ pub async fn read(db: &Database, schema: &str) -> Tables {
 pub struct Child {
     pub schema: String,
     pub epoch: u64,
-    pub mode: Mode,
+    pub mode: TxnIdMode,
     pub count: u64,
     pub ddl_every: u64,
     pub hold: String,
@@ -98,7 +98,7 @@ pub struct Child {
 }
 
 impl Child {
-    pub fn new(db: &Database, schema: &str, mode: Mode, count: u64, ddl_every: u64) -> Self {
+    pub fn new(db: &Database, schema: &str, mode: TxnIdMode, count: u64, ddl_every: u64) -> Self {
         Self {
             schema: schema.to_owned(),
             epoch: 1,
@@ -111,7 +111,7 @@ impl Child {
         }
     }
 
-    pub fn start(&self, db: &Database) -> Running {
+    pub fn start(&self, db: &Database) -> ChildProcess {
         Program::new(std::env::current_exe().unwrap())
             .args(["applier::applier_process", "--exact", "--ignored", "--nocapture"])
             .env("APPLIER_PORT", db.port().to_string())
@@ -122,7 +122,7 @@ impl Child {
             .env("APPLIER_COUNT", self.count.to_string())
             .env("APPLIER_DDL", self.ddl_every.to_string())
             .env("APPLIER_HOLD", &self.hold)
-            .env("APPLIER_GO", self.go())
+            .env("APPLIER_GO", self.resume_file())
             .env("APPLIER_BROKEN", &self.broken)
             .output_to(&self.log)
             .start()
@@ -130,7 +130,7 @@ impl Child {
     }
 
     /// Returns the path of the file whose creation lets a stopped applier continue.
-    pub fn go(&self) -> PathBuf {
+    pub fn resume_file(&self) -> PathBuf {
         self.log.with_extension("go")
     }
 
@@ -140,7 +140,7 @@ impl Child {
 
     /// Runs the applier until it exits.
     pub async fn run(&self, db: &Database) {
-        self.start(db).wait_ended(DEADLINE).await.unwrap();
+        self.start(db).wait_for_exit(TEST_TIMEOUT).await.unwrap();
     }
 
     /// Runs the applier with the next epoch, and asserts that it applies the whole history.

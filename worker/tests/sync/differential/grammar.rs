@@ -81,12 +81,12 @@ impl<'a> Generator<'a> {
     /// Returns the script lines of one expansion of `rule`, or none if the source has no table that the rule fits.
     pub fn lines(&mut self, rule: &str, source: &Snapshot) -> Result<Vec<String>> {
         self.scope = Scope::default();
-        let text = self.rule(rule, source)?.unwrap_or_default();
+        let text = self.expand_rule(rule, source)?.unwrap_or_default();
         Ok(text.split("&&").map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
     }
 
     /// Expands a random alternative of the rule. Returns `None` if no attempt fits the source's tables.
-    fn rule(&mut self, name: &str, source: &Snapshot) -> Result<Option<String>> {
+    fn expand_rule(&mut self, name: &str, source: &Snapshot) -> Result<Option<String>> {
         let grammar = self.grammar;
         let Some(alternatives) = grammar.0.get(name) else { bail!("the grammar has no rule {name}") };
         if alternatives.is_empty() {
@@ -118,10 +118,10 @@ impl<'a> Generator<'a> {
             } else if let Some(after) = rest.strip_prefix('?') {
                 rest = after;
                 if self.random.random_ratio(1, 4) {
-                    text.push_str(&self.reference(reference, source)?.unwrap_or_default());
+                    text.push_str(&self.expand_reference(reference, source)?.unwrap_or_default());
                 }
             } else {
-                let Some(expansion) = self.reference(reference, source)? else { return Ok(None) };
+                let Some(expansion) = self.expand_reference(reference, source)? else { return Ok(None) };
                 text.push_str(&expansion);
             }
         }
@@ -129,39 +129,41 @@ impl<'a> Generator<'a> {
     }
 
     /// Expands one reference. References with the same `@label` get the same text.
-    fn reference(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
-        let Some((name, label)) = reference.split_once('@') else { return self.builtin(reference, source) };
+    fn expand_reference(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
+        let Some((name, label)) = reference.split_once('@') else {
+            return self.expand_builtin(reference, source);
+        };
         if let Some(text) = self.scope.remembered.get(label) {
             return Ok(Some(text.clone()));
         }
-        let text = self.builtin(name, source)?;
+        let text = self.expand_builtin(name, source)?;
         self.scope.remembered.extend(text.clone().map(|text| (label.to_owned(), text)));
         Ok(text)
     }
 
     /// Expands a reference that depends on the source's tables, or else the rule of that name.
-    fn builtin(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
+    fn expand_builtin(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
         let (name, classes) = reference.split_once(':').unwrap_or((reference, ""));
         Ok(match name {
             "serial" => {
                 self.serial += 1;
                 Some(self.serial.to_string())
             }
-            "table" | "other_table" => self.table(source, name == "table"),
-            "new" => self.rule("column_name", source)?.map(|name| {
+            "table" | "other_table" => self.random_table(source, name == "table"),
+            "new" => self.expand_rule("column_name", source)?.map(|name| {
                 let column =
                     Column { name, class: classes.to_owned(), generated: false, read_as_utf8: false };
                 self.scope.table.columns.push(column.clone());
-                self.select(column)
+                self.select_column(column)
             }),
             "column" => {
                 let fits =
                     |c: &&Column| classes.is_empty() || classes.split('/').any(|class| class == c.class);
                 let columns: Vec<Column> = self.scope.table.columns.iter().filter(fits).cloned().collect();
-                columns.choose(&mut self.random).map(|column| self.select(column.clone()))
+                columns.choose(&mut self.random).map(|column| self.select_column(column.clone()))
             }
             "value" => match self.scope.column.clone() {
-                Some(column) => self.value(&column, source)?,
+                Some(column) => self.random_value(&column, source)?,
                 None => None,
             },
             "columns" => {
@@ -173,25 +175,26 @@ impl<'a> Generator<'a> {
             }
             "values" => {
                 let columns = self.scope.inserted.clone();
-                let values: Result<Option<Vec<_>>> = columns.iter().map(|c| self.value(c, source)).collect();
+                let values: Result<Option<Vec<_>>> =
+                    columns.iter().map(|c| self.random_value(c, source)).collect();
                 values?.map(|values| values.join(", "))
             }
             "index" => self.scope.table.indexes.choose(&mut self.random).map(|name| quote(name)),
             "foreign_key" => self.scope.table.foreign_keys.choose(&mut self.random).cloned(),
             "check" => self.scope.table.checks.choose(&mut self.random).cloned(),
             "partition" => self.scope.table.partitions.choose(&mut self.random).cloned(),
-            _ => self.rule(name, source)?,
+            _ => self.expand_rule(name, source)?,
         })
     }
 
     /// Returns the name of a random table. With `select`, later references use that table.
-    fn table(&mut self, source: &Snapshot, select: bool) -> Option<String> {
+    fn random_table(&mut self, source: &Snapshot, select: bool) -> Option<String> {
         let tables: Vec<_> = source.tables.iter().collect();
         let ((database, name), table) = *tables.choose(&mut self.random)?;
         if select {
             self.scope.table = Definition::clone(&table.definition);
         }
-        let name = self.identifier(name);
+        let name = self.randomly_quoted(name);
         // The session's default database is d1.
         Some(if database == "d1" && self.random.random_bool(0.5) {
             name
@@ -201,20 +204,20 @@ impl<'a> Generator<'a> {
     }
 
     /// Makes `$value` refer to the column, and returns its name.
-    fn select(&mut self, column: Column) -> String {
-        let name = self.identifier(&column.name);
+    fn select_column(&mut self, column: Column) -> String {
+        let name = self.randomly_quoted(&column.name);
         self.scope.column = Some(column);
         name
     }
 
-    fn value(&mut self, column: &Column, source: &Snapshot) -> Result<Option<String>> {
+    fn random_value(&mut self, column: &Column, source: &Snapshot) -> Result<Option<String>> {
         if self.random.random_ratio(1, 12) {
-            return self.rule("no_value", source);
+            return self.expand_rule("no_value", source);
         }
-        self.rule(&format!("{}_value", column.class), source)
+        self.expand_rule(&format!("{}_value", column.class), source)
     }
 
-    fn identifier(&mut self, name: &str) -> String {
+    fn randomly_quoted(&mut self, name: &str) -> String {
         let plain = name.chars().all(|c| c.is_alphanumeric() || c == '_');
         if plain && self.random.random_ratio(3, 4) { name.to_owned() } else { quote(name) }
     }

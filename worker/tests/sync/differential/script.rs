@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     fixture::WorkerFixture,
-    leader::{Leader, check},
+    leader::{Leader, request_pre_check},
 };
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -106,7 +106,7 @@ impl Servers {
     /// Runs a complete script, which ends with an implicit `compare`.
     pub async fn replay(&mut self, script: &str) -> Result<Outcome> {
         let mut case = Case::new(self);
-        case.steps(script).await?;
+        case.run_steps(script).await?;
         // A case whose statement the source has rejected would end equal without testing anything.
         let rejections = case.script.iter().filter(|line| line.starts_with("-- rejected:")).count();
         anyhow::ensure!(
@@ -189,14 +189,14 @@ impl<'a> Case<'a> {
         &self.states[self.states.len() - 1]
     }
 
-    pub async fn steps(&mut self, script: &str) -> Result<()> {
+    pub async fn run_steps(&mut self, script: &str) -> Result<()> {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
-            self.step(line).await?;
+            self.run_step(line).await?;
         }
         Ok(())
     }
 
-    pub async fn step(&mut self, line: &str) -> Result<()> {
+    pub async fn run_step(&mut self, line: &str) -> Result<()> {
         if self.outcome.is_some() {
             return Ok(());
         }
@@ -226,7 +226,7 @@ impl<'a> Case<'a> {
     /// Compares a last time, and restores the servers for the next case.
     pub async fn finish(&mut self) -> Result<Outcome> {
         if self.script.last().is_none_or(|line| line != "compare") {
-            self.step("compare").await?;
+            self.run_step("compare").await?;
         }
         self.servers.leader.assign(Vec::new()).await?;
         let mut reports = self.servers.leader.reports.clone();
@@ -329,7 +329,7 @@ impl<'a> Case<'a> {
         let fixture = &mut self.servers.fixture;
         fixture.source_user = user(Side::Source, SOURCE_USER);
         fixture.target_user = user(Side::Target, TARGET_USER);
-        fixture.with_rules(
+        fixture.set_rules(
             "    block-allow-list: case\n    syncer-config-name: case\n",
             &format!(
                 "block-allow-list:\n  case:\n    do-dbs: [d1, d2, marker]\nsyncers:\n  case:\n    worker-count: 4\n{}{}",
@@ -338,7 +338,7 @@ impl<'a> Case<'a> {
         );
         if self.routed {
             let route = "routes:\n  case:\n    schema-pattern: d1\n    target-schema: r1\n";
-            fixture.with_more_rules("    route-rules: [case]\n", route);
+            fixture.add_rules("    route-rules: [case]\n", route);
         }
     }
 
@@ -346,7 +346,7 @@ impl<'a> Case<'a> {
         let marker = "CREATE DATABASE marker; CREATE TABLE marker.m (n BIGINT PRIMARY KEY)";
         self.servers.source.run(marker).await?;
         self.configure();
-        let mut sources = self.servers.fixture.bound(self.servers.epoch, MetaStage::MetaNone);
+        let mut sources = self.servers.fixture.bound_sources(self.servers.epoch, MetaStage::MetaNone);
         sources[0].config.push_str(&self.source_lines);
         let request = CheckRequest {
             source_id: sources[0].source_id.clone(),
@@ -354,7 +354,7 @@ impl<'a> Case<'a> {
             task_config: self.servers.fixture.task_config(),
             ..CheckRequest::default()
         };
-        for item in check(&self.servers.fixture.address, request).await?.items {
+        for item in request_pre_check(&self.servers.fixture.address, request).await?.items {
             if item.state == "failure" {
                 let message = format!("{}: {}", item.name, item.message);
                 self.outcome =
@@ -385,7 +385,7 @@ impl<'a> Case<'a> {
             return self.compare().await;
         };
         let target = self.target_snapshot().await?;
-        self.outcome = Some(stopped(error, Oracle::load_damage(self.source(), &target)));
+        self.outcome = Some(stop_outcome(error, Oracle::load_damage(self.source(), &target)));
         Ok(())
     }
 
@@ -418,7 +418,7 @@ impl<'a> Case<'a> {
         let error = caught_up.with_context(|| format!("last report: {:?}", self.servers.report()))?;
         let target = self.target_snapshot().await?;
         if let Some(error) = error {
-            self.outcome = Some(stopped(error, self.servers.oracle.damage(&self.states, &target)));
+            self.outcome = Some(stop_outcome(error, self.servers.oracle.damage(&self.states, &target)));
         } else {
             let differences = self.servers.oracle.differences(self.source(), &target);
             self.outcome = (!differences.is_empty()).then_some(Outcome::Different(differences));
@@ -441,7 +441,7 @@ fn add_line(lines: &mut String, indent: &str, line: &str) {
 }
 
 /// Returns the outcome of a stopped task, which is `Different` if the target was damaged before the stop.
-fn stopped(error: ProcessError, mut damage: Vec<String>) -> Outcome {
+fn stop_outcome(error: ProcessError, mut damage: Vec<String>) -> Outcome {
     if damage.is_empty() {
         return Outcome::Stopped(error);
     }

@@ -149,7 +149,7 @@ impl Observer {
             };
             snapshot
                 .databases
-                .insert(source_name.to_owned(), collation(record.get("default_collation_name")));
+                .insert(source_name.to_owned(), normalise_collation(record.get("default_collation_name")));
             for listed in self.records(&format!("SHOW FULL TABLES FROM {database}")).await? {
                 if listed.get("table_type") != "VIEW" {
                     let name = listed.get(&format!("tables_in_{database}"));
@@ -186,8 +186,10 @@ impl Observer {
         let rows: Vec<Row> = within(QUERY_TIMEOUT, &sql, self.conn.query(&sql)).await?;
         let field = |(column, value): (&Column, Value)| {
             let text = match (value, column.class.as_str()) {
-                (Value::Bytes(bytes), "float") => number(&String::from_utf8_lossy(&bytes)),
-                (Value::Bytes(bytes), "json") if self.binary_json => json(&String::from_utf8_lossy(&bytes)),
+                (Value::Bytes(bytes), "float") => normalise_number(&String::from_utf8_lossy(&bytes)),
+                (Value::Bytes(bytes), "json") if self.binary_json => {
+                    normalise_json(&String::from_utf8_lossy(&bytes))
+                }
                 (Value::Bytes(bytes), _) => format!("'{}'", bytes.escape_ascii()),
                 _ => "NULL".to_owned(),
             };
@@ -221,7 +223,7 @@ impl Observer {
         );
         for record in self.records(&sql).await? {
             definition.set("", Property::Kind, record.get("table_type"));
-            definition.set("", Property::Collation, &collation(record.get("table_collation")));
+            definition.set("", Property::Collation, &normalise_collation(record.get("table_collation")));
             definition.set("", Property::Comment, record.get("table_comment"));
         }
         let sql = format!("SELECT * FROM information_schema.COLUMNS {filter} ORDER BY ORDINAL_POSITION");
@@ -291,12 +293,16 @@ impl Definition {
             let (name, extra) = (record.get("column_name"), record.get("extra").to_lowercase());
             let generated = extra.contains("virtual generated") || extra.contains("stored generated");
             let read_as_utf8 = record.get("character_set_name") == "gb18030";
-            let column =
-                Column { name: name.to_owned(), class: class(record).to_owned(), generated, read_as_utf8 };
+            let column = Column {
+                name: name.to_owned(),
+                class: value_class(record).to_owned(),
+                generated,
+                read_as_utf8,
+            };
             self.set("", Property::ColumnOrder, &format!("{name}, "));
             self.set(name, Property::Type, &column_type(record));
             self.set(name, Property::Nullable, record.get("is_nullable"));
-            self.set(name, Property::Collation, &collation(record.get("collation_name")));
+            self.set(name, Property::Collation, &normalise_collation(record.get("collation_name")));
             self.set(name, Property::Comment, record.get("column_comment"));
             for attribute in ["auto_increment", "on update", "virtual generated", "stored generated"] {
                 if extra.contains(attribute) {
@@ -412,12 +418,12 @@ pub fn quote(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-fn collation(name: &str) -> String {
+fn normalise_collation(name: &str) -> String {
     name.replace("utf8_", "utf8mb3_")
 }
 
 /// Returns the class of grammar values that fit a column of `information_schema.COLUMNS`.
-fn class(column: &Record) -> &str {
+fn value_class(column: &Record) -> &str {
     match column.get("data_type") {
         name if INTEGER_TYPES.contains(&name) => {
             if column.get("column_name").ends_with("id") {
@@ -449,7 +455,7 @@ fn column_type(column: &Record) -> String {
 }
 
 /// Prints a floating-point number in one form. Integers stay as they are, since they may exceed a double.
-fn number(text: &str) -> String {
+fn normalise_number(text: &str) -> String {
     match text.parse::<f64>() {
         Ok(value) if text.contains(['.', 'e']) => value.to_string(),
         _ => text.to_owned(),
@@ -457,7 +463,7 @@ fn number(text: &str) -> String {
 }
 
 /// Applies [`normalise_number`] to the numbers of a JSON text as MySQL prints it.
-fn json(text: &str) -> String {
+fn normalise_json(text: &str) -> String {
     let (mut result, mut token) = (String::new(), String::new());
     let (mut in_string, mut escaped) = (false, false);
     for c in text.chars() {
@@ -465,10 +471,10 @@ fn json(text: &str) -> String {
             token.push(c);
             continue;
         }
-        result.push_str(&number(&std::mem::take(&mut token)));
+        result.push_str(&normalise_number(&std::mem::take(&mut token)));
         result.push(c);
         in_string ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;
     }
-    (result + &number(&token)).replace('\t', "\\t")
+    (result + &normalise_number(&token)).replace('\t', "\\t")
 }

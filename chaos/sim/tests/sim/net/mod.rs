@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub use listener::Listener;
 pub use stream::Stream;
 
-use crate::machine::Dice;
+use crate::machine::SimRng;
 
 /// The maximum number of bytes in flight in one direction of a connection.
 const WINDOW: usize = 256 << 10;
@@ -33,7 +33,7 @@ enum Segment {
 }
 
 #[derive(Default)]
-struct End {
+struct Socket {
     host: String,
     /// Whether a process has the socket open.
     open: bool,
@@ -43,8 +43,8 @@ struct End {
     reader: Option<Waker>,
     writer: Option<Waker>,
     /// The segments in flight to this socket, with their arrival times in milliseconds.
-    coming: VecDeque<(u64, Segment)>,
-    coming_bytes: usize,
+    in_flight: VecDeque<(u64, Segment)>,
+    in_flight_bytes: usize,
 }
 
 #[derive(Default)]
@@ -54,24 +54,24 @@ struct Port {
 }
 
 struct Net {
-    dice: Dice,
+    dice: SimRng,
     now: u64,
     current: String,
     /// Whether the current host is losing power, so that dropping its sockets sends nothing.
     silent: bool,
     next: u64,
-    conns: BTreeMap<u64, [End; 2]>,
+    conns: BTreeMap<u64, [Socket; 2]>,
     ports: BTreeMap<String, Port>,
     /// The cut links (from, to), and the number of faults that cut each.
     cut: BTreeMap<(String, String), u32>,
-    slow: u64,
+    max_delay_ms: u64,
     /// The additional delay of every segment to and from the target.
-    target_away: u64,
+    target_delay_ms: u64,
 }
 
 static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
     Mutex::new(Net {
-        dice: Dice::new(0),
+        dice: SimRng::new(0),
         now: 0,
         current: String::new(),
         silent: false,
@@ -79,8 +79,8 @@ static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
         conns: BTreeMap::new(),
         ports: BTreeMap::new(),
         cut: BTreeMap::new(),
-        slow: 3,
-        target_away: 0,
+        max_delay_ms: 3,
+        target_delay_ms: 0,
     })
 });
 
@@ -90,7 +90,7 @@ fn net() -> MutexGuard<'static, Net> {
 
 impl Net {
     fn latency(&mut self) -> u64 {
-        let slow = self.slow;
+        let slow = self.max_delay_ms;
         self.dice.between(0, slow + 1)
     }
 
@@ -102,25 +102,25 @@ impl Net {
         let latency = self.latency();
         let now = self.now;
         let Some(ends) = self.conns.get_mut(&conn) else { return };
-        let target_delay = if ends.iter().any(|end| end.host == "target") { self.target_away } else { 0 };
+        let target_delay = if ends.iter().any(|end| end.host == "target") { self.target_delay_ms } else { 0 };
         let to = &mut ends[1 - from];
-        let due = (now + target_delay + latency).max(to.coming.back().map_or(0, |(due, _)| *due));
+        let due = (now + target_delay + latency).max(to.in_flight.back().map_or(0, |(due, _)| *due));
         if let Segment::Data(data) = &segment {
-            to.coming_bytes += data.len();
+            to.in_flight_bytes += data.len();
         }
-        to.coming.push_back((due, segment));
+        to.in_flight.push_back((due, segment));
     }
 }
 
 pub fn seed(seed: u64) {
     let mut net = net();
-    net.dice = Dice::new(seed ^ 0x6e65_7477_6f72_6b00);
+    net.dice = SimRng::new(seed ^ 0x6e65_7477_6f72_6b00);
     // A round trip of 30 ms.
-    net.target_away = if seed.is_multiple_of(3) { 15 } else { 0 };
+    net.target_delay_ms = if seed.is_multiple_of(3) { 15 } else { 0 };
 }
 
 /// Sets the host whose process runs next. With `silent`, its sockets close without notifying their peers.
-pub fn enter(host: &str, silent: bool) {
+pub fn set_current_host(host: &str, silent: bool) {
     let mut net = net();
     if net.current != host {
         host.clone_into(&mut net.current);
@@ -134,7 +134,7 @@ pub fn cut(from: &str, to: &str) {
 }
 
 /// Reverts one cut of the link from one host to another.
-pub fn mend(from: &str, to: &str) {
+pub fn restore_link(from: &str, to: &str) {
     let mut net = net();
     let link = (from.to_owned(), to.to_owned());
     if let Some(count) = net.cut.get_mut(&link) {
@@ -149,12 +149,12 @@ pub fn mend(from: &str, to: &str) {
 pub fn heal() {
     let mut net = net();
     net.cut.clear();
-    net.slow = 3;
+    net.max_delay_ms = 3;
 }
 
 /// Sets the maximum random delay of a segment.
-pub fn slow(milliseconds: u64) {
-    net().slow = milliseconds;
+pub fn set_max_delay(milliseconds: u64) {
+    net().max_delay_ms = milliseconds;
 }
 
 /// Advances the network's clock to `now`, in milliseconds, and delivers the segments that are due.
@@ -167,7 +167,7 @@ pub fn deliver(now: u64) {
         let (cut, dice) = (&net.cut, &mut net.dice);
         for ends in net.conns.values_mut() {
             for to in 0..2 {
-                while let Some((due, _)) = ends[to].coming.front() {
+                while let Some((due, _)) = ends[to].in_flight.front() {
                     if *due > now {
                         break;
                     }
@@ -175,13 +175,13 @@ pub fn deliver(now: u64) {
                     if !cut.is_empty() && cut.contains_key(&link) {
                         // Schedule a TCP retransmission.
                         let retry_at = now + dice.between(20, 250);
-                        ends[to].coming.iter_mut().for_each(|(due, _)| *due = (*due).max(retry_at));
+                        ends[to].in_flight.iter_mut().for_each(|(due, _)| *due = (*due).max(retry_at));
                         break;
                     }
-                    let Some((_, segment)) = ends[to].coming.pop_front() else { break };
+                    let Some((_, segment)) = ends[to].in_flight.pop_front() else { break };
                     match segment {
                         Segment::Data(data) => {
-                            ends[to].coming_bytes -= data.len();
+                            ends[to].in_flight_bytes -= data.len();
                             if ends[to].open {
                                 ends[to].received.extend(data);
                             } else {
@@ -201,8 +201,9 @@ pub fn deliver(now: u64) {
                 }
             }
         }
-        net.conns
-            .retain(|_, ends| ends[0].open || ends[1].open || ends.iter().any(|end| !end.coming.is_empty()));
+        net.conns.retain(|_, ends| {
+            ends[0].open || ends[1].open || ends.iter().any(|end| !end.in_flight.is_empty())
+        });
     }
     wakers.into_iter().for_each(Waker::wake);
 }
@@ -227,7 +228,7 @@ pub async fn connect(address: String) -> io::Result<Stream> {
         }
         let conn = net.next;
         net.next += 1;
-        let end = |host: &str| End { host: host.to_owned(), open: true, ..End::default() };
+        let end = |host: &str| Socket { host: host.to_owned(), open: true, ..Socket::default() };
         net.conns.insert(conn, [end(&from), end(&to)]);
         let Some(port) = net.ports.get_mut(&address) else { continue };
         port.waiting.push_back(conn);

@@ -71,7 +71,7 @@ impl AsyncWrite for Stream {
         self.poll(|net, side| {
             let Some(ends) = net.conns.get_mut(&conn) else { return Poll::Ready(Ok(0)) };
             let other = &ends[1 - side];
-            let room = WINDOW.saturating_sub(other.coming_bytes + other.received.len());
+            let room = WINDOW.saturating_sub(other.in_flight_bytes + other.received.len());
             if room == 0 {
                 ends[side].writer = Some(cx.waker().clone());
                 return Poll::Pending;

@@ -12,12 +12,12 @@ pub use wire::connect;
 
 /// An error that the simulated server returns.
 #[derive(Debug, Clone)]
-pub struct Failed {
+pub struct SqlError {
     pub code: u16,
     pub message: String,
 }
 
-impl Failed {
+impl SqlError {
     pub fn syntax(detail: &str) -> Self {
         Self { code: 1064, message: format!("syntax error on the simulated target: {detail}") }
     }

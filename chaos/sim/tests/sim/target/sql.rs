@@ -1,7 +1,7 @@
 //! A tokenizer and parser for the subset of SQL that the target protocol uses.
 use std::collections::BTreeMap;
 
-use super::Failed;
+use super::SqlError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Token {
@@ -9,7 +9,7 @@ pub enum Token {
     Word(String),
     Text(Vec<u8>),
     Number(i128),
-    Sign(u8),
+    Symbol(u8),
 }
 
 /// A value of a column.
@@ -23,7 +23,7 @@ pub enum Value {
 pub type Row = BTreeMap<String, Value>;
 
 /// Splits a multi-statement request into statements, and each statement into tokens.
-pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
+pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, SqlError> {
     let mut all = vec![Vec::new()];
     let mut at = 0;
     while at < text.len() {
@@ -38,13 +38,13 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
             b'\'' => {
                 let mut out = Vec::new();
                 loop {
-                    let byte = *text.get(at).ok_or_else(|| Failed::syntax("unterminated string"))?;
+                    let byte = *text.get(at).ok_or_else(|| SqlError::syntax("unterminated string"))?;
                     at += 1;
                     match byte {
                         b'\'' => break,
                         b'\\' => {
                             let escaped =
-                                *text.get(at).ok_or_else(|| Failed::syntax("unterminated escape"))?;
+                                *text.get(at).ok_or_else(|| SqlError::syntax("unterminated escape"))?;
                             at += 1;
                             out.push(match escaped {
                                 b'0' => 0,
@@ -63,7 +63,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
                 let end = text[at..]
                     .iter()
                     .position(|b| *b == b'`')
-                    .ok_or_else(|| Failed::syntax("unterminated name"))?;
+                    .ok_or_else(|| SqlError::syntax("unterminated name"))?;
                 let name = String::from_utf8_lossy(&text[at..at + end]).into_owned();
                 at += end + 1;
                 Token::Word(name)
@@ -74,7 +74,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
                     at += 1;
                 }
                 let digits = String::from_utf8_lossy(&text[begin..at]).into_owned();
-                Token::Number(digits.parse().map_err(|_| Failed::syntax("invalid number"))?)
+                Token::Number(digits.parse().map_err(|_| SqlError::syntax("invalid number"))?)
             }
             b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'@' => {
                 let begin = at - 1;
@@ -88,7 +88,7 @@ pub fn statements(text: &[u8]) -> Result<Vec<Vec<Token>>, Failed> {
                 }
                 Token::Word(word)
             }
-            other => Token::Sign(other),
+            other => Token::Symbol(other),
         };
         if let Some(last) = all.last_mut() {
             last.push(token);
@@ -122,44 +122,44 @@ impl<'a> Reader<'a> {
         all
     }
 
-    pub fn expect(&mut self, words: &str) -> Result<(), Failed> {
+    pub fn expect(&mut self, words: &str) -> Result<(), SqlError> {
         if self.take(words) {
             Ok(())
         } else {
-            Err(Failed::syntax(&format!("expected {words} before {:?}", self.tokens)))
+            Err(SqlError::syntax(&format!("expected {words} before {:?}", self.tokens)))
         }
     }
 
-    pub fn sign(&mut self, sign: u8) -> bool {
-        let found = self.tokens.first() == Some(&Token::Sign(sign));
+    pub fn take_symbol(&mut self, sign: u8) -> bool {
+        let found = self.tokens.first() == Some(&Token::Symbol(sign));
         if found {
             self.tokens = &self.tokens[1..];
         }
         found
     }
 
-    pub fn need(&mut self, sign: u8) -> Result<(), Failed> {
-        if self.sign(sign) {
+    pub fn expect_symbol(&mut self, sign: u8) -> Result<(), SqlError> {
+        if self.take_symbol(sign) {
             Ok(())
         } else {
-            Err(Failed::syntax(&format!("expected {} before {:?}", sign as char, self.tokens)))
+            Err(SqlError::syntax(&format!("expected {} before {:?}", sign as char, self.tokens)))
         }
     }
 
-    pub fn name(&mut self) -> Result<String, Failed> {
+    pub fn name(&mut self) -> Result<String, SqlError> {
         match self.tokens.split_first() {
             Some((Token::Word(name), rest)) => {
                 self.tokens = rest;
                 Ok(name.clone())
             }
-            _ => Err(Failed::syntax(&format!("expected name before {:?}", self.tokens))),
+            _ => Err(SqlError::syntax(&format!("expected name before {:?}", self.tokens))),
         }
     }
 
     /// Parses a table name of the form `schema.table`.
-    pub fn table(&mut self) -> Result<String, Failed> {
+    pub fn table(&mut self) -> Result<String, SqlError> {
         let schema = self.name()?;
-        self.need(b'.')?;
+        self.expect_symbol(b'.')?;
         Ok(format!("{schema}.{}", self.name()?))
     }
 
@@ -167,37 +167,37 @@ impl<'a> Reader<'a> {
         self.tokens.is_empty()
     }
 
-    pub fn literal(&mut self) -> Result<Value, Failed> {
-        let minus = self.sign(b'-');
+    pub fn literal(&mut self) -> Result<Value, SqlError> {
+        let minus = self.take_symbol(b'-');
         let value = match self.tokens.first() {
             Some(Token::Number(n)) => Value::Number(if minus { -n } else { *n }),
             Some(Token::Text(text)) => Value::Text(text.clone()),
-            _ => return Err(Failed::syntax(&format!("expected literal before {:?}", self.tokens))),
+            _ => return Err(SqlError::syntax(&format!("expected literal before {:?}", self.tokens))),
         };
         self.tokens = &self.tokens[1..];
         Ok(value)
     }
 
     /// Parses a comma-separated list of names.
-    pub fn names(&mut self) -> Result<Vec<String>, Failed> {
+    pub fn names(&mut self) -> Result<Vec<String>, SqlError> {
         let mut names = vec![self.name()?];
-        while self.sign(b',') {
+        while self.take_symbol(b',') {
             names.push(self.name()?);
         }
         Ok(names)
     }
 
     /// Parses an optional clause of the form `WHERE a = 1 AND b >= 2`.
-    pub fn condition(&mut self) -> Result<Condition, Failed> {
+    pub fn condition(&mut self) -> Result<Condition, SqlError> {
         let mut terms = Vec::new();
         if self.take("WHERE") {
             loop {
                 let column = self.name()?;
-                let compare = match (self.sign(b'<'), self.sign(b'>'), self.sign(b'=')) {
+                let compare = match (self.take_symbol(b'<'), self.take_symbol(b'>'), self.take_symbol(b'=')) {
                     (false, false, true) => Compare::Equal,
                     (false, true, true) => Compare::AtLeast,
                     (true, true, false) => Compare::Unequal,
-                    _ => return Err(Failed::syntax("unsupported comparison operator")),
+                    _ => return Err(SqlError::syntax("unsupported comparison operator")),
                 };
                 terms.push((column, compare, self.literal()?));
                 if !self.take("AND") {
@@ -209,22 +209,22 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a literal, `` `c` + 1 `` or `` IF(`c` = 1, 'a', 'b') ``.
-    pub fn expression(&mut self) -> Result<Expression, Failed> {
+    pub fn expression(&mut self) -> Result<Expression, SqlError> {
         if self.take("IF") {
-            self.need(b'(')?;
+            self.expect_symbol(b'(')?;
             let column = self.name()?;
-            self.need(b'=')?;
+            self.expect_symbol(b'=')?;
             let value = self.literal()?;
-            self.need(b',')?;
+            self.expect_symbol(b',')?;
             let yes = self.literal()?;
-            self.need(b',')?;
+            self.expect_symbol(b',')?;
             let no = self.literal()?;
-            self.need(b')')?;
+            self.expect_symbol(b')')?;
             return Ok(Expression::If(column, value, yes, no));
         }
         if matches!(self.tokens.first(), Some(Token::Word(_))) {
             let column = self.name()?;
-            self.need(b'+')?;
+            self.expect_symbol(b'+')?;
             return Ok(Expression::Plus(column, self.literal()?));
         }
         Ok(Expression::Literal(self.literal()?))
@@ -253,7 +253,7 @@ impl Condition {
     }
 
     /// Returns the literal that the condition compares `column` with.
-    pub fn of(&self, column: &str) -> Option<&Value> {
+    pub fn literal_for(&self, column: &str) -> Option<&Value> {
         self.0.iter().find(|(name, _, _)| name == column).map(|(_, _, value)| value)
     }
 }

@@ -28,7 +28,7 @@ struct Table {
 
 /// Another session's transaction has locked a required row.
 #[derive(Debug)]
-pub struct Busy;
+pub struct RowLocked;
 
 /// All tables of the server.
 #[derive(Debug, Clone, Default)]
@@ -52,7 +52,7 @@ impl Tables {
     }
 
     /// Locks the matching rows, like `SELECT ... FOR UPDATE`, and returns their number.
-    pub fn lock(&mut self, session: u64, table: &str, condition: &Condition) -> Result<u64, Busy> {
+    pub fn lock(&mut self, session: u64, table: &str, condition: &Condition) -> Result<u64, RowLocked> {
         self.change(session, table, condition, |row| Some(row.clone()))
     }
 
@@ -62,7 +62,7 @@ impl Tables {
         table: &str,
         condition: &Condition,
         sets: &[(String, Expression)],
-    ) -> Result<u64, Busy> {
+    ) -> Result<u64, RowLocked> {
         self.change(session, table, condition, |row| {
             let mut new = row.clone();
             for (column, expression) in sets {
@@ -72,7 +72,7 @@ impl Tables {
         })
     }
 
-    pub fn delete(&mut self, session: u64, table: &str, condition: &Condition) -> Result<u64, Busy> {
+    pub fn delete(&mut self, session: u64, table: &str, condition: &Condition) -> Result<u64, RowLocked> {
         self.change(session, table, condition, |_| None)
     }
 
@@ -82,7 +82,7 @@ impl Tables {
         table: &str,
         condition: &Condition,
         change: impl Fn(&Row) -> Option<Row>,
-    ) -> Result<u64, Busy> {
+    ) -> Result<u64, RowLocked> {
         let Some(table) = self.tables.get_mut(table) else { return Ok(0) };
         // Wait for a row that another session is changing, because its final value is not known yet.
         let touches = |slot: &Slot| {
@@ -90,7 +90,7 @@ impl Tables {
             [slot.committed.as_ref(), pending].into_iter().flatten().any(|row| condition.holds(row))
         };
         if table.slots.iter().any(|s| s.owner.is_some_and(|o| o != session) && touches(s)) {
-            return Err(Busy);
+            return Err(RowLocked);
         }
         let mut matched = 0;
         for slot in &mut table.slots {
@@ -105,7 +105,7 @@ impl Tables {
 
     /// Inserts a row, and returns true if its key already exists. The existing row is kept unless `replace`
     /// is set.
-    pub fn insert(&mut self, session: u64, table: &str, row: Row, replace: bool) -> Result<bool, Busy> {
+    pub fn insert(&mut self, session: u64, table: &str, row: Row, replace: bool) -> Result<bool, RowLocked> {
         let Some(table) = self.tables.get_mut(table) else { return Ok(false) };
         let key = table.key.clone();
         let same =
@@ -115,7 +115,7 @@ impl Tables {
             if slot.owner.is_some_and(|o| o != session)
                 && [slot.committed.as_ref(), pending].into_iter().flatten().any(&same)
             {
-                return Err(Busy);
+                return Err(RowLocked);
             }
             if slot.seen_by(session).is_some_and(&same) {
                 if replace {
@@ -130,7 +130,7 @@ impl Tables {
     }
 
     /// Commits or rolls back the session's transaction, and releases its row locks.
-    pub fn end(&mut self, session: u64, commit: bool) {
+    pub fn end_transaction(&mut self, session: u64, commit: bool) {
         for table in self.tables.values_mut() {
             for slot in table.slots.iter_mut().filter(|slot| slot.owner == Some(session)) {
                 let pending = slot.pending.take();
@@ -154,7 +154,7 @@ impl Tables {
     }
 
     /// Rolls back all open transactions.
-    pub fn end_all(&mut self) {
+    pub fn rollback_all(&mut self) {
         for table in self.tables.values_mut() {
             for slot in &mut table.slots {
                 slot.pending = None;

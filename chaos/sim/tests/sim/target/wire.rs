@@ -12,7 +12,7 @@ use crate::net::{self, Stream};
 
 /// A reply on the wire.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Answer {
+pub struct WireReply {
     pub answers: Vec<(u64, u64)>,
     pub rows: Vec<Vec<Vec<Value>>>,
     pub error: Option<(u16, String)>,
@@ -37,7 +37,7 @@ impl Session for Client {
     fn query<'a>(&'a mut self, sql: &'a [u8]) -> BoxFuture<'a, io::Result<Reply>> {
         async move {
             send(&mut self.0, sql).await?;
-            let reply: Answer =
+            let reply: WireReply =
                 serde_json::from_slice(&receive(&mut self.0).await?).map_err(io::Error::other)?;
             let row = |row: Vec<Value>| row.into_iter().map(value).collect();
             let rows = reply.rows.into_iter().map(|rows| rows.into_iter().map(row).collect()).collect();

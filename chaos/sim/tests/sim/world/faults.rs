@@ -9,7 +9,7 @@ impl World {
             return;
         }
         if let Some(master) = self.masters.iter().position(|m| *m == self.hosts[at].name) {
-            self.windows[master].close();
+            self.master_handles[master].close();
             self.hosts[at].kill(power_lost);
             self.logs[master].crash(power_lost);
         } else {
@@ -23,26 +23,26 @@ impl World {
 
     /// Returns whether this run consists mostly of brief power failures of masters, which is true for every
     /// third seed.
-    pub(super) fn storm(&self) -> bool {
+    pub(super) fn is_power_failure_storm(&self) -> bool {
         self.seed % 3 == 1
     }
 
     /// Returns the host of the next fault: the leader one time in three, and otherwise a random member.
-    fn victim(&mut self) -> usize {
-        let leader = self.windows.iter().position(|w| w.node().is_some_and(|n| n.leader().is_some()));
+    fn choose_victim(&mut self) -> usize {
+        let leader = self.master_handles.iter().position(|w| w.node().is_some_and(|n| n.leader().is_some()));
         match (self.dice.once_in(3), leader) {
             (true, Some(leader)) => leader,
             _ => self.dice.below((self.masters.len() + WORKERS) as u64) as usize,
         }
     }
 
-    pub(super) fn break_something(&mut self) {
-        if self.storm() && !self.dice.once_in(4) {
+    pub(super) fn inject_random_fault(&mut self) {
+        if self.is_power_failure_storm() && !self.dice.once_in(4) {
             let (at, downtime_ms) =
                 (self.dice.below(self.masters.len() as u64) as usize, self.dice.between(4, 150));
             return self.kill(at, true, downtime_ms);
         }
-        let at = self.victim();
+        let at = self.choose_victim();
         let (power_lost, downtime_ms) = (self.dice.once_in(2), self.dice.between(50, 2500));
         let heal_at = self.now + self.dice.between(100, 4500);
         match self.dice.below(16) {
@@ -51,22 +51,22 @@ impl World {
                 self.hosts[at].frozen = true;
                 self.undo.push((heal_at, Undo::Thaw(at)));
             }
-            6..9 => self.cut_off(at, heal_at),
+            6..9 => self.partition_host(at, heal_at),
             9 => {
                 let max_delay = self.dice.between(20, 300);
-                net::slow(max_delay);
-                self.undo.push((heal_at, Undo::Speed));
+                net::set_max_delay(max_delay);
+                self.undo.push((heal_at, Undo::ResetDelay));
             }
             10 => {
                 // Kill the target or the source.
                 let other = self.masters.len() + WORKERS + self.dice.below(2) as usize;
                 self.kill(other, power_lost, downtime_ms);
             }
-            11 => database().twice = self.dice.below(2) * 10,
+            11 => database().duplicate_one_in = self.dice.below(2) * 10,
             12 => {
                 let hours = if self.switch == Switch::ClocksWrong { 100 } else { 1 };
                 let seconds = self.dice.below(2 * 3600 * hours) as i64 - 3600 * hours as i64;
-                self.hosts[at].jump(seconds);
+                self.hosts[at].jump_clock(seconds);
             }
             13 => {
                 let (low, high) = if self.switch == Switch::ClocksWrong { (50, 200) } else { (95, 105) };
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Partitions host `at` from some or all hosts, in one or both directions, until the time `until`.
-    fn cut_off(&mut self, at: usize, until: u64) {
+    fn partition_host(&mut self, at: usize, until: u64) {
         let name = self.hosts[at].name.clone();
         let (into, out) = match self.dice.below(3) {
             0 => (true, false),
@@ -104,6 +104,6 @@ impl World {
             }
         }
         links.iter().for_each(|(from, to)| net::cut(from, to));
-        self.undo.push((until, Undo::Mend(links)));
+        self.undo.push((until, Undo::RestoreLinks(links)));
     }
 }

@@ -8,18 +8,18 @@ use parking_lot::Mutex;
 
 use crate::{
     hosts::{Host, STEP},
-    machine::{self, Dice},
+    machine::{self, SimRng},
     net,
     oracle::Oracle,
-    processes::{self, Master, SOURCES, Told, Window},
+    processes::{self, Master, MasterHandle, OperatorState, SOURCES},
     source,
     switch::Switch,
     target::{self, database},
 };
 
-const CHAOS: Duration = Duration::from_secs(14);
+const FAULT_PHASE_DURATION: Duration = Duration::from_secs(14);
 /// Everything must be applied within this time after the last fault.
-const CONVERGENCE: Duration = Duration::from_secs(90);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The time without contact after which the leader considers a worker dead.
 const LEASE: Duration = Duration::from_millis(1200);
 const TARGET: &str = "target:3306";
@@ -29,20 +29,20 @@ const WORKERS: usize = 3;
 enum Undo {
     Start(usize),
     Thaw(usize),
-    Mend(Vec<(String, String)>),
-    Speed,
+    RestoreLinks(Vec<(String, String)>),
+    ResetDelay,
 }
 
 pub struct World {
     seed: u64,
     switch: Switch,
-    dice: Dice,
+    dice: SimRng,
     now: u64,
     hosts: Vec<Host>,
     masters: Vec<String>,
     logs: Vec<MemoryLog>,
-    windows: Vec<Window>,
-    told: Arc<Mutex<Told>>,
+    master_handles: Vec<MasterHandle>,
+    operator_state: Arc<Mutex<OperatorState>>,
     lease: Duration,
     undo: Vec<(u64, Undo)>,
     oracle: Oracle,
@@ -53,7 +53,7 @@ pub struct World {
 /// arguments.
 pub fn run(seed: u64, switch: Switch) -> Result<String, String> {
     let mut world = World::new(seed, switch);
-    let outcome = world.live();
+    let outcome = world.run_phases();
     let summary = world.oracle.summary();
     outcome.map(|()| summary.clone()).map_err(|violation| format!("{violation} ({summary})"))
 }
@@ -67,11 +67,11 @@ impl World {
         machine::seed(seed);
         net::seed(seed);
         database().seed(seed);
-        let dice = Dice::new(seed);
+        let dice = SimRng::new(seed);
         dm_net::simulation::install(|address| {
             Box::pin(async { Ok(Box::new(net::connect(address).await?) as Box<_>) })
         });
-        dm_worker::simulation::install(dm_worker::simulation::Upstream {
+        dm_worker::simulation::install(dm_worker::simulation::SimulatedSource {
             identity: source::identity,
             unit: source::unit,
         });
@@ -95,12 +95,12 @@ impl World {
         let hosts: Vec<Host> = names.map(|name| Host::new(&name)).collect();
         let logs: Vec<MemoryLog> = masters.iter().map(|_| MemoryLog::default()).collect();
         for log in &logs {
-            log.set_slowest(Duration::from_millis(15));
+            log.set_max_flush_time(Duration::from_millis(15));
             if switch == Switch::VoteNotFlushed {
-                log.break_vote();
+                log.disable_vote_flush();
             }
         }
-        let windows = masters.iter().map(|_| Window::default()).collect();
+        let master_handles = masters.iter().map(|_| MasterHandle::default()).collect();
         source::create_tables();
         Self {
             seed,
@@ -110,8 +110,8 @@ impl World {
             hosts,
             masters,
             logs,
-            windows,
-            told: Arc::default(),
+            master_handles,
+            operator_state: Arc::default(),
             lease: if switch == Switch::LeaseIgnored { Duration::from_millis(60) } else { LEASE },
             undo: Vec::new(),
             oracle: Oracle::default(),
@@ -120,39 +120,43 @@ impl World {
     }
 
     /// Starts the cluster, injects faults, heals them all, and waits until the target has every transaction.
-    fn live(&mut self) -> Result<(), String> {
+    fn run_phases(&mut self) -> Result<(), String> {
         for host in 0..self.hosts.len() {
             self.start(host);
         }
         let begun = self.now + 30_000;
         while self.now < begun && target::database().commits < 20 {
             self.step()?;
-            self.write();
+            self.maybe_commit_on_source();
         }
         if target::database().commits < 20 {
             return Err("nothing is applied within 30 s of the start".to_owned());
         }
-        let until = self.now + u64::try_from(CHAOS.as_millis()).unwrap_or(0);
+        let until = self.now + u64::try_from(FAULT_PHASE_DURATION.as_millis()).unwrap_or(0);
         let mut next = self.now;
         while self.now < until {
             if self.now >= next {
                 next = self.now
-                    + if self.storm() { self.dice.between(20, 250) } else { self.dice.between(100, 700) };
-                self.break_something();
+                    + if self.is_power_failure_storm() {
+                        self.dice.between(20, 250)
+                    } else {
+                        self.dice.between(100, 700)
+                    };
+                self.inject_random_fault();
             }
-            self.write();
+            self.maybe_commit_on_source();
             self.step()?;
         }
         self.heal_all();
-        let until = self.now + u64::try_from(CONVERGENCE.as_millis()).unwrap_or(0);
+        let until = self.now + u64::try_from(CONVERGENCE_TIMEOUT.as_millis()).unwrap_or(0);
         // Transactions committed after the faults must be applied too.
         for _ in 0..500 {
             self.step()?;
-            self.write();
+            self.maybe_commit_on_source();
         }
-        let acknowledged = self.told.lock().acknowledged.clone();
+        let acknowledged = self.operator_state.lock().acknowledged.clone();
         loop {
-            match self.oracle.finish(&acknowledged, &self.windows) {
+            match self.oracle.check_final_state(&acknowledged, &self.master_handles) {
                 Err(violation) if self.now >= until => return Err(violation),
                 Err(_) => {}
                 Ok(()) => return Ok(()),
@@ -171,8 +175,8 @@ impl World {
             match undo {
                 Undo::Start(host) => self.start(host),
                 Undo::Thaw(host) => self.hosts[host].frozen = false,
-                Undo::Mend(ways) => ways.iter().for_each(|(from, to)| net::mend(from, to)),
-                Undo::Speed => net::slow(3),
+                Undo::RestoreLinks(ways) => ways.iter().for_each(|(from, to)| net::restore_link(from, to)),
+                Undo::ResetDelay => net::set_max_delay(3),
             }
         }
         for host in &mut self.hosts {
@@ -181,20 +185,20 @@ impl World {
         if self.now.is_multiple_of(100) && self.dice.once_in(3) {
             database().flush();
         }
-        self.oracle.look(self.now, &self.masters, &self.windows)?;
+        self.oracle.check_step(self.now, &self.masters, &self.master_handles)?;
         if self.now.is_multiple_of(50) {
-            self.oracle.look_at_disks(&self.logs, self.dir.path())?;
+            self.oracle.check_durable_state(&self.logs, self.dir.path())?;
         }
         Ok(())
     }
 
     /// Commits a transaction on a random source in one of twelve calls, on average.
-    fn write(&mut self) {
+    fn maybe_commit_on_source(&mut self) {
         if self.dice.once_in(12) {
             let source = SOURCES[self.dice.below(2) as usize];
             // Most transactions avoid hot rows, whose WHERE clause would reject a duplicate even if the
             // protocol let it through.
-            let key = self.dice.once_in(3).then(|| self.dice.below(source::HOT));
+            let key = self.dice.once_in(3).then(|| self.dice.below(source::HOT_KEYS));
             source::sources().commit(source, key);
         }
     }
@@ -212,8 +216,8 @@ impl World {
                 dir,
                 log: self.logs[master].clone(),
                 all: masters,
-                window: self.windows[master].clone(),
-                told: self.told.clone(),
+                handle: self.master_handles[master].clone(),
+                operator_state: self.operator_state.clone(),
                 lease: self.lease,
             };
             return self.hosts[at].start(main.run());
@@ -221,7 +225,7 @@ impl World {
         match name.as_str() {
             "target" => self.hosts[at].start(target::serve(TARGET)),
             "source" => self.hosts[at].start(source::serve()),
-            _ => self.hosts[at].start(processes::worker(name, dir, masters)),
+            _ => self.hosts[at].start(processes::run_worker(name, dir, masters)),
         }
     }
 
@@ -233,8 +237,8 @@ impl World {
             (0..self.masters.len()).for_each(|at| self.kill(at, false, 0));
         }
         self.undo.clear();
-        database().twice = 0;
-        self.told.lock().quiet = true;
+        database().duplicate_one_in = 0;
+        self.operator_state.lock().quiet = true;
         for at in 0..self.hosts.len() {
             self.hosts[at].frozen = false;
             self.hosts[at].rate = 100;

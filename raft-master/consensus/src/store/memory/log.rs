@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Maximum number of entries in one message to a follower.
-const READ_MOST: usize = 64;
+const MAX_ENTRIES_PER_READ: usize = 64;
 
 /// The log store of a build with the `simulation` feature.
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ impl Log {
             Self::Sled(store) => store.ends(),
             Self::Memory(log) => {
                 let disk = log.disk();
-                (disk.now.last(), disk.now.purged)
+                (disk.written.last(), disk.written.purged)
             }
         }
     }
@@ -100,14 +100,16 @@ impl RaftLogReader<TypeConfig> for Log {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         match self {
             Self::Sled(store) => store.limited_get_log_entries(start, end).await,
-            Self::Memory(log) => Ok(log.read(Bound::Included(start), Bound::Excluded(end), READ_MOST)),
+            Self::Memory(log) => {
+                Ok(log.read(Bound::Included(start), Bound::Excluded(end), MAX_ENTRIES_PER_READ))
+            }
         }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         match self {
             Self::Sled(store) => store.read_vote().await,
-            Self::Memory(log) => Ok(log.disk().now.vote),
+            Self::Memory(log) => Ok(log.disk().written.vote),
         }
     }
 }
@@ -130,7 +132,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             Self::Memory(log) => {
                 let broken = {
                     let mut disk = log.disk();
-                    disk.now.vote = Some(*vote);
+                    disk.written.vote = Some(*vote);
                     disk.vote_not_flushed
                 };
                 if broken { Ok(()) } else { log.sync().await }
@@ -142,7 +144,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         match self {
             Self::Sled(store) => store.save_committed(committed).await,
             Self::Memory(log) => {
-                log.disk().now.committed = committed;
+                log.disk().written.committed = committed;
                 Ok(())
             }
         }
@@ -153,7 +155,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             Self::Sled(store) => store.read_committed().await,
             Self::Memory(log) => {
                 let disk = log.disk();
-                Ok(disk.now.committed.filter(|committed| Some(*committed) <= disk.now.last()))
+                Ok(disk.written.committed.filter(|committed| Some(*committed) <= disk.written.last()))
             }
         }
     }
@@ -167,7 +169,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             Self::Sled(store) => store.append(entries, callback).await,
             Self::Memory(log) => {
                 let entries = entries.into_iter().map(|entry| (entry.log_id.index, entry));
-                log.disk().now.entries.extend(entries);
+                log.disk().written.entries.extend(entries);
                 log.submit(Job::Append(callback));
                 Ok(())
             }
@@ -179,7 +181,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             Self::Sled(store) => store.truncate_after(last_log_id).await,
             Self::Memory(log) => {
                 let start = last_log_id.map_or(0, |id| id.index + 1);
-                log.disk().now.entries.split_off(&start);
+                log.disk().written.entries.split_off(&start);
                 log.sync().await
             }
         }
@@ -190,8 +192,8 @@ impl RaftLogStorage<TypeConfig> for Log {
             Self::Sled(store) => store.purge(log_id).await,
             Self::Memory(log) => {
                 let mut disk = log.disk();
-                disk.now.purged = disk.now.purged.max(Some(log_id));
-                disk.now.entries = disk.now.entries.split_off(&(log_id.index + 1));
+                disk.written.purged = disk.written.purged.max(Some(log_id));
+                disk.written.entries = disk.written.entries.split_off(&(log_id.index + 1));
                 Ok(())
             }
         }

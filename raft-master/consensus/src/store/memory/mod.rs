@@ -22,14 +22,14 @@ use tokio::sync::{Notify, oneshot};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 #[derive(Debug, Clone, Default)]
-struct Image {
+struct LogContents {
     entries: BTreeMap<u64, Entry>,
     vote: Option<Vote>,
     purged: Option<LogId>,
     committed: Option<LogId>,
 }
 
-impl Image {
+impl LogContents {
     fn last(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, entry)| entry.log_id).max(self.purged)
     }
@@ -43,11 +43,11 @@ enum Job {
 #[derive(Default)]
 struct Disk {
     /// The contents that survive a power failure.
-    durable: Image,
+    durable: LogContents,
     /// The contents including unflushed writes.
-    now: Image,
+    written: LogContents,
     jobs: VecDeque<Job>,
-    slowest: Duration,
+    max_flush_time: Duration,
     vote_not_flushed: bool,
 }
 
@@ -70,12 +70,12 @@ impl MemoryLog {
     }
 
     /// Sets the maximum duration of a simulated flush.
-    pub fn set_slowest(&self, max_flush_time: Duration) {
-        self.disk().slowest = max_flush_time;
+    pub fn set_max_flush_time(&self, max_flush_time: Duration) {
+        self.disk().max_flush_time = max_flush_time;
     }
 
     /// Injects a bug as a negative control for the simulation: votes are granted but never become durable.
-    pub fn break_vote(&self) {
+    pub fn disable_vote_flush(&self) {
         self.disk().vote_not_flushed = true;
     }
 
@@ -84,7 +84,7 @@ impl MemoryLog {
         let mut disk = self.disk();
         disk.jobs.clear();
         if power_lost {
-            disk.now = disk.durable.clone();
+            disk.written = disk.durable.clone();
         }
     }
 
@@ -107,17 +107,17 @@ impl MemoryLog {
             let mut disk = self.disk();
             disk.jobs.clear();
             // What was written before a restart counts as durable from now on, as in the real store.
-            disk.durable = disk.now.clone();
+            disk.durable = disk.written.clone();
         }
-        tokio::spawn(self.clone().flush_for_ever());
+        tokio::spawn(self.clone().run_flusher());
     }
 
     /// Runs one flush at a time. Each flush covers the writes made before it began.
-    async fn flush_for_ever(self) {
+    async fn run_flusher(self) {
         loop {
             let (jobs, image, max_flush_time) = {
                 let mut disk = self.disk();
-                (std::mem::take(&mut disk.jobs), disk.now.clone(), disk.slowest)
+                (std::mem::take(&mut disk.jobs), disk.written.clone(), disk.max_flush_time)
             };
             if jobs.is_empty() {
                 self.work.notified().await;
@@ -162,6 +162,6 @@ impl MemoryLog {
         if empty {
             return Vec::new();
         }
-        self.disk().now.entries.range((from, to)).take(limit).map(|(_, entry)| entry.clone()).collect()
+        self.disk().written.entries.range((from, to)).take(limit).map(|(_, entry)| entry.clone()).collect()
     }
 }

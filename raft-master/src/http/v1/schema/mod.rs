@@ -16,7 +16,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Replaces a secret in responses. In a request, it stands for the stored secret.
-pub const HIDDEN: &str = "******";
+pub const MASKED_SECRET: &str = "******";
 
 /// An error response.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

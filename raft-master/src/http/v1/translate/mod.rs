@@ -1,19 +1,19 @@
 //! Converts between DM's JSON and configuration files. The functions are pure.
 
-mod changed_file;
 mod source;
 mod status;
 mod task_file;
 mod task_json;
+mod task_patch;
 #[cfg(test)]
 mod tests;
 mod unsupported;
 
-pub use changed_file::changed_file;
 pub use source::{source_file, source_json};
-pub use status::{source_status, subtasks};
+pub use status::{source_status, subtask_statuses};
 pub use task_file::task_file;
 pub use task_json::task_json;
+pub use task_patch::patch_task_file;
 pub use unsupported::unsupported_settings;
 
 use dm_proto::error::{Code, Error};
@@ -23,14 +23,14 @@ use serde_json::{Map, Value, json};
 use super::schema::Security;
 
 /// Serialises a value as YAML.
-pub fn yaml(value: &impl Serialize) -> Result<String, Error> {
+pub fn to_yaml(value: &impl Serialize) -> Result<String, Error> {
     // The cause is omitted because it could quote a secret.
     serde_saphyr::to_string(value)
         .map_err(|_| Code::ConfigYaml.error("cannot convert the configuration to YAML"))
 }
 
 /// Inserts `value` under `key` unless it is `None`.
-fn set(map: &mut Map<String, Value>, key: &str, value: Option<impl Into<Value>>) {
+fn set_if_some(map: &mut Map<String, Value>, key: &str, value: Option<impl Into<Value>>) {
     if let Some(value) = value {
         map.insert(key.to_owned(), value.into());
     }
@@ -38,7 +38,7 @@ fn set(map: &mut Map<String, Value>, key: &str, value: Option<impl Into<Value>>)
 
 /// Converts TLS settings to a `security` section. Returns `None` if all fields are empty, which is what DM's
 /// web UI sends without TLS.
-fn security(given: &Security) -> Option<Value> {
+fn security_section(given: &Security) -> Option<Value> {
     use base64::{Engine, engine::general_purpose::STANDARD};
     let Security { ssl_ca_content, ssl_cert_content, ssl_key_content, cert_allowed_cn } = given;
     if [ssl_ca_content, ssl_cert_content, ssl_key_content].iter().all(|pem| pem.is_empty())

@@ -3,19 +3,19 @@ use dm_proto::error::{Code, Error};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{security, set, yaml};
-use crate::http::v1::schema::{Flavor, HIDDEN, Purge, RelayConfig, Source};
+use super::{security_section, set_if_some, to_yaml};
+use crate::http::v1::schema::{Flavor, MASKED_SECRET, Purge, RelayConfig, Source};
 
 /// The settings of a source file that the JSON form includes.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct File {
+struct SourceFile {
     source_id: String,
     enable: Option<bool>,
     enable_gtid: Option<bool>,
     flavor: Option<String>,
-    from: From,
-    purge: PurgeFile,
+    from: FromSection,
+    purge: PurgeSection,
     enable_relay: Option<bool>,
     relay_binlog_name: Option<String>,
     relay_binlog_gtid: Option<String>,
@@ -24,7 +24,7 @@ struct File {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct From {
+struct FromSection {
     host: String,
     port: u16,
     user: String,
@@ -32,21 +32,21 @@ struct From {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct PurgeFile {
+struct PurgeSection {
     interval: Option<i64>,
     expires: Option<i64>,
     remain_space: Option<i64>,
 }
 
-fn unreadable<E>(_: E) -> Error {
+fn parse_error<E>(_: E) -> Error {
     // The cause is omitted because it could quote a secret.
     Code::ConfigYaml.error("cannot parse the stored source configuration")
 }
 
 /// Converts a source file to JSON without its secrets.
 pub fn source_json(file: &str) -> Result<Source, Error> {
-    let file: File =
-        serde_saphyr::from_str_with_options(file, dm_proto::config::yaml_options()).map_err(unreadable)?;
+    let file: SourceFile =
+        serde_saphyr::from_str_with_options(file, dm_proto::config::yaml_options()).map_err(parse_error)?;
     let filled = |text: Option<String>| text.filter(|t| !t.is_empty());
     let relay = RelayConfig {
         enable_relay: Some(file.enable_relay.unwrap_or(false)),
@@ -65,7 +65,7 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
         host: file.from.host,
         port: file.from.port,
         user: file.from.user,
-        password: Some(HIDDEN.to_owned()),
+        password: Some(MASKED_SECRET.to_owned()),
         enable_gtid: file.enable_gtid.unwrap_or(false),
         enable: file.enable.unwrap_or(true),
         flavor: match file.flavor.map(|f| f.to_lowercase()).as_deref() {
@@ -82,15 +82,16 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
 /// Converts a JSON source to a configuration file. If there is a `stored` file, only the changed settings are
 /// replaced in it.
 pub fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
-    let desired = tree(source);
-    let Some(stored) = stored else { return yaml(&desired) };
-    let current = tree(&source_json(stored)?);
-    let mut file = match serde_json::to_value(dm_proto::config::tree(stored)?).map_err(unreadable)? {
-        Value::Object(file) => file,
-        _ => Map::new(),
-    };
+    let desired = source_tree(source);
+    let Some(stored) = stored else { return to_yaml(&desired) };
+    let current = source_tree(&source_json(stored)?);
+    let mut file =
+        match serde_json::to_value(dm_proto::config::parse_yaml_tree(stored)?).map_err(parse_error)? {
+            Value::Object(file) => file,
+            _ => Map::new(),
+        };
     match apply_changes(&mut file, &current, &desired) {
-        true => yaml(&file),
+        true => to_yaml(&file),
         false => Ok(stored.to_owned()),
     }
 }
@@ -115,7 +116,7 @@ fn apply_changes(
 }
 
 /// Converts a JSON source to the keys and values of a source file.
-fn tree(source: &Source) -> Map<String, Value> {
+fn source_tree(source: &Source) -> Map<String, Value> {
     let mut file = Map::new();
     file.insert("source-id".into(), source.source_name.clone().into());
     file.insert("enable".into(), source.enable.into());
@@ -125,26 +126,26 @@ fn tree(source: &Source) -> Map<String, Value> {
         Flavor::Mariadb => Some("mariadb"),
         Flavor::Unknown => None,
     };
-    set(&mut file, "flavor", source.flavor.and_then(flavor));
+    set_if_some(&mut file, "flavor", source.flavor.and_then(flavor));
     let mut from = Map::new();
     from.insert("host".into(), source.host.clone().into());
     from.insert("port".into(), source.port.into());
     from.insert("user".into(), source.user.clone().into());
-    set(&mut from, "password", source.password.clone());
-    set(&mut from, "security", source.security.as_ref().and_then(security));
+    set_if_some(&mut from, "password", source.password.clone());
+    set_if_some(&mut from, "security", source.security.as_ref().and_then(security_section));
     file.insert("from".into(), from.into());
     if let Some(given) = &source.purge {
         let mut purge = Map::new();
-        set(&mut purge, "interval", given.interval);
-        set(&mut purge, "expires", given.expires);
-        set(&mut purge, "remain-space", given.remain_space);
+        set_if_some(&mut purge, "interval", given.interval);
+        set_if_some(&mut purge, "expires", given.expires);
+        set_if_some(&mut purge, "remain-space", given.remain_space);
         file.insert("purge".into(), purge.into());
     }
     if let Some(relay) = &source.relay_config {
-        set(&mut file, "enable-relay", relay.enable_relay);
-        set(&mut file, "relay-binlog-name", relay.relay_binlog_name.clone());
-        set(&mut file, "relay-binlog-gtid", relay.relay_binlog_gtid.clone());
-        set(&mut file, "relay-dir", relay.relay_dir.clone());
+        set_if_some(&mut file, "enable-relay", relay.enable_relay);
+        set_if_some(&mut file, "relay-binlog-name", relay.relay_binlog_name.clone());
+        set_if_some(&mut file, "relay-binlog-gtid", relay.relay_binlog_gtid.clone());
+        set_if_some(&mut file, "relay-dir", relay.relay_dir.clone());
     }
     file
 }

@@ -9,17 +9,17 @@ use crate::http::v1::schema::{
 };
 
 /// Returns the status of each subtask in the `query-status` entry of one source.
-pub fn subtasks(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
-    let (source, worker) = place(row);
+pub fn subtask_statuses(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
+    let (source, worker) = source_and_worker(row);
     let statuses = row.sub_task_status.iter().map(|status| SubTaskStatus {
-        error_msg: errors(status.result.as_ref()).or_else(|| nobody(row, status, &source)),
-        ..subtask(status, &source, &worker)
+        error_msg: format_errors(status.result.as_ref()).or_else(|| no_worker_error(row, status, &source)),
+        ..subtask_status(status, &source, &worker)
     });
     statuses.collect()
 }
 
 /// Returns the error text for a started subtask whose source has no worker.
-fn nobody(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source: &str) -> Option<String> {
+fn no_worker_error(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source: &str) -> Option<String> {
     let is_blocked = !row.result && status.stage() != pb::Stage::Stopped;
     is_blocked.then(|| {
         let message =
@@ -31,9 +31,9 @@ fn nobody(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source: &str) -
 
 /// Extracts the status of the source from its `query-status` entry.
 pub fn source_status(row: &QueryStatusResponse) -> SourceStatus {
-    let (source_name, worker_name) = place(row);
+    let (source_name, worker_name) = source_and_worker(row);
     let result = row.source_status.as_ref().and_then(|s| s.result.as_ref());
-    let found = errors(result).or_else(|| Some(row.msg.clone()).filter(|_| !row.result));
+    let found = format_errors(result).or_else(|| Some(row.msg.clone()).filter(|_| !row.result));
     let relay = row.source_status.as_ref().and_then(|s| s.relay_status.as_ref());
     SourceStatus { source_name, worker_name, relay_status: relay.map(relay_status), error_msg: found }
 }
@@ -49,14 +49,14 @@ fn relay_status(s: &pb::RelayStatus) -> RelayStatus {
     }
 }
 
-fn place(row: &QueryStatusResponse) -> (String, String) {
+fn source_and_worker(row: &QueryStatusResponse) -> (String, String) {
     let status = row.source_status.clone().unwrap_or_default();
     // The entry of an unbound source has a message in its worker field.
     let worker = if row.result { status.worker } else { String::new() };
     (status.source, worker)
 }
 
-fn subtask(status: &pb::SubTaskStatus, source: &str, worker: &str) -> SubTaskStatus {
+fn subtask_status(status: &pb::SubTaskStatus, source: &str, worker: &str) -> SubTaskStatus {
     let (mut load, mut sync, mut dump) = (None, None, None);
     match &status.status {
         Some(Detail::Load(s)) => load = Some(load_status(s)),
@@ -68,7 +68,7 @@ fn subtask(status: &pb::SubTaskStatus, source: &str, worker: &str) -> SubTaskSta
         name: status.name.clone(),
         source_name: source.to_owned(),
         worker_name: worker.to_owned(),
-        stage: stage(status.stage()),
+        stage: task_stage(status.stage()),
         unit: match status.unit() {
             UnitType::InvalidUnit => String::new(),
             unit => unit.as_str_name().to_owned(),
@@ -81,12 +81,12 @@ fn subtask(status: &pb::SubTaskStatus, source: &str, worker: &str) -> SubTaskSta
     }
 }
 
-fn errors(result: Option<&pb::ProcessResult>) -> Option<String> {
+fn format_errors(result: Option<&pb::ProcessResult>) -> Option<String> {
     let errors = result?.errors.iter().map(|error| format!("{}.\n", Error::from(error.clone())));
     Some(errors.collect::<String>()).filter(|text| !text.is_empty())
 }
 
-fn stage(stage: pb::Stage) -> TaskStage {
+fn task_stage(stage: pb::Stage) -> TaskStage {
     match stage {
         pb::Stage::InvalidStage | pb::Stage::New => TaskStage::New,
         pb::Stage::Running => TaskStage::Running,

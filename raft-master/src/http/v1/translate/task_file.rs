@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use dm_proto::error::{Code, Error};
 use serde_json::{Map, Value, json};
 
-use super::{security, set, yaml};
+use super::{security_section, set_if_some, to_yaml};
 use crate::http::v1::schema::{ShardMode, Task, TaskSourceConf, TaskTableMigrateRule};
 
 /// The name of the unit blocks, which all sources share.
-const SHARED: &str = "global";
+const SHARED_BLOCK_NAME: &str = "global";
 
 /// The keys of each unit: its top-level section, its key in a source entry, and the key for the number of
 /// connections in a source entry and in a block.
-pub(super) const UNITS: [(&str, &str, &str, &str); 3] = [
+pub(super) const UNIT_KEYS: [(&str, &str, &str, &str); 3] = [
     ("mydumpers", "mydumper", "mydumper-thread", "threads"),
     ("loaders", "loader", "loader-thread", "pool-size"),
     ("syncers", "syncer", "syncer-thread", "worker-count"),
@@ -20,11 +20,11 @@ pub(super) const UNITS: [(&str, &str, &str, &str); 3] = [
 
 /// Converts a JSON task to a task file. The caller validates the result like any other file.
 pub fn task_file(task: &Task) -> Result<String, Error> {
-    yaml(&tree(task)?)
+    to_yaml(&task_tree(task)?)
 }
 
 /// Converts a JSON task to the keys and values of a task file.
-pub(super) fn tree(task: &Task) -> Result<Map<String, Value>, Error> {
+pub(super) fn task_tree(task: &Task) -> Result<Map<String, Value>, Error> {
     let sources: BTreeSet<&str> =
         task.source_config.source_conf.iter().map(|s| s.source_name.as_str()).collect();
     for rule in &task.table_migrate_rule {
@@ -34,84 +34,84 @@ pub(super) fn tree(task: &Task) -> Result<Map<String, Value>, Error> {
             return Err(Code::TaskSourceUnknown.error(message));
         }
     }
-    let mut sections = Sections::default();
+    let mut sections = RuleSections::default();
     let confs = task.source_config.source_conf.iter().enumerate();
     let instances: Result<Vec<Value>, Error> =
-        confs.map(|(index, conf)| sections.instance(task, index + 1, conf).map(Value::from)).collect();
+        confs.map(|(index, conf)| sections.add_instance(task, index + 1, conf).map(Value::from)).collect();
     let mut file = Map::new();
     file.insert("name".into(), task.name.clone().into());
     file.insert("task-mode".into(), json!(task.task_mode));
     let merges = task.shard_mode.filter(|mode| *mode != ShardMode::None);
-    set(&mut file, "shard-mode", merges.map(|mode| json!(mode)));
-    set(&mut file, "strict-optimistic-shard-mode", task.strict_optimistic_shard_mode);
-    set(&mut file, "meta-schema", task.meta_schema.clone());
-    set(&mut file, "timezone", task.timezone.clone());
+    set_if_some(&mut file, "shard-mode", merges.map(|mode| json!(mode)));
+    set_if_some(&mut file, "strict-optimistic-shard-mode", task.strict_optimistic_shard_mode);
+    set_if_some(&mut file, "meta-schema", task.meta_schema.clone());
+    set_if_some(&mut file, "timezone", task.timezone.clone());
     file.insert("online-ddl".into(), task.enhance_online_schema_change.into());
-    set(&mut file, "ignore-checking-items", task.ignore_checking_items.clone());
-    file.insert("target-database".into(), target(task));
+    set_if_some(&mut file, "ignore-checking-items", task.ignore_checking_items.clone());
+    file.insert("target-database".into(), target_section(task));
     file.insert("mysql-instances".into(), instances?.into());
     file.insert("routes".into(), sections.routes.into());
     file.insert("filters".into(), sections.filters.into());
     file.insert("block-allow-list".into(), sections.lists.into());
-    units(task, &mut file);
+    add_unit_sections(task, &mut file);
     Ok(file)
 }
 
-fn target(task: &Task) -> Value {
+fn target_section(task: &Task) -> Value {
     let given = &task.target_config;
     let mut target = Map::new();
     target.insert("host".into(), given.host.clone().into());
     target.insert("port".into(), given.port.into());
     target.insert("user".into(), given.user.clone().into());
     target.insert("password".into(), given.password.clone().into());
-    set(&mut target, "session", given.session.as_ref().map(|session| json!(session)));
-    set(&mut target, "security", given.security.as_ref().and_then(security));
+    set_if_some(&mut target, "session", given.session.as_ref().map(|session| json!(session)));
+    set_if_some(&mut target, "security", given.security.as_ref().and_then(security_section));
     target.into()
 }
 
 /// Adds the sections `mydumpers`, `loaders` and `syncers` to `file`.
-fn units(task: &Task, file: &mut Map<String, Value>) {
+fn add_unit_sections(task: &Task, file: &mut Map<String, Value>) {
     let (mut dump, mut load, mut sync) = (Map::new(), Map::new(), Map::new());
     let logical = task.source_config.full_migrate_conf.as_ref().and_then(|full| full.on_duplicate_logical);
     load.insert("on-duplicate-logical".into(), json!(logical.unwrap_or(task.on_duplicate)));
     if let Some(full) = &task.source_config.full_migrate_conf {
-        set(&mut dump, "threads", full.export_threads);
+        set_if_some(&mut dump, "threads", full.export_threads);
         let consistency = full.consistency.as_ref().filter(|c| !c.is_empty());
-        set(&mut dump, "extra-args", consistency.map(|c| format!("--consistency {c}")));
-        set(&mut load, "pool-size", full.import_threads);
-        set(&mut load, "dir", full.data_dir.clone());
-        set(&mut load, "import-mode", full.import_mode.map(|mode| json!(mode)));
-        set(&mut load, "on-duplicate-physical", full.on_duplicate_physical.map(|d| json!(d)));
-        set(&mut load, "sorting-dir-physical", full.sorting_dir.clone());
-        set(&mut load, "disk-quota-physical", full.disk_quota.clone());
-        set(&mut load, "checksum-physical", full.checksum.map(|d| json!(d)));
-        set(&mut load, "analyze", full.analyze.map(|d| json!(d)));
-        set(&mut load, "range-concurrency", full.range_concurrency);
-        set(&mut load, "compress-kv-pairs", full.compress_kv_pairs.clone());
-        set(&mut load, "pd-addr", full.pd_addr.clone());
+        set_if_some(&mut dump, "extra-args", consistency.map(|c| format!("--consistency {c}")));
+        set_if_some(&mut load, "pool-size", full.import_threads);
+        set_if_some(&mut load, "dir", full.data_dir.clone());
+        set_if_some(&mut load, "import-mode", full.import_mode.map(|mode| json!(mode)));
+        set_if_some(&mut load, "on-duplicate-physical", full.on_duplicate_physical.map(|d| json!(d)));
+        set_if_some(&mut load, "sorting-dir-physical", full.sorting_dir.clone());
+        set_if_some(&mut load, "disk-quota-physical", full.disk_quota.clone());
+        set_if_some(&mut load, "checksum-physical", full.checksum.map(|d| json!(d)));
+        set_if_some(&mut load, "analyze", full.analyze.map(|d| json!(d)));
+        set_if_some(&mut load, "range-concurrency", full.range_concurrency);
+        set_if_some(&mut load, "compress-kv-pairs", full.compress_kv_pairs.clone());
+        set_if_some(&mut load, "pd-addr", full.pd_addr.clone());
     }
     if let Some(incremental) = &task.source_config.incr_migrate_conf {
-        set(&mut sync, "worker-count", incremental.repl_threads);
-        set(&mut sync, "batch", incremental.repl_batch);
-        set(&mut sync, "safe-mode", incremental.safe_mode);
+        set_if_some(&mut sync, "worker-count", incremental.repl_threads);
+        set_if_some(&mut sync, "batch", incremental.repl_batch);
+        set_if_some(&mut sync, "safe-mode", incremental.safe_mode);
     }
     for (section, block) in [("mydumpers", dump), ("loaders", load), ("syncers", sync)] {
-        file.insert(section.into(), json!({ SHARED: block }));
+        file.insert(section.into(), json!({ SHARED_BLOCK_NAME: block }));
     }
 }
 
 /// The routes, filters and block-allow lists that are generated for a task file.
 #[derive(Default)]
-pub(super) struct Sections {
+pub(super) struct RuleSections {
     routes: Map<String, Value>,
     filters: Map<String, Value>,
     lists: Map<String, Value>,
 }
 
-impl Sections {
+impl RuleSections {
     /// Adds the rules of one source and returns its `mysql-instances` entry. `number` makes the names of its
     /// blocks unique.
-    pub(super) fn instance(
+    pub(super) fn add_instance(
         &mut self,
         task: &Task,
         number: usize,
@@ -125,13 +125,13 @@ impl Sections {
             let table = if rule.source.table.is_empty() { "*" } else { &rule.source.table };
             schemas.insert(&rule.source.schema);
             tables.push(json!({ "db-name": rule.source.schema, "tbl-name": table }));
-            if let Some(route) = route(rule, table)? {
+            if let Some(route) = route_block(rule, table)? {
                 let name = format!("route.{suffix}");
                 self.routes.insert(name.clone(), route);
                 routes.push(name);
             }
             for name in rule.binlog_filter_rule.iter().flatten() {
-                let filter = filter(task, rule, table, name)?;
+                let filter = filter_block(task, rule, table, name)?;
                 let name = format!("{name}.{suffix}");
                 self.filters.insert(name.clone(), filter);
                 filters.push(name);
@@ -147,19 +147,19 @@ impl Sections {
         instance.insert("route-rules".into(), routes.into());
         instance.insert("filter-rules".into(), filters.into());
         for unit in ["mydumper", "loader", "syncer"] {
-            instance.insert(format!("{unit}-config-name"), SHARED.into());
+            instance.insert(format!("{unit}-config-name"), SHARED_BLOCK_NAME.into());
         }
         let mut meta = Map::new();
-        set(&mut meta, "binlog-name", conf.binlog_name.clone().filter(|t| !t.is_empty()));
-        set(&mut meta, "binlog-pos", conf.binlog_pos);
-        set(&mut meta, "binlog-gtid", conf.binlog_gtid.clone().filter(|t| !t.is_empty()));
+        set_if_some(&mut meta, "binlog-name", conf.binlog_name.clone().filter(|t| !t.is_empty()));
+        set_if_some(&mut meta, "binlog-pos", conf.binlog_pos);
+        set_if_some(&mut meta, "binlog-gtid", conf.binlog_gtid.clone().filter(|t| !t.is_empty()));
         if meta.contains_key("binlog-name") || meta.contains_key("binlog-gtid") {
             instance.insert("meta".into(), meta.into());
         }
         Ok(instance)
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn block_names(&self) -> impl Iterator<Item = &String> {
         [&self.routes, &self.filters, &self.lists].into_iter().flat_map(Map::keys)
     }
 
@@ -169,7 +169,7 @@ impl Sections {
 }
 
 /// Converts a migrate rule to a route. Returns `None` if the rule renames nothing.
-fn route(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Error> {
+fn route_block(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Error> {
     let Some(target) = &rule.target else { return Ok(None) };
     let filled = |text: &Option<String>| text.clone().filter(|t| !t.is_empty());
     let (schema, to_table) = (filled(&target.schema), filled(&target.table));
@@ -186,14 +186,14 @@ fn route(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Erro
     route.insert("schema-pattern".into(), from.clone().into());
     // A route without a table pattern also applies to the schema itself.
     let is_table_route = !rule.source.table.is_empty() || to_table.is_some();
-    set(&mut route, "table-pattern", is_table_route.then_some(table));
+    set_if_some(&mut route, "table-pattern", is_table_route.then_some(table));
     route.insert("target-schema".into(), schema.into());
-    set(&mut route, "target-table", to_table);
+    set_if_some(&mut route, "target-table", to_table);
     Ok(Some(route.into()))
 }
 
 /// Builds the filter that applies the binlog filter rule `name` to the tables of `rule`.
-fn filter(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &str) -> Result<Value, Error> {
+fn filter_block(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &str) -> Result<Value, Error> {
     let found = task.binlog_filter_rule.as_ref().and_then(|rules| rules.get(name));
     let Some(found) = found else {
         let message = format!("table_migrate_rule: `{name}` is not in binlog_filter_rule");
@@ -201,7 +201,7 @@ fn filter(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &str) -> 
     };
     let mut filter = Map::new();
     filter.insert("schema-pattern".into(), rule.source.schema.clone().into());
-    set(&mut filter, "table-pattern", (!rule.source.table.is_empty()).then_some(table));
+    set_if_some(&mut filter, "table-pattern", (!rule.source.table.is_empty()).then_some(table));
     filter.insert("events".into(), found.ignore_event.clone().unwrap_or_default().into());
     filter.insert("sql-pattern".into(), found.ignore_sql.clone().unwrap_or_default().into());
     filter.insert("action".into(), "Ignore".into());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dm_proto::config::{self, FilterAction, FilterConfig, SubtaskConfig, TablePattern, TaskConfig};
 
 use crate::http::v1::schema::{
-    HIDDEN, OnDuplicate, RuleSource, RuleTarget, ShardMode, Switch, Task, TaskBinLogFilterRule,
+    MASKED_SECRET, OnDuplicate, RuleSource, RuleTarget, ShardMode, Switch, Task, TaskBinLogFilterRule,
     TaskFullMigrateConf, TaskIncrMigrateConf, TaskMode, TaskSourceConf, TaskSourceConfig,
     TaskTableMigrateRule, TaskTargetDataBase, TaskTargetSession,
 };
@@ -14,11 +14,11 @@ use crate::http::v1::schema::{
 pub fn task_json(config: &TaskConfig) -> Task {
     let Some(first) = config.subtasks.first() else { return Task::default() };
     let mut filters = BTreeMap::new();
-    let rules = config.subtasks.iter().flat_map(|s| rules(s, &mut filters)).collect();
+    let rules = config.subtasks.iter().flat_map(|s| migrate_rules(s, &mut filters)).collect();
     let checks = Some(config.ignore_checks.iter().cloned().collect::<Vec<_>>());
     Task {
         name: config.name.clone(),
-        task_mode: mode(config.mode),
+        task_mode: task_mode_json(config.mode),
         shard_mode: first.shard_mode.map(|mode| match mode {
             config::ShardMode::Pessimistic => ShardMode::Pessimistic,
             config::ShardMode::Optimistic { .. } => ShardMode::Optimistic,
@@ -29,8 +29,8 @@ pub fn task_json(config: &TaskConfig) -> Task {
         meta_schema: Some(first.meta_schema.clone()),
         timezone: first.timezone.clone(),
         enhance_online_schema_change: first.online_ddl.is_some(),
-        on_duplicate: duplicate(first.loader.on_duplicate),
-        target_config: target(first),
+        on_duplicate: on_duplicate_json(first.loader.on_duplicate),
+        target_config: target_json(first),
         binlog_filter_rule: Some(filters).filter(|f| !f.is_empty()),
         table_migrate_rule: rules,
         source_config: TaskSourceConfig {
@@ -38,7 +38,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
                 export_threads: Some(first.mydumper.threads),
                 import_threads: Some(first.loader.pool_size),
                 data_dir: Some(first.loader.dir.clone()),
-                on_duplicate_logical: Some(duplicate(first.loader.on_duplicate)),
+                on_duplicate_logical: Some(on_duplicate_json(first.loader.on_duplicate)),
                 ..Default::default()
             }),
             incr_migrate_conf: Some(TaskIncrMigrateConf {
@@ -46,7 +46,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
                 repl_batch: Some(first.syncer.batch),
                 safe_mode: Some(first.syncer.safe_mode),
             }),
-            source_conf: config.subtasks.iter().map(source).collect(),
+            source_conf: config.subtasks.iter().map(source_conf_json).collect(),
         },
         ignore_checking_items: checks.filter(|items| !items.is_empty()),
         ..Task::default()
@@ -54,7 +54,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
 }
 
 /// Returns the patterns of the tables that a source replicates.
-fn entries(subtask: &SubtaskConfig) -> Vec<TablePattern> {
+fn table_patterns(subtask: &SubtaskConfig) -> Vec<TablePattern> {
     let list = &subtask.block_allow;
     if !list.do_tables.is_empty() {
         return list.do_tables.clone();
@@ -62,7 +62,7 @@ fn entries(subtask: &SubtaskConfig) -> Vec<TablePattern> {
     // A rule for the schema itself has no table.
     let of_schema = |schema: &str| {
         let routes = subtask.routes.iter().map(|r| (&r.schema_pattern, &r.table_pattern));
-        let filters = ignoring(subtask).map(|f| (&f.schema_pattern, &f.table_pattern));
+        let filters = ignore_filters(subtask).map(|f| (&f.schema_pattern, &f.table_pattern));
         routes.chain(filters).any(|(s, table)| s == schema && table.is_none())
     };
     let all = |schema: &str| TablePattern {
@@ -78,30 +78,30 @@ fn entries(subtask: &SubtaskConfig) -> Vec<TablePattern> {
 }
 
 /// Returns the filters with the action `Ignore`, the only action that JSON supports.
-fn ignoring(subtask: &SubtaskConfig) -> impl Iterator<Item = &FilterConfig> {
+fn ignore_filters(subtask: &SubtaskConfig) -> impl Iterator<Item = &FilterConfig> {
     subtask.filters.iter().filter(|f| f.action == FilterAction::Ignore)
 }
 
 /// Converts the lists, routes and filters of a source to migrate rules. Adds the filters that they refer to
 /// to `filter_rules`.
-fn rules(
+fn migrate_rules(
     subtask: &SubtaskConfig,
     filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>,
 ) -> Vec<TaskTableMigrateRule> {
-    let mut entries = entries(subtask);
+    let mut entries = table_patterns(subtask);
     let routes = subtask.routes.iter().map(|r| (&r.schema_pattern, &r.table_pattern));
-    let filters = ignoring(subtask).map(|f| (&f.schema_pattern, &f.table_pattern));
+    let filters = ignore_filters(subtask).map(|f| (&f.schema_pattern, &f.table_pattern));
     for (schema, table) in routes.chain(filters) {
         let entry = TablePattern { schema: schema.clone(), table: table.clone().unwrap_or_default() };
         if !entries.contains(&entry) {
             entries.push(entry);
         }
     }
-    entries.into_iter().map(|entry| rule(subtask, entry, filter_rules)).collect()
+    entries.into_iter().map(|entry| migrate_rule(subtask, entry, filter_rules)).collect()
 }
 
 /// Builds the migrate rule for one table pattern, and adds its filters to `filter_rules`.
-fn rule(
+fn migrate_rule(
     subtask: &SubtaskConfig,
     entry: TablePattern,
     filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>,
@@ -110,8 +110,8 @@ fn rule(
         schema == entry.schema && table.as_deref().unwrap_or_default() == entry.table
     };
     let route = subtask.routes.iter().find(|r| matches_entry(&r.schema_pattern, &r.table_pattern));
-    let filters = ignoring(subtask).filter(|f| matches_entry(&f.schema_pattern, &f.table_pattern));
-    let names: Vec<String> = filters.map(|f| name_of(f, filter_rules)).collect();
+    let filters = ignore_filters(subtask).filter(|f| matches_entry(&f.schema_pattern, &f.table_pattern));
+    let names: Vec<String> = filters.map(|f| register_filter(f, filter_rules)).collect();
     TaskTableMigrateRule {
         target: route
             .map(|r| RuleTarget { schema: Some(r.target_schema.clone()), table: r.target_table.clone() }),
@@ -126,7 +126,10 @@ fn rule(
 
 /// Adds `filter` to `filter_rules` and returns its name there. The numeric suffix from [`super::task_file`]
 /// is removed unless that causes a name clash.
-fn name_of(filter: &FilterConfig, filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>) -> String {
+fn register_filter(
+    filter: &FilterConfig,
+    filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>,
+) -> String {
     let some = |list: &Vec<String>| Some(list.clone()).filter(|l| !l.is_empty());
     let rule =
         TaskBinLogFilterRule { ignore_event: some(&filter.events), ignore_sql: some(&filter.sql_patterns) };
@@ -140,7 +143,7 @@ fn name_of(filter: &FilterConfig, filter_rules: &mut BTreeMap<String, TaskBinLog
     name.to_owned()
 }
 
-fn target(subtask: &SubtaskConfig) -> TaskTargetDataBase {
+fn target_json(subtask: &SubtaskConfig) -> TaskTargetDataBase {
     let checks = subtask.session.get("foreign_key_checks").map(|_| {
         let on = config::foreign_key_checks(&subtask.session);
         TaskTargetSession { foreign_key_checks: Some(if on { Switch::On } else { Switch::Off }) }
@@ -149,13 +152,13 @@ fn target(subtask: &SubtaskConfig) -> TaskTargetDataBase {
         host: subtask.target.host.clone(),
         port: subtask.target.port,
         user: subtask.target.user.clone(),
-        password: HIDDEN.to_owned(),
+        password: MASKED_SECRET.to_owned(),
         security: None,
         session: checks,
     }
 }
 
-fn source(subtask: &SubtaskConfig) -> TaskSourceConf {
+fn source_conf_json(subtask: &SubtaskConfig) -> TaskSourceConf {
     let start = subtask.start.as_ref();
     TaskSourceConf {
         source_name: subtask.source_id.clone(),
@@ -165,7 +168,7 @@ fn source(subtask: &SubtaskConfig) -> TaskSourceConf {
     }
 }
 
-fn mode(mode: config::TaskMode) -> TaskMode {
+fn task_mode_json(mode: config::TaskMode) -> TaskMode {
     match mode {
         config::TaskMode::Full => TaskMode::Full,
         config::TaskMode::Incremental => TaskMode::Incremental,
@@ -176,7 +179,7 @@ fn mode(mode: config::TaskMode) -> TaskMode {
     }
 }
 
-fn duplicate(given: config::OnDuplicate) -> OnDuplicate {
+fn on_duplicate_json(given: config::OnDuplicate) -> OnDuplicate {
     match given {
         config::OnDuplicate::Replace => OnDuplicate::Replace,
         config::OnDuplicate::Error => OnDuplicate::Error,

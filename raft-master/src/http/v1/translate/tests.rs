@@ -23,7 +23,7 @@ fn leaves(file: &str) -> BTreeMap<String, Value> {
         }
     }
     let mut found = BTreeMap::new();
-    walk(&serde_json::to_value(dm_proto::config::tree(file).unwrap()).unwrap(), "", &mut found);
+    walk(&serde_json::to_value(dm_proto::config::parse_yaml_tree(file).unwrap()).unwrap(), "", &mut found);
     found
 }
 
@@ -37,18 +37,18 @@ fn differences(one: &str, other: &str) -> Vec<String> {
     paths
 }
 
-fn full() -> Task {
+fn full_task() -> Task {
     task_json(&TaskConfig::parse(&without_secrets(FULL).unwrap()).unwrap())
 }
 
 #[test]
 fn a_task_round_trip_leaves_the_file_unchanged() {
-    let (json, again) = (serde_json::to_value(full()).unwrap(), full());
+    let (json, again) = (serde_json::to_value(full_task()).unwrap(), full_task());
     let read: Task = serde_json::from_value(json).unwrap();
     assert_eq!(read, again);
-    assert_eq!(changed_file(&read, FULL).unwrap(), FULL);
+    assert_eq!(patch_task_file(&read, FULL).unwrap(), FULL);
     let with_status = Task { status_list: Some(Vec::new()), ..read };
-    assert_eq!(changed_file(&with_status, FULL).unwrap(), FULL);
+    assert_eq!(patch_task_file(&with_status, FULL).unwrap(), FULL);
 }
 
 /// Changes one setting at a time and checks that the rest of the file is preserved.
@@ -83,10 +83,10 @@ fn only_changed_settings_are_written() {
         ),
     ];
     for (n, (change, expected)) in cases.into_iter().enumerate() {
-        let mut task = full();
+        let mut task = full_task();
         change(&mut task);
         // The second source uses the deprecated list key. Its blocks are removed together with it.
-        let file = changed_file(&task, FULL).unwrap();
+        let file = patch_task_file(&task, FULL).unwrap();
         let mut found = differences(FULL, &file);
         found.retain(|path| !path.ends_with("/black-white-list") && !path.ends_with("/block-allow-list"));
         found.retain(|path| !path.ends_with("/extra-args"));
@@ -105,9 +105,9 @@ fn only_changed_settings_are_written() {
 #[test]
 fn lossy_changes_are_rejected_with_the_affected_settings() {
     let refused = |change: fn(&mut Task)| {
-        let mut task = full();
+        let mut task = full_task();
         change(&mut task);
-        changed_file(&task, FULL).unwrap_err().message.clone()
+        patch_task_file(&task, FULL).unwrap_err().message.clone()
     };
     let message = refused(|t| drop(t.table_migrate_rule.remove(0)));
     for setting in ["source one", "ignore-dbs", "extract-table", "an action other than"] {
@@ -131,7 +131,7 @@ fn a_schema_route_stays_a_schema_route() {
     more.source.schema = "park".into();
     task.table_migrate_rule.push(more);
     task.source_config.incr_migrate_conf.as_mut().unwrap().repl_threads = Some(3);
-    let file = changed_file(&task, stored).unwrap();
+    let file = patch_task_file(&task, stored).unwrap();
     let config = TaskConfig::parse(&without_secrets(&file).unwrap()).unwrap();
     assert_eq!(config.warnings, Vec::<String>::new(), "{file}");
     let subtask = &config.subtasks[0];
@@ -141,7 +141,8 @@ fn a_schema_route_stays_a_schema_route() {
     // A new source inherits the unit settings.
     let conf = crate::http::v1::schema::TaskSourceConf { source_name: "s2".into(), ..Default::default() };
     task.source_config.source_conf.push(conf);
-    let config = TaskConfig::parse(&without_secrets(&changed_file(&task, &file).unwrap()).unwrap()).unwrap();
+    let config =
+        TaskConfig::parse(&without_secrets(&patch_task_file(&task, &file).unwrap()).unwrap()).unwrap();
     assert_eq!(
         (config.subtasks[1].syncer.worker_count, config.subtasks[1].validator.mode),
         (3, subtask.validator.mode)
@@ -317,7 +318,7 @@ fn the_changed_on_duplicate_field_wins() {
         let mut given = task_json(&TaskConfig::parse(&without_secrets(&stored).unwrap()).unwrap());
         assert_eq!(given.on_duplicate, OnDuplicate::Replace);
         change(&mut given);
-        assert_ne!(of(&changed_file(&given, &stored).unwrap()), wanted);
+        assert_ne!(of(&patch_task_file(&given, &stored).unwrap()), wanted);
     }
 }
 

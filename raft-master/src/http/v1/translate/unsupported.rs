@@ -16,8 +16,8 @@ pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Er
     let back = TaskConfig::parse(&without_secrets(&task_file(&task_json(config))?)?)?;
     let mut names = Vec::new();
     for (subtask, back) in config.subtasks.iter().zip(&back.subtasks) {
-        names.extend(rules_without_place(subtask));
-        names.extend(settings_without_place(subtask, back));
+        names.extend(unsupported_rules(subtask));
+        names.extend(lost_settings(subtask, back));
     }
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(*name));
@@ -25,13 +25,13 @@ pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Er
 }
 
 /// Returns the names whose flag is true.
-fn named<const N: usize>(found: [(&'static str, bool); N]) -> impl Iterator<Item = &'static str> {
+fn flagged_names<const N: usize>(found: [(&'static str, bool); N]) -> impl Iterator<Item = &'static str> {
     found.into_iter().filter(|(_, is)| *is).map(|(name, _)| name)
 }
 
 /// Returns the list, route and filter settings of a source that JSON cannot express. Does not cover
 /// `expression-filter`.
-pub fn rules_without_place(subtask: &SubtaskConfig) -> Vec<&'static str> {
+pub fn unsupported_rules(subtask: &SubtaskConfig) -> Vec<&'static str> {
     let BlockAllowConfig { name: _, do_dbs, ignore_dbs, do_tables, ignore_tables } = &subtask.block_allow;
     let schemas = do_tables.iter().all(|t| do_dbs.is_empty() || do_dbs.contains(&t.schema));
     let (mut extracts, mut unlisted, mut other) = (false, !schemas, false);
@@ -41,13 +41,13 @@ pub fn rules_without_place(subtask: &SubtaskConfig) -> Vec<&'static str> {
         extracts |= !extract.is_empty();
         // The conversion would turn this schema route into a table route.
         unlisted |= table_pattern.is_none() && target_table.is_some();
-        unlisted |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
+        unlisted |= !is_listed(subtask, schema_pattern, table_pattern.as_deref());
     }
     for FilterConfig { name: _, schema_pattern, table_pattern, events: _, sql_patterns: _, action } in
         &subtask.filters
     {
         other |= *action != FilterAction::Ignore;
-        unlisted |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
+        unlisted |= !is_listed(subtask, schema_pattern, table_pattern.as_deref());
     }
     let found = [
         ("ignore-dbs, ignore-tables", !ignore_dbs.is_empty() || !ignore_tables.is_empty()),
@@ -55,11 +55,11 @@ pub fn rules_without_place(subtask: &SubtaskConfig) -> Vec<&'static str> {
         ("filters with an action other than Ignore", other),
         ("routes or filters for tables that have no entry in the block-allow-list", unlisted),
     ];
-    named(found).collect()
+    flagged_names(found).collect()
 }
 
 /// Returns true if the block-allow list has an entry for exactly this pattern, or does not restrict it.
-fn has_rule(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool {
+fn is_listed(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool {
     let list = &subtask.block_allow;
     let schemas = list.do_dbs.is_empty() || list.do_dbs.iter().any(|s| s == schema);
     (list.do_tables.is_empty() && schemas)
@@ -68,7 +68,7 @@ fn has_rule(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool 
 
 /// Returns the settings other than rules that differ between `subtask` and `back`, the result of converting
 /// it to JSON and back.
-fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static str> {
+fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static str> {
     let SubtaskConfig {
         task: _,
         task_mode,
@@ -105,15 +105,15 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
         ("ignore-checking-items", *ignore_checks != back.ignore_checks),
         ("meta", *start != back.start),
     ];
-    let mut names: Vec<_> = named(common).collect();
+    let mut names: Vec<_> = flagged_names(common).collect();
     if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {
         let found =
             [("shadow-table-rules", *shadow != back.shadow), ("trash-table-rules", *trash != back.trash)];
-        names.extend(named(found));
+        names.extend(flagged_names(found));
     }
     let MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables } =
         mydumper;
-    names.extend(named([
+    names.extend(flagged_names([
         ("different `threads` per source", *threads != back.mydumper.threads),
         ("rows", *rows != back.mydumper.rows),
         ("--consistency", *consistency != back.mydumper.consistency),
@@ -132,7 +132,7 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
         dir,
     } = loader;
     let other = &back.loader;
-    names.extend(named([
+    names.extend(flagged_names([
         ("different `pool-size` per source", *pool_size != other.pool_size),
         ("different `on-duplicate-logical` per source", *on_duplicate != other.on_duplicate),
         ("max-rows-per-second", *max_rows_per_second != other.max_rows_per_second),
@@ -152,7 +152,7 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
         strict,
     } = syncer;
     let other = &back.syncer;
-    names.extend(named([
+    names.extend(flagged_names([
         ("different `worker-count` per source", *worker_count != other.worker_count),
         ("different `batch` per source", *batch != other.batch),
         ("compact", *compact != other.compact),
@@ -161,6 +161,6 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
         ("strict", *strict != other.strict),
     ]));
     // JSON has no validator settings at all.
-    names.extend(named([("validators", *validator != ValidatorConfig::default())]));
+    names.extend(flagged_names([("validators", *validator != ValidatorConfig::default())]));
     names
 }

@@ -33,7 +33,7 @@ fn types(sql: &str) -> String {
     if sql.starts_with("ALTER TABLE") || sql.contains(" INDEX ") {
         after.apply_alter(part.canonical(), SqlMode::default()).unwrap();
     }
-    let events = EventTypes::of_statement(&part, Some((&before, &after)));
+    let events = EventTypes::for_statement(&part, Some((&before, &after)));
     let covered = |e: &EventTypes| {
         let named = |n: &&&str| {
             e.covered_by(n) == Some(true)
@@ -82,7 +82,7 @@ fn event_types_follow_from_the_clauses() {
     ] {
         assert_eq!(types(sql), want, "{sql}");
     }
-    let alter = EventTypes::of_statement(&statement("ALTER DATABASE d CHARACTER SET utf8mb4"), None);
+    let alter = EventTypes::for_statement(&statement("ALTER DATABASE d CHARACTER SET utf8mb4"), None);
     assert_eq!(alter[0].covered_by("modify schema charset and collation"), Some(true));
     assert_eq!(alter[0].covered_by("alter schema"), Some(true));
     assert!(NEVER.iter().all(|n| EVENT_NAMES.contains(n)));
@@ -92,24 +92,24 @@ fn event_types_follow_from_the_clauses() {
 fn the_first_entry_and_the_first_rule_decide() {
     use FilterAction::*;
     let (insert, update) = (EventTypes::dml("insert"), EventTypes::dml("update"));
-    let drop = EventTypes::of_statement(&statement("DROP TABLE t"), None).remove(0);
+    let drop = EventTypes::for_statement(&statement("DROP TABLE t"), None).remove(0);
     let filter = |rules: &[EventRule]| EventFilter::new(rules, false).unwrap();
     let f = filter(&[rule("d*", "t", &["none ddl", "all"], &[], Ignore)]);
-    assert_eq!(f.decide("D1", "T", Some(&insert), &[]), Verdict::Skip("d*/t"));
-    assert_eq!(f.decide("d1", "t", Some(&drop), &["DROP TABLE t"]), Verdict::Keep);
-    assert_eq!(f.decide("d1", "u", Some(&insert), &[]), Verdict::Keep);
-    assert_eq!(f.decide("d1", "", Some(&drop), &[]), Verdict::Keep);
+    assert_eq!(f.decide("D1", "T", Some(&insert), &[]), FilterDecision::Skip("d*/t"));
+    assert_eq!(f.decide("d1", "t", Some(&drop), &["DROP TABLE t"]), FilterDecision::Keep);
+    assert_eq!(f.decide("d1", "u", Some(&insert), &[]), FilterDecision::Keep);
+    assert_eq!(f.decide("d1", "", Some(&drop), &[]), FilterDecision::Keep);
     let f = filter(&[rule("d", "", &["insert"], &[], Do), rule("d", "t", &["insert"], &[], Error)]);
-    assert_eq!(f.decide("d", "t", Some(&update), &[]), Verdict::Skip("d/"));
-    assert_eq!(f.decide("d", "t", Some(&insert), &[]), Verdict::Refuse("d/t"));
-    assert_eq!(f.decide("d", "", Some(&drop), &[]), Verdict::Skip("d/"));
+    assert_eq!(f.decide("d", "t", Some(&update), &[]), FilterDecision::Skip("d/"));
+    assert_eq!(f.decide("d", "t", Some(&insert), &[]), FilterDecision::Reject("d/t"));
+    assert_eq!(f.decide("d", "", Some(&drop), &[]), FilterDecision::Skip("d/"));
     let f = filter(&[rule("d", "t", &[], &["^drop\\s+table", "x{2}"], Ignore)]);
-    assert_eq!(f.decide("d", "t", Some(&drop), &["DROP  TABLE t"]), Verdict::Skip("d/t"));
-    assert_eq!(f.decide("d", "t", None, &["anything xx"]), Verdict::Skip("d/t"));
-    assert_eq!(f.decide("d", "t", None, &["anything"]), Verdict::Keep);
+    assert_eq!(f.decide("d", "t", Some(&drop), &["DROP  TABLE t"]), FilterDecision::Skip("d/t"));
+    assert_eq!(f.decide("d", "t", None, &["anything xx"]), FilterDecision::Skip("d/t"));
+    assert_eq!(f.decide("d", "t", None, &["anything"]), FilterDecision::Keep);
     let f = filter(&[rule("d", "t", &["all"], &["^create"], Do)]);
-    assert_eq!(f.decide("d", "t", Some(&drop), &["DROP TABLE t"]), Verdict::Skip("d/t"));
-    assert_eq!(f.decide("d", "t", Some(&insert), &[]), Verdict::Keep);
+    assert_eq!(f.decide("d", "t", Some(&drop), &["DROP TABLE t"]), FilterDecision::Skip("d/t"));
+    assert_eq!(f.decide("d", "t", Some(&insert), &[]), FilterDecision::Keep);
 }
 
 #[test]
@@ -122,8 +122,8 @@ fn database_ddl_obeys_every_applicable_rule() {
         let kinds = [(Create, "CREATE"), (Alter, "ALTER"), (Drop, "DROP")];
         let kept = kinds.iter().filter(|(kind, verb)| {
             let text = format!("{verb} DATABASE `zoo`");
-            assert_eq!(filter.decide_schema("other", *kind, &[&text]), Verdict::Keep);
-            filter.decide_schema("zoo", *kind, &[&text]) == Verdict::Keep
+            assert_eq!(filter.decide_schema("other", *kind, &[&text]), FilterDecision::Keep);
+            filter.decide_schema("zoo", *kind, &[&text]) == FilterDecision::Keep
         });
         kept.map(|(_, verb)| *verb).collect::<Vec<_>>().join(" ")
     };
@@ -145,13 +145,16 @@ fn database_ddl_obeys_every_applicable_rule() {
 #[test]
 fn event_types_that_need_the_definition_are_not_guessed() {
     let modify = statement("ALTER TABLE t MODIFY b VARCHAR(10)");
-    let event = EventTypes::of_statement(&modify, None).remove(0);
+    let event = EventTypes::for_statement(&modify, None).remove(0);
     let f = |events: &[&str]| {
         EventFilter::new(&[rule("d", "t", events, &[], FilterAction::Ignore)], false).unwrap()
     };
-    assert!(matches!(f(&["precision decrease"]).decide("d", "t", Some(&event), &[]), Verdict::Unknown(_)));
-    assert!(matches!(f(&["modify column"]).decide("d", "t", Some(&event), &[]), Verdict::Skip(_)));
-    assert!(matches!(f(&["drop column"]).decide("d", "t", Some(&event), &[]), Verdict::Keep));
+    assert!(matches!(
+        f(&["precision decrease"]).decide("d", "t", Some(&event), &[]),
+        FilterDecision::Unknown(_)
+    ));
+    assert!(matches!(f(&["modify column"]).decide("d", "t", Some(&event), &[]), FilterDecision::Skip(_)));
+    assert!(matches!(f(&["drop column"]).decide("d", "t", Some(&event), &[]), FilterDecision::Keep));
 }
 
 #[test]
@@ -170,7 +173,7 @@ proptest! {
         let event = EventTypes::dml(["insert", "update", "delete"][which]);
         let verdict = |action| {
             let f = EventFilter::new(&[rule("d", "t", &events, &[], action)], false).unwrap();
-            f.decide("d", "t", Some(&event), &[]) == Verdict::Keep
+            f.decide("d", "t", Some(&event), &[]) == FilterDecision::Keep
         };
         prop_assert_ne!(verdict(FilterAction::Do), verdict(FilterAction::Ignore));
     }

@@ -8,14 +8,15 @@ fn texts(sql: &str, bits: u64) -> Vec<&str> {
 #[test]
 fn executable_comments_are_resolved_as_on_the_source() {
     let mode = SqlMode::default();
-    let opened = |sql: &str, mariadb: bool| open_comments(sql, mode, mariadb).unwrap().into_owned();
+    let opened =
+        |sql: &str, mariadb: bool| resolve_executable_comments(sql, mode, mariadb).unwrap().into_owned();
     assert_eq!(opened("a/*!80023 b */c", false), "a         b   c");
     assert_eq!(opened("a /*! b */ '/*! x */' /* c */", true), "a     b    '/*! x */' /* c */");
     assert_eq!(opened("a /*M!100301 b */", true), "a            b   ");
     assert_eq!(opened("a /*M!100301 b */", false), "a /*  100301 b */");
     assert_eq!(opened("a /*!999999 b */ # /*! c\n/*!d*/", false), "a /* 999999 b */ # /*! c\n   d  ");
     assert_eq!(opened("/*!50100 a /* b */ c */", true), "         a /* b */ c   ");
-    assert!(open_comments("a /*! b", mode, true).is_err());
+    assert!(resolve_executable_comments("a /*! b", mode, true).is_err());
 }
 
 #[test]

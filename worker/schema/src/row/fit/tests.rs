@@ -8,8 +8,8 @@ fn column(definition: &str) -> Column {
     table.columns[0].clone()
 }
 
-fn fit(from: &str, to: &str) -> Result<Fit, MisfitReason> {
-    Fit::of(&column(from), &column(to))
+fn fit(from: &str, to: &str) -> Result<ColumnFit, MisfitReason> {
+    ColumnFit::between(&column(from), &column(to))
 }
 
 #[test]
@@ -88,16 +88,16 @@ fn only_a_column_that_holds_every_value_passes() {
     ] {
         let found = fit(from, to);
         assert!(
-            matches!(found, Ok(Fit::Wider)) || from == "INT NOT NULL",
+            matches!(found, Ok(ColumnFit::Wider)) || from == "INT NOT NULL",
             "{from} fits into {to}: {found:?}"
         );
     }
     for same in
         ["INT", "DECIMAL(65,30)", "FLOAT(7,2)", "VARCHAR(9) CHARACTER SET gbk", "YEAR", "POINT", "JSON"]
     {
-        assert_eq!(fit(same, same), Ok(Fit::Same), "{same}");
+        assert_eq!(fit(same, same), Ok(ColumnFit::Same), "{same}");
     }
-    assert_eq!(fit("ENUM('a','b ')", "ENUM('b','x','a')"), Ok(Fit::Members(vec![2, 0])));
+    assert_eq!(fit("ENUM('a','b ')", "ENUM('b','x','a')"), Ok(ColumnFit::Members(vec![2, 0])));
 }
 
 #[test]

@@ -13,22 +13,22 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
-    tables::usable,
-    target::TargetDefinitions,
+    tables::check_replicable,
+    target::TargetCatalog,
     unit::load::{
-        errors::unwritable,
-        plan::{AHEAD, LoadPlan, TableQueue},
+        errors::table_write_error,
+        plan::{LoadPlan, PREFETCH_TABLES, TableQueue},
     },
 };
 
 /// What a reader does next.
-pub enum Job {
+pub enum ReaderJob {
     /// Start this table, and read its first chunk if it has any.
-    Begun(Arc<TableCopy>),
-    Chunk(Arc<TableCopy>, usize),
+    StartTable(Arc<TableCopy>),
+    ReadChunk(Arc<TableCopy>, usize),
     /// Wait until the reader's next table has been created on the target.
-    Later,
-    None,
+    WaitForTable,
+    Done,
 }
 
 /// The chunks that no reader has taken yet.
@@ -36,15 +36,15 @@ pub struct ChunkQueue<'a> {
     context: &'a SubtaskContext,
     rules: &'a Rules,
     plan: &'a Arc<LoadPlan>,
-    shown: Vec<usize>,
+    progress_indexes: Vec<usize>,
     /// The target tables to which several connections write concurrently.
     shared: HashSet<TableName>,
     /// Whether to use `LOAD DATA LOCAL`.
-    lines: bool,
-    turns: TableQueue,
+    use_load_data: bool,
+    unstarted: TableQueue,
     /// The started tables, each with its unassigned chunks.
-    open: Vec<(Arc<TableCopy>, Range<usize>)>,
-    definitions: TargetDefinitions,
+    started: Vec<(Arc<TableCopy>, Range<usize>)>,
+    definitions: TargetCatalog,
 }
 
 impl<'a> ChunkQueue<'a> {
@@ -58,16 +58,16 @@ impl<'a> ChunkQueue<'a> {
         shared: HashSet<TableName>,
         use_load_data: bool,
     ) -> Self {
-        let (unstarted, definitions) = (TableQueue::new(&plan.tables), TargetDefinitions::new(context));
+        let (unstarted, definitions) = (TableQueue::new(&plan.tables), TargetCatalog::new(context));
         Self {
             context,
             rules,
             plan,
-            shown: progress_indexes,
+            progress_indexes,
             shared,
-            lines: use_load_data,
-            turns: unstarted,
-            open: Vec::new(),
+            use_load_data,
+            unstarted,
+            started: Vec::new(),
             definitions,
         }
     }
@@ -76,49 +76,50 @@ impl<'a> ChunkQueue<'a> {
     ///
     /// A reader stays with its `current_table` (a progress index) or starts a new table if it can, because
     /// two writers to one table contend for index pages on the target.
-    pub async fn next(
+    pub async fn next_job(
         &mut self,
         reader: usize,
         current_table: Option<usize>,
         created: usize,
-    ) -> Result<Job, Failure> {
-        self.open.retain(|(_, chunks)| !chunks.is_empty());
-        let mut next = self.open.iter().position(|(table, _)| Some(table.index) == current_table);
+    ) -> Result<ReaderJob, Failure> {
+        self.started.retain(|(_, chunks)| !chunks.is_empty());
+        let mut next = self.started.iter().position(|(table, _)| Some(table.progress_index) == current_table);
         if next.is_none() {
-            let (plan, queue) = (self.plan, self.turns.coming(reader));
-            let available = queue.iter().take(AHEAD).take_while(|plan_index| **plan_index < created);
+            let (plan, queue) = (self.plan, self.unstarted.queue_for(reader));
+            let available =
+                queue.iter().take(PREFETCH_TABLES).take_while(|plan_index| **plan_index < created);
             self.definitions
-                .read_ahead(available.map(|plan_index| &plan.tables[*plan_index].target).collect())
+                .prefetch_definitions(available.map(|plan_index| &plan.tables[*plan_index].target).collect())
                 .await?;
             if let Some(plan_index) = queue.front().copied() {
                 if plan_index >= created {
-                    return Ok(Job::Later);
+                    return Ok(ReaderJob::WaitForTable);
                 }
                 queue.pop_front();
-                let table = Arc::new(self.open_table(plan_index).await?);
-                self.open.push((Arc::clone(&table), 1..table.table().chunks.len()));
-                return Ok(Job::Begun(table));
+                let table = Arc::new(self.prepare_table(plan_index).await?);
+                self.started.push((Arc::clone(&table), 1..table.table().chunks.len()));
+                return Ok(ReaderJob::StartTable(table));
             }
             // No table remains to be started, so help with the table that has the most chunks left.
-            next = (0..self.open.len()).max_by_key(|at| self.open[*at].1.len());
+            next = (0..self.started.len()).max_by_key(|at| self.started[*at].1.len());
         }
         let job = next.and_then(|at| {
-            let (table, chunks) = &mut self.open[at];
-            Some(Job::Chunk(Arc::clone(table), chunks.next()?))
+            let (table, chunks) = &mut self.started[at];
+            Some(ReaderJob::ReadChunk(Arc::clone(table), chunks.next()?))
         });
-        Ok(job.unwrap_or(Job::None))
+        Ok(job.unwrap_or(ReaderJob::Done))
     }
 
     /// Checks that a table is compatible with its target table, and chooses how to write its rows.
-    async fn open_table(&mut self, plan_index: usize) -> Result<TableCopy, Failure> {
+    async fn prepare_table(&mut self, plan_index: usize) -> Result<TableCopy, Failure> {
         let table = &self.plan.tables[plan_index];
-        let target = self.definitions.existing(&table.target).await?;
-        usable(table.model(), &target)?;
+        let target = self.definitions.read_existing_model(&table.target).await?;
+        check_replicable(table.model(), &target)?;
         let mut writer = LoadWriter::with_extracted(table.model(), &target, &table.extracted)
-            .map_err(|e| unwritable(table, &e))?;
-        if writer.has_own_times() {
+            .map_err(|e| table_write_error(table, &e))?;
+        if writer.has_auto_datetimes() {
             let wanted = self.context.subtask.timezone.as_deref();
-            writer = writer.at_time_zone(&self.definitions.time_zone(wanted).await?);
+            writer = writer.with_time_zone(&self.definitions.resolve_time_zone(wanted).await?);
         }
         // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock.
         let contends = self.context.profile.load_data_locks
@@ -127,17 +128,21 @@ impl<'a> ChunkQueue<'a> {
         let writers = RowWriters {
             replacing: writer.replacing(),
             replaces: table.replaces
-                || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.keys_later,
-            lines: if self.lines && !contends && !table.has_long_rows() { writer.lines() } else { None },
-            plain: writer,
+                || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.defers_indexes,
+            load_data: if self.use_load_data && !contends && !table.has_long_rows() {
+                writer.load_data_writer()
+            } else {
+                None
+            },
+            inserting: writer,
         };
         Ok(TableCopy {
             plan: Arc::clone(self.plan),
-            place: plan_index,
-            index: self.shown[plan_index],
+            plan_index,
+            progress_index: self.progress_indexes[plan_index],
             writers,
-            conditions: self.rules.copied_rows(table.model())?,
-            left: AtomicUsize::new(table.chunks.len()),
+            conditions: self.rules.load_conditions(table.model())?,
+            unread_chunks: AtomicUsize::new(table.chunks.len()),
         })
     }
 }

@@ -17,29 +17,29 @@ use crate::{
 };
 
 /// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.
-const MOST_HELD: usize = 32 << 20;
+const MAX_BUFFERED_BYTES: usize = 32 << 20;
 /// The memory that a value needs in addition to its bytes.
-const ROW_VALUE: usize = 32;
+const VALUE_OVERHEAD_BYTES: usize = 32;
 
 /// The state that the readers of one table share.
 pub struct TableCopy {
     pub plan: Arc<LoadPlan>,
-    pub place: usize,
-    pub index: usize,
+    pub plan_index: usize,
+    pub progress_index: usize,
     pub writers: RowWriters,
     /// The SQL conditions that select the rows to copy.
     pub conditions: Vec<String>,
-    pub left: AtomicUsize,
+    pub unread_chunks: AtomicUsize,
 }
 
 impl TableCopy {
     pub fn table(&self) -> &LoadTable {
-        &self.plan.tables[self.place]
+        &self.plan.tables[self.plan_index]
     }
 
     /// Counts a chunk as read, and returns whether it was the table's last unread chunk.
-    pub fn was_last(&self) -> bool {
-        self.left.fetch_sub(1, Ordering::AcqRel) == 1
+    pub fn finish_chunk(&self) -> bool {
+        self.unread_chunks.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
 
@@ -53,9 +53,9 @@ pub struct ChunkReader {
     pub max_packet: usize,
     /// The factor by which batches are enlarged for a target with high latency.
     pub growth: usize,
-    pub begins_small: bool,
+    pub small_first_batch: bool,
     /// Receives all batches except the last.
-    pub pieces: Sender<ChunkBatch>,
+    pub batches: Sender<ChunkBatch>,
 }
 
 impl ChunkReader {
@@ -64,7 +64,7 @@ impl ChunkReader {
     pub async fn run(self, mut conn: Conn) -> Result<(Conn, ChunkBatch), Failure> {
         let (copy, table) = (&self.table, self.table.table());
         let (source, chunk) = (&table.source, &table.chunks[self.chunk]);
-        let writer = &copy.writers.plain;
+        let writer = &copy.writers.inserting;
         let query = RowQuery {
             flavor: self.flavor,
             table: source,
@@ -74,9 +74,9 @@ impl ChunkReader {
             timeout_code: Code::LoadFailed,
         };
         let mut builder =
-            BatchBuilder::new(chunk, table, copy.index, &copy.writers, self.max_packet, self.growth);
-        if self.begins_small {
-            builder.begin_small();
+            BatchBuilder::new(chunk, table, copy.progress_index, &copy.writers, self.max_packet, self.growth);
+        if self.small_first_batch {
+            builder.start_with_small_batch();
         }
         let mut rows = RowReader::start(&mut conn, query).await?;
         // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
@@ -87,13 +87,13 @@ impl ChunkReader {
             let ended = row.is_none();
             buffered_bytes += row.as_ref().map_or(0, row_bytes);
             buffered.extend(row);
-            if table.moves && !ended && buffered_bytes < MOST_HELD {
+            if table.changes_during_read && !ended && buffered_bytes < MAX_BUFFERED_BYTES {
                 continue;
             }
             buffered_bytes = 0;
             for row in buffered.drain(..) {
                 if let Some(batch) = builder.push(&row)? {
-                    self.pieces.send(batch).await.map_err(|_| {
+                    self.batches.send(batch).await.map_err(|_| {
                         Failure::internal(
                             "cannot send copied rows to the target because the load has stopped",
                         )
@@ -105,7 +105,7 @@ impl ChunkReader {
             }
         }
         drop(rows);
-        Ok((conn, builder.last()))
+        Ok((conn, builder.finish()))
     }
 }
 
@@ -115,5 +115,5 @@ fn row_bytes(row: &Row) -> usize {
         Some(mysql_async::Value::Bytes(bytes)) => bytes.len(),
         _ => 0,
     };
-    (0..row.len()).map(|i| bytes(i) + ROW_VALUE).sum()
+    (0..row.len()).map(|i| bytes(i) + VALUE_OVERHEAD_BYTES).sum()
 }

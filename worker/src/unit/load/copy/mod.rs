@@ -20,7 +20,7 @@ use tracing::{Instrument as _, info};
 
 use self::{
     batches::ChunkBatch,
-    chunk_queue::{ChunkQueue, Job},
+    chunk_queue::{ChunkQueue, ReaderJob},
     chunk_reader::{ChunkReader, TableCopy},
 };
 use super::{
@@ -33,7 +33,7 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    guards::loops::{LoopGuard, Marker},
+    guards::loops::{LoopGuard, OriginMarker},
     rules::Rules,
     scan::{Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
 };
@@ -57,9 +57,9 @@ pub struct Copier<'a> {
     /// Blocks writes to some non-transactional tables until they have been read.
     pub lock: &'a ReadLock,
     /// Announces each table that has been read completely. The channel closes when the copy ends.
-    pub whole: UnboundedSender<CopiedTable>,
+    pub copied_tables: UnboundedSender<CopiedTable>,
     /// The number of tables, from the start of the plan, that exist on the target.
-    pub created: watch::Receiver<usize>,
+    pub created_tables: watch::Receiver<usize>,
 }
 
 impl Copier<'_> {
@@ -74,12 +74,12 @@ impl Copier<'_> {
     ) -> Result<Option<BinlogLocation>, Failure> {
         let (conns, CopyTotals { rows, bytes }) = tokio::select! {
             copied = self.read_chunks(snapshot.into_conns(), plan) => copied?,
-            failure = self.throttle.watch() => return Err(failure),
+            failure = self.throttle.monitor() => return Err(failure),
         };
-        self.lock.all_read();
+        self.lock.mark_all_read();
         self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;
         // Read the binlog position while the snapshot still blocks ALTER TABLE.
-        let end = match manifest.tables.iter().any(|table| table.moves) {
+        let end = match manifest.tables.iter().any(|table| table.changes_during_read) {
             true => Some(end_of_binlog(self.context).await?),
             false => None,
         };
@@ -94,15 +94,15 @@ impl Copier<'_> {
         conns: Vec<Conn>,
         plan: &Arc<LoadPlan>,
     ) -> Result<(Vec<Conn>, CopyTotals), Failure> {
-        for (table, rows) in &plan.before {
+        for (table, rows) in &plan.completed_tables {
             let index = self.progress.add_table(&table.schema, &table.table, *rows);
-            self.progress.add_before(index, *rows);
-            self.progress.read_whole(index);
+            self.progress.add_previous_rows(index, *rows);
+            self.progress.mark_fully_read(index);
         }
         let register = |t: &LoadTable| {
             let index = self.progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate);
-            if t.keys_later {
-                self.progress.lacks_keys(index);
+            if t.defers_indexes {
+                self.progress.mark_indexes_pending(index);
             }
             index
         };
@@ -110,7 +110,7 @@ impl Copier<'_> {
         let shared = self.shared_tables(plan, conns.len())?;
         // LOAD DATA costs the target less than INSERT.
         let use_load_data =
-            self.context.profile.load_data == Some(true) && !self.context.lessons.loads_with_statements();
+            self.context.profile.load_data == Some(true) && !self.context.retry_hints.loads_with_inserts();
         let queue = Mutex::new(ChunkQueue::new(
             self.context,
             self.rules,
@@ -119,7 +119,8 @@ impl Copier<'_> {
             shared,
             use_load_data,
         ));
-        let reading = conns.into_iter().enumerate().map(|(reader, conn)| self.read(reader, conn, &queue));
+        let reading =
+            conns.into_iter().enumerate().map(|(reader, conn)| self.run_reader(reader, conn, &queue));
         let (conns, parts): (Vec<Conn>, Vec<CopyTotals>) = try_join_all(reading).await?.into_iter().unzip();
         let sum = |sum: CopyTotals, part: CopyTotals| CopyTotals {
             rows: sum.rows + part.rows,
@@ -131,29 +132,30 @@ impl Copier<'_> {
     /// Returns the target tables to which several connections will write concurrently: tables that are larger
     /// than one reader's share, and tables that several source tables are merged into.
     fn shared_tables(&self, plan: &LoadPlan, readers: usize) -> Result<HashSet<TableName>, Failure> {
-        let writers = TargetWriters::new(self.context, plan.feeders.clone())?;
+        let writers = TargetWriters::new(self.context, plan.routed_tables.clone())?;
         let chunks: usize = plan.tables.iter().map(|t| t.chunks.len()).sum();
         let is_large = |t: &LoadTable| t.chunks.len() > 1 && t.chunks.len() * readers > chunks;
-        let shared = plan.tables.iter().filter(|t| is_large(t) || !writers.only(&t.source, &t.target));
+        let shared =
+            plan.tables.iter().filter(|t| is_large(t) || !writers.is_sole_writer(&t.source, &t.target));
         Ok(shared.map(|t| t.target.clone()).collect())
     }
 
     /// Takes chunks from the queue and copies them until none remain. Returns the connection and this
     /// reader's totals.
-    async fn read(
+    async fn run_reader(
         &self,
         reader: usize,
         mut conn: Conn,
         queue: &Mutex<ChunkQueue<'_>>,
     ) -> Result<(Conn, CopyTotals), Failure> {
         let (mut copied, mut current_table, mut created) =
-            (CopyTotals::default(), None, self.created.clone());
+            (CopyTotals::default(), None, self.created_tables.clone());
         loop {
             let created_count = *created.borrow_and_update();
-            let job = queue.lock().await.next(reader, current_table, created_count).await?;
+            let job = queue.lock().await.next_job(reader, current_table, created_count).await?;
             let (table, chunk) = match job {
-                Job::None => return Ok((conn, copied)),
-                Job::Later => {
+                ReaderJob::Done => return Ok((conn, copied)),
+                ReaderJob::WaitForTable => {
                     // The timeouts of the CREATE statements limit this wait.
                     created.changed().await.map_err(|_| {
                         Failure::internal(
@@ -162,41 +164,46 @@ impl Copier<'_> {
                     })?;
                     continue;
                 }
-                Job::Begun(table) => {
-                    self.progress.add_before(table.index, table.table().rows_before);
-                    self.progress.begin(table.index);
+                ReaderJob::StartTable(table) => {
+                    self.progress.add_previous_rows(table.progress_index, table.table().previous_rows);
+                    self.progress.start_table(table.progress_index);
                     if table.table().chunks.is_empty() {
-                        self.is_whole(&table);
+                        self.finish_table(&table);
                         continue;
                     }
                     (table, 0)
                 }
-                Job::Chunk(table, chunk) => (table, chunk),
+                ReaderJob::ReadChunk(table, chunk) => (table, chunk),
             };
-            if current_table.replace(table.index) != Some(table.index) && table.table().reader.is_none() {
+            if current_table.replace(table.progress_index) != Some(table.progress_index)
+                && table.table().reader.is_none()
+            {
                 let LoadTable { source, definition, .. } = table.table();
                 definition.lock_and_verify(&mut conn, source).await?;
             }
-            conn = self.chunk(conn, &table, chunk, &mut copied).await?;
-            if table.was_last() {
-                self.is_whole(&table);
+            conn = self.copy_chunk(conn, &table, chunk, &mut copied).await?;
+            if table.finish_chunk() {
+                self.finish_table(&table);
             }
         }
     }
 
     /// Reports to the progress, the read lock and the index builder that a table has been read completely.
-    fn is_whole(&self, copy: &TableCopy) {
-        let (table, index) = (copy.table(), copy.index);
-        self.progress.read_whole(index);
-        self.lock.is_read(&table.source);
+    fn finish_table(&self, copy: &TableCopy) {
+        let (table, progress_index) = (copy.table(), copy.progress_index);
+        self.progress.mark_fully_read(progress_index);
+        self.lock.mark_read(&table.source);
         // The index builder stops early only with an error, which it reports itself.
-        let _ =
-            self.whole.send(CopiedTable { source: table.source.clone(), index, rows: table.rows_estimate });
+        let _ = self.copied_tables.send(CopiedTable {
+            source: table.source.clone(),
+            progress_index,
+            estimated_rows: table.rows_estimate,
+        });
     }
 
     /// Reads one chunk and submits its batches, then returns the connection. The chunk of a locked table is
     /// completed only if the lock is still held.
-    async fn chunk(
+    async fn copy_chunk(
         &self,
         conn: Conn,
         table: &Arc<TableCopy>,
@@ -204,36 +211,36 @@ impl Copier<'_> {
         copied: &mut CopyTotals,
     ) -> Result<Conn, Failure> {
         let LoadTable { source, target, .. } = table.table();
-        let origin = LoopGuard::new(self.context).check(source, target, &Marker::default())?;
-        let origins = Marker { origins: [origin].into(), ..Marker::default() }.encode();
+        let origin = LoopGuard::new(self.context).check(source, target, &OriginMarker::default())?;
+        let origins = OriginMarker { origins: [origin].into(), ..OriginMarker::default() }.encode();
         let (batches, mut receiver) = mpsc::channel(1);
         let reader = ChunkReader {
             table: Arc::clone(table),
             chunk,
             flavor: self.context.identity.flavor,
             max_packet: self.max_packet,
-            growth: self.attachment.distance().growth(),
-            begins_small: self.attachment.stats().packets == 0,
-            pieces: batches,
+            growth: self.attachment.round_trip_time().size_factor(),
+            small_first_batch: self.attachment.stats().requests == 0,
+            batches,
         };
         // Each reader runs in its own task, so that rows are formatted on several cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
         while let Some(batch) = receiver.recv().await {
-            self.submit(table.index, batch, &origins, copied).await?;
+            self.submit_batch(table.progress_index, batch, &origins, copied).await?;
         }
         let (conn, last) = reading.await.map_err(|e| {
             Failure::internal(format!("the reader of source table {source} stopped unexpectedly: {e}"))
         })??;
-        if self.lock.has(source) {
-            self.lock.is_held().await?;
+        if self.lock.covers(source) {
+            self.lock.verify_held().await?;
         }
-        self.submit(table.index, last, &origins, copied).await?;
+        self.submit_batch(table.progress_index, last, &origins, copied).await?;
         Ok(conn)
     }
 
     /// Queues a batch for the target and counts its rows. Waits for the throttle, and while too many bytes
     /// are in flight.
-    async fn submit(
+    async fn submit_batch(
         &self,
         progress_index: usize,
         ChunkBatch { mut batch, rows, bytes }: ChunkBatch,
@@ -242,13 +249,13 @@ impl Copier<'_> {
     ) -> Result<(), Failure> {
         let context = self.context;
         batch.origins = origins.to_vec();
-        self.throttle.pass(rows, bytes).await;
+        self.throttle.acquire(rows, bytes).await;
         if let Some(mark) = &batch.chunk {
-            self.attachment.room_for_piece(mark.chunk).await;
+            self.attachment.wait_for_chunk_capacity(mark.chunk).await;
         }
         let submitted = self.attachment.submit(batch).await;
         submitted.map_err(|e| target_error(context, &e))?;
-        self.progress.add_read(progress_index, rows, bytes);
+        self.progress.add_read_rows(progress_index, rows, bytes);
         (copied.rows, copied.bytes) = (copied.rows + rows, copied.bytes + bytes);
         Ok(())
     }

@@ -6,11 +6,11 @@ use std::collections::HashSet;
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
-use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking, TargetError, Verdict};
+use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking, Recovery, TargetError};
 
-use self::sequences::{no_sequences, takes_values};
+use self::sequences::{has_sequence_default, sequences_unsupported_error};
 use super::{
-    deferred_indexes::without_late,
+    deferred_indexes::without_deferred_indexes,
     errors::{ddl_error, target_error},
     overwrite::TARGET_SCAN_TIMEOUT,
     plan::LoadPlan,
@@ -20,12 +20,12 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
-    translation::{self, SESSION, as_made},
+    translation::{self, DEFINITION_SESSION, target_definition},
 };
 
 /// The maximum number of statements that share one DDL record, and therefore its round trips and commits.
-const TOGETHER: usize = 100;
-const TOGETHER_BYTES: usize = 128 << 10;
+const MAX_BATCH_STATEMENTS: usize = 100;
+const MAX_BATCH_BYTES: usize = 128 << 10;
 /// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
 const ACCESS_DENIED: [u16; 2] = [1044, 1142];
 
@@ -40,10 +40,10 @@ pub async fn create_tables(
     rules: &Rules,
     on_created: impl Fn(usize) + Sync,
 ) -> Result<(), Failure> {
-    let dialect = translation::between(context.identity.flavor, &context.profile);
+    let dialect = translation::definition_dialect(context.identity.flavor, &context.profile);
     // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
     // created in its place gets no statement.
-    let mut done = existing(context, plan).await?;
+    let mut done = existing_target_tables(context, plan).await?;
     // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
     if !context.profile.mariadb {
         let databases = attachment
@@ -52,8 +52,14 @@ pub async fn create_tables(
             .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
         done.extend(databases.into_iter().map(TableName::schema_only));
     }
-    let mut batcher =
-        DdlBatcher { context, attachment, ordinal: 0, waiting: Vec::new(), passed: 0, told: &on_created };
+    let mut batcher = DdlBatcher {
+        context,
+        attachment,
+        ordinal: 0,
+        queued: Vec::new(),
+        handled_tables: 0,
+        on_created: &on_created,
+    };
     let databases = plan.databases.iter().map(|database| {
         (
             &database.create,
@@ -66,53 +72,56 @@ pub async fn create_tables(
     let tables = tables.map(|(plan_index, t)| {
         (&t.definition.create, t.source.clone(), t.target.clone(), Some((plan_index, t)))
     });
-    let mut sequences = match context.identity.flavor == Flavor::MariaDb && dialect.is_same() {
-        true => sequences::steps(context, rules).await?,
+    let mut sequences = match context.identity.flavor == Flavor::MariaDb && dialect.is_same_family() {
+        true => sequences::build_steps(context, rules).await?,
         false => Vec::new(),
     };
     for (create, source, to, table) in databases.chain(tables) {
         let (plan_index, table) = table.unzip();
         if let Some(plan_index) = plan_index {
-            batcher.passed = plan_index;
+            batcher.handled_tables = plan_index;
             // Create the sequences before the first table, because a column default may use them.
-            batcher.steps(std::mem::take(&mut sequences)).await?;
+            batcher.execute_steps(std::mem::take(&mut sequences)).await?;
         }
         if !done.insert(to.clone()) {
             continue;
         }
-        if table.is_some() && !dialect.is_same() && takes_values(create, &source) {
-            return Err(no_sequences(&source, &to));
+        if table.is_some() && !dialect.is_same_family() && has_sequence_default(create, &source) {
+            return Err(sequences_unsupported_error(&source, &to));
         }
-        let mut sql = as_made(create, &source, &to, rules, &dialect)?;
-        if let Some(reason) = dialect.refusal(&sql) {
+        let mut sql = target_definition(create, &source, &to, rules, &dialect)?;
+        if let Some(reason) = dialect.rejection_reason(&sql) {
             let failure =
                 Failure::new(Code::DefinitionRejected, format!("cannot create {to} on the target: {reason}"));
-            return Err(failure.scope(Scope::Downstream).workaround(create_manually(&to)));
+            return Err(failure.scope(Scope::Downstream).workaround(create_manually_workaround(&to)));
         }
-        if let Some(table) = table.filter(|t| t.keys_later) {
-            sql = without_late(&sql, table.model());
+        if let Some(table) = table.filter(|t| t.defers_indexes) {
+            sql = without_deferred_indexes(&sql, table.model());
         }
         let head = if table.is_some() { "CREATE TABLE " } else { "CREATE DATABASE " };
         let sql = sql.replacen(head, &format!("{head}IF NOT EXISTS "), 1);
         batcher.add(to, sql).await?;
     }
-    batcher.steps(sequences).await?;
+    batcher.execute_steps(sequences).await?;
     batcher.flush().await?;
     on_created(plan.tables.len());
     Ok(())
 }
 
 /// Returns the plan's target tables that already exist.
-async fn existing(context: &SubtaskContext, plan: &LoadPlan) -> Result<HashSet<TableName>, Failure> {
+async fn existing_target_tables(
+    context: &SubtaskContext,
+    plan: &LoadPlan,
+) -> Result<HashSet<TableName>, Failure> {
     let message = "cannot list the tables on the target";
-    let (mut conn, targets) = (context.reading.clone(), plan.targets());
+    let (mut conn, targets) = (context.target_connection.clone(), plan.targets());
     TARGET_SCAN_TIMEOUT
         .query(message, catalog::existing_tables(&mut conn, &targets, context.profile.folds_names))
         .await
 }
 
 /// Returns the workaround for a table definition that the target rejects.
-fn create_manually(table: &TableName) -> String {
+fn create_manually_workaround(table: &TableName) -> String {
     format!(
         "Create {table} on the target with a definition that the target supports, then run `resume-task`. \
          The load keeps an existing table."
@@ -125,28 +134,29 @@ struct DdlBatcher<'a> {
     attachment: &'a Attachment,
     ordinal: u32,
     /// The queued idempotent statements, each with the object that it creates.
-    waiting: Vec<(TableName, String)>,
+    queued: Vec<(TableName, String)>,
     /// The number of tables, from the start of the plan, that exist or are queued.
-    passed: usize,
-    told: &'a (dyn Fn(usize) + Sync),
+    handled_tables: usize,
+    on_created: &'a (dyn Fn(usize) + Sync),
 }
 
 impl DdlBatcher<'_> {
     /// Queues the statement that creates `name`. If the batch is full, executes the batch first.
     async fn add(&mut self, name: TableName, sql: String) -> Result<(), Failure> {
         // A TiDB DDL job can be found again only if its statement has its own record.
-        let max_statements = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
-        let bytes: usize = self.waiting.iter().map(|(_, sql)| sql.len()).sum();
-        if self.waiting.len() >= max_statements || bytes + sql.len() > TOGETHER_BYTES {
+        let max_statements =
+            if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_STATEMENTS };
+        let bytes: usize = self.queued.iter().map(|(_, sql)| sql.len()).sum();
+        if self.queued.len() >= max_statements || bytes + sql.len() > MAX_BATCH_BYTES {
             self.flush().await?;
         }
-        self.waiting.push((name, sql));
+        self.queued.push((name, sql));
         Ok(())
     }
 
     /// Executes the queued statements, and reports how many tables exist.
     async fn flush(&mut self) -> Result<(), Failure> {
-        let (names, statements): (Vec<TableName>, Vec<String>) = self.waiting.drain(..).unzip();
+        let (names, statements): (Vec<TableName>, Vec<String>) = self.queued.drain(..).unzip();
         let Some((first, more)) = statements.split_first() else { return Ok(()) };
         let step = DdlStep {
             txn: None,
@@ -155,16 +165,16 @@ impl DdlBatcher<'_> {
             sql: first.clone().into_bytes(),
             class: DdlClass::Repeatable,
             objects: Vec::new(),
-            session: SESSION.iter().map(|&s| s.to_owned()).collect(),
-            beside: false,
+            session: DEFINITION_SESSION.iter().map(|&s| s.to_owned()).collect(),
+            concurrent: false,
         };
         self.execute(step, more, &names).await?;
-        (self.told)(self.passed);
+        (self.on_created)(self.handled_tables);
         Ok(())
     }
 
     /// Executes each step separately, after the queued statements.
-    async fn steps(&mut self, steps: Vec<DdlStep>) -> Result<(), Failure> {
+    async fn execute_steps(&mut self, steps: Vec<DdlStep>) -> Result<(), Failure> {
         for step in steps {
             self.flush().await?;
             let name = |o: &DdlObject| TableName::new(&o.schema, o.table.clone().unwrap_or_default());
@@ -179,17 +189,17 @@ impl DdlBatcher<'_> {
     async fn execute(&mut self, step: DdlStep, more: &[String], names: &[TableName]) -> Result<(), Failure> {
         let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
         self.ordinal += 1;
-        attachment.ddl_beside(DdlStep { ordinal, ..step }, more).await.map_err(|e| {
-            let name = names.get(attachment.refused_statement()).or(names.first());
+        attachment.execute_load_ddl(DdlStep { ordinal, ..step }, more).await.map_err(|e| {
+            let name = names.get(attachment.rejected_statement()).or(names.first());
             let object = name.map(TableName::quoted).unwrap_or_default();
             let failure = ddl_error(context, &e, format!("cannot create {object} on the target"));
             match (name, &e) {
                 (Some(table), TargetError::Sql { code, .. })
                     if !table.is_schema()
-                        && e.verdict() == Verdict::NeedsPerson
+                        && e.recovery() == Recovery::Manual
                         && !ACCESS_DENIED.contains(code) =>
                 {
-                    failure.workaround(create_manually(table))
+                    failure.workaround(create_manually_workaround(table))
                 }
                 _ => failure,
             }

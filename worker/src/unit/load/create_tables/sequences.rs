@@ -3,7 +3,7 @@ use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
     SqlMode, TableName,
-    ddl::{self, Sequences},
+    ddl::{self, SequenceUse},
 };
 use dm_target::{DdlClass, DdlObject, DdlStep};
 use mysql_async::{Conn, Row};
@@ -15,22 +15,26 @@ use crate::{
     rules::Rules,
     scan::{QUERY_TIMEOUT, show_create},
     source::connect,
-    translation::{SESSION, rename},
+    translation::{DEFINITION_SESSION, rename_definition},
 };
 
 /// Builds the DDL steps that create the task's sequences on the target and set their values. The steps are
 /// idempotent.
-pub async fn steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlStep>, Failure> {
+pub async fn build_steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlStep>, Failure> {
     let mut conn = connect(&context.source).await?;
     let message = "cannot list the sequences on the source";
     let listed = QUERY_TIMEOUT.query(message, catalog::list_sequences(&mut conn)).await?;
     let mut steps = Vec::new();
     for source in listed {
-        let Some(target) = rules.copied_as(&source)? else { continue };
+        let Some(target) = rules.load_target_of(&source)? else { continue };
         let create = show_create(&mut conn, "SEQUENCE", &source.quoted()).await?;
-        let create = rename(&create, &source, &target, rules)?;
+        let create = rename_definition(&create, &source, &target, rules)?;
         let create = create.replacen("CREATE SEQUENCE ", "CREATE SEQUENCE IF NOT EXISTS ", 1);
-        let value = format!("INSERT INTO {} VALUES ({})", target.quoted(), state(&mut conn, &source).await?);
+        let value = format!(
+            "INSERT INTO {} VALUES ({})",
+            target.quoted(),
+            read_sequence_row(&mut conn, &source).await?
+        );
         for sql in [create, value] {
             steps.push(DdlStep {
                 txn: None,
@@ -39,8 +43,8 @@ pub async fn steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlSte
                 sql: sql.into_bytes(),
                 class: DdlClass::Repeatable,
                 objects: vec![DdlObject { schema: target.schema.clone(), table: Some(target.table.clone()) }],
-                session: SESSION.iter().map(|&s| s.to_owned()).collect(),
-                beside: false,
+                session: DEFINITION_SESSION.iter().map(|&s| s.to_owned()).collect(),
+                concurrent: false,
             });
         }
     }
@@ -50,13 +54,13 @@ pub async fn steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlSte
 }
 
 /// Returns whether a column default in the table definition uses a sequence.
-pub fn takes_values(create: &str, source: &TableName) -> bool {
+pub fn has_sequence_default(create: &str, source: &TableName) -> bool {
     let parsed = ddl::parse(create, SqlMode::default(), &source.schema);
-    parsed.is_ok_and(|all| all.iter().any(|s| s.sequences == Sequences::Default))
+    parsed.is_ok_and(|all| all.iter().any(|s| s.sequences == SequenceUse::Default))
 }
 
 /// Returns the failure for a table that uses sequences when the target has none.
-pub fn no_sequences(source: &TableName, target: &TableName) -> Failure {
+pub fn sequences_unsupported_error(source: &TableName, target: &TableName) -> Failure {
     Failure::new(
         Code::LoadFailed,
         format!(
@@ -71,7 +75,7 @@ pub fn no_sequences(source: &TableName, target: &TableName) -> Failure {
 }
 
 /// Reads the only row of a sequence, as a comma-separated list of numbers.
-async fn state(conn: &mut Conn, name: &TableName) -> Result<String, Failure> {
+async fn read_sequence_row(conn: &mut Conn, name: &TableName) -> Result<String, Failure> {
     let message = format!("cannot read sequence {name} from the source");
     let sql = format!("SELECT * FROM {}", name.quoted());
     let row: Option<Row> = QUERY_TIMEOUT.query(&message, conn.query_first(sql)).await?;

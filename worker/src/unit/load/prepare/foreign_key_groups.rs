@@ -20,7 +20,7 @@ use crate::{
 ///
 /// The source does not log the effects of cascading actions. The target can reproduce them only if parent and
 /// child rows are from the same position.
-pub async fn keep_families(
+pub async fn restart_foreign_key_groups(
     context: &SubtaskContext,
     partial: &mut Vec<PartialTable>,
     manifest: &LoadManifest,
@@ -32,7 +32,8 @@ pub async fn keep_families(
         return Ok(());
     }
     let latest = manifest.snapshots.len().saturating_sub(1);
-    let dropped = manifest.tables.iter().filter(|t| t.gone && t.to == latest).map(ManifestTable::source);
+    let dropped =
+        manifest.tables.iter().filter(|t| t.dropped && t.last_snapshot == latest).map(ManifestTable::source);
     let unfinished: BTreeSet<TableName> =
         partial.iter().map(|c| c.table.source.clone()).chain(dropped).collect();
     if unfinished.is_empty() {
@@ -41,31 +42,34 @@ pub async fn keep_families(
     // Consider both the foreign keys in the manifest and the current ones.
     let mut groups = Vec::new();
     for entry in &manifest.tables {
-        groups.push(family(&parse_definition(&entry.create, &entry.source())?, &entry.source()));
+        groups.push(foreign_key_group(&parse_definition(&entry.create, &entry.source())?, &entry.source()));
     }
-    let mut routed = current.migrated()?;
+    let mut routed = current.routed_tables()?;
     // When tables are added, their foreign keys to previously migrated tables are not enforced. Otherwise the
     // addition would have been rejected.
-    routed.retain(|(name, _)| current.rules.copies(name));
+    routed.retain(|(name, _)| current.rules.selects_for_load(name));
     for (name, _) in &routed {
         let create = show_create(current.conn, "TABLE", &name.quoted()).await?;
-        groups.push(family(&parse_definition(&create, name)?, name));
+        groups.push(foreign_key_group(&parse_definition(&create, name)?, name));
     }
-    for name in with_relatives(unfinished, &groups) {
+    for name in connected_tables(unfinished, &groups) {
         if let Some(partial) = partial.iter_mut().find(|c| c.table.source == name) {
-            partial.anew = true;
+            partial.restart = true;
             continue;
         }
-        match manifest.tables.iter().position(|t| t.source() == name && !t.gone) {
+        match manifest.tables.iter().position(|t| t.source() == name && !t.dropped) {
             // A table that the source has dropped keeps its rows until replication reaches the DROP.
             Some(index) => {
-                if let Some(table) = current.read(context, index, &manifest.tables[index], &[], false).await?
+                if let Some(table) =
+                    current.inspect_table(context, index, &manifest.tables[index], &[], false).await?
                 {
-                    plan.before.retain(|(n, _)| *n != name);
-                    partial.push(PartialTable { touched: true, ..table });
+                    plan.completed_tables.retain(|(n, _)| *n != name);
+                    partial.push(PartialTable { started: true, ..table });
                 }
             }
-            None if routed.iter().any(|(n, _)| *n == name) => return Err(newcomer(context, &name)),
+            None if routed.iter().any(|(n, _)| *n == name) => {
+                return Err(new_related_table_error(context, &name));
+            }
             None => {}
         }
     }
@@ -74,7 +78,7 @@ pub async fn keep_families(
 
 /// Returns the failure for a table that was created during the load and has a foreign key relation to an
 /// unfinished table. Replication would fill it from an earlier position than its parents or children.
-fn newcomer(context: &SubtaskContext, name: &TableName) -> Failure {
+fn new_related_table_error(context: &SubtaskContext, name: &TableName) -> Failure {
     let (task, source) = (&context.task, &context.source_id);
     let message = format!(
         "cannot resume the load of task {task} from source {source}: table {name} was created during the \
@@ -85,7 +89,7 @@ fn newcomer(context: &SubtaskContext, name: &TableName) -> Failure {
 }
 
 /// Returns a table together with the tables that it references, or an empty list if it has no foreign key.
-fn family(model: &TableModel, name: &TableName) -> Vec<TableName> {
+fn foreign_key_group(model: &TableModel, name: &TableName) -> Vec<TableName> {
     let parent = |k: &dm_schema::ForeignKey| {
         TableName::new(k.parent_schema.as_ref().unwrap_or(&name.schema), &k.parent_table)
     };
@@ -95,7 +99,7 @@ fn family(model: &TableModel, name: &TableName) -> Vec<TableName> {
 
 /// Returns all tables that foreign keys connect to `names`, directly or indirectly. Tables that are in no
 /// group are omitted.
-fn with_relatives(mut names: BTreeSet<TableName>, groups: &[Vec<TableName>]) -> BTreeSet<TableName> {
+fn connected_tables(mut names: BTreeSet<TableName>, groups: &[Vec<TableName>]) -> BTreeSet<TableName> {
     loop {
         let reached = groups.iter().filter(|f| f.iter().any(|n| names.contains(n)));
         let more: Vec<TableName> = reached.flatten().filter(|n| !names.contains(n)).cloned().collect();
@@ -122,8 +126,8 @@ mod tests {
             vec![table("other"), table("its child")],
         ];
         let names = |names: &[&str]| names.iter().map(|n| table(n)).collect::<BTreeSet<_>>();
-        let of_one = with_relatives(names(&["grandchild", "single"]), &groups);
+        let of_one = connected_tables(names(&["grandchild", "single"]), &groups);
         assert_eq!(of_one, names(&["parent", "child", "grandchild"]));
-        assert!(with_relatives(names(&["single"]), &groups).is_empty());
+        assert!(connected_tables(names(&["single"]), &groups).is_empty());
     }
 }

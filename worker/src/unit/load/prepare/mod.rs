@@ -8,13 +8,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_schema::TableName;
-use dm_target::{Attachment, LoadState, Resume, ResumePoint};
+use dm_target::{Attachment, LoadState, ResumePoint, ResumeState};
 use tracing::info;
 
 use self::{
     new_load::NewLoadPlanner,
     nontransactional::NontransactionalTables,
-    resume::{ResumePlanner, remembered},
+    resume::{ResumePlanner, read_resumable_manifest},
 };
 use super::{
     binlog_hold::BinlogHold,
@@ -22,13 +22,13 @@ use super::{
     plan::LoadPlan,
 };
 use crate::{
-    checkpoint::followed::AddedTo,
+    checkpoint::rule_history::BaseStream,
     context::SubtaskContext,
     failure::Failure,
     guards::loops::LoopGuard,
-    rules::{Rules, stored::copy_rules_text},
+    rules::{Rules, stored::load_rules_text},
     scan::{Progress, ReadLock, Snapshot, Throttle},
-    source::{ServerLocation, SourceProof},
+    source::{ServerLocation, SourceFingerprint},
 };
 
 /// A load that is ready to copy rows.
@@ -50,15 +50,15 @@ pub struct Preparer<'a> {
     /// Whether loaded rows may replace target rows that have the same key.
     pub replaces: bool,
     /// Set if the load copies only tables that were added to an existing task.
-    pub added: Option<&'a AddedTo>,
+    pub added: Option<&'a BaseStream>,
 }
 
 impl Preparer<'_> {
     /// Opens a snapshot and plans what to read from it. The plan is stored on the target before this returns.
-    pub async fn run(&self, resume: &Resume) -> Result<PreparedLoad, Failure> {
+    pub async fn run(&self, resume: &ResumeState) -> Result<PreparedLoad, Failure> {
         let Self { context, attachment, rules, progress, throttle, replaces, added } = *self;
-        let interrupted = match resume.load.as_ref().filter(|state| self.goes_on_with(state)) {
-            Some(state) => Some((state, remembered(context, &state.note).await?)),
+        let interrupted = match resume.load.as_ref().filter(|state| self.can_resume(state)) {
+            Some(state) => Some((state, read_resumable_manifest(context, &state.manifest).await?)),
             None => None,
         };
         let previous = interrupted.as_ref().map(|(state, manifest)| (*state, manifest));
@@ -66,36 +66,36 @@ impl Preparer<'_> {
         // The source must keep its binlog during the wait for the InnoDB purge too.
         let first_point =
             previous.and_then(|(_, manifest)| manifest.snapshots.first()).map(|first| first.point.clone());
-        let binlog_hold = match stream_position(resume)?.or(first_point) {
+        let binlog_hold = match replication_position(resume)?.or(first_point) {
             Some(since) => Some(BinlogHold::open(context, &since).await),
             None => None,
         };
-        throttle.purged().await?;
+        throttle.wait_for_purge().await?;
 
         let loops = LoopGuard::new(context);
         let wanted = |name: &TableName| loops.copies(rules, name);
         let nontransactional = NontransactionalTables::classify(context, rules, replaces, previous).await?;
         let readers = context.subtask.mydumper.threads;
         let mut snapshot = Snapshot::open(context, readers, wanted, &nontransactional.lock).await?;
-        let (at, readers) = (&snapshot.at, 1 + snapshot.more.len());
+        let (at, readers) = (&snapshot.location, 1 + snapshot.extra_conns.len());
         info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, readers, "snapshot opened");
-        progress.set_snapshot(snapshot.shown());
+        progress.set_snapshot(snapshot.describe());
         let start = SnapshotPoint::new(context, at);
         let binlog_hold = match binlog_hold {
             Some(hold) => hold,
             None => BinlogHold::open(context, &start.point).await,
         };
-        progress.set_expiry(binlog_hold.expires);
+        progress.set_binlog_expiry(binlog_hold.expires);
         let mut points = vec![start];
-        points.extend(snapshot.until.as_ref().map(|end| SnapshotPoint::new(context, end)));
+        points.extend(snapshot.upper_bound.as_ref().map(|end| SnapshotPoint::new(context, end)));
 
         let (manifest, mut plan) = match interrupted {
             Some((state, manifest)) => {
                 let planner =
                     ResumePlanner { context, attachment, rules, nontransactional: &nontransactional, state };
                 let (manifest, mut plan) = planner.plan(manifest, points, &mut snapshot).await?;
-                plan.share(&mut snapshot, |table| table.chunks.len() > 1).await?;
-                throttle.begins_with(plan.kept());
+                plan.share_tables(&mut snapshot, |table| table.chunks.len() > 1).await?;
+                throttle.set_previous_rows(plan.previous_rows());
                 (manifest, plan)
             }
             None => {
@@ -105,7 +105,7 @@ impl Preparer<'_> {
                 planner.plan(points, &mut snapshot).await?
             }
         };
-        nontransactional.mark(&mut plan)?;
+        nontransactional.apply_to_plan(&mut plan)?;
         apply_manifest(&manifest, &mut plan);
         Ok(PreparedLoad {
             snapshot,
@@ -118,36 +118,36 @@ impl Preparer<'_> {
 
     /// Returns whether `state` belongs to an interrupted attempt of this load, rather than to an earlier load
     /// of the task.
-    fn goes_on_with(&self, state: &LoadState) -> bool {
+    fn can_resume(&self, state: &LoadState) -> bool {
         let own = |manifest: LoadManifest| {
             manifest.added.as_ref() == self.added
-                && manifest.rules == Some(copy_rules_text(&self.context.subtask))
+                && manifest.rules == Some(load_rules_text(&self.context.subtask))
         };
         state.planned
             && !state.finished
-            && (self.added.is_none() || LoadManifest::parse(&state.note).is_ok_and(own))
+            && (self.added.is_none() || LoadManifest::parse(&state.manifest).is_ok_and(own))
     }
 }
 
 /// Marks in the plan which tables replace existing rows and which have deferred indexes, as the manifest records it.
 fn apply_manifest(manifest: &LoadManifest, plan: &mut LoadPlan) {
-    let deferred = manifest.tables.iter().filter(|t| t.keys_later).map(ManifestTable::source);
+    let deferred = manifest.tables.iter().filter(|t| t.defers_indexes).map(ManifestTable::source);
     let deferred: BTreeSet<_> = deferred.collect();
     let replacing = manifest.tables.iter().filter(|t| t.replaces).map(ManifestTable::source);
     let replacing: BTreeSet<_> = replacing.collect();
     for table in &mut plan.tables {
         table.replaces = replacing.contains(&table.source);
         // A table that was altered after planning may need its indexes for a foreign key.
-        table.keys_later = deferred.contains(&table.source) && table.model().foreign_keys.is_empty();
+        table.defers_indexes = deferred.contains(&table.source) && table.model().foreign_keys.is_empty();
     }
 }
 
 /// Returns the position from which replication needs the binlog, if the task already has a checkpoint.
-fn stream_position(resume: &Resume) -> Result<Option<ServerLocation>, Failure> {
+fn replication_position(resume: &ResumeState) -> Result<Option<ServerLocation>, Failure> {
     let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
     let position = match &resume.resume_point {
         ResumePoint::Position(position) => position.clone(),
-        ResumePoint::Gtid(_) => SourceProof::parse(&checkpoint.position_proof)?
+        ResumePoint::Gtid(_) => SourceFingerprint::parse(&checkpoint.source_fingerprint)?
             .map(|proof| BinlogPosition::new(proof.reached.map_or(proof.file, |reached| reached.file), 4)),
     };
     let at = position.map(|position| BinlogLocation { position, gtids: String::new() });

@@ -1,23 +1,25 @@
 //! Builds and stores the plan and the manifest of a new load.
-use dm_schema::extract_misfits;
+use dm_schema::extracted_column_errors;
 use dm_target::Attachment;
 use tracing::info;
 
 use super::nontransactional::NontransactionalTables;
 use crate::{
     catalog::Occupancy,
-    checkpoint::{followed::AddedTo, start::proof_of},
+    checkpoint::{rule_history::BaseStream, start::read_fingerprint_text},
     context::SubtaskContext,
     failure::Failure,
-    rules::{Rules, stored::copy_rules_text},
+    rules::{Rules, stored::load_rules_text},
     scan::{Snapshot, table_changed_error},
-    target::TargetDefinitions,
-    translation::{self, no_extract_target},
+    target::TargetCatalog,
+    translation::{self, missing_extract_table_error},
     unit::load::{
-        deferred_indexes::postpone,
-        errors::{not_twice, target_error},
+        deferred_indexes::choose_deferred_indexes,
+        errors::{keyless_table_not_empty_error, target_error},
         manifest::{LoadManifest, ManifestTable, SnapshotPoint},
-        overwrite::{ExistingRows, TargetWriters, check_replayable, former_sources, target_occupancies},
+        overwrite::{
+            ExistingRows, TargetWriters, check_replayable, list_removed_sources, target_occupancies,
+        },
         plan::LoadPlan,
     },
 };
@@ -31,7 +33,7 @@ pub struct NewLoadPlanner<'a> {
     /// Whether loaded rows may replace target rows that have the same key.
     pub replaces: bool,
     /// Set if the load copies only tables that were added to an existing task.
-    pub added: Option<&'a AddedTo>,
+    pub added: Option<&'a BaseStream>,
 }
 
 impl NewLoadPlanner<'_> {
@@ -42,11 +44,11 @@ impl NewLoadPlanner<'_> {
         points: Vec<SnapshotPoint>,
         snapshot: &mut Snapshot,
     ) -> Result<(LoadManifest, LoadPlan), Failure> {
-        let plan = LoadPlan::make(snapshot, self.context.identity.flavor, self.rules).await?;
-        has_extracted(self.context, &plan).await?;
-        let mut manifest = self.note(&plan, points).await?;
-        postpone(self.context, &plan, &mut manifest).await?;
-        let records: Vec<_> = plan.tables.iter().flat_map(|t| t.records()).collect();
+        let plan = LoadPlan::from_snapshot(snapshot, self.context.identity.flavor, self.rules).await?;
+        check_extracted_columns(self.context, &plan).await?;
+        let mut manifest = self.build_manifest(&plan, points).await?;
+        choose_deferred_indexes(self.context, &plan, &mut manifest).await?;
+        let records: Vec<_> = plan.tables.iter().flat_map(|t| t.chunk_records()).collect();
         info!(tables = plan.tables.len(), chunks = records.len(), "planned the load");
         let encoded = manifest.encode(self.attachment.max_packet())?;
         self.attachment.plan_load(&records, &encoded).await.map_err(|e| target_error(self.context, &e))?;
@@ -55,34 +57,42 @@ impl NewLoadPlanner<'_> {
 
     /// Builds the manifest, which records for each target table whether the load may empty or overwrite it.
     /// Fails if a table cannot be loaded safely.
-    async fn note(&self, plan: &LoadPlan, points: Vec<SnapshotPoint>) -> Result<LoadManifest, Failure> {
-        let writers = TargetWriters::new(self.context, plan.feeders.clone())?;
+    async fn build_manifest(
+        &self,
+        plan: &LoadPlan,
+        points: Vec<SnapshotPoint>,
+    ) -> Result<LoadManifest, Failure> {
+        let writers = TargetWriters::new(self.context, plan.routed_tables.clone())?;
         let last = points.len().saturating_sub(1);
-        let full_row_images = points.iter().all(|t| t.whole_rows);
+        let full_row_images = points.iter().all(|t| t.full_row_images);
         let file = points.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
-        let source_fingerprint = proof_of(self.context, &file).await?;
-        let mut target_catalog = TargetDefinitions::new(self.context);
+        let source_fingerprint = read_fingerprint_text(self.context, &file).await?;
+        let mut target_catalog = TargetCatalog::new(self.context);
         let mut manifest = LoadManifest {
             snapshots: points,
             tables: Vec::new(),
-            rules: Some(copy_rules_text(&self.context.subtask)),
-            proof: source_fingerprint,
+            rules: Some(load_rules_text(&self.context.subtask)),
+            source_fingerprint,
             added: self.added.cloned(),
-            strangers: former_sources(self.context).await?,
+            removed_sources: list_removed_sources(self.context).await?,
         };
-        let existing_rows = ExistingRows::new(self.rules, translation::of(self.context), &manifest.strangers);
+        let existing_rows = ExistingRows::new(
+            self.rules,
+            translation::binlog_dialect(self.context),
+            &manifest.removed_sources,
+        );
         for (table, found) in plan.tables.iter().zip(target_occupancies(self.context, &plan.targets()).await?)
         {
             let target = &table.target;
             if found == Occupancy::Missing {
                 table.definition.check_creatable(&table.source, target)?;
             }
-            let sole_writer = writers.only(&table.source, target);
+            let sole_writer = writers.is_sole_writer(&table.source, target);
             if sole_writer && found == Occupancy::HasRows && table.model().identity_key().is_none() {
-                return Err(not_twice(target));
+                return Err(keyless_table_not_empty_error(target));
             }
             let wants_replace = sole_writer && found == Occupancy::HasRows && self.replaces;
-            let replaces = wants_replace && existing_rows.give_way(table, &mut target_catalog).await?;
+            let replaces = wants_replace && existing_rows.can_replace(table, &mut target_catalog).await?;
             if replaces {
                 info!(table = %target, "the target table is not empty; replacing rows that have the same key");
             }
@@ -92,19 +102,19 @@ impl NewLoadPlanner<'_> {
                 target_schema: target.schema.clone(),
                 target_table: target.table.clone(),
                 create: table.definition.create.clone(),
-                first: table.chunks.first().map_or(0, |c| c.id),
-                end: table.chunks.last().map_or(0, |c| c.id + 1),
+                first_chunk: table.chunks.first().map_or(0, |c| c.id),
+                end_chunk: table.chunks.last().map_or(0, |c| c.id + 1),
                 may_empty: sole_writer && found != Occupancy::HasRows,
                 replaces,
-                made: found == Occupancy::Missing,
+                created_by_load: found == Occupancy::Missing,
                 // A locked table does not change between the snapshot's bounds.
-                from: if self.nontransactional.lock.has(&table.source) { last } else { 0 },
-                to: last,
-                moves: self.nontransactional.moves(&table.source),
+                first_snapshot: if self.nontransactional.lock.covers(&table.source) { last } else { 0 },
+                last_snapshot: last,
+                changes_during_read: self.nontransactional.changes_during_read(&table.source),
                 ..ManifestTable::default()
             };
-            if entry.moves || entry.from < last {
-                let found = target_catalog.model(target).await?;
+            if entry.changes_during_read || entry.first_snapshot < last {
+                let found = target_catalog.read_model(target).await?;
                 let replayable = check_replayable(
                     self.context,
                     self.rules,
@@ -115,9 +125,9 @@ impl NewLoadPlanner<'_> {
                 );
                 // A non-transactional table passed this check before the snapshot, so it must have changed
                 // since.
-                replayable.map_err(
-                    |failure| if entry.moves { table_changed_error(&table.source) } else { failure },
-                )?;
+                replayable.map_err(|failure| {
+                    if entry.changes_during_read { table_changed_error(&table.source) } else { failure }
+                })?;
             }
             manifest.tables.push(entry);
         }
@@ -127,14 +137,16 @@ impl NewLoadPlanner<'_> {
 
 /// Checks that each target table to which a route adds columns exists and has suitable columns. The operator
 /// creates such tables, because their keys usually include these columns.
-async fn has_extracted(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
-    let mut definitions = TargetDefinitions::new(context);
+async fn check_extracted_columns(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
+    let mut definitions = TargetCatalog::new(context);
     for table in plan.tables.iter().filter(|t| !t.extracted.is_empty()) {
-        let Some(target) = definitions.model(&table.target).await? else {
-            return Err(no_extract_target(&table.source, &table.target, &table.extracted));
+        let Some(target) = definitions.read_model(&table.target).await? else {
+            return Err(missing_extract_table_error(&table.source, &table.target, &table.extracted));
         };
-        if let Some(error) = extract_misfits(table.model(), &target, &table.extracted).into_iter().next() {
-            return Err(crate::tables::unwritable(&table.source, &table.target, error));
+        if let Some(error) =
+            extracted_column_errors(table.model(), &target, &table.extracted).into_iter().next()
+        {
+            return Err(crate::tables::unwritable_table_error(&table.source, &table.target, error));
         }
     }
     Ok(())

@@ -7,23 +7,25 @@ use std::ops::Range;
 
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
-use dm_target::{Attachment, ChunkState, DdlClass, DdlStep, LoadState, without_counter};
+use dm_target::{Attachment, ChunkState, DdlClass, DdlStep, LoadState, strip_auto_increment};
 use mysql_async::Conn;
 use tracing::{info, warn};
 
-use super::{foreign_key_groups::keep_families, nontransactional::NontransactionalTables};
+use super::{foreign_key_groups::restart_foreign_key_groups, nontransactional::NontransactionalTables};
 use crate::{
     catalog::{Occupancy, TableSize},
-    checkpoint::{reload_advice::load_anew, verify_source::still_has},
+    checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
     context::SubtaskContext,
-    failure::{Failure, Next},
-    rules::{Rules, stored::copy_rules_text},
+    failure::{Failure, RetryPolicy},
+    rules::{Rules, stored::load_rules_text},
     scan::{Snapshot, TableFingerprints, list_tables},
-    target::TargetDefinitions,
+    target::TargetCatalog,
     unit::load::{
-        errors::{other_rules, target_error},
+        errors::{rules_changed_error, target_error},
         manifest::{LoadManifest, ManifestTable, SnapshotPoint},
-        overwrite::{TargetWriters, check_replayable, former_sources, replaceable, target_occupancies},
+        overwrite::{
+            TargetWriters, check_replayable, is_replace_safe, list_removed_sources, target_occupancies,
+        },
         plan::{Chunk, LoadPlan, LoadTable},
     },
 };
@@ -34,34 +36,37 @@ pub struct PartialTable {
     pub index: usize,
     pub table: LoadTable,
     /// Whether the target may contain rows of the table.
-    pub touched: bool,
+    pub started: bool,
     /// Whether the definition is the same as in the manifest.
-    pub same: bool,
+    pub unchanged: bool,
     /// Whether the table is copied from the new snapshot only. Otherwise its remaining rows and its changes
     /// are written with `REPLACE`.
-    pub anew: bool,
+    pub restart: bool,
     /// The failure to report if the table restarts from a snapshot with an inexact position.
-    pub inexact: Option<Failure>,
+    pub inexact_error: Option<Failure>,
 }
 
 /// The tables in the new snapshot and on the target.
 pub struct CurrentTables<'a> {
     pub conn: &'a mut Conn,
-    before: &'a TableFingerprints,
+    fingerprints: &'a TableFingerprints,
     pub rules: &'a Rules,
     listed: Vec<TableSize>,
-    target: TargetDefinitions,
+    target: TargetCatalog,
 }
 
 /// Parses the manifest of an interrupted load. Fails if the task's rules have changed, or if the source no
 /// longer has the binlog since the first snapshot.
-pub async fn remembered(context: &SubtaskContext, manifest: &[u8]) -> Result<LoadManifest, Failure> {
+pub async fn read_resumable_manifest(
+    context: &SubtaskContext,
+    manifest: &[u8],
+) -> Result<LoadManifest, Failure> {
     let manifest = LoadManifest::parse(manifest)?;
-    if manifest.rules.as_ref().is_some_and(|rules| *rules != copy_rules_text(&context.subtask)) {
-        return Err(other_rules(context));
+    if manifest.rules.as_ref().is_some_and(|rules| *rules != load_rules_text(&context.subtask)) {
+        return Err(rules_changed_error(context));
     }
     if let Some(first) = manifest.snapshots.first() {
-        still_has(context, &first.point, &manifest.proof).await?;
+        check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
     }
     Ok(manifest)
 }
@@ -88,7 +93,7 @@ impl ResumePlanner<'_> {
     ) -> Result<(LoadManifest, LoadPlan), Failure> {
         let Self { rules, state, .. } = *self;
         if let Some(start) = points.first() {
-            self.contains(start, manifest.snapshots.last())?;
+            self.check_snapshot_order(start, manifest.snapshots.last())?;
         }
         let exact = points.len() == 1;
         if !manifest.snapshots.ends_with(&points) {
@@ -96,70 +101,63 @@ impl ResumePlanner<'_> {
         }
         let latest = manifest.snapshots.len().saturating_sub(1);
         let lower_bound = if exact { latest } else { latest.saturating_sub(1) };
-        let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.before);
+        let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.fingerprints);
         let listed = list_tables(conn).await?;
-        let target = TargetDefinitions::new(self.context);
-        let mut current = CurrentTables { conn, before: fingerprints, rules, listed, target };
-        self.look_for_others(&mut manifest, &current).await?;
-        self.look_for_emptied(&mut manifest).await?;
+        let target = TargetCatalog::new(self.context);
+        let mut current = CurrentTables { conn, fingerprints, rules, listed, target };
+        self.protect_shared_tables(&mut manifest, &current).await?;
+        self.detect_emptied_tables(&mut manifest).await?;
         let mut plan = LoadPlan::default();
-        let mut removed = unnamed(state, &manifest);
+        let mut removed = orphaned_chunk_ids(state, &manifest);
         let mut partial =
             self.find_partial_tables(&mut manifest, &mut current, &mut plan, &mut removed).await?;
-        keep_families(self.context, &mut partial, &manifest, &mut plan, &mut current).await?;
+        restart_foreign_key_groups(self.context, &mut partial, &manifest, &mut plan, &mut current).await?;
         let mut next_id = state.chunks.iter().map(|c| c.chunk.id + 1).max().unwrap_or(0);
         let mut added = Vec::new();
-        for PartialTable {
-            index,
-            mut table,
-            touched: started,
-            same: unchanged,
-            anew: restart,
-            inexact: inexact_error,
-        } in partial
-        {
+        for PartialTable { index, mut table, started, unchanged, restart, inexact_error } in partial {
             let entry = &mut manifest.tables[index];
             if started && restart && !entry.may_empty {
-                return Err(self.not_alone(entry));
+                return Err(self.shared_table_error(entry));
             }
-            let may_recreate = entry.made && entry.may_empty;
+            let may_recreate = entry.created_by_load && entry.may_empty;
             if !unchanged && !may_recreate {
-                return Err(self.altered(entry, &table.definition.create));
+                return Err(self.altered_table_error(entry, &table.definition.create));
             }
-            entry.to = latest;
-            entry.moves = self.nontransactional.moves(&table.source);
+            entry.last_snapshot = latest;
+            entry.changes_during_read = self.nontransactional.changes_during_read(&table.source);
             if restart {
                 // A locked table does not change between the snapshot's bounds.
-                let locked = self.nontransactional.lock.has(&table.source);
+                let locked = self.nontransactional.lock.covers(&table.source);
                 if let Some(failure) = inexact_error.filter(|_| !exact && !locked) {
                     return Err(failure);
                 }
-                entry.from = if locked { latest } else { lower_bound };
-                entry.empty |= started || !unchanged;
+                entry.first_snapshot = if locked { latest } else { lower_bound };
+                entry.must_empty |= started || !unchanged;
                 entry.create.clone_from(&table.definition.create);
             }
             if restart && (started || !unchanged) {
-                removed.push(entry.chunks());
-                entry.first = next_id;
-                table.cut(current.conn, self.context.identity.flavor, &mut next_id).await?;
-                entry.end = next_id;
-                added.extend(table.records());
+                removed.push(entry.chunk_ids());
+                entry.first_chunk = next_id;
+                table.split(current.conn, self.context.identity.flavor, &mut next_id).await?;
+                entry.end_chunk = next_id;
+                added.extend(table.chunk_records());
             } else {
-                let chunks: Vec<&ChunkState> = of(state, entry).collect();
-                table.rows_before = chunks.iter().filter(|c| c.done).map(|c| c.rows).sum();
+                let chunks: Vec<&ChunkState> = stored_chunks(state, entry).collect();
+                table.previous_rows = chunks.iter().filter(|c| c.done).map(|c| c.rows).sum();
                 let unfinished = chunks.into_iter().filter(|c| !c.done);
-                table.chunks = unfinished.map(|c| left_over(c, !restart)).collect::<Result<_, _>>()?;
+                table.chunks =
+                    unfinished.map(|c| chunk_from_record(c, !restart)).collect::<Result<_, _>>()?;
             }
             info!(table = %table.source, chunks = table.chunks.len(), anew = restart, "resuming the load of a table");
-            plan.add(current.conn, table).await?;
+            plan.add_table(current.conn, table).await?;
         }
-        plan.databases.read_remaining(current.conn, |schema| rules.databases_to_make(schema)).await?;
+        plan.databases.read_remaining(current.conn, |schema| rules.databases_to_create(schema)).await?;
         let encoded = manifest.encode(self.attachment.max_packet())?;
         self.attachment
             .change_load(&added, &removed, &encoded)
             .await
             .map_err(|e| target_error(self.context, &e))?;
-        self.remove_former(&mut manifest).await?;
+        self.clear_restarted_tables(&mut manifest).await?;
         Ok((manifest, plan))
     }
 
@@ -175,39 +173,42 @@ impl ResumePlanner<'_> {
         let latest = manifest.snapshots.len().saturating_sub(1);
         let mut partial = Vec::new();
         for index in 0..manifest.tables.len() {
-            if manifest.tables[index].moves {
+            if manifest.tables[index].changes_during_read {
                 // The table's rows may be from any time up to the new snapshot.
-                manifest.tables[index].to = latest;
+                manifest.tables[index].last_snapshot = latest;
             }
             let entry = manifest.tables[index].clone();
-            let chunks: Vec<&ChunkState> = of(self.state, &entry).collect();
-            if entry.gone {
+            let chunks: Vec<&ChunkState> = stored_chunks(self.state, &entry).collect();
+            if entry.dropped {
                 continue;
             }
-            if chunks.len() as u64 != entry.end - entry.first {
+            if chunks.len() as u64 != entry.end_chunk - entry.first_chunk {
                 let message = format!(
                     "chunk records for the load of table {} are missing from the target's meta schema",
                     entry.source()
                 );
-                return Err(Failure::new(Code::CheckpointBroken, message).reload_workaround(load_anew()));
+                return Err(
+                    Failure::new(Code::CheckpointBroken, message).reload_workaround(reload_instructions())
+                );
             }
-            if !entry.empty && chunks.iter().all(|c| c.done) {
-                if entry.from < entry.to && !entry.may_repeat() {
+            if !entry.must_empty && chunks.iter().all(|c| c.done) {
+                if entry.first_snapshot < entry.last_snapshot && !entry.may_overwrite() {
                     // Replication would still have to overwrite rows of this table.
-                    return Err(self.not_alone(&entry));
+                    return Err(self.shared_table_error(&entry));
                 }
-                plan.before.push((entry.source(), chunks.iter().map(|c| c.rows).sum()));
+                plan.completed_tables.push((entry.source(), chunks.iter().map(|c| c.rows).sum()));
                 continue;
             }
-            let full_row_images = manifest.snapshots.iter().skip(entry.from).all(|s| s.whole_rows);
-            let read = current.read(self.context, index, &entry, &chunks, full_row_images).await?;
+            let full_row_images =
+                manifest.snapshots.iter().skip(entry.first_snapshot).all(|s| s.full_row_images);
+            let read = current.inspect_table(self.context, index, &entry, &chunks, full_row_images).await?;
             match read {
                 Some(table) => partial.push(table),
                 None => {
                     warn!(table = %entry.source(), "a partially copied table no longer exists on the source");
-                    removed.push(entry.chunks());
+                    removed.push(entry.chunk_ids());
                     let entry = &mut manifest.tables[index];
-                    (entry.gone, entry.to, entry.end) = (true, latest, entry.first);
+                    (entry.dropped, entry.last_snapshot, entry.end_chunk) = (true, latest, entry.first_chunk);
                 }
             }
         }
@@ -215,7 +216,11 @@ impl ResumePlanner<'_> {
     }
 
     /// Fails unless the new snapshot contains all transactions of the previous snapshot.
-    fn contains(&self, snapshot: &SnapshotPoint, previous: Option<&SnapshotPoint>) -> Result<(), Failure> {
+    fn check_snapshot_order(
+        &self,
+        snapshot: &SnapshotPoint,
+        previous: Option<&SnapshotPoint>,
+    ) -> Result<(), Failure> {
         let Some(previous) = previous else { return Ok(()) };
         let (old, new) = (&previous.point, &snapshot.point);
         let server_changed = || {
@@ -229,7 +234,7 @@ impl ResumePlanner<'_> {
                     new.server
                 ),
             )
-            .reload_workaround(load_anew())
+            .reload_workaround(reload_instructions())
         };
         if old.at.gtids.is_empty() != new.at.gtids.is_empty() {
             return Err(server_changed());
@@ -255,20 +260,21 @@ impl ResumePlanner<'_> {
                 new.at.gtids, old.at.gtids
             ),
         )
-        .next(Next::Retry))
+        .retry_policy(RetryPolicy::Retry))
     }
 
     /// Revokes the permission to empty or overwrite each target table that has gained another writer since
     /// the load started.
-    async fn look_for_others(
+    async fn protect_shared_tables(
         &self,
         manifest: &mut LoadManifest,
         current: &CurrentTables<'_>,
     ) -> Result<(), Failure> {
-        let writers = TargetWriters::new(self.context, current.migrated()?)?;
-        let unknown = former_sources(self.context).await?.iter().any(|s| !manifest.strangers.contains(s));
+        let writers = TargetWriters::new(self.context, current.routed_tables()?)?;
+        let unknown =
+            list_removed_sources(self.context).await?.iter().any(|s| !manifest.removed_sources.contains(s));
         for entry in &mut manifest.tables {
-            let sole_writer = !unknown && writers.only(&entry.source(), &entry.target());
+            let sole_writer = !unknown && writers.is_sole_writer(&entry.source(), &entry.target());
             entry.may_empty &= sole_writer;
             entry.replaces &= sole_writer;
         }
@@ -277,20 +283,23 @@ impl ResumePlanner<'_> {
 
     /// Marks tables for a restart if their chunks are recorded as copied, but the operator has since emptied
     /// or dropped the target table.
-    async fn look_for_emptied(&self, manifest: &mut LoadManifest) -> Result<(), Failure> {
-        let mut started: Vec<_> =
-            manifest.tables.iter_mut().filter(|t| of(self.state, t).any(|c| c.done && c.rows > 0)).collect();
+    async fn detect_emptied_tables(&self, manifest: &mut LoadManifest) -> Result<(), Failure> {
+        let mut started: Vec<_> = manifest
+            .tables
+            .iter_mut()
+            .filter(|t| stored_chunks(self.state, t).any(|c| c.done && c.rows > 0))
+            .collect();
         let targets: Vec<TableName> = started.iter().map(|entry| entry.target()).collect();
         let found = target_occupancies(self.context, &targets.iter().collect::<Vec<_>>()).await?;
         for (entry, found) in started.iter_mut().zip(found) {
-            entry.empty |= found != Occupancy::HasRows;
+            entry.must_empty |= found != Occupancy::HasRows;
         }
         Ok(())
     }
 
     /// Returns the failure for a table that would have to be emptied or overwritten, but may contain rows of
     /// another origin.
-    fn not_alone(&self, entry: &ManifestTable) -> Failure {
+    fn shared_table_error(&self, entry: &ManifestTable) -> Failure {
         let (task, source) = (&self.context.task, &self.context.source_id);
         Failure::new(
             Code::LoadNotRestartable,
@@ -306,8 +315,8 @@ impl ResumePlanner<'_> {
 
     /// Returns the failure for a table that was altered during the load and cannot be recreated on the
     /// target. Replication would skip the `ALTER TABLE`, because the new snapshot contains it.
-    fn altered(&self, entry: &ManifestTable, create: &str) -> Failure {
-        let (before, after) = (without_counter(&entry.create), without_counter(create));
+    fn altered_table_error(&self, entry: &ManifestTable, create: &str) -> Failure {
+        let (before, after) = (strip_auto_increment(&entry.create), strip_auto_increment(create));
         let lines = |text: &str| -> Vec<String> {
             text.lines().map(|l| l.trim().trim_end_matches(',').to_owned()).collect()
         };
@@ -332,16 +341,16 @@ impl ResumePlanner<'_> {
 
     /// Drops or empties the target tables that restart, then records that in the manifest. After a crash in
     /// between, the next attempt repeats the step.
-    async fn remove_former(&self, manifest: &mut LoadManifest) -> Result<(), Failure> {
+    async fn clear_restarted_tables(&self, manifest: &mut LoadManifest) -> Result<(), Failure> {
         let restarted: Vec<ManifestTable> =
-            manifest.tables.iter().filter(|t| t.empty && !t.gone).cloned().collect();
+            manifest.tables.iter().filter(|t| t.must_empty && !t.dropped).cloned().collect();
         if restarted.is_empty() {
             return Ok(());
         }
         for entry in &restarted {
             let target = entry.target();
             warn!(table = %target, "removing the partial copy of a table to copy it again");
-            let removed = if entry.made {
+            let removed = if entry.created_by_load {
                 let step = DdlStep {
                     txn: None,
                     ordinal: 0,
@@ -350,15 +359,15 @@ impl ResumePlanner<'_> {
                     class: DdlClass::Repeatable,
                     objects: Vec::new(),
                     session: vec!["SET SESSION foreign_key_checks = 0".to_owned()],
-                    beside: false,
+                    concurrent: false,
                 };
-                self.attachment.ddl(step).await
+                self.attachment.execute_ddl(step).await
             } else {
-                self.attachment.empty_table(&target.schema, &target.table).await
+                self.attachment.truncate_table(&target.schema, &target.table).await
             };
             removed.map_err(|e| target_error(self.context, &e).scope(Scope::Downstream))?;
         }
-        manifest.tables.iter_mut().for_each(|t| t.empty = false);
+        manifest.tables.iter_mut().for_each(|t| t.must_empty = false);
         let encoded = manifest.encode(self.attachment.max_packet())?;
         self.attachment.change_load(&[], &[], &encoded).await.map_err(|e| target_error(self.context, &e))
     }
@@ -366,13 +375,13 @@ impl ResumePlanner<'_> {
 
 impl CurrentTables<'_> {
     /// Returns the migrated source tables, each with its target name.
-    pub fn migrated(&self) -> Result<Vec<(TableName, TableName)>, Failure> {
-        self.rules.feeders(self.listed.iter().map(|listed| &listed.name))
+    pub fn routed_tables(&self) -> Result<Vec<(TableName, TableName)>, Failure> {
+        self.rules.routed_tables(self.listed.iter().map(|listed| &listed.name))
     }
 
     /// Reads a table's current definitions, and decides whether its copy can continue or must restart.
     /// Returns `None` if the source no longer has the table.
-    pub async fn read(
+    pub async fn inspect_table(
         &mut self,
         context: &SubtaskContext,
         index: usize,
@@ -380,36 +389,29 @@ impl CurrentTables<'_> {
         chunks: &[&ChunkState],
         full_row_images: bool,
     ) -> Result<Option<PartialTable>, Failure> {
-        let target = self.rules.copied_as(&entry.source())?.filter(|t| *t == entry.target());
+        let target = self.rules.load_target_of(&entry.source())?.filter(|t| *t == entry.target());
         let found = self.listed.iter().find(|l| l.name == entry.source());
         let Some((found, target)) = found.zip(target) else { return Ok(None) };
-        let table = LoadTable::read(self.conn, self.before, self.rules, found, target).await?;
-        let started = entry.empty || chunks.iter().any(|c| c.pieces > 0);
-        let unchanged = without_counter(&table.definition.create) == without_counter(&entry.create);
-        let target = self.target.model(&table.target).await?;
+        let table = LoadTable::read(self.conn, self.fingerprints, self.rules, found, target).await?;
+        let started = entry.must_empty || chunks.iter().any(|c| c.batches > 0);
+        let unchanged = strip_auto_increment(&table.definition.create) == strip_auto_increment(&entry.create);
+        let target = self.target.read_model(&table.target).await?;
         let inexact_error =
             check_replayable(context, self.rules, &table, entry, target.as_ref(), full_row_images).err();
-        let resumable = started && unchanged && full_row_images && !entry.empty && entry.may_repeat();
+        let resumable = started && unchanged && full_row_images && !entry.must_empty && entry.may_overwrite();
         let resumable = resumable
             && self.rules.keeps_all_rows(&table.source)
-            && target.is_some_and(|found| replaceable(table.model(), &found, entry.made));
-        Ok(Some(PartialTable {
-            index,
-            table,
-            touched: started,
-            same: unchanged,
-            anew: !resumable,
-            inexact: inexact_error,
-        }))
+            && target.is_some_and(|found| is_replace_safe(table.model(), &found, entry.created_by_load));
+        Ok(Some(PartialTable { index, table, started, unchanged, restart: !resumable, inexact_error }))
     }
 }
 
 /// Returns the ID ranges of the chunks that belong to no table in the manifest. They remain if a worker
 /// crashed while it was changing the plan.
-fn unnamed(state: &LoadState, manifest: &LoadManifest) -> Vec<Range<u64>> {
+fn orphaned_chunk_ids(state: &LoadState, manifest: &LoadManifest) -> Vec<Range<u64>> {
     let mut out: Vec<Range<u64>> = Vec::new();
     for id in state.chunks.iter().map(|c| c.chunk.id) {
-        if manifest.tables.iter().any(|t| t.chunks().contains(&id)) {
+        if manifest.tables.iter().any(|t| t.chunk_ids().contains(&id)) {
             continue;
         }
         match out.last_mut().filter(|last| last.end == id) {
@@ -421,15 +423,18 @@ fn unnamed(state: &LoadState, manifest: &LoadManifest) -> Vec<Range<u64>> {
 }
 
 /// Returns the stored chunk records of one table.
-fn of<'s>(state: &'s LoadState, entry: &ManifestTable) -> impl Iterator<Item = &'s ChunkState> + use<'s> {
-    let ids = entry.chunks();
+fn stored_chunks<'s>(
+    state: &'s LoadState,
+    entry: &ManifestTable,
+) -> impl Iterator<Item = &'s ChunkState> + use<'s> {
+    let ids = entry.chunk_ids();
     let before = |id: u64| state.chunks.partition_point(|c| c.chunk.id < id);
     state.chunks.get(before(ids.start)..before(ids.end)).unwrap_or_default().iter()
 }
 
 /// Converts the record of an unfinished chunk into a chunk to read. `replace` allows its rows to overwrite
 /// existing rows.
-fn left_over(state: &ChunkState, replace: bool) -> Result<Chunk, Failure> {
+fn chunk_from_record(state: &ChunkState, replace: bool) -> Result<Chunk, Failure> {
     let condition = String::from_utf8(state.chunk.bounds.clone()).map_err(|e| {
         Failure::new(
             Code::CheckpointBroken,
@@ -437,5 +442,5 @@ fn left_over(state: &ChunkState, replace: bool) -> Result<Chunk, Failure> {
         )
         .cause(e)
     })?;
-    Ok(Chunk { id: state.chunk.id, condition, pieces: state.pieces, replace })
+    Ok(Chunk { id: state.chunk.id, condition, committed_batches: state.batches, replace })
 }

@@ -2,14 +2,14 @@
 //! value, and a strict server rejects it.
 use dm_schema::{TableModel, TypeKind};
 
-use super::statements::{LexerState, starts};
+use super::statements::{LexerState, starts_with_keyword};
 
 /// The literals that mean index 0 in a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Zero {
-    Never,
+enum ZeroLiteral {
+    NotEnum,
     /// Both `0` and `''`.
-    Read,
+    NumberOrEmpty,
     /// Only `0`, because `''` is a member.
     Number,
 }
@@ -17,17 +17,17 @@ enum Zero {
 /// Counts the ENUM values with index 0 in the statements of one table.
 pub struct EnumZeroCounter<'m> {
     model: &'m TableModel,
-    any: bool,
+    has_enum: bool,
 }
 
 impl<'m> EnumZeroCounter<'m> {
     pub fn new(model: &'m TableModel) -> Self {
-        Self { model, any: model.columns.iter().any(|c| c.ty.kind == TypeKind::Enum) }
+        Self { model, has_enum: model.columns.iter().any(|c| c.ty.kind == TypeKind::Enum) }
     }
 
     /// Counts the ENUM values with index 0 in `rest`, the part of an `INSERT` after the table name.
     pub fn count(&self, rest: &[u8]) -> u64 {
-        if !self.any {
+        if !self.has_enum {
             return 0;
         }
         let mut columns = Vec::new();
@@ -45,11 +45,14 @@ impl<'m> EnumZeroCounter<'m> {
                     b',' | b')' if depth == 1 => {
                         let item = rest[begin..at].trim_ascii();
                         match values {
-                            false => columns.push(self.zero_of(item)),
+                            false => columns.push(self.zero_literal(item)),
                             true => {
-                                let zero = columns.get(column).copied().unwrap_or(Zero::Never);
-                                let is_empty_zero = zero == Zero::Read && matches!(item, b"''" | b"\"\"");
-                                count += u64::from(is_empty_zero || (zero != Zero::Never && item == b"0"));
+                                let zero = columns.get(column).copied().unwrap_or(ZeroLiteral::NotEnum);
+                                let is_empty_zero =
+                                    zero == ZeroLiteral::NumberOrEmpty && matches!(item, b"''" | b"\"\"");
+                                count += u64::from(
+                                    is_empty_zero || (zero != ZeroLiteral::NotEnum && item == b"0"),
+                                );
                             }
                         }
                         (begin, column) = (at + 1, column + 1);
@@ -57,10 +60,10 @@ impl<'m> EnumZeroCounter<'m> {
                     }
                     b')' => depth = depth.saturating_sub(1),
                     b'V' | b'v' if depth == 0 && !values => {
-                        values = starts(&rest[at..], b"VALUES");
+                        values = starts_with_keyword(&rest[at..], b"VALUES");
                         if columns.is_empty() {
                             let written = self.model.columns.iter().filter(|c| !c.is_generated());
-                            columns = written.map(|c| self.zero_of(c.name.as_bytes())).collect();
+                            columns = written.map(|c| self.zero_literal(c.name.as_bytes())).collect();
                         }
                     }
                     _ => {}
@@ -73,7 +76,7 @@ impl<'m> EnumZeroCounter<'m> {
     }
 
     /// Returns which literals mean index 0 in the column `name`, which may be quoted.
-    fn zero_of(&self, name: &[u8]) -> Zero {
+    fn zero_literal(&self, name: &[u8]) -> ZeroLiteral {
         let name = String::from_utf8_lossy(name);
         let name = match name.strip_prefix('`').and_then(|n| n.strip_suffix('`')) {
             Some(quoted) => quoted.replace("``", "`"),
@@ -82,9 +85,9 @@ impl<'m> EnumZeroCounter<'m> {
         match self.model.column(&name) {
             Some(column) if column.ty.kind == TypeKind::Enum => {
                 let empty = column.ty.labels.iter().any(|label| label.trim_end().is_empty());
-                if empty { Zero::Number } else { Zero::Read }
+                if empty { ZeroLiteral::Number } else { ZeroLiteral::NumberOrEmpty }
             }
-            _ => Zero::Never,
+            _ => ZeroLiteral::NotEnum,
         }
     }
 }

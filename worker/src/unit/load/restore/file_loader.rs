@@ -5,30 +5,30 @@ use dm_proto::{
     config::OnDuplicate,
     error::{Code, Scope},
 };
-use dm_schema::{Column, Fit, LoadWriter, TableModel, TypeKind, normalise_charset};
+use dm_schema::{Column, ColumnFit, LoadWriter, TableModel, TypeKind, normalise_charset};
 use dm_target::{Attachment, Batch, ChunkMark};
 use futures::{StreamExt, TryStreamExt, stream};
 use tracing::info;
 
 use super::{
-    directory::Rows,
+    directory::DataFile,
     enum_zeros::EnumZeroCounter,
     statements::{Insert, StatementReader},
 };
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     scan::{Progress, Throttle},
-    tables::usable,
-    target::TargetDefinitions,
+    tables::check_replicable,
+    target::TargetCatalog,
     unit::load::{
-        errors::{target_error, unwritable},
-        plan::{AHEAD, Chunk, LoadPlan, LoadTable},
+        errors::{table_write_error, target_error},
+        plan::{Chunk, LoadPlan, LoadTable, PREFETCH_TABLES},
     },
 };
 
 /// The space that the fence, the guards and the chunk record need in a request.
-const REST_BYTES: usize = 128 << 10;
+const REQUEST_OVERHEAD_BYTES: usize = 128 << 10;
 
 /// Loads the data files of a dump.
 pub struct FileLoader<'a> {
@@ -45,19 +45,24 @@ pub struct FileLoader<'a> {
 impl FileLoader<'_> {
     /// Loads the plan's chunks concurrently, and waits until the target has committed them. `files` maps each chunk ID
     /// to its file.
-    pub async fn run(&self, plan: &LoadPlan, files: &BTreeMap<u64, Rows>) -> Result<(), Failure> {
-        let mut target = TargetDefinitions::new(self.context);
+    pub async fn run(&self, plan: &LoadPlan, files: &BTreeMap<u64, DataFile>) -> Result<(), Failure> {
+        let mut target = TargetCatalog::new(self.context);
         let mut writers = Vec::new();
         for (at, table) in plan.tables.iter().enumerate() {
-            target.read_ahead(plan.tables[at..].iter().take(AHEAD).map(|t| &t.target).collect()).await?;
-            writers.push(same_columns(table, &target.existing(&table.target).await?)?);
+            target
+                .prefetch_definitions(
+                    plan.tables[at..].iter().take(PREFETCH_TABLES).map(|t| &t.target).collect(),
+                )
+                .await?;
+            writers
+                .push(writer_for_matching_columns(table, &target.read_existing_model(&table.target).await?)?);
         }
         let mut jobs = Vec::new();
         for (table, writer) in plan.tables.iter().zip(&writers) {
             let index =
                 self.progress.add_table(&table.source.schema, &table.source.table, table.rows_estimate);
-            self.progress.add_before(index, table.rows_before);
-            self.progress.begin(index);
+            self.progress.add_previous_rows(index, table.previous_rows);
+            self.progress.start_table(index);
             jobs.extend(table.chunks.iter().map(|chunk| (table, index, chunk, writer)));
         }
         let readers = self.context.subtask.mydumper.threads as usize;
@@ -67,14 +72,14 @@ impl FileLoader<'_> {
                 let file = files.get(&chunk.id).ok_or_else(|| {
                     Failure::internal("the load plan contains a chunk that has no dump file")
                 })?;
-                self.read_file(table, index, chunk, file, writer).await
+                self.load_file(table, index, chunk, file, writer).await
             },
         );
         tokio::select! {
             read = reading => read?,
-            failure = self.throttle.watch() => return Err(failure),
+            failure = self.throttle.monitor() => return Err(failure),
         }
-        (0..plan.tables.len()).for_each(|index| self.progress.read_whole(index));
+        (0..plan.tables.len()).for_each(|index| self.progress.mark_fully_read(index));
         self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;
         info!(tables = plan.tables.len(), "loaded all dump files");
         Ok(())
@@ -82,12 +87,12 @@ impl FileLoader<'_> {
 
     /// Submits the `INSERT` statements of one file in batches, and skips the batches that are already
     /// committed. `index` identifies the table in the progress.
-    async fn read_file(
+    async fn load_file(
         &self,
         table: &LoadTable,
         index: usize,
         chunk: &Chunk,
-        file: &Rows,
+        file: &DataFile,
         writer: &LoadWriter,
     ) -> Result<(), Failure> {
         // With coarse keys REPLACE could remove another row of the dump, so a duplicate stops the load.
@@ -98,30 +103,32 @@ impl FileLoader<'_> {
         // Measure the file's own text, so that batch boundaries do not depend on the target's table name or
         // limits.
         let mut length = 0;
-        let (mut piece, mut batch) = (0, Batch::new());
+        let (mut batch_index, mut batch) = (0, Batch::new());
         let mut submit = async |batch: &mut Batch, last: bool| {
             let mut full = std::mem::take(batch);
             // An earlier attempt has committed the batches with lower numbers.
-            let is_new = piece >= chunk.pieces;
-            full.chunk = Some(ChunkMark { chunk: chunk.id, piece, last, rows: full.rows });
-            piece += 1;
+            let is_new = batch_index >= chunk.committed_batches;
+            full.chunk = Some(ChunkMark { chunk: chunk.id, batch_index, last, rows: full.rows });
+            batch_index += 1;
             if is_new {
                 let (rows, bytes) = (full.rows, full.sql_bytes() as u64);
-                self.throttle.pass(rows, bytes).await;
-                self.attachment.room_for_piece(chunk.id).await;
+                self.throttle.acquire(rows, bytes).await;
+                self.attachment.wait_for_chunk_capacity(chunk.id).await;
                 self.attachment.submit(full).await.map_err(|e| target_error(self.context, &e))?;
-                self.progress.add_read(index, rows, bytes);
+                self.progress.add_read_rows(index, rows, bytes);
             }
             Ok::<_, Failure>(())
         };
-        while let Some(text) = statements.next().await? {
+        while let Some(text) = statements.next_statement().await? {
             let at = || format!("{}, byte {}", file.path.display(), statements.offset());
-            let Some(insert) = Insert::of(&text).map_err(|reason| unreadable(&at(), &reason))? else {
+            let Some(insert) =
+                Insert::parse(&text).map_err(|reason| unsupported_statement_error(&at(), &reason))?
+            else {
                 continue;
             };
             let sql = insert.for_table(&table.target, replace);
-            if sql.len() + self.batch_bytes + REST_BYTES > self.max_packet {
-                return Err(too_large(&at(), sql.len(), self.max_packet));
+            if sql.len() + self.batch_bytes + REQUEST_OVERHEAD_BYTES > self.max_packet {
+                return Err(statement_too_large_error(&at(), sql.len(), self.max_packet));
             }
             if length > 0 && length + text.len() > self.batch_bytes {
                 submit(&mut batch, false).await?;
@@ -130,8 +137,8 @@ impl FileLoader<'_> {
             length += text.len();
             // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
             batch.push_statement(&sql, (!replace).then_some(insert.rows), true);
-            let needs = writer.needs_of_text(insert.rest, zeros.count(insert.rest));
-            let terms = writer.terms(needs);
+            let needs = writer.dump_strict_mode_needs(insert.rest, zeros.count(insert.rest));
+            let terms = writer.execution_mode(needs);
             batch.expect_warnings(terms.warnings, terms.non_strict);
             batch.rows += insert.rows;
         }
@@ -142,8 +149,8 @@ impl FileLoader<'_> {
 
 /// Returns the row writer for a table, after checking that the target has the dump's columns in the same
 /// order, with the same or wider types. Dumped rows name neither their columns nor their character sets.
-fn same_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Failure> {
-    usable(table.model(), target)?;
+fn writer_for_matching_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Failure> {
+    check_replicable(table.model(), target)?;
     let written = |model: &TableModel| {
         // A server may add an invisible primary key, for which the rows need no value.
         let own = |c: &Column| c.invisible && table.model().column(&c.name).is_none();
@@ -158,7 +165,7 @@ fn same_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Fa
             format!("the columns differ in name, order or type: {} in the dump has {} where {} on the target has {}", table.source, name(from), table.target, name(to)),
         )
         .scope(Scope::Downstream)
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
         .workaround(format!(
             "If {} is empty, drop it on the target and run `resume-task`. The load then creates it.",
             table.target
@@ -180,18 +187,18 @@ fn same_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Fa
                 .workaround("Load this table with `task-mode: all`, which converts the values."));
         }
         let strings = !a.ty.kind.is_text() || a.ty.kind == TypeKind::Json || charset(a) == charset(b);
-        match Fit::of(a, b) {
-            Ok(Fit::Same | Fit::Wider) if strings && a.name.eq_ignore_ascii_case(&b.name) => {}
+        match ColumnFit::between(a, b) {
+            Ok(ColumnFit::Same | ColumnFit::Wider) if strings && a.name.eq_ignore_ascii_case(&b.name) => {}
             _ => return Err(mismatch(Some(a), Some(b))),
         }
     }
-    LoadWriter::new(table.model(), target).map_err(|e| unwritable(table, &e))
+    LoadWriter::new(table.model(), target).map_err(|e| table_write_error(table, &e))
 }
 
 /// Returns the failure for a statement that cannot be loaded. `at` names the file and the offset.
-fn unreadable(at: &str, reason: &str) -> Failure {
+fn unsupported_statement_error(at: &str, reason: &str) -> Failure {
     Failure::new(Code::LoadFailed, format!("cannot load dump file {at}: {reason}"))
-        .next(Next::Person)
+        .retry_policy(RetryPolicy::Manual)
         .workaround(
             "Dump the table again with mydumper, dumpling or `task-mode: dump`, as SQL and with SET NAMES \
          binary.",
@@ -200,7 +207,7 @@ fn unreadable(at: &str, reason: &str) -> Failure {
 
 /// Returns the failure for a statement that does not fit into `max_allowed_packet`. `at` names the file and
 /// the offset.
-fn too_large(at: &str, bytes: usize, packet: usize) -> Failure {
+fn statement_too_large_error(at: &str, bytes: usize, packet: usize) -> Failure {
     Failure::new(
         Code::LoadFailed,
         format!(
@@ -209,6 +216,6 @@ fn too_large(at: &str, bytes: usize, packet: usize) -> Failure {
         ),
     )
     .scope(Scope::Downstream)
-    .next(Next::Person)
+    .retry_policy(RetryPolicy::Manual)
     .workaround("Set max_allowed_packet to 1G on the target, then resume the task.")
 }

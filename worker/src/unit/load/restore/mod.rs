@@ -8,17 +8,17 @@ mod file_loader;
 mod prepare;
 mod statements;
 
-use dm_target::{Attachment, Resume};
+use dm_target::{Attachment, ResumeState};
 use tracing::info;
 
 use self::{
     directory::DumpDirectory,
     file_loader::FileLoader,
-    prepare::{RestoreManifest, of_files, replace_former, resume_plan, store_plan},
+    prepare::{RestoreManifest, mark_replacing_tables, plan_from_dump, resume_plan, store_plan},
 };
 use super::{binlog_hold::BinlogHold, create_tables::create_tables, errors::target_error, plan::LoadPlan};
 use crate::{
-    checkpoint::{start_point, verify_source::still_has},
+    checkpoint::{build_start_point, verify_source::check_binlog_retained},
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
@@ -38,16 +38,20 @@ pub struct Restore<'a> {
 
 impl Restore<'_> {
     /// Loads the dump, or the rest of it, and records on the target that the load has finished.
-    pub async fn run(&self, resume: &Resume) -> Result<(), Failure> {
+    pub async fn run(&self, resume: &ResumeState) -> Result<(), Failure> {
         let Self { context, attachment, progress, throttle, rules, replaces } = *self;
         let directory = DumpDirectory::open(context).await?;
-        info!(folder = %directory.path.display(), place = %directory.position(), "loading a dump");
-        progress.set_snapshot(format!("files of {}: {}", directory.path.display(), directory.position()));
+        info!(folder = %directory.path.display(), place = %directory.describe_position(), "loading a dump");
+        progress.set_snapshot(format!(
+            "files of {}: {}",
+            directory.path.display(),
+            directory.describe_position()
+        ));
 
-        let (mut plan, files) = of_files(&directory, rules).await?;
+        let (mut plan, files) = plan_from_dump(&directory, rules).await?;
         let interrupted = resume.load.as_ref().filter(|state| state.planned);
         if replaces {
-            replace_former(context, &mut plan, rules, interrupted.is_some()).await?;
+            mark_replacing_tables(context, &mut plan, rules, interrupted.is_some()).await?;
         }
         let manifest = match interrupted {
             Some(state) => resume_plan(context, state, &directory, &mut plan).await?,
@@ -56,7 +60,7 @@ impl Restore<'_> {
         let binlog_hold = BinlogHold::open(context, &manifest.start).await;
 
         create_tables(context, attachment, &plan, rules, drop).await?;
-        let (batch_bytes, max_packet) = (manifest.piece_bytes, resume.max_allowed_packet);
+        let (batch_bytes, max_packet) = (manifest.batch_bytes, resume.max_allowed_packet);
         let loader = FileLoader { context, attachment, progress, throttle, batch_bytes, max_packet };
         loader.run(&plan, &files).await?;
         self.finish(&plan, &manifest).await?;
@@ -69,12 +73,12 @@ impl Restore<'_> {
         if self.context.subtask.task_mode.syncs() {
             // The source's binlog may have been reset during the load, and may contain a different file with
             // the same name.
-            still_has(self.context, &manifest.start, &manifest.proof).await?;
+            check_binlog_retained(self.context, &manifest.start, &manifest.source_fingerprint).await?;
         }
         let models = plan.tables.iter().map(|t| (t.source.clone(), t.definition.create.clone()));
         let mut begin = manifest.start.at.clone();
         begin.position.pos = begin.position.pos.max(4);
-        let mut start = start_point(self.context, self.attachment, &begin, models).await?;
+        let mut start = build_start_point(self.context, self.attachment, &begin, models).await?;
         if !self.context.subtask.task_mode.syncs() {
             // No binlog position is recorded for the tables, so replication must not start from this
             // checkpoint.

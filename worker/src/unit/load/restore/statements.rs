@@ -5,9 +5,9 @@ use dm_proto::error::Code;
 use dm_schema::TableName;
 use tokio::{fs::File, io::AsyncReadExt};
 
-use crate::failure::{Failure, Next};
+use crate::failure::{Failure, RetryPolicy};
 
-const READ: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 /// Whether a byte of SQL text is inside quotes or a comment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) enum LexerState {
     Quoted(u8),
     /// After a backslash inside quotes of this kind.
     Escaped(u8),
-    Line,
+    LineComment,
 }
 
 impl LexerState {
@@ -26,13 +26,13 @@ impl LexerState {
     pub(super) fn step(self, byte: u8, last: u8) -> Self {
         match (self, byte) {
             (Self::Plain, b'\'' | b'"' | b'`') => Self::Quoted(byte),
-            (Self::Plain, b'#') => Self::Line,
-            (Self::Plain, b'-') if last == b'-' => Self::Line,
+            (Self::Plain, b'#') => Self::LineComment,
+            (Self::Plain, b'-') if last == b'-' => Self::LineComment,
             (Self::Quoted(quote), b'\\') if quote != b'`' => Self::Escaped(quote),
             // A doubled quote closes the string and immediately reopens it.
             (Self::Quoted(quote), _) if byte == quote => Self::Plain,
             (Self::Escaped(quote), _) => Self::Quoted(quote),
-            (Self::Line, b'\n') => Self::Plain,
+            (Self::LineComment, b'\n') => Self::Plain,
             (state, _) => state,
         }
     }
@@ -42,71 +42,78 @@ impl LexerState {
 pub struct StatementReader {
     path: PathBuf,
     file: File,
-    text: Vec<u8>,
+    buffer: Vec<u8>,
     /// The number of bytes of `buffer` that have been scanned. `state` applies at that point.
-    seen: usize,
+    scanned: usize,
     state: LexerState,
     /// The file offset at which `buffer` starts.
-    before: u64,
+    buffer_offset: u64,
 }
 
 impl StatementReader {
     pub async fn open(path: PathBuf) -> Result<Self, Failure> {
-        let file = File::open(&path).await.map_err(|e| unreadable(&path, &e))?;
-        Ok(Self { path, file, text: Vec::new(), seen: 0, state: LexerState::default(), before: 0 })
+        let file = File::open(&path).await.map_err(|e| read_error(&path, &e))?;
+        Ok(Self {
+            path,
+            file,
+            buffer: Vec::new(),
+            scanned: 0,
+            state: LexerState::default(),
+            buffer_offset: 0,
+        })
     }
 
     /// Returns the file offset of the next statement.
     pub fn offset(&self) -> u64 {
-        self.before
+        self.buffer_offset
     }
 
     /// Returns the next statement without its semicolon, or `None` at the end of the file.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+    pub async fn next_statement(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         loop {
-            while let Some(&byte) = self.text.get(self.seen) {
-                let last = self.seen.checked_sub(1).map_or(0, |at| self.text[at]);
+            while let Some(&byte) = self.buffer.get(self.scanned) {
+                let last = self.scanned.checked_sub(1).map_or(0, |at| self.buffer[at]);
                 if self.state == LexerState::Plain && byte == b';' {
-                    let rest = self.text.split_off(self.seen + 1);
-                    let mut statement = std::mem::replace(&mut self.text, rest);
-                    self.before += statement.len() as u64;
+                    let rest = self.buffer.split_off(self.scanned + 1);
+                    let mut statement = std::mem::replace(&mut self.buffer, rest);
+                    self.buffer_offset += statement.len() as u64;
                     statement.pop();
-                    self.seen = 0;
+                    self.scanned = 0;
                     return Ok(Some(statement));
                 }
                 self.state = self.state.step(byte, last);
-                self.seen += 1;
+                self.scanned += 1;
             }
-            self.text.reserve(READ);
-            let read = self.file.read_buf(&mut self.text).await.map_err(|e| unreadable(&self.path, &e))?;
+            self.buffer.reserve(READ_BYTES);
+            let read = self.file.read_buf(&mut self.buffer).await.map_err(|e| read_error(&self.path, &e))?;
             if read == 0 {
-                return self.end();
+                return self.end_of_file();
             }
         }
     }
 
     /// Returns `None` at a clean end of the file. Fails if text without a semicolon remains, because the file
     /// may be truncated.
-    fn end(&self) -> Result<Option<Vec<u8>>, Failure> {
-        if self.text.iter().all(u8::is_ascii_whitespace) {
+    fn end_of_file(&self) -> Result<Option<Vec<u8>>, Failure> {
+        if self.buffer.iter().all(u8::is_ascii_whitespace) {
             return Ok(None);
         }
         let message = format!("dump file {} ends in the middle of a statement", self.path.display());
         Err(Failure::new(Code::LoadFailed, message)
-            .next(Next::Person)
+            .retry_policy(RetryPolicy::Manual)
             .workaround("Copy the file again, or dump the table again."))
     }
 }
 
 /// Returns the retryable failure for an I/O error on a dump file.
-fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
+fn read_error(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(Code::LoadFailed, format!("cannot read dump file {}", path.display()))
         .cause(error)
-        .next(Next::Retry)
+        .retry_policy(RetryPolicy::Retry)
 }
 
 /// Skips leading whitespace and comments. Keeps `/*!` comments, which a server executes.
-fn without_comments(text: &[u8]) -> &[u8] {
+fn skip_leading_comments(text: &[u8]) -> &[u8] {
     let mut text = text.trim_ascii();
     loop {
         let end = if text.starts_with(b"/*") && !text.starts_with(b"/*!") {
@@ -134,28 +141,31 @@ pub struct Insert<'t> {
 impl<'t> Insert<'t> {
     /// Parses a statement from a data file. Returns `None` for a comment, a table lock or a compatible
     /// session setting, and an error with the reason for anything else that is not an `INSERT`.
-    pub fn of(text: &'t [u8]) -> Result<Option<Self>, String> {
-        let text = without_comments(text);
+    pub fn parse(text: &'t [u8]) -> Result<Option<Self>, String> {
+        let text = skip_leading_comments(text);
         let excerpt = || String::from_utf8_lossy(&text[..text.len().min(60)]).into_owned();
-        if text.is_empty() || (text.starts_with(b"/*") && text.ends_with(b"*/")) || starts(text, b"SET ") {
-            return match setting(text) {
+        if text.is_empty()
+            || (text.starts_with(b"/*") && text.ends_with(b"*/"))
+            || starts_with_keyword(text, b"SET ")
+        {
+            return match incompatible_setting(text) {
                 Some(other) => Err(format!("the file requires the unsupported session setting {other}")),
                 None => Ok(None),
             };
         }
-        if starts(text, b"LOCK ") || starts(text, b"UNLOCK ") {
+        if starts_with_keyword(text, b"LOCK ") || starts_with_keyword(text, b"UNLOCK ") {
             return Ok(None);
         }
-        let rest = after(text, b"INSERT").and_then(|rest| after(rest, b"INTO"));
+        let rest = strip_keyword(text, b"INSERT").and_then(|rest| strip_keyword(rest, b"INTO"));
         let rest = rest.ok_or_else(|| format!("{:?} is not an INSERT", excerpt()))?;
-        let rest = name(rest).ok_or_else(|| format!("{:?} has no table name", excerpt()))?;
+        let rest = strip_identifier(rest).ok_or_else(|| format!("{:?} has no table name", excerpt()))?;
         // The name may be qualified with a database.
-        let rest = rest.strip_prefix(b".").and_then(name).unwrap_or(rest);
-        Ok(Some(Self { rest, rows: Self::count(rest) }))
+        let rest = rest.strip_prefix(b".").and_then(strip_identifier).unwrap_or(rest);
+        Ok(Some(Self { rest, rows: Self::count_rows(rest) }))
     }
 
     /// Counts the rows in the `VALUES` lists of `text`, which may be truncated anywhere.
-    pub fn count(text: &[u8]) -> u64 {
+    pub fn count_rows(text: &[u8]) -> u64 {
         let (mut state, mut last, mut depth, mut rows, mut values) =
             (LexerState::default(), 0, 0_u32, 0, false);
         for (at, &byte) in text.iter().enumerate() {
@@ -167,7 +177,9 @@ impl<'t> Insert<'t> {
                     }
                     b')' => depth = depth.saturating_sub(1),
                     b';' => values = false,
-                    b'V' | b'v' if depth == 0 && !values => values = starts(&text[at..], b"VALUES"),
+                    b'V' | b'v' if depth == 0 && !values => {
+                        values = starts_with_keyword(&text[at..], b"VALUES")
+                    }
                     _ => {}
                 }
             }
@@ -186,7 +198,7 @@ impl<'t> Insert<'t> {
 
 /// Returns the setting if a statement selects a character set other than binary or a time zone other than
 /// UTC.
-fn setting(text: &[u8]) -> Option<String> {
+fn incompatible_setting(text: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(text).to_ascii_uppercase();
     let value = |name: &str| {
         let (_, rest) = text.split_once(name)?;
@@ -200,17 +212,17 @@ fn setting(text: &[u8]) -> Option<String> {
 }
 
 /// Returns whether `text` starts with `word`, ignoring case.
-pub(super) fn starts(text: &[u8], word: &[u8]) -> bool {
+pub(super) fn starts_with_keyword(text: &[u8], word: &[u8]) -> bool {
     text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
 }
 
 /// Returns the text after a leading keyword and its whitespace, or `None` if the keyword is absent.
-fn after<'t>(text: &'t [u8], word: &[u8]) -> Option<&'t [u8]> {
-    starts(text, word).then(|| text[word.len()..].trim_ascii_start())
+fn strip_keyword<'t>(text: &'t [u8], word: &[u8]) -> Option<&'t [u8]> {
+    starts_with_keyword(text, word).then(|| text[word.len()..].trim_ascii_start())
 }
 
 /// Returns the text after a leading identifier, which may be quoted.
-fn name(text: &[u8]) -> Option<&[u8]> {
+fn strip_identifier(text: &[u8]) -> Option<&[u8]> {
     let Some(quoted) = text.strip_prefix(b"`") else {
         let end = text.iter().position(|b| matches!(b, b'.' | b'(' | b' ' | b'\n'))?;
         return (end > 0).then(|| &text[end..]);
@@ -250,7 +262,7 @@ mod tests {
                 "INSERT INTO `e`.`u`(x) VALUES (')'),(\"(\"),('it''s')",
             ),
         ] {
-            let insert = Insert::of(text.as_bytes()).unwrap().unwrap();
+            let insert = Insert::parse(text.as_bytes()).unwrap().unwrap();
             assert_eq!(insert.rows, rows, "{text}");
             assert_eq!(String::from_utf8(insert.for_table(&table, false)).unwrap(), written);
         }
@@ -260,11 +272,11 @@ mod tests {
     fn an_insert_after_a_comment_is_loaded() {
         for comment in ["/* part 1 */\n", "-- part 1\n# of 2\n", "/**/ /* a */"] {
             let text = format!("{comment}INSERT INTO t VALUES (1),(2)");
-            assert_eq!(Insert::of(text.as_bytes()).unwrap().map(|i| i.rows), Some(2), "{text}");
-            assert_eq!(Insert::of(comment.as_bytes()), Ok(None), "{comment}");
+            assert_eq!(Insert::parse(text.as_bytes()).unwrap().map(|i| i.rows), Some(2), "{text}");
+            assert_eq!(Insert::parse(comment.as_bytes()), Ok(None), "{comment}");
         }
         // An executable comment must not hide an INSERT either.
-        assert!(Insert::of(b"/*!40101 SET NAMES binary*/ INSERT INTO t VALUES (1)").is_err());
+        assert!(Insert::parse(b"/*!40101 SET NAMES binary*/ INSERT INTO t VALUES (1)").is_err());
     }
 
     #[test]
@@ -276,12 +288,12 @@ mod tests {
             "LOCK TABLES t WRITE",
             " ",
         ] {
-            assert_eq!(Insert::of(compatible.as_bytes()), Ok(None), "{compatible}");
+            assert_eq!(Insert::parse(compatible.as_bytes()), Ok(None), "{compatible}");
         }
         for others in
             ["/*!40101 SET NAMES utf8mb4 */", "SET TIME_ZONE='+02:00'", "DELETE FROM t", "INSERT INTO"]
         {
-            assert!(Insert::of(others.as_bytes()).is_err(), "{others}");
+            assert!(Insert::parse(others.as_bytes()).is_err(), "{others}");
         }
     }
 
@@ -294,14 +306,14 @@ mod tests {
             let mut statements = StatementReader::open(path.clone()).await.unwrap();
             let mut found = Vec::new();
             loop {
-                match statements.next().await {
+                match statements.next_statement().await {
                     Ok(Some(text)) => found.push(String::from_utf8(text).unwrap()),
                     Ok(None) => return (found, false),
                     Err(_) => return (found, true),
                 }
             }
         };
-        let long = format!("INSERT INTO t VALUES ('{}')", "x;".repeat(READ));
+        let long = format!("INSERT INTO t VALUES ('{}')", "x;".repeat(READ_BYTES));
         let text = format!("-- it's; a note\nSET a='\\';';{long};\nINSERT INTO `a;b` VALUES ('it''s;');\n");
         let (found, truncated) = read(&text).await;
         assert!(!truncated);

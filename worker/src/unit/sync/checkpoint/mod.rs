@@ -1,6 +1,6 @@
 //! Writes the checkpoints of the sync unit.
-pub(super) mod dm_row;
+pub(super) mod applied_positions;
 pub(super) mod domains;
-pub(super) mod latest_proof;
-pub(super) mod proof_candidates;
+pub(super) mod fingerprint_candidates;
+pub(super) mod latest_fingerprint;
 pub(super) mod writer;

@@ -9,23 +9,23 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 
-use super::{dm_row::DmRow, latest_proof::LatestProof};
+use super::{applied_positions::AppliedPositions, latest_fingerprint::LatestFingerprint};
 use crate::{
     checkpoint::stored::StoredTables,
     failure::Failure,
-    tables::{at_target::AtTarget, other_sources::listed},
-    unit::{sync::target::Target, validate::SyncLink},
+    tables::{other_sources::encode_listed_tables, persisted::PersistedDefinitions},
+    unit::{sync::target::SyncTarget, validate::SyncLink},
 };
 
 /// How often the executed set is merged into the checkpoint row.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often progress and metrics are refreshed. Users watch them to see when a backlog has cleared.
-const OBSERVE_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-struct State {
+struct PendingCheckpoint {
     /// The definitions as of the last checkpoint.
-    at_target: AtTarget,
+    persisted: PersistedDefinitions,
     definitions: Option<StoredTables>,
     identity: Option<String>,
     tables: Option<Vec<u8>>,
@@ -34,28 +34,28 @@ struct State {
 /// Collects and writes the contents of the next checkpoint. The lock is held during a write, so that older
 /// contents never overwrite newer ones.
 pub struct CheckpointWriter<'a> {
-    target: Target<'a>,
-    state: Mutex<State>,
-    pub proof: LatestProof,
-    pub dm: DmRow,
+    target: SyncTarget<'a>,
+    state: Mutex<PendingCheckpoint>,
+    pub fingerprint: LatestFingerprint,
+    pub positions: AppliedPositions,
     /// The validator's statements, which are committed with the checkpoint.
     pub validation: Arc<SyncLink>,
 }
 
 impl<'a> CheckpointWriter<'a> {
-    pub fn new(target: Target<'a>) -> Self {
+    pub fn new(target: SyncTarget<'a>) -> Self {
         Self {
             target,
             state: Mutex::default(),
-            proof: LatestProof::default(),
-            dm: DmRow::default(),
+            fingerprint: LatestFingerprint::default(),
+            positions: AppliedPositions::default(),
             validation: Arc::default(),
         }
     }
 
     /// Sets the definitions that the meta schema already has. Call this before anything is stored.
-    pub async fn begin(&self, persisted: AtTarget) {
-        self.state.lock().await.at_target = persisted;
+    pub async fn initialise(&self, persisted: PersistedDefinitions) {
+        self.state.lock().await.persisted = persisted;
     }
 
     /// Queues table definitions for the next checkpoint, which writes those that have changed.
@@ -70,7 +70,7 @@ impl<'a> CheckpointWriter<'a> {
 
     /// Queues the list of this source's tables, which the task's other sources read, for the next checkpoint.
     pub async fn store_listed<'n>(&self, names: impl Iterator<Item = &'n TableName>) {
-        self.state.lock().await.tables = Some(listed(names, self.target.max_packet()));
+        self.state.lock().await.tables = Some(encode_listed_tables(names, self.target.max_packet()));
     }
 
     /// Writes a checkpoint immediately, with everything that is queued.
@@ -78,24 +78,26 @@ impl<'a> CheckpointWriter<'a> {
         let mut state = self.state.lock().await;
         // Read the set first, so that the fingerprint is never ahead of the executed set that is written with
         // it.
-        let low = self.target.low();
-        let proof = self.proof.applied(&low).map(|proof| self.dm.settle(proof, &low));
-        let (validated, count) = self.validation.take();
-        let mut beside = self.dm.statements(&self.target.low(), &self.target.executed());
-        beside.extend(validated);
-        let changes = state.at_target.changes(state.definitions.as_ref(), self.target.max_packet());
+        let low = self.target.low_watermark();
+        let proof =
+            self.fingerprint.take_update(&low).map(|proof| self.positions.mark_if_contiguous(proof, &low));
+        let (validated, count) = self.validation.take_batch();
+        let mut extra_statements =
+            self.positions.dm_row_statements(&self.target.low_watermark(), &self.target.executed());
+        extra_statements.extend(validated);
+        let changes = state.persisted.changes_to(state.definitions.as_ref(), self.target.max_packet());
         let mut update = CheckpointUpdate {
             source_identity: state.identity.clone(),
-            position_proof: proof.map(|p| p.to_text()),
+            source_fingerprint: proof.map(|p| p.to_text()),
             tables: state.tables.clone(),
             // DM's row cannot be ahead either, because the sets only grow.
-            beside,
+            extra_statements: extra_statements,
             ..CheckpointUpdate::default()
         };
-        changes.fill(&mut update);
-        self.target.checkpoint(update).await?;
-        self.validation.sent(count);
-        state.at_target.written(changes);
+        changes.add_to(&mut update);
+        self.target.write_checkpoint(update).await?;
+        self.validation.mark_committed(count);
+        state.persisted.mark_written(changes);
         (state.definitions, state.identity, state.tables) = (None, None, None);
         Ok(())
     }
@@ -109,9 +111,9 @@ impl<'a> CheckpointWriter<'a> {
     /// Writes checkpoints and calls `observe` periodically until a write fails, and returns that failure.
     /// Records the time between checkpoints in `intervals`.
     pub async fn run(&self, intervals: &Histogram, mut observe: impl FnMut()) -> Failure {
-        let mut ticks = tokio::time::interval(EVERY);
+        let mut ticks = tokio::time::interval(CHECKPOINT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut progress_ticks = tokio::time::interval(OBSERVE_EVERY);
+        let mut progress_ticks = tokio::time::interval(PROGRESS_INTERVAL);
         progress_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut written = None;
         loop {

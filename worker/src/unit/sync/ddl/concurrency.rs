@@ -5,16 +5,19 @@ use super::plan::Plan;
 use crate::{
     checkpoint::stored::{PendingDdl, StoredTable},
     failure::Failure,
-    rules::{Online, Rules},
-    tables::{names::lower, registry::Tables},
+    rules::{OnlineDdlRole, Rules},
+    tables::{names::lowercase_name, registry::TableRegistry},
     transaction::assembler::Statement,
 };
 
 /// Returns the lower-case names of the target tables whose rows must wait for the plan, including tables
 /// connected by foreign keys. Returns `None` if all tables must wait.
-pub async fn affected_tables(tables: &mut Tables, plan: &Plan) -> Result<Option<Vec<TableName>>, Failure> {
+pub async fn affected_tables(
+    tables: &mut TableRegistry,
+    plan: &Plan,
+) -> Result<Option<Vec<TableName>>, Failure> {
     let is_single_table =
-        !plan.steps.is_empty() && plan.steps.iter().all(|s| s.beside && !s.objects.is_empty());
+        !plan.steps.is_empty() && plan.steps.iter().all(|s| s.concurrent && !s.objects.is_empty());
     if !is_single_table {
         return Ok(None);
     }
@@ -23,8 +26,8 @@ pub async fn affected_tables(tables: &mut Tables, plan: &Plan) -> Result<Option<
         let Some(table) = &object.table else { return Ok(None) };
         targets.push(TableName::new(&object.schema, table));
     }
-    let connected = tables.connected(&targets).await?;
-    Ok(covers(&tables.catalog.rules, &connected, &plan.pending)?.then_some(connected))
+    let connected = tables.connected_tables(&targets).await?;
+    Ok(changes_only_tables(&tables.tracker.rules, &connected, &plan.pending)?.then_some(connected))
 }
 
 /// Returns whether no part of a statement is replicated, regardless of the table definitions.
@@ -37,7 +40,7 @@ pub fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure
             return Ok(false);
         }
         for name in part.tables.iter().chain(part.new_name.as_ref().map(|n| &n.name)) {
-            let online = rules.online(name) != Online::No;
+            let online = rules.online_ddl_role(name) != OnlineDdlRole::Ordinary;
             if online || rules.target_of(name)?.is_some() {
                 return Ok(false);
             }
@@ -48,14 +51,14 @@ pub fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure
 
 /// Returns whether every definition that `pending` changes belongs to a table that is routed to one of
 /// `targets` or is not replicated.
-fn covers(rules: &Rules, targets: &[TableName], pending: &PendingDdl) -> Result<bool, Failure> {
+fn changes_only_tables(rules: &Rules, targets: &[TableName], pending: &PendingDdl) -> Result<bool, Failure> {
     let gone = pending.gone.iter().map(|(schema, table)| TableName::new(schema, table));
     for name in pending.after.iter().map(StoredTable::name).chain(gone) {
         let waits = match rules.target_of(&name)? {
-            Some(target) => targets.contains(&lower(&target)),
+            Some(target) => targets.contains(&lowercase_name(&target)),
             None => true,
         };
-        if !waits && rules.online(&name) == Online::No {
+        if !waits && rules.online_ddl_role(&name) == OnlineDdlRole::Ordinary {
             return Ok(false);
         }
     }

@@ -9,28 +9,28 @@ use dm_proto::error::Code;
 use dm_schema::TableName;
 
 use super::{
-    facts::{Facts, Stop},
-    planning::other_writers::{is_in, others_with},
+    facts::{Facts, RuleError},
+    planning::other_writers::{find_other_sources, is_within},
     rule_runner::RuleRunner,
 };
 use crate::{
     checkpoint::stored::{PendingDdl, StoredTable},
     context::SubtaskContext,
-    failure::{Failure, Next},
-    tables::catalog::Catalog,
+    failure::{Failure, RetryPolicy},
+    tables::schema_tracker::SchemaTracker,
     unit::sync::apply_state::ApplyState,
 };
 
 /// How long the creation of a table waits for another source's removal before the attempt fails.
-const WAIT: Duration = Duration::from_secs(10);
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const NO_ACTION: &str = "No action is needed: the task evaluates the statement again.";
+const NO_ACTION_ADVICE: &str = "No action is needed: the task evaluates the statement again.";
 
 /// Ends the attempt because of another source's statement. Nothing is wrong with this event, and skipping it would lose a
 /// table, so the task keeps retrying as it does for an unreachable server, and no `binlog` command is advised.
-fn retried(message: impl Into<String>, advice: &str) -> Failure {
-    Failure::new(Code::DdlUnparseable, message).next(Next::Unreachable).workaround(advice)
+fn cross_source_conflict(message: impl Into<String>, advice: &str) -> Failure {
+    Failure::new(Code::DdlUnparseable, message).retry_policy(RetryPolicy::Unreachable).workaround(advice)
 }
 
 /// Fails with a retryable error if another source uses a target table that this statement removes, or removes
@@ -46,18 +46,20 @@ pub async fn check_other_sources(
     }
     let removed: Vec<TableName> = pending.removes.iter().map(|(s, t)| TableName::new(s, t)).collect();
     let found = runner.run(state, |facts| {
-        removed.iter().map(|target| others_with(facts, target)).find_map(Result::transpose).transpose()
+        removed.iter().map(|target| find_other_sources(facts, target)).find_map(Result::transpose).transpose()
     });
     if let Some(other) = found.await? {
         let message = format!("cannot remove a table on the target yet: it is now also used by {other}");
-        return Err(retried(message, NO_ACTION));
+        return Err(cross_source_conflict(message, NO_ACTION_ADVICE));
     }
     let created = shared_targets_of_new_tables(state.catalog(), pending)?;
     if created.is_empty() {
         return Ok(());
     }
-    let (deadline, mut waited) = (tokio::time::Instant::now() + WAIT, false);
-    while let Some((source, target)) = runner.run(state, |facts| removing(facts, &created)).await? {
+    let (deadline, mut waited) = (tokio::time::Instant::now() + REMOVAL_TIMEOUT, false);
+    while let Some((source, target)) =
+        runner.run(state, |facts| find_conflicting_removal(facts, &created)).await?
+    {
         if tokio::time::Instant::now() > deadline || context.drain.is_cancelled() {
             let message = format!(
                 "cannot create a table on the target yet: source {source} is still removing {target}"
@@ -65,26 +67,30 @@ pub async fn check_other_sources(
             let advice = format!(
                 "This source continues by itself when source {source} has executed its statement. If that source is paused, resolve its error and resume it."
             );
-            return Err(retried(message, &advice));
+            return Err(cross_source_conflict(message, &advice));
         }
         waited = true;
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
     }
     if waited {
         // The plan is out of date, because it was made while the removed table still existed.
         let message = "the DDL statement must be planned again: another source has just removed the target table that \
          it creates";
-        return Err(retried(message, NO_ACTION));
+        return Err(cross_source_conflict(message, NO_ACTION_ADVICE));
     }
     Ok(())
 }
 
 /// Returns the id of another source that is removing one of the `created` target tables or its database, and
 /// the removed object.
-fn removing(facts: &Facts<'_>, created: &[TableName]) -> Result<Option<(String, TableName)>, Stop> {
+fn find_conflicting_removal(
+    facts: &Facts<'_>,
+    created: &[TableName],
+) -> Result<Option<(String, TableName)>, RuleError> {
     for (id, source) in facts.other_sources()? {
         let mut removes = source.iter().flat_map(|source| &source.removes);
-        if let Some(target) = removes.find(|target| created.iter().any(|created| is_in(created, target))) {
+        if let Some(target) = removes.find(|target| created.iter().any(|created| is_within(created, target)))
+        {
             return Ok(Some((id.clone(), target.clone())));
         }
     }
@@ -93,7 +99,10 @@ fn removing(facts: &Facts<'_>, created: &[TableName]) -> Result<Option<(String, 
 
 /// Returns the target tables of the source tables that a statement creates, if other sources may write to
 /// them too.
-fn shared_targets_of_new_tables(catalog: &Catalog, pending: &PendingDdl) -> Result<Vec<TableName>, Failure> {
+fn shared_targets_of_new_tables(
+    catalog: &SchemaTracker,
+    pending: &PendingDdl,
+) -> Result<Vec<TableName>, Failure> {
     let mut created = Vec::new();
     for name in pending.after.iter().map(StoredTable::name).filter(|name| catalog.get(name).is_none()) {
         created.extend(catalog.rules.target_of(&name)?.filter(|target| catalog.others_write_to(target)));

@@ -3,18 +3,18 @@ use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_target::{DdlBeside, DdlRecord, DdlStep, TxnId};
+use dm_target::{ConcurrentDdl, DdlRecord, DdlStep, TxnId};
 use tracing::{info, warn};
 
 use super::{
-    adapt::{already_applied, conditional, decidable, rewrite::for_target},
+    adapt::{already_applied, conditional, decidable, rewrite::rewrite_for_target},
     concurrency::{affected_tables, is_excluded},
     cross_source_guard::check_other_sources,
     normalise::view_renames::skip_view_renames,
     plan::{DdlEvent, Plan, set_event_position},
     planning::{
-        catalog_changes::Effects,
-        event::{decide, written_out},
+        catalog_changes::CatalogChanges,
+        event::{normalise_statement, plan_event},
         routing,
     },
     rule_runner::RuleRunner,
@@ -26,15 +26,15 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     metrics::SubtaskSyncMetrics,
-    tables::{catalog::Catalog, names::table_number},
+    tables::{names::table_number, schema_tracker::SchemaTracker},
     transaction::{
-        assembler::{Statement, Transaction, short},
+        assembler::{Statement, Transaction, abbreviate_sql},
         recent::{OpenDdl, RecentTransactions},
     },
     unit::sync::{
         apply_state::ApplyState,
         checkpoint::writer::CheckpointWriter,
-        operators::pending::Operators,
+        operators::pending::PendingOperators,
         rows::applier::{RowApplier, is_ddl_ordering_disabled},
         target::with_detail,
     },
@@ -68,14 +68,14 @@ impl<'a> DdlExecutor<'a> {
         &mut self,
         state: &mut ApplyState<'a>,
         rows: &mut RowApplier<'a>,
-        operators: &mut Operators<'a>,
+        operators: &mut PendingOperators<'a>,
         event: DdlEvent<'_>,
         injected: Vec<DdlStep>,
     ) -> Result<(), Failure> {
         let DdlEvent { txn, transaction, statement } = event;
         let rows_follow = !transaction.events.is_empty();
-        if rows.safe_mode().has_ddl(statement, transaction, &state.catalog().rules)? {
-            info!(ddl = %short(&statement.sql), "skipping DDL: the load has already copied its result");
+        if rows.safe_mode().load_includes_ddl(statement, transaction, &state.catalog().rules)? {
+            info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: the load has already copied its result");
             let pending = end_online_changes(state.catalog(), event);
             if pending.online.is_none() && injected.is_empty() {
                 return rows.apply_rows(state, txn, transaction).await;
@@ -102,9 +102,11 @@ impl<'a> DdlExecutor<'a> {
         // 3. Adapt the steps to the target. A plan without steps still has to be recorded if it changes the source's
         // definitions, as a filtered ALTER TABLE or the rename of a shard does.
         let PendingDdl { gone, after, charsets, .. } = &plan.pending;
-        if !plan.steps.is_empty() || !injected.is_empty() || plan.keeps {
-            let steps =
-                self.runner.run(state, |facts| for_target(facts, plan.steps.clone(), statement)).await?;
+        if !plan.steps.is_empty() || !injected.is_empty() || plan.updates_online_change {
+            let steps = self
+                .runner
+                .run(state, |facts| rewrite_for_target(facts, plan.steps.clone(), statement))
+                .await?;
             plan.steps = injected.into_iter().chain(steps).collect();
         } else if gone.is_empty() && after.is_empty() && charsets.is_empty() {
             rows.apply_rows(state, txn, transaction).await?;
@@ -149,25 +151,25 @@ impl<'a> DdlExecutor<'a> {
 
         // 5. Record the intent.
         target.drain().await?;
-        list_untracked_tables(&mut state.tables_mut().catalog, &plan.pending, transaction);
+        list_untracked_tables(&mut state.tables_mut().tracker, &plan.pending, transaction);
         state.stage_changed_table_list().await;
         state.record_ddl_intent(&plan.pending).await?;
         check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
 
         // 6. Execute.
-        self.context.status.sync.set_blocking_ddl(&plan.text());
+        self.context.status.sync.set_blocking_ddl(&plan.joined_sql());
         for step in plan.steps {
             let sql = String::from_utf8_lossy(&step.sql).into_owned();
-            target.ddl(step).await.map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
+            target.execute_ddl(step).await.map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
         }
         self.context.status.sync.set_blocking_ddl("");
 
         // 7. Finish.
         if rows.is_none() && !target.executed().contains(txn) {
             // No step was left that could add the transaction to the executed set.
-            target.skip(txn).await?;
+            target.skip_transaction(txn).await?;
         }
-        state.tables_mut().replace(plan.pending);
+        state.tables_mut().apply_ddl(plan.pending);
         if let Some(rows) = rows {
             rows.apply_rows(state, txn, transaction).await?;
             state.drain().await?;
@@ -188,38 +190,40 @@ impl<'a> DdlExecutor<'a> {
         let target = state.target();
         let tables: Vec<u64> = affected.iter().map(table_number).collect();
         if !is_ddl_ordering_disabled() {
-            target.settled(&tables).await?;
+            target.drain_tables(&tables).await?;
         }
         state.tables_mut().begin_ddl(affected, plan.pending.clone());
-        self.checkpoint.dm.hold(txn);
+        self.checkpoint.positions.mark_hole(txn);
         state.record_ddl_intent(&plan.pending).await?;
         check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
 
-        let sql = plan.text();
+        let sql = plan.joined_sql();
         self.context.status.sync.set_blocking_ddl(&sql);
         self.recent.begin_ddl(OpenDdl {
             txn: txn.clone(),
             sql,
-            place: transaction.location(),
+            location: transaction.location(),
             start: transaction.position().clone(),
-            head: transaction.start.clone(),
+            transaction_start: transaction.start.clone(),
         });
-        self.context.status.sync.begun(txn);
+        self.context.status.sync.record_concurrent_ddl(txn);
         let start = transaction.start.clone();
-        target.begin_ddl(DdlBeside { txn: txn.clone(), start, tables, steps: plan.steps }).await
+        target
+            .start_concurrent_ddl(ConcurrentDdl { txn: txn.clone(), start, tables, steps: plan.steps })
+            .await
     }
 
     /// Plans a DDL event, and updates the catalog's list of the tables that exist on the source.
     async fn plan(&mut self, state: &mut ApplyState<'a>, event: DdlEvent<'_>) -> Result<Plan, Failure> {
         let DdlEvent { txn, transaction, statement } = event;
-        state.tables_mut().catalog.add_existing(tables_existing_after(statement));
-        let mut plan = self.runner.run(state, |facts| decide(facts, txn, statement, transaction)).await?;
+        state.tables_mut().tracker.add_existing(tables_existing_after(statement));
+        let mut plan = self.runner.run(state, |facts| plan_event(facts, txn, statement, transaction)).await?;
         plan.log_notes();
         if let [part] = statement.statements.as_slice()
             && part.kind == DdlKind::DropDatabase
             && let Some(database) = part.subject()
         {
-            state.tables_mut().catalog.remove_existing(&database.schema);
+            state.tables_mut().tracker.forget_database(&database.schema);
         }
         Ok(plan)
     }
@@ -232,11 +236,11 @@ impl<'a> DdlExecutor<'a> {
         event: DdlEvent<'_>,
         invalid: impl Fn(&dyn std::fmt::Display) -> Failure,
     ) -> Result<Vec<DdlStep>, Failure> {
-        let statement = self.runner.run(state, |facts| written_out(facts, event.statement)).await?;
+        let statement = self.runner.run(state, |facts| normalise_statement(facts, event.statement)).await?;
         let dialect = self.runner.dialect();
-        let plan = routing::plan(&statement, state.catalog(), event.txn, |_| true, dialect)
+        let plan = routing::route_event(&statement, state.catalog(), event.txn, |_| true, dialect)
             .map_err(|error| invalid(&error))?;
-        if plan.keeps {
+        if plan.updates_online_change {
             return Err(invalid(
                 &"the statement names the shadow table of an online schema change, which does not exist on the target; \
                   skip this event, and replace the final RENAME TABLE with the statement for the original table",
@@ -264,9 +268,9 @@ impl<'a> DdlExecutor<'a> {
             .runner
             .run(state, |facts| {
                 let mut plan = plan.clone();
-                conditional::resolve(facts, &mut plan)?;
-                already_applied::leave_out(facts, &mut plan)?;
-                decidable::classify(facts, &mut plan.steps)?;
+                conditional::resolve_conditional_clauses(facts, &mut plan)?;
+                already_applied::remove_applied_steps(facts, &mut plan)?;
+                decidable::mark_decidable_steps(facts, &mut plan.steps)?;
                 Ok(plan)
             })
             .await?;
@@ -276,7 +280,7 @@ impl<'a> DdlExecutor<'a> {
 
     /// Logs and counts the statements on views, triggers, routines and events of migrated databases. The text is not
     /// logged, because the body of a routine may hold secrets.
-    fn report_stored_objects(&self, catalog: &Catalog, statement: &Statement) {
+    fn report_stored_objects(&self, catalog: &SchemaTracker, statement: &Statement) {
         for part in &statement.statements {
             let Some((object, name)) = part.stored_object(statement.sql_mode, &statement.schema) else {
                 continue;
@@ -290,17 +294,17 @@ impl<'a> DdlExecutor<'a> {
 }
 
 /// Returns the catalog changes that end the online schema changes whose shadow tables the event names.
-fn end_online_changes(catalog: &Catalog, event: DdlEvent<'_>) -> PendingDdl {
-    let mut effects = Effects::new(catalog);
+fn end_online_changes(catalog: &SchemaTracker, event: DdlEvent<'_>) -> PendingDdl {
+    let mut effects = CatalogChanges::new(catalog);
     for shadow in event.statement.statements.iter().filter_map(DdlStatement::subject) {
-        effects.forget(shadow);
+        effects.forget_online_change(shadow);
     }
-    effects.pending(event.txn)
+    effects.into_pending(event.txn)
 }
 
 /// Adds the tables of a DDL statement that have no stored definition to the catalog's table list. The task's other
 /// sources would otherwise not know of these tables until their first rows arrive.
-fn list_untracked_tables(catalog: &mut Catalog, pending: &PendingDdl, transaction: &Transaction) {
+fn list_untracked_tables(catalog: &mut SchemaTracker, pending: &PendingDdl, transaction: &Transaction) {
     for name in transaction.ddl.iter().flat_map(tables_existing_after) {
         let known = catalog.get(&name).is_some() || pending.after.iter().any(|t| t.name() == name);
         if !known && catalog.may_be_shared(&name) {

@@ -32,6 +32,6 @@ mod zone_rules;
 pub use executor::DdlExecutor;
 pub use origins::DdlOrigins;
 pub use plan::{DdlEvent, Plan, set_event_position};
-pub use planning::catalog_changes::no_effects;
-pub use planning::routing::left_behind;
+pub use planning::catalog_changes::no_catalog_changes;
+pub use planning::routing::catalog_changes_of_skipped_event;
 pub use shards::coordinator::register_shards;

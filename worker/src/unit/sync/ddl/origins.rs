@@ -6,7 +6,7 @@ use dm_target::TxnId;
 
 use crate::{
     failure::Failure,
-    guards::loops::{LoopGuard, Marker, Origin},
+    guards::loops::{LoopGuard, Origin, OriginMarker},
     transaction::Transaction,
     unit::sync::apply_state::ApplyState,
 };
@@ -14,7 +14,7 @@ use crate::{
 /// The origins of the last DDL statement that a marker in the binlog announced.
 #[derive(Default)]
 pub struct DdlOrigins {
-    announced: Marker,
+    announced: OriginMarker,
 }
 
 impl DdlOrigins {
@@ -22,7 +22,7 @@ impl DdlOrigins {
     ///
     /// The task stops at the announcement instead of the statement. Otherwise the checkpoint would move past the marker,
     /// and the next attempt would not recognise the statement.
-    pub fn check(
+    pub fn check_and_mark(
         &mut self,
         state: &ApplyState<'_>,
         loops: &LoopGuard<'_>,
@@ -50,7 +50,7 @@ impl DdlOrigins {
         for source in parts.flat_map(|part| &part.tables) {
             // The planner reports an ambiguous route, unless a filter skips the statement.
             let Ok(Some(target)) = rules.target_of(source) else { continue };
-            origins.insert(loops.check(source, &target, &Marker::default())?);
+            origins.insert(loops.check(source, &target, &OriginMarker::default())?);
             if self
                 .announced
                 .ddl
@@ -61,7 +61,7 @@ impl DdlOrigins {
             }
             ddl.push((target.schema, target.table));
         }
-        state.target().set_ddl_origins(txn, Marker { origins, ddl }.encode());
+        state.target().set_ddl_origins(txn, OriginMarker { origins, ddl }.encode());
         Ok(())
     }
 }

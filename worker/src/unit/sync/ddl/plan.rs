@@ -10,8 +10,8 @@ use tracing::{info, warn};
 use crate::{
     checkpoint::stored::PendingDdl,
     failure::Failure,
-    tables::catalog::Catalog,
-    transaction::assembler::{Statement, Transaction, short},
+    tables::schema_tracker::SchemaTracker,
+    transaction::assembler::{Statement, Transaction, abbreviate_sql},
 };
 
 /// A parsed DDL statement with the transaction in which it is applied.
@@ -32,55 +32,55 @@ pub struct Plan {
     pub pending: PendingDdl,
     /// Whether the event advances an online schema change. Its state must be stored before any later event is
     /// applied.
-    pub keeps: bool,
+    pub updates_online_change: bool,
     /// Whether the steps are the recorded statements of an online schema change, replayed at its cutover.
-    pub remembered: bool,
-    pub notes: Vec<Note>,
+    pub is_cutover: bool,
+    pub notes: Vec<PlanNote>,
 }
 
 /// A log message about a difference between the source's statement and what the target executes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Note {
+pub struct PlanNote {
     pub sql: String,
     pub text: String,
     /// Whether the difference may need the operator's attention.
-    pub warns: bool,
+    pub is_warning: bool,
 }
 
 /// Why a statement would give another result on the target than on the source, and what the user can do.
 #[derive(Debug)]
-pub struct Mismatch {
+pub struct ResultMismatch {
     pub reason: String,
     pub advice: String,
 }
 
-impl Note {
+impl PlanNote {
     /// Creates a note on the statement `sql` that is logged at the INFO level.
     pub fn info(sql: &str, text: impl Into<String>) -> Self {
-        Self { sql: short(sql), text: text.into(), warns: false }
+        Self { sql: abbreviate_sql(sql), text: text.into(), is_warning: false }
     }
 
     /// Creates a note on the statement `sql` that is logged at the WARN level.
     pub fn warning(sql: &str, text: impl Into<String>) -> Self {
-        Self { warns: true, ..Self::info(sql, text) }
+        Self { is_warning: true, ..Self::info(sql, text) }
     }
 }
 
 impl Plan {
     pub fn new(steps: Vec<DdlStep>, pending: PendingDdl) -> Self {
-        Self { steps, pending, keeps: false, remembered: false, notes: Vec::new() }
+        Self { steps, pending, updates_online_change: false, is_cutover: false, notes: Vec::new() }
     }
 
     /// Returns the SQL of all steps, separated by semicolons.
-    pub fn text(&self) -> String {
+    pub fn joined_sql(&self) -> String {
         let text: Vec<_> = self.steps.iter().map(|s| String::from_utf8_lossy(&s.sql)).collect();
         text.join("; ")
     }
 
     /// Logs the plan's notes and removes them.
     pub fn log_notes(&mut self) {
-        for Note { sql, text, warns } in self.notes.drain(..) {
-            if warns {
+        for PlanNote { sql, text, is_warning } in self.notes.drain(..) {
+            if is_warning {
                 warn!(ddl = %sql, "{text}");
             } else {
                 info!(ddl = %sql, "{text}");
@@ -90,7 +90,7 @@ impl Plan {
 }
 
 /// Builds the failure for a statement that cannot be replicated. The pipeline adds its position and SQL.
-pub fn refused(reason: &str) -> Failure {
+pub fn ddl_rejection(reason: &str) -> Failure {
     Failure::new(Code::DdlUnparseable, reason)
 }
 
@@ -103,7 +103,7 @@ pub fn set_event_position(pending: &mut PendingDdl, transaction: &Transaction) {
 
 /// Builds the step that executes `sql`, the target's form of `part`. `ordinal` identifies the step within its
 /// transaction.
-pub fn step(
+pub fn new_step(
     txn: &TxnId,
     ordinal: usize,
     part: &DdlStatement,
@@ -116,15 +116,15 @@ pub fn step(
         ordinal: u32::try_from(ordinal).unwrap_or(u32::MAX),
         last: false,
         sql: sql.into_bytes(),
-        class: class_of(part),
+        class: recovery_class(part),
         objects,
         session,
-        beside: is_of_one_table(part),
+        concurrent: can_run_concurrently(part),
     }
 }
 
 /// Returns how crash recovery treats a statement: by comparing definitions, by repeating it, or neither.
-pub fn class_of(part: &DdlStatement) -> dm_target::DdlClass {
+pub fn recovery_class(part: &DdlStatement) -> dm_target::DdlClass {
     match part.class {
         DdlClass::Decidable => dm_target::DdlClass::Decidable,
         DdlClass::Repeatable => dm_target::DdlClass::Repeatable,
@@ -135,19 +135,19 @@ pub fn class_of(part: &DdlStatement) -> dm_target::DdlClass {
 /// Returns the second of two steps that replace `first`. Its ordinal depends only on that of `first`, so that the record
 /// of an executed step matches after a restart.
 pub fn second_step(first: &DdlStep, sql: String, class: dm_target::DdlClass) -> DdlStep {
-    const SECOND: u32 = 1 << 20;
-    DdlStep { ordinal: first.ordinal | SECOND, sql: sql.into_bytes(), class, ..first.clone() }
+    const SECOND_STEP_ORDINAL: u32 = 1 << 20;
+    DdlStep { ordinal: first.ordinal | SECOND_STEP_ORDINAL, sql: sql.into_bytes(), class, ..first.clone() }
 }
 
 /// Returns the target table that a step changes.
-pub fn table_of(step: &DdlStep) -> Option<TableName> {
+pub fn step_table(step: &DdlStep) -> Option<TableName> {
     let object = step.objects.first()?;
     Some(TableName::new(&object.schema, object.table.as_ref()?))
 }
 
 /// Returns the target tables and databases that a statement changes. These exclude the parent of a foreign
 /// key and the template of CREATE TABLE ... LIKE.
-pub fn objects(part: &DdlStatement, catalog: &Catalog) -> Result<Vec<DdlObject>, Failure> {
+pub fn changed_objects(part: &DdlStatement, catalog: &SchemaTracker) -> Result<Vec<DdlObject>, Failure> {
     part.subject()
         .into_iter()
         .chain(part.new_name.as_ref().map(|new| &new.name))
@@ -161,7 +161,7 @@ pub fn objects(part: &DdlStatement, catalog: &Catalog) -> Result<Vec<DdlObject>,
 
 /// Returns whether a statement affects only one existing table, so that other tables need not wait for it.
 /// Creating a table or database is fast enough to block the stream.
-fn is_of_one_table(part: &DdlStatement) -> bool {
+fn can_run_concurrently(part: &DdlStatement) -> bool {
     use DdlKind::{AlterTable, CreateIndex, DropIndex, DropTable, TruncateTable};
     let kinds = [AlterTable, CreateIndex, DropIndex, DropTable, TruncateTable];
     kinds.contains(&part.kind) && part.tables.len() == 1 && part.new_name.is_none()

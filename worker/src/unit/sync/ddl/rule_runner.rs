@@ -7,8 +7,8 @@ use dm_schema::{Dialect, quote_string};
 use mysql_async::Conn;
 
 use super::{
-    facts::{Answers, Facts, Question, Side, Stop},
-    zone_rules::{ZoneRules, read_zone},
+    facts::{FactCache, FactRequest, Facts, RuleError, Side},
+    zone_rules::{ZoneRules, read_zone_rules},
 };
 use crate::{
     catalog::{Occupancy, table_occupancy},
@@ -33,7 +33,7 @@ pub struct RuleRunner<'a> {
 
 impl<'a> RuleRunner<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
-        Self { context, dialect: translation::of(context), time_zones: BTreeMap::new() }
+        Self { context, dialect: translation::binlog_dialect(context), time_zones: BTreeMap::new() }
     }
 
     /// Returns the translation from the source's SQL dialect to the target's.
@@ -46,9 +46,9 @@ impl<'a> RuleRunner<'a> {
     pub async fn run<T>(
         &mut self,
         state: &mut ApplyState<'_>,
-        rule: impl Fn(&Facts<'_>) -> Result<T, Stop>,
+        rule: impl Fn(&Facts<'_>) -> Result<T, RuleError>,
     ) -> Result<T, Failure> {
-        let mut cache = Answers::default();
+        let mut cache = FactCache::default();
         loop {
             let facts = Facts {
                 catalog: state.catalog(),
@@ -56,38 +56,40 @@ impl<'a> RuleRunner<'a> {
                 target: &self.context.profile,
                 dialect: &self.dialect,
                 task_time_zone: self.context.subtask.timezone.as_deref(),
-                answers: &cache,
+                cache: &cache,
             };
             match rule(&facts) {
                 Ok(decision) => return Ok(decision),
-                Err(Stop::Refuse(failure)) => return Err(*failure),
-                Err(Stop::Ask(request)) => self.ask(state, request, &mut cache).await?,
+                Err(RuleError::Rejected(failure)) => return Err(*failure),
+                Err(RuleError::MissingFact(request)) => self.fetch_fact(state, request, &mut cache).await?,
             }
         }
     }
 
     /// Queries the source or the target for one fact, and stores the result in `cache`.
-    async fn ask(
+    async fn fetch_fact(
         &mut self,
         state: &mut ApplyState<'_>,
-        request: Question,
-        cache: &mut Answers,
+        request: FactRequest,
+        cache: &mut FactCache,
     ) -> Result<(), Failure> {
         let servers = &mut state.tables_mut().servers;
         match request {
-            Question::SourceTable(name) => {
+            FactRequest::SourceTable(name) => {
                 let model = servers.source_model(&name).await?;
                 cache.source_tables.insert(name, model);
             }
-            Question::SourceTableNames => cache.source_table_names = Some(servers.source.tables().await?),
-            Question::SourceCharsets => {
+            FactRequest::SourceTableNames => {
+                cache.source_table_names = Some(servers.source.list_tables().await?)
+            }
+            FactRequest::SourceCharsets => {
                 cache.source_charsets = Some(servers.source.schema_charsets().await?);
             }
-            Question::SourceText(name) => {
-                let text = servers.source.read(&name).await?.map(|definition| definition.create);
-                cache.source_texts.insert(name, text);
+            FactRequest::SourceCreateTable(name) => {
+                let text = servers.source.read_definition(&name).await?.map(|definition| definition.create);
+                cache.source_create_tables.insert(name, text);
             }
-            Question::SourceGlobal(variable) => {
+            FactRequest::SourceGlobal(variable) => {
                 let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name = {}", quote_string(variable));
                 let message = format!("cannot read the global variable {variable} on the source");
                 let mut conn = connect(self.context, Side::Source).await?;
@@ -96,18 +98,19 @@ impl<'a> RuleRunner<'a> {
                 close(conn).await;
                 cache.source_globals.insert(variable, rows.pop().map(|(_, value)| value));
             }
-            Question::TimeZone(side, name) => {
+            FactRequest::TimeZone(side, name) => {
                 let key = (side, name);
                 if !self.time_zones.contains_key(&key) {
                     let message = format!("cannot read the rules of time zone {}", key.1);
                     let mut conn = connect(self.context, side).await?;
-                    let rules = query_timeout(side).query(&message, read_zone(&mut conn, &key.1)).await?;
+                    let rules =
+                        query_timeout(side).query(&message, read_zone_rules(&mut conn, &key.1)).await?;
                     close(conn).await;
                     self.time_zones.insert(key, rules);
                 }
                 cache.time_zones.clone_from(&self.time_zones);
             }
-            Question::TargetScan(scan) => {
+            FactRequest::TargetScan(scan) => {
                 let sql = &scan.query;
                 state.drain().await?;
                 let message =
@@ -120,19 +123,19 @@ impl<'a> RuleRunner<'a> {
                 close(conn).await;
                 cache.target_scans.insert(scan, rows);
             }
-            Question::TargetTable(name) => {
-                let model = servers.target.model(&name).await?;
+            FactRequest::TargetTable(name) => {
+                let model = servers.target.read_model(&name).await?;
                 cache.target_tables.insert(name, model);
             }
-            Question::TargetText { table, zone } => {
-                let text = servers.target.read_in(&table, zone.as_deref()).await?;
-                cache.target_texts.insert((table, zone), text);
+            FactRequest::TargetCreateTable { table, zone } => {
+                let text = servers.target.read_definition_in_zone(&table, zone.as_deref()).await?;
+                cache.target_create_tables.insert((table, zone), text);
             }
-            Question::TargetDatabase(schema) => {
-                let contents = servers.target.contents(&schema).await?;
+            FactRequest::TargetDatabase(schema) => {
+                let contents = servers.target.database_contents(&schema).await?;
                 cache.target_databases.insert(schema, contents);
             }
-            Question::TargetRows(name) => {
+            FactRequest::TargetHasRows(name) => {
                 // Rows from before the statement may still be in flight.
                 state.drain().await?;
                 let mut conn = target::connect(&self.context.subtask).await?;
@@ -140,9 +143,9 @@ impl<'a> RuleRunner<'a> {
                 let timeout = query_timeout(Side::Target).with_code(Code::LoadFailed);
                 let occupancy = timeout.query(&message, table_occupancy(&mut conn, &name.quoted())).await?;
                 close(conn).await;
-                cache.target_rows.insert(name, occupancy == Occupancy::HasRows);
+                cache.target_has_rows.insert(name, occupancy == Occupancy::HasRows);
             }
-            Question::OtherSources => cache.other_sources = Some(servers.others.now().await?),
+            FactRequest::OtherSources => cache.other_sources = Some(servers.others.read_snapshot().await?),
         }
         Ok(())
     }

@@ -52,7 +52,7 @@ impl ZoneRules {
 }
 
 /// Formats an offset as the servers accept it: `+02:00`.
-pub fn offset_text(seconds: i64) -> String {
+pub fn format_offset(seconds: i64) -> String {
     let minutes = seconds.abs() / 60;
     format!("{}{:02}:{:02}", if seconds < 0 { '-' } else { '+' }, minutes / 60, minutes % 60)
 }
@@ -62,7 +62,7 @@ const SEARCH_STEPS: [i64; 3] = [4 * 86_400, 3600, 60];
 
 /// Reads the rules of a time zone from a server, or returns `None` if the server does not know the name.
 /// Needs no privilege, and leaves the connection in that time zone.
-pub async fn read_zone(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>> {
+pub async fn read_zone_rules(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>> {
     const UNKNOWN_TIME_ZONE: u16 = 1298;
     match conn.query_drop(format!("SET time_zone = {}", quote_string(name))).await {
         Err(Error::Server(e)) if e.code == UNKNOWN_TIME_ZONE => return Ok(None),
@@ -74,7 +74,7 @@ pub async fn read_zone(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>>
     let (mut intervals, mut length) = (vec![(0, initial_offset)], *ALL_TIME.end());
     for step in SEARCH_STEPS {
         if !intervals.is_empty() {
-            let query = changing_intervals(&intervals, length / step, step);
+            let query = transition_search_query(&intervals, length / step, step);
             intervals = conn.query(query).await?;
             length = step;
         }
@@ -90,10 +90,10 @@ fn offset_expression(instant: &str) -> String {
 
 /// Builds the query that splits each interval into `count` parts of `step` seconds and returns those in which the
 /// offset changes.
-fn changing_intervals(intervals: &[(i64, i64)], count: i64, step: i64) -> String {
-    let starts = numbers(intervals.iter().map(|(start, _)| *start));
-    let hundreds = numbers((0..=count / 100).map(|n| n * 100));
-    let units = numbers(0..count.min(100));
+fn transition_search_query(intervals: &[(i64, i64)], count: i64, step: i64) -> String {
+    let starts = numbers_query(intervals.iter().map(|(start, _)| *start));
+    let hundreds = numbers_query((0..=count / 100).map(|n| n * 100));
+    let units = numbers_query(0..count.min(100));
     let start = format!("s.n + (h.n + u.n) * {step}");
     let (before, after) = (offset_expression(&start), offset_expression(&format!("{start} + {step}")));
     format!(
@@ -103,6 +103,6 @@ fn changing_intervals(intervals: &[(i64, i64)], count: i64, step: i64) -> String
 }
 
 /// Builds a query that returns the values as the rows of a column `n`.
-fn numbers(values: impl Iterator<Item = i64>) -> String {
+fn numbers_query(values: impl Iterator<Item = i64>) -> String {
     values.map(|n| format!("SELECT {n} AS n")).collect::<Vec<_>>().join(" UNION ALL ")
 }

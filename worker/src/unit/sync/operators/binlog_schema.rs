@@ -8,19 +8,19 @@ use dm_proto::{
 use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName,
     ddl::{DdlKind, UnsupportedFeature, parse},
-    on_one_line,
+    format_on_one_line,
 };
-use dm_target::{Attachment, CheckpointUpdate, Resume};
+use dm_target::{Attachment, CheckpointUpdate, ResumeState};
 
 use crate::{
     checkpoint::stored::{StoredTable, StoredTables},
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
-    source::Definitions,
-    tables::{at_target::AtTarget, names::lower},
-    target::{TargetDefinitions, errors::target_failure},
-    unit::sync::start::unfinished_ddl::settle_definitions,
+    source::SourceCatalog,
+    tables::{names::lowercase_name, persisted::PersistedDefinitions},
+    target::{TargetCatalog, errors::target_failure},
+    unit::sync::start::unfinished_ddl::resolve_pending_definitions,
 };
 
 /// Shows, sets or removes a table definition in the checkpoint, and returns the resulting definition. The
@@ -28,7 +28,7 @@ use crate::{
 pub async fn edit_definition(
     context: &SubtaskContext,
     attachment: &Attachment,
-    resume: &Resume,
+    resume: &ResumeState,
     request: &DefinitionRequest,
 ) -> Result<String, Failure> {
     let Some(checkpoint) = &resume.checkpoint else {
@@ -37,18 +37,18 @@ pub async fn edit_definition(
             "cannot access the stored table definitions: the task has not started to replicate the binlog",
         ));
     };
-    let (before, at_target) = AtTarget::read(checkpoint)?;
+    let (before, at_target) = PersistedDefinitions::from_checkpoint(checkpoint)?;
     let pending = before.pending.clone();
-    let (mut stored, ran) = settle_definitions(before, &resume.executed);
+    let (mut stored, ran) = resolve_pending_definitions(before, &resume.executed);
     stored.pending = pending.filter(|_| !ran);
     let name = TableName::new(&request.schema, &request.table);
     let text = match request.op() {
-        DefinitionOp::DefinitionShow => return shown(&stored, &name),
+        DefinitionOp::DefinitionShow => return format_stored_definition(&stored, &name),
         DefinitionOp::DefinitionSet => {
-            let create = given(context, request, &name).await?;
+            let create = requested_definition(context, request, &name).await?;
             stored.tables.retain(|t| t.name() != name);
-            stored.add_created(&name, create);
-            shown(&stored, &name)?
+            stored.add_table(&name, create);
+            format_stored_definition(&stored, &name)?
         }
         DefinitionOp::DefinitionRemove => {
             // A missing definition is not an error: in both cases it is read from the source when the next
@@ -64,7 +64,7 @@ pub async fn edit_definition(
         }
     };
     let mut update = CheckpointUpdate::default();
-    at_target.changes(Some(&stored), attachment.max_packet()).fill(&mut update);
+    at_target.changes_to(Some(&stored), attachment.max_packet()).add_to(&mut update);
     attachment
         .checkpoint(update)
         .await
@@ -74,7 +74,7 @@ pub async fn edit_definition(
 
 /// Returns a table's stored definition as a CREATE TABLE statement on one line. The original text is used
 /// unless the table has changed since.
-fn shown(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
+fn format_stored_definition(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
     let Some(table) = stored.tables.iter().find(|t| t.name() == *name) else {
         return Err(Failure::new(
             Code::TargetTableMissing,
@@ -90,8 +90,8 @@ fn shown(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
     let as_created = table.altered.is_empty()
         && table.charset.is_empty()
         && mode == SqlMode::default()
-        && only_create(&table.create, name).is_ok();
-    match on_one_line(&table.create, mode) {
+        && check_single_create_table(&table.create, name).is_ok();
+    match format_on_one_line(&table.create, mode) {
         Ok(line) if as_created => Ok(line),
         _ => Ok(model.to_create()),
     }
@@ -99,11 +99,11 @@ fn shown(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
 
 /// Checks that the user's text is exactly one CREATE TABLE statement for table `name`. Returns the reason if
 /// it is not.
-fn only_create(create: &str, name: &TableName) -> Result<(), String> {
+fn check_single_create_table(create: &str, name: &TableName) -> Result<(), String> {
     let statements = parse(create, SqlMode::default(), &name.schema).map_err(|e| e.to_string())?;
     let Some(statement) = statements.first() else { return Err("the text is empty".to_owned()) };
     match (statement.kind, statement.subject()) {
-        (DdlKind::CreateTable, Some(subject)) if lower(subject) == lower(name) => Ok(()),
+        (DdlKind::CreateTable, Some(subject)) if lowercase_name(subject) == lowercase_name(name) => Ok(()),
         (DdlKind::CreateTable, Some(subject)) => Err(format!("the statement defines table {subject}")),
         (DdlKind::Unsupported(UnsupportedFeature::MultipleStatements), _) => {
             Err("the text contains more than one statement".to_owned())
@@ -114,7 +114,7 @@ fn only_create(create: &str, name: &TableName) -> Result<(), String> {
 
 /// Returns the CREATE TABLE statement to store, taken from the source, the target or the request itself.
 /// Fails if it cannot be parsed.
-async fn given(
+async fn requested_definition(
     context: &SubtaskContext,
     request: &DefinitionRequest,
     name: &TableName,
@@ -127,11 +127,11 @@ async fn given(
         .workaround("Check the database name and the table name.")
     };
     let create = if request.from_source {
-        let definition = Definitions::new(Arc::clone(&context.source)).read(name).await?;
+        let definition = SourceCatalog::new(Arc::clone(&context.source)).read_definition(name).await?;
         definition.ok_or_else(|| missing("source"))?.create
     } else if request.from_target {
         let target = Rules::new(&context.subtask)?.target_of(name)?.unwrap_or_else(|| name.clone());
-        let read = TargetDefinitions::new(context).read(&target).await?;
+        let read = TargetCatalog::new(context).read_definition(&target).await?;
         read.ok_or_else(|| missing("target"))?
     } else {
         request.create.trim().trim_end_matches(';').to_owned()
@@ -143,7 +143,7 @@ async fn given(
             .workaround(format!("Specify one CREATE TABLE statement for {name}, with all columns and keys."))
     };
     if from_user {
-        only_create(&create, name).map_err(|reason| invalid(&reason))?;
+        check_single_create_table(&create, name).map_err(|reason| invalid(&reason))?;
     }
     let model =
         TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())

@@ -10,23 +10,26 @@ use dm_schema::{
 use dm_target::{DdlStep, TxnId};
 use tracing::warn;
 
-use super::pending::{Operators, ordinal};
+use super::pending::{PendingOperators, operator_step_ordinal};
 use crate::{
     context::SubtaskContext,
     failure::Failure,
     transaction::{
-        assembler::{Statement, Transaction, short},
+        assembler::{Statement, Transaction, abbreviate_sql},
         statement::SessionVariables,
     },
     unit::sync::{
         apply_state::ApplyState,
-        ddl::{DdlEvent, DdlExecutor, Plan, left_behind, no_effects, set_event_position},
+        ddl::{
+            DdlEvent, DdlExecutor, Plan, catalog_changes_of_skipped_event, no_catalog_changes,
+            set_event_position,
+        },
         rows::applier::RowApplier,
     },
 };
 
 /// The `sql_mode` flag for the user's statements if the event has no `sql_mode` of its own.
-const STRICT: u64 = 1 << 21;
+const STRICT_TRANS_TABLES: u64 = 1 << 21;
 
 /// Applies one transaction for which a binlog operator is set.
 pub struct OperatorExecutor<'s, 'a> {
@@ -34,7 +37,7 @@ pub struct OperatorExecutor<'s, 'a> {
     state: &'s mut ApplyState<'a>,
     rows: &'s mut RowApplier<'a>,
     ddl: &'s mut DdlExecutor<'a>,
-    operators: &'s mut Operators<'a>,
+    operators: &'s mut PendingOperators<'a>,
 }
 
 impl<'s, 'a> OperatorExecutor<'s, 'a> {
@@ -43,7 +46,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         state: &'s mut ApplyState<'a>,
         rows: &'s mut RowApplier<'a>,
         ddl: &'s mut DdlExecutor<'a>,
-        operators: &'s mut Operators<'a>,
+        operators: &'s mut PendingOperators<'a>,
     ) -> Self {
         Self { context, state, rows, ddl, operators }
     }
@@ -59,26 +62,30 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
     ) -> Result<(), Failure> {
         self.state.wait_for_concurrent_ddl().await?;
         match operator.kind() {
-            OperatorKind::OperatorSkip => self.skip(txn, transaction).await?,
+            OperatorKind::OperatorSkip => self.skip_transaction(txn, transaction).await?,
             OperatorKind::OperatorReplace => {
-                let steps = self.given(operator, txn, transaction).await?;
-                let pending = left_behind(transaction, self.state.catalog(), txn, |t| {
-                    t.has(transaction.gtid.as_ref(), &transaction.end)
+                let steps = self.plan_statements(operator, txn, transaction).await?;
+                let pending = catalog_changes_of_skipped_event(transaction, self.state.catalog(), txn, |t| {
+                    t.includes_transaction(transaction.gtid.as_ref(), &transaction.end)
                 });
-                self.audit("binlog operator: replacing an event", txn, transaction);
+                self.log_intervention("binlog operator: replacing an event", txn, transaction);
                 self.ddl.execute_plan(self.state, Plan::new(steps, pending), txn, transaction, None).await?;
             }
             OperatorKind::OperatorInject => {
                 // Injected statements change only the target, so they do not affect the source's definitions.
-                let steps = self.given(operator, txn, transaction).await?;
-                self.audit("binlog operator: injecting statements before an event", txn, transaction);
+                let steps = self.plan_statements(operator, txn, transaction).await?;
+                self.log_intervention(
+                    "binlog operator: injecting statements before an event",
+                    txn,
+                    transaction,
+                );
                 match &transaction.ddl {
                     Some(statement) => {
                         let event = DdlEvent { txn, transaction, statement };
                         self.ddl.apply_ddl(self.state, self.rows, self.operators, event, steps).await?;
                     }
                     None => {
-                        let plan = Plan::new(steps, no_effects(txn));
+                        let plan = Plan::new(steps, no_catalog_changes(txn));
                         self.ddl.execute_plan(self.state, plan, txn, transaction, Some(self.rows)).await?;
                     }
                 }
@@ -90,28 +97,28 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 ));
             }
         }
-        self.operators.consumed(operator, "the event is in the executed set");
+        self.operators.mark_consumed(operator, "the event is in the executed set");
         Ok(())
     }
 
     /// Adds the transaction to the executed set without applying it. The stored definitions still follow its
     /// DDL.
-    async fn skip(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
+    async fn skip_transaction(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
         self.state.drain().await?;
-        self.audit("binlog operator: skipping a transaction", txn, transaction);
-        let mut pending = left_behind(transaction, self.state.catalog(), txn, |t| {
-            t.has(transaction.gtid.as_ref(), &transaction.end)
+        self.log_intervention("binlog operator: skipping a transaction", txn, transaction);
+        let mut pending = catalog_changes_of_skipped_event(transaction, self.state.catalog(), txn, |t| {
+            t.includes_transaction(transaction.gtid.as_ref(), &transaction.end)
         });
         set_event_position(&mut pending, transaction);
         self.state.record_ddl_intent(&pending).await?;
-        self.state.target().skip(txn).await?;
-        self.state.tables_mut().replace(pending);
+        self.state.target().skip_transaction(txn).await?;
+        self.state.tables_mut().apply_ddl(pending);
         self.state.finish_ddl().await
     }
 
     /// Returns the steps for a binlog operator's statements. The statements use the source's table names, and
     /// are filtered and routed like those of the binlog.
-    async fn given(
+    async fn plan_statements(
         &mut self,
         operator: &ErrorOperator,
         txn: &TxnId,
@@ -122,19 +129,20 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             let invalid = |reason: &dyn std::fmt::Display| {
                 Failure::new(
                     Code::DdlUnparseable,
-                    format!("cannot execute the statement of the binlog operator: [{}]", short(sql)),
+                    format!("cannot execute the statement of the binlog operator: [{}]", abbreviate_sql(sql)),
                 )
                 .cause(reason)
             };
-            let statement = &self.read(sql, transaction).map_err(|reason| invalid(&reason))?;
+            let statement =
+                &self.parse_user_statement(sql, transaction).map_err(|reason| invalid(&reason))?;
             let event = DdlEvent { txn, transaction, statement };
             steps.extend(self.ddl.plan_user_statement(self.state, event, invalid).await?);
         }
         for (number, step) in steps.iter_mut().enumerate() {
-            step.ordinal = ordinal(operator, number);
+            step.ordinal = operator_step_ordinal(operator, number);
             // The steps must block the stream, because the binlog operator may be consumed only after they
             // have finished.
-            step.beside = false;
+            step.concurrent = false;
         }
         if steps.len() > 255 {
             return Err(Failure::new(
@@ -147,17 +155,17 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
 
     /// Parses a binlog operator's statement in the event's default database. A copy of the event's own
     /// statement keeps the event's whole session.
-    fn read(&self, sql: &str, transaction: &Transaction) -> Result<Statement, String> {
+    fn parse_user_statement(&self, sql: &str, transaction: &Transaction) -> Result<Statement, String> {
         let bare = |sql: &str| sql.trim().trim_end_matches(';').trim_end().to_owned();
         let event = transaction.ddl.as_ref();
         if let Some(own) = event.filter(|event| bare(&event.sql) == bare(sql)) {
             return Ok(own.clone());
         }
-        let mode = SqlMode::from_bits(STRICT);
+        let mode = SqlMode::from_bits(STRICT_TRANS_TABLES);
         let schema = event.map_or(&transaction.schema, |event| &event.schema);
         let mut statements = parse(sql, mode, schema).map_err(|e| e.to_string())?;
-        if self.context.identity.keeps_lower_case() {
-            statements = statements.into_iter().map(DdlStatement::in_lower_case).collect();
+        if self.context.identity.stores_lower_case_names() {
+            statements = statements.into_iter().map(DdlStatement::with_lower_case_names).collect();
         }
         if statements.iter().flat_map(|s| &s.tables).any(|t| t.schema.is_empty()) {
             let reason =
@@ -185,11 +193,11 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
     }
 
     /// Logs a warning with the position and the SQL of the transaction that a binlog operator changes.
-    fn audit(&self, action: &str, txn: &TxnId, transaction: &Transaction) {
-        let sql = transaction.ddl.as_ref().map_or(transaction.passed.as_str(), |d| d.sql.as_str());
+    fn log_intervention(&self, action: &str, txn: &TxnId, transaction: &Transaction) {
+        let sql = transaction.ddl.as_ref().map_or(transaction.skipped_sql.as_str(), |d| d.sql.as_str());
         warn!(
             transaction = %txn,
-            start = %transaction.start.text(), end = %transaction.end.text(), sql = %short(sql), "{action}"
+            start = %transaction.start.text(), end = %transaction.end.text(), sql = %abbreviate_sql(sql), "{action}"
         );
     }
 }

@@ -7,24 +7,24 @@ use dm_target::ExecutedSet;
 use tokio::sync::watch;
 use tracing::info;
 
-use crate::{context::SubtaskContext, desired::Desired};
+use crate::{context::SubtaskContext, desired::DesiredSubtask};
 
 /// The pending binlog operators, according to the leader's latest assignment.
-pub struct Operators<'a> {
+pub struct PendingOperators<'a> {
     context: &'a SubtaskContext,
-    desired: watch::Receiver<Option<Desired>>,
+    desired: watch::Receiver<Option<DesiredSubtask>>,
     list: Arc<[ErrorOperator]>,
 }
 
-impl<'a> Operators<'a> {
+impl<'a> PendingOperators<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
         let mut operators = Self { context, desired: context.desired.clone(), list: Arc::default() };
-        operators.read();
+        operators.reload();
         operators
     }
 
     /// Copies the list of binlog operators from the latest assignment.
-    fn read(&mut self) {
+    fn reload(&mut self) {
         let list = self.desired.borrow_and_update().as_ref().map(|d| Arc::clone(&d.operators));
         // A withdrawn assignment stops the subtask. The previous list stays valid until then.
         if let Some(list) = list {
@@ -38,7 +38,7 @@ impl<'a> Operators<'a> {
         if !self.desired.has_changed().unwrap_or(false) {
             return None;
         }
-        self.read();
+        self.reload();
         Some(&self.list)
     }
 
@@ -48,7 +48,7 @@ impl<'a> Operators<'a> {
     }
 
     /// Reports to the leader that a binlog operator can be deleted, and logs the reason once.
-    pub fn consumed(&self, operator: &ErrorOperator, reason: &str) {
+    pub fn mark_consumed(&self, operator: &ErrorOperator, reason: &str) {
         if self.context.status.has_operator_done(operator.id) {
             return;
         }
@@ -62,10 +62,10 @@ impl<'a> Operators<'a> {
 
     /// Consumes the binlog operators whose GTIDs are in the executed set. The source does not send those
     /// transactions again.
-    pub fn forget_executed(&self, executed: &ExecutedSet) {
+    pub fn consume_executed(&self, executed: &ExecutedSet) {
         for operator in self.list.iter().filter(|o| !o.gtid.is_empty()) {
             if executed.contains_text(&operator.gtid) {
-                self.consumed(operator, "its transaction is applied");
+                self.mark_consumed(operator, "its transaction is applied");
             }
         }
     }
@@ -75,7 +75,7 @@ impl<'a> Operators<'a> {
     ///
     /// Two kinds are kept: the one that has just `matched`, and those at the positions of `unfinished`
     /// transactions, which the next attempt would read again.
-    pub fn forget_passed<'p>(
+    pub fn consume_passed<'p>(
         &self,
         end: &BinlogPosition,
         matched: Option<&ErrorOperator>,
@@ -85,7 +85,7 @@ impl<'a> Operators<'a> {
         for operator in by_position.filter(|o| matched.is_none_or(|matched| matched.id != o.id)) {
             let at = BinlogPosition::new(&operator.file, operator.pos);
             if at < *end && !unfinished.clone().any(|start| *start == at) {
-                self.consumed(operator, "the stream has passed its position, at which no event starts");
+                self.mark_consumed(operator, "the stream has passed its position, at which no event starts");
             }
         }
     }
@@ -93,14 +93,14 @@ impl<'a> Operators<'a> {
 
 /// Returns the step ordinal for the statement with index `number` of a binlog operator. It is greater than
 /// the ordinals of the event's own steps, and differs between binlog operators.
-pub fn ordinal(operator: &ErrorOperator, number: usize) -> u32 {
+pub fn operator_step_ordinal(operator: &ErrorOperator, number: usize) -> u32 {
     let id = u32::try_from(operator.id & 0x3F_FFFF).unwrap_or(0);
     (1 << 30) | (id << 8) | u32::try_from(number.min(255)).unwrap_or(255)
 }
 
 /// Returns whether the step ordinal of a DDL record belongs to a statement of this binlog operator.
-pub fn gave(operator: &ErrorOperator, recorded_ordinal: u32) -> bool {
-    recorded_ordinal >> 8 == ordinal(operator, 0) >> 8
+pub fn is_step_of_operator(operator: &ErrorOperator, recorded_ordinal: u32) -> bool {
+    recorded_ordinal >> 8 == operator_step_ordinal(operator, 0) >> 8
 }
 
 #[cfg(test)]
@@ -113,7 +113,10 @@ mod tests {
             ErrorOperator { id: 7, ..ErrorOperator::default() },
             ErrorOperator { id: 8, ..ErrorOperator::default() },
         );
-        assert!(gave(&a, ordinal(&a, 0)) && gave(&a, ordinal(&a, 254)));
-        assert!(!gave(&a, ordinal(&b, 0)) && !gave(&a, 3));
+        assert!(
+            is_step_of_operator(&a, operator_step_ordinal(&a, 0))
+                && is_step_of_operator(&a, operator_step_ordinal(&a, 254))
+        );
+        assert!(!is_step_of_operator(&a, operator_step_ordinal(&b, 0)) && !is_step_of_operator(&a, 3));
     }
 }

@@ -7,8 +7,8 @@ use dm_proto::{
 
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
-    transaction::operators::is_of_one_event,
+    failure::{Failure, RetryPolicy},
+    transaction::operators::is_caused_by_event,
 };
 
 /// Returns whether skipping the event would be harmful advice. With a full disk, skipping loses the event's
@@ -19,16 +19,16 @@ fn must_not_skip(failure: &Failure) -> bool {
 
 /// Adds the transaction's position to a failure, and the commands that skip or replace the transaction to its
 /// workaround. Returns other failures, such as a lost connection, unchanged.
-pub fn stopped(
+pub fn with_stop_point(
     failure: Failure,
     context: &SubtaskContext,
     at: &BinlogPosition,
     gtid: Option<&Gtid>,
 ) -> Failure {
     let code = &failure.error;
-    let can_be_resolved =
-        matches!(failure.next, Next::Person | Next::Retry) && code.verdict != Verdict::Fatal;
-    if at.file.is_empty() || !can_be_resolved || !is_of_one_event(&failure) {
+    let can_be_resolved = matches!(failure.retry_policy, RetryPolicy::Manual | RetryPolicy::Retry)
+        && code.verdict != Verdict::Fatal;
+    if at.file.is_empty() || !can_be_resolved || !is_caused_by_event(&failure) {
         return failure;
     }
     let mut stop = StopPoint::new(at.file.clone(), at.pos, gtid.map(ToString::to_string).unwrap_or_default());

@@ -4,8 +4,8 @@ use dm_target::TxnId;
 use tracing::info;
 
 use super::{
-    batcher::check_part,
-    changes::{Changes, failed},
+    batcher::check_applied_part,
+    changes::{TransactionChanges, row_write_failure},
     safe_mode::SafeMode,
 };
 use crate::{
@@ -13,12 +13,12 @@ use crate::{
     failure::Failure,
     guards::loops::LoopGuard,
     metrics::SubtaskSyncMetrics,
-    source::damaged,
-    tables::table::Table,
-    target::TargetDefinitions,
+    source::corrupt_event_failure,
+    tables::table::ReplicatedTable,
+    target::TargetCatalog,
     transaction::{
         assembler::Transaction,
-        spool::{Held, HeldRows},
+        spool::{SpooledEvent, SpooledRows},
     },
     unit::sync::{apply_state::ApplyState, target::with_detail},
 };
@@ -53,33 +53,33 @@ impl<'a> RowApplier<'a> {
         txn: &TxnId,
         transaction: &Transaction,
     ) -> Result<(), Failure> {
-        self.safe_mode.begin(transaction);
+        self.safe_mode.begin_transaction(transaction);
         self.metrics.rows.begin(txn);
-        let mut changes = Changes::default();
+        let mut changes = TransactionChanges::default();
         let applied = state.batcher_mut().applied_part(txn).cloned();
         let mut total = 0;
         // A transaction that was spooled to disk does not fit into one request either.
         let mut is_split = transaction.events.is_on_disk();
         let mut events = transaction.events.read()?;
-        while let Some(held) = events.advance()? {
+        while let Some(held) = events.next_event()? {
             let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
             match held {
-                Held::Rows(rows) => {
-                    total += self.row_event(state, &rows, transaction, &mut changes, skip).await?
+                SpooledEvent::Rows(rows) => {
+                    total += self.convert_row_event(state, &rows, transaction, &mut changes, skip).await?
                 }
-                Held::Passed(passed) => changes.passed(&passed),
+                SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
             }
             if let Some(part) = applied.as_ref().filter(|p| skip && changes.ordinal >= p.ordinal) {
-                check_part(part, &changes)?;
+                check_applied_part(part, &changes)?;
             }
-            if state.batcher_mut().too_large(&changes, is_split) {
+            if state.batcher_mut().exceeds_batch_size(&changes, is_split) {
                 is_split = true;
-                state.batcher_mut().check_fits(&changes)?;
-                state.batcher_mut().part(txn, &mut changes).await?;
+                state.batcher_mut().check_max_allowed_packet(&changes)?;
+                state.batcher_mut().submit_part(txn, &mut changes).await?;
             }
         }
         self.metrics.batch_rows.observe(total as f64);
-        state.batcher_mut().add(txn.clone(), &mut changes, total).await?;
+        state.batcher_mut().add_transaction(txn.clone(), &mut changes, total).await?;
         if state.stage_changed_definitions().await {
             // The new definition may belong to a shard that the other sources do not know yet.
             state.publish_shards(self.context.status.shard_ddl())?;
@@ -89,28 +89,28 @@ impl<'a> RowApplier<'a> {
 
     /// Appends the rows of one event to `changes`, and returns their number. Rows that are filtered out or
     /// `already_applied` only advance the transaction's row count.
-    async fn row_event(
+    async fn convert_row_event(
         &mut self,
         state: &mut ApplyState<'_>,
-        held: &HeldRows,
+        held: &SpooledRows,
         transaction: &Transaction,
-        changes: &mut Changes,
+        changes: &mut TransactionChanges,
         already_applied: bool,
     ) -> Result<u64, Failure> {
-        let ends = || event_end(&transaction.end, &held.event);
-        let rows = held.read().map_err(|e| damaged(ends(), e))?;
-        let Some(replay) = self.safe_mode.of_table(&rows.table) else {
+        let ends = || describe_event_end(&transaction.end, &held.event);
+        let rows = held.decode().map_err(|e| corrupt_event_failure(ends(), e))?;
+        let Some(replay) = self.safe_mode.replay_mode(&rows.table) else {
             // The load has already copied the result of these changes, possibly with a later definition.
-            changes.pass(&rows);
+            changes.skip_event(&rows);
             return Ok(0);
         };
         changes.replay = replay;
         changes.resets_omitted = held.resets_omitted;
-        if state.tables_mut().waits(&rows.table)? && !is_ddl_ordering_disabled() {
+        if state.tables_mut().is_blocked_by_ddl(&rows.table)? && !is_ddl_ordering_disabled() {
             info!(table = %rows.table.table_lossy(), "row changes are waiting for the running DDL on their table");
             state.wait_for_concurrent_ddl().await?;
         }
-        let mut table = match state.tables_mut().resolved(&rows.table) {
+        let mut table = match state.tables_mut().cached_resolution(&rows.table) {
             Some(table) => table,
             None => {
                 let table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
@@ -120,38 +120,40 @@ impl<'a> RowApplier<'a> {
         };
         let (before, after) = (rows.columns_before.as_ref(), rows.columns_after.as_ref());
         if let Some(known) = table.as_ref().filter(|t| !t.writer.has_key_columns(before, after)) {
-            state.tables_mut().order_as_a_whole(known);
+            state.tables_mut().switch_to_table_token(known);
             drain_after_token_switch(state, changes).await?;
             table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
         }
-        if let Some(table) = table.as_ref().filter(|table| table.filter.asks_time()) {
-            let at = EventHeader::parse(&held.event).map_err(|e| damaged(ends(), e))?.timestamp;
+        if let Some(table) = table.as_ref().filter(|table| table.filter.uses_current_time()) {
+            let at = EventHeader::parse(&held.event).map_err(|e| corrupt_event_failure(ends(), e))?.timestamp;
             let zone = self.context.subtask.timezone.as_deref();
-            table.filter.set_now(at, state.tables_mut().source().ahead_of_utc(zone, at).await?);
+            table.filter.set_now(at, state.tables_mut().source_catalog().utc_offset_seconds(zone, at).await?);
         }
         match table {
-            Some(table) if !already_applied && !table.filter.skips(&rows, &table.source)? => {
+            Some(table) if !already_applied && !table.filter.skips_event(&rows, &table.source)? => {
                 let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
                 if changes.origins.is_empty() {
                     changes.origins.extend(&transaction.marker.origins);
                 }
                 changes.origins.insert(origin);
                 if table.writer.needs_offsets() {
-                    let found = Box::pin(offsets(&rows, &table, &state.tables_mut().servers.target)).await;
+                    let found =
+                        Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
                     changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
                 }
-                let (count, skipped) = changes.write(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
+                let (count, skipped) =
+                    changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
                 if skipped > 0 {
-                    self.context.status.sync.filtered(skipped);
+                    self.context.status.sync.count_filtered(skipped);
                 }
                 self.metrics.event_rows.observe(count as f64);
-                self.metrics.rows.read(table.writer.target(), rows.kind, count);
+                self.metrics.rows.count_read(table.writer.target(), rows.kind, count);
                 Ok(count)
             }
             table => {
-                let count = changes.pass(&rows);
-                if !already_applied && state.tables_mut().filters(&rows.table, table.as_deref()) {
-                    self.context.status.sync.filtered(count);
+                let count = changes.skip_event(&rows);
+                if !already_applied && state.tables_mut().counts_as_filtered(&rows.table, table.as_deref()) {
+                    self.context.status.sync.count_filtered(count);
                 }
                 Ok(0)
             }
@@ -161,8 +163,11 @@ impl<'a> RowApplier<'a> {
 
 /// Preserves the order of changes after a target table has switched from per-key conflict tokens to a single token:
 /// waits for the changes that carry the previous tokens, and adds the new token to `changes`.
-async fn drain_after_token_switch(state: &mut ApplyState<'_>, changes: &mut Changes) -> Result<(), Failure> {
-    let Some(drain) = state.tables_mut().take_to_drain() else { return Ok(()) };
+async fn drain_after_token_switch(
+    state: &mut ApplyState<'_>,
+    changes: &mut TransactionChanges,
+) -> Result<(), Failure> {
+    let Some(drain) = state.tables_mut().take_token_switch() else { return Ok(()) };
     changes.add_token(drain.token);
     state.drain_table(drain.table).await
 }
@@ -171,13 +176,13 @@ async fn drain_after_token_switch(state: &mut ApplyState<'_>, changes: &mut Chan
 /// switch is a negative control for the tests.
 pub fn is_ddl_ordering_disabled() -> bool {
     #[cfg(feature = "test-switches")]
-    return crate::test_switches::broken().ddl_overtakes;
+    return crate::test_switches::disabled_guarantees().ddl_overtakes;
     #[cfg(not(feature = "test-switches"))]
     false
 }
 
 /// Formats the end position of an event for an error message. `end` is the end of its transaction.
-fn event_end(end: &BinlogPosition, event: &[u8]) -> String {
+fn describe_event_end(end: &BinlogPosition, event: &[u8]) -> String {
     // Fall back to the end of the transaction if the header has no position.
     let bits = EventHeader::parse(event).ok().and_then(|header| header.next_position());
     let pos = bits.map_or(end.pos, |bits| position_before(end.pos, bits));
@@ -186,15 +191,15 @@ fn event_end(end: &BinlogPosition, event: &[u8]) -> String {
 
 /// Returns the offset from UTC in which each row is written, or `None` for a row whose values no offset reproduces.
 /// It takes at most one round trip to the target.
-async fn offsets(
+async fn row_utc_offsets(
     rows: &RowsEvent<'_>,
-    table: &Table,
-    target: &TargetDefinitions,
+    table: &ReplicatedTable,
+    target: &TargetCatalog,
 ) -> Result<Vec<Option<i16>>, Failure> {
     const MAX_QUERY_ROWS: usize = 200;
     let (writer, mut offsets, mut unknown) = (&table.writer, Vec::new(), Vec::new());
     let mut cursor = rows.cursor(&table.hints);
-    while let Some(row) = cursor.advance().map_err(|error| failed(table, error.into()))? {
+    while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
         let (before, after) =
             (row.before.as_deref().unwrap_or_default(), row.after.as_deref().unwrap_or_default());
         // An UPDATE's after image may omit what it does not change. A DELETE has none, and needs no offset.
@@ -202,8 +207,11 @@ async fn offsets(
             after.iter().enumerate().map(|(i, value)| value.or_else(|| *before.get(i)?)).collect();
         let offset = writer.known_offset(&image);
         if offset.is_none() {
-            unknown
-                .push(writer.offset_query_row(offsets.len(), &image).map_err(|error| failed(table, error))?);
+            unknown.push(
+                writer
+                    .offset_query_row(offsets.len(), &image)
+                    .map_err(|error| row_write_failure(table, error))?,
+            );
         }
         offsets.push(offset);
     }
@@ -212,7 +220,7 @@ async fn offsets(
             unknown.chunks(MAX_QUERY_ROWS).map(|rows| writer.offset_query(rows)).collect();
         let message =
             format!("cannot evaluate the generated columns of table {} on the target", writer.target());
-        for (number, offset) in target.evaluate::<(usize, Option<i16>)>(&message, &queries).await? {
+        for (number, offset) in target.query_all::<(usize, Option<i16>)>(&message, &queries).await? {
             if let Some(slot) = offsets.get_mut(number) {
                 *slot = offset;
             }

@@ -12,43 +12,43 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-use super::replay::Replay;
+use super::replay::ReplayMode;
 use crate::{
     checkpoint::{
-        applied_before::{Loaded, LoadedTable},
-        reload_advice::load_anew,
+        applied_before::{LoadOverlap, LoadedTable},
+        reload_advice::reload_instructions,
     },
     context::SubtaskContext,
     failure::Failure,
-    rules::{Online, Rules},
+    rules::{OnlineDdlRole, Rules},
     source::ServerLocation,
     transaction::assembler::{Statement, Transaction},
-    unit::added::{Addition, Changed, changed_by},
+    unit::added::{AffectedTables, RuleChange, objects_changed_by},
 };
 
 /// Whether the loaded copy of a table contains a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum CopyState {
     /// The transaction is newer than all snapshots of the table.
-    New,
+    NotCopied,
     /// Only some snapshots of the table contain the transaction.
-    Perhaps,
+    MaybeCopied,
     /// All snapshots of the table contain the transaction.
     Copied,
     /// The table no longer existed at a later snapshot, so its rows do not matter.
-    Gone,
+    Obsolete,
 }
 
 /// The snapshots of one load, and the range of snapshots from which each table was copied.
-pub struct LoadedTables {
+pub struct LoadSnapshots {
     points: Vec<(ServerLocation, Option<GtidSet>)>,
     tables: BTreeMap<TableName, LoadedTable>,
-    added: Option<Addition>,
+    added: Option<RuleChange>,
     server: String,
 }
 
-impl LoadedTables {
-    pub fn new(context: &SubtaskContext, loaded: Loaded) -> Result<Self, Failure> {
+impl LoadSnapshots {
+    pub fn new(context: &SubtaskContext, loaded: LoadOverlap) -> Result<Self, Failure> {
         let mut points = Vec::new();
         for point in loaded.points {
             let gtids = match point.at.gtids.as_str() {
@@ -64,12 +64,12 @@ impl LoadedTables {
             points.push((point, gtids));
         }
         let tables = loaded.tables.into_iter().map(|t| (TableName::new(&t.schema, &t.table), t)).collect();
-        let added = loaded.added.map(|rules| Addition::of(&rules.former, &rules.newer)).transpose()?;
-        Ok(Self { points, tables, added, server: context.identity.text() })
+        let added = loaded.added.map(|rules| RuleChange::parse(&rules.former, &rules.newer)).transpose()?;
+        Ok(Self { points, tables, added, server: context.identity.unique_id() })
     }
 
     /// Returns the index of the first snapshot that contains a transaction.
-    pub fn first_with(&self, transaction: &Transaction) -> Option<usize> {
+    pub fn first_snapshot_containing(&self, transaction: &Transaction) -> Option<usize> {
         let has = |(point, gtids): &(ServerLocation, Option<GtidSet>)| {
             if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
                 return gtids.contains(gtid);
@@ -83,80 +83,82 @@ impl LoadedTables {
 
     /// Returns how to apply a table's rows in a transaction that first appears in `snapshot`, or `None` to
     /// skip them. `ordinary` is the mode for rows that the load has not copied.
-    pub fn of_table(&self, map: &TableMap, snapshot: usize, ordinary: Replay) -> Option<Replay> {
-        match self.part(&TableName::new(map.schema_lossy(), map.table_lossy()), snapshot) {
-            Part::New => Some(ordinary),
-            Part::Perhaps => Some(Replay::Loaded),
-            Part::Copied | Part::Gone => None,
+    pub fn replay_mode(&self, map: &TableMap, snapshot: usize, ordinary: ReplayMode) -> Option<ReplayMode> {
+        match self.copy_state(&TableName::new(map.schema_lossy(), map.table_lossy()), snapshot) {
+            CopyState::NotCopied => Some(ordinary),
+            CopyState::MaybeCopied => Some(ReplayMode::AfterLoad),
+            CopyState::Copied | CopyState::Obsolete => None,
         }
     }
 
     /// Returns whether a table's copy contains the transactions that first appear in `snapshot`.
-    fn part(&self, name: &TableName, snapshot: usize) -> Part {
+    fn copy_state(&self, name: &TableName, snapshot: usize) -> CopyState {
         match self.tables.get(name) {
-            Some(table) if table.gone && snapshot <= table.may => Part::Gone,
-            Some(table) if snapshot <= table.has => Part::Copied,
-            Some(table) if snapshot <= table.may => Part::Perhaps,
-            None if snapshot == 0 && self.added.as_ref().is_some_and(|added| added.has(name)) => Part::Gone,
-            _ => Part::New,
+            Some(table) if table.gone && snapshot <= table.may => CopyState::Obsolete,
+            Some(table) if snapshot <= table.has => CopyState::Copied,
+            Some(table) if snapshot <= table.may => CopyState::MaybeCopied,
+            None if snapshot == 0 && self.added.as_ref().is_some_and(|added| added.adds(name)) => {
+                CopyState::Obsolete
+            }
+            _ => CopyState::NotCopied,
         }
     }
 
     /// Returns whether the load has copied a DDL statement's tables after the statement. Fails if the
     /// statement involves both such a table and another one, because it can then be neither skipped nor
     /// executed.
-    pub fn has_ddl(
+    pub fn includes_ddl(
         &self,
         statement: &Statement,
         transaction: &Transaction,
         rules: &Rules,
     ) -> Result<bool, Failure> {
-        let Some(snapshot) = self.first_with(transaction) else { return Ok(false) };
+        let Some(snapshot) = self.first_snapshot_containing(transaction) else { return Ok(false) };
         if let Some(added) = self.added.as_ref().filter(|_| snapshot == 0) {
-            return match added.changed(&statement.statements, rules, self.tables.keys()) {
-                Changed::Others => Ok(false),
-                Changed::Added => Ok(true),
-                Changed::Both(name) => Err(between(name)),
+            return match added.affected_tables(&statement.statements, rules, self.tables.keys()) {
+                AffectedTables::Others => Ok(false),
+                AffectedTables::Added => Ok(true),
+                AffectedTables::Both(name) => Err(ddl_between_snapshots_error(name)),
             };
         }
-        let is_auxiliary = |name: &TableName| rules.online(name) != Online::No;
+        let is_auxiliary = |name: &TableName| rules.online_ddl_role(name) != OnlineDdlRole::Ordinary;
         let (mut copied, mut others) = (None, false);
         for part in &statement.statements {
-            let names = self.concerned(part);
+            let names = self.changed_tables(part);
             let names: Vec<&TableName> = names.into_iter().filter(|name| !is_auxiliary(name)).collect();
-            let states: Vec<Part> = names.iter().map(|name| self.part(name, snapshot)).collect();
+            let states: Vec<CopyState> = names.iter().map(|name| self.copy_state(name, snapshot)).collect();
             let drops = part.kind == DdlKind::DropDatabase;
-            if !states.is_empty() && !drops && states.iter().all(|p| *p == Part::Copied) {
+            if !states.is_empty() && !drops && states.iter().all(|p| *p == CopyState::Copied) {
                 copied = names.first().copied();
                 continue;
             }
             let moved = match drops {
-                true => states.contains(&Part::Copied),
-                false => states.len() > 1 && states.iter().any(|p| *p != Part::New),
+                true => states.contains(&CopyState::Copied),
+                false => states.len() > 1 && states.iter().any(|p| *p != CopyState::NotCopied),
             };
             if let Some(name) = names.first().filter(|_| moved) {
-                return Err(between(name));
+                return Err(ddl_between_snapshots_error(name));
             }
             others |= !matches!(part.kind, DdlKind::Skip(_));
         }
         match copied {
-            Some(name) if others => Err(between(name)),
+            Some(name) if others => Err(ddl_between_snapshots_error(name)),
             copied => Ok(copied.is_some()),
         }
     }
 
     /// Returns the tables whose rows or definitions a statement changes.
-    fn concerned<'s>(&'s self, part: &'s DdlStatement) -> Vec<&'s TableName> {
+    fn changed_tables<'s>(&'s self, part: &'s DdlStatement) -> Vec<&'s TableName> {
         let Some(subject) = part.subject() else { return Vec::new() };
         if part.kind == DdlKind::DropDatabase {
             return self.tables.keys().filter(|t| t.schema == subject.schema).collect();
         }
-        if subject.is_schema() { Vec::new() } else { changed_by(part) }
+        if subject.is_schema() { Vec::new() } else { objects_changed_by(part) }
     }
 }
 
 /// Builds the failure for a DDL statement that the load has copied for only some of its tables.
-fn between(name: &TableName) -> Failure {
+fn ddl_between_snapshots_error(name: &TableName) -> Failure {
     Failure::new(
         Code::ReplayNotPossible,
         format!(
@@ -164,5 +166,5 @@ fn between(name: &TableName) -> Failure {
              resumed from a later snapshot"
         ),
     )
-    .reload_workaround(load_anew())
+    .reload_workaround(reload_instructions())
 }

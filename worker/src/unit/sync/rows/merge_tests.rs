@@ -6,31 +6,31 @@ use dm_schema::{RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, 
 use dm_target::Batch;
 use proptest::prelude::*;
 
-use super::{changes::Changes, merge::Merger};
-use crate::tables::table::Table;
+use super::{changes::TransactionChanges, merge::Merger};
+use crate::tables::table::ReplicatedTable;
 
 /// A row: id (the key), u (unique or NULL), v.
 type Row = (i64, Option<i64>, i64);
 /// A table of the target: rows by id.
 type Rows = BTreeMap<i64, (Option<i64>, i64)>;
 
-fn tables() -> Vec<Arc<Table>> {
+fn tables() -> Vec<Arc<ReplicatedTable>> {
     let table = |name: &str, merged| {
         let sql = format!("CREATE TABLE {name} (id INT PRIMARY KEY, u INT, v INT, UNIQUE KEY u (u))");
         let model =
             TableModel::parse_create(&sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
-        Arc::new(Table {
+        Arc::new(ReplicatedTable {
             source: model.name.clone(),
             hints: Vec::new(),
             writer: RowWriter::new(&model, &model, RowWriterOptions { merged }).unwrap(),
             cascades: false,
             referenced: None,
-            checked: false,
+            foreign_key_checks: false,
             number: 0,
             shared: false,
             filter: Default::default(),
-            noted: Default::default(),
-            other_charset: None,
+            safe_mode_warned: Default::default(),
+            charset_advice: None,
             sequence: false,
         })
     };
@@ -46,7 +46,7 @@ fn image(row: Row) -> [Option<Value<'static>>; 3] {
 type Step = (usize, Option<Row>, Option<Row>);
 
 /// Converts random inputs to changes that respect the unique keys. Also returns the final rows.
-fn history(plans: &[(usize, u8, i64, i64)]) -> (Vec<Step>, Vec<Rows>) {
+fn generate_history(plans: &[(usize, u8, i64, i64)]) -> (Vec<Step>, Vec<Rows>) {
     let mut target: Vec<Rows> = vec![Rows::new(), Rows::new()];
     let mut steps = Vec::new();
     for &(table, what, id, n) in plans {
@@ -84,8 +84,8 @@ fn history(plans: &[(usize, u8, i64, i64)]) -> (Vec<Step>, Vec<Rows>) {
     (steps, target)
 }
 
-fn changes(tables: &[Arc<Table>], steps: &[Step]) -> Changes {
-    let mut changes = Changes::default();
+fn encode_changes(tables: &[Arc<ReplicatedTable>], steps: &[Step]) -> TransactionChanges {
+    let mut changes = TransactionChanges::default();
     for (table, before, after) in steps {
         let table = &tables[*table];
         let (before, after) = (before.map(image), after.map(image));
@@ -95,7 +95,7 @@ fn changes(tables: &[Arc<Table>], steps: &[Step]) -> Changes {
             (None, Some(after)) => RowChange::Insert { after },
             (None, None) => unreachable!(),
         };
-        changes.change(change, table, false).unwrap();
+        changes.encode_change(change, table, false).unwrap();
     }
     changes
 }
@@ -105,7 +105,7 @@ fn statements(batch: &Batch) -> Vec<String> {
     batch.texts().map(|text| String::from_utf8(text.to_vec()).unwrap()).collect()
 }
 
-fn number(text: &str) -> Option<i64> {
+fn parse_number(text: &str) -> Option<i64> {
     (text != "NULL").then(|| text.parse().unwrap())
 }
 
@@ -115,7 +115,7 @@ fn execute(target: &mut [Rows], sql: &str) -> Result<usize, String> {
     let rows = &mut target[usize::from(sql.contains("`d`.`b`"))];
     let tuples = |text: &str| -> Vec<Vec<Option<i64>>> {
         let inner = text.trim_start_matches('(').trim_end_matches(')');
-        inner.split("),(").map(|t| t.split(',').map(number).collect()).collect()
+        inner.split("),(").map(|t| t.split(',').map(parse_number).collect()).collect()
     };
     let unique = |rows: &Rows, id: i64, u: Option<i64>| match u {
         Some(_) if rows.iter().any(|(other, r)| *other != id && r.0 == u) => Err(format!("u of {id}: {sql}")),
@@ -141,11 +141,11 @@ fn execute(target: &mut [Rows], sql: &str) -> Result<usize, String> {
     let meets = |row: &Row, text: &str| {
         text.split(" AND ").all(|c| match c.split_once(" IS NULL") {
             Some((name, _)) => column(row, name).is_none(),
-            None => c.split_once('=').is_some_and(|(name, v)| column(row, name) == number(v)),
+            None => c.split_once('=').is_some_and(|(name, v)| column(row, name) == parse_number(v)),
         })
     };
     let any = |row: &Row| match condition.strip_prefix("`id` IN (") {
-        Some(list) => list.trim_end_matches(')').split(',').any(|v| number(v) == Some(row.0)),
+        Some(list) => list.trim_end_matches(')').split(',').any(|v| parse_number(v) == Some(row.0)),
         None => condition.split(" OR ").any(|c| meets(row, c.trim_matches(['(', ')']))),
     };
     let found: Vec<Row> = rows.iter().map(|(id, r)| (*id, r.0, r.1)).filter(any).collect();
@@ -165,9 +165,9 @@ fn execute(target: &mut [Rows], sql: &str) -> Result<usize, String> {
                     let case = case.trim_end_matches(" END");
                     let mut whens =
                         case.split("WHEN ").skip(1).map(|w| w.trim().split_once(" THEN ").unwrap());
-                    number(whens.find(|(when, _)| number(when) == Some(row.0)).unwrap().1)
+                    parse_number(whens.find(|(when, _)| parse_number(when) == Some(row.0)).unwrap().1)
                 }
-                None => number(value),
+                None => parse_number(value),
             };
             match name.trim_matches('`') {
                 "id" => new.0 = value.unwrap(),
@@ -183,10 +183,10 @@ fn execute(target: &mut [Rows], sql: &str) -> Result<usize, String> {
     Ok(found.len())
 }
 
-fn batch_of(tables: &[Arc<Table>], transactions: &[&[Step]]) -> Batch {
+fn merge_into_batch(tables: &[Arc<ReplicatedTable>], transactions: &[&[Step]]) -> Batch {
     let mut merger = Merger::default();
     for (n, steps) in transactions.iter().enumerate() {
-        merger.add(&mut changes(tables, steps), n);
+        merger.add_changes(&mut encode_changes(tables, steps), n);
     }
     let mut batch = Batch::new();
     merger.move_into(&mut batch, false);
@@ -205,13 +205,13 @@ proptest! {
         batches in 1_usize..4,
     ) {
         let tables = tables();
-        let (steps, end) = history(&plans);
+        let (steps, end) = generate_history(&plans);
         let mut target = vec![Rows::new(), Rows::new()];
         let size = steps.len().div_ceil(batches).max(1);
         for steps in steps.chunks(size) {
             let transactions: Vec<&[Step]> = steps.chunks(cut).collect();
-            let batch = batch_of(&tables, &transactions);
-            prop_assert_eq!(batch.statements() <= steps.len(), true);
+            let batch = merge_into_batch(&tables, &transactions);
+            prop_assert_eq!(batch.statement_count() <= steps.len(), true);
             for sql in statements(&batch) {
                 let done = execute(&mut target, &sql);
                 prop_assert!(done.is_ok(), "{:?}\n{:#?}", done, statements(&batch));
@@ -227,17 +227,21 @@ proptest! {
 fn changes_merge_into_the_fewest_statements() {
     let tables = tables();
     let hot: Vec<Step> = (0..100).map(|n| (0, Some((1, None, n)), Some((1, None, n + 1)))).collect();
-    let batch = batch_of(&tables, &hot.chunks(1).collect::<Vec<_>>());
+    let batch = merge_into_batch(&tables, &hot.chunks(1).collect::<Vec<_>>());
     assert_eq!(statements(&batch), ["UPDATE `d`.`a` SET `id`=1,`u`=NULL,`v`=100 WHERE `id`=1"]);
     let many: Vec<Step> = (0..20).map(|n| (0, Some((n, None, 0)), Some((n, None, n)))).collect();
     let other: Vec<Step> = (0..20).map(|n| (1, Some((n, None, 0)), Some((n, None, n)))).collect();
     let both: Vec<Step> = many.iter().zip(&other).flat_map(|(a, b)| [*a, *b]).collect();
-    assert_eq!(batch_of(&tables, &both.chunks(2).collect::<Vec<_>>()).statements(), 2, "alternating tables");
+    assert_eq!(
+        merge_into_batch(&tables, &both.chunks(2).collect::<Vec<_>>()).statement_count(),
+        2,
+        "alternating tables"
+    );
     // Updates that move a unique value between rows keep their order.
     let swap: Vec<Step> = vec![
         (0, Some((1, Some(1), 0)), Some((1, Some(9), 0))),
         (0, Some((2, Some(2), 0)), Some((2, Some(1), 0))),
         (0, Some((1, Some(9), 0)), Some((1, Some(2), 0))),
     ];
-    assert_eq!(batch_of(&tables, &[&swap]).statements(), 3);
+    assert_eq!(merge_into_batch(&tables, &[&swap]).statement_count(), 3);
 }

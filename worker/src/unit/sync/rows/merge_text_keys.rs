@@ -1,5 +1,5 @@
 //! A test model of a server that compares string keys by collation and executes the generated statements.
-use dm_schema::collation::{Coding, Fold};
+use dm_schema::collation::{CharEncoding, Fold};
 
 /// The key values. Depending on the collation, the values on one line, or their prefixes, can be equal.
 pub const TEXTS: [&str; 22] = [
@@ -33,7 +33,7 @@ const BINARY: Collation = Collation { name: "utf8mb4_bin", exact: true, pads: tr
 impl Collation {
     /// Returns a value that is equal exactly for strings whose first `prefix` characters are equal in this
     /// collation. Words are folded separately, because folding ignores spaces.
-    fn key(self, text: &str, prefix: usize) -> Vec<Vec<u8>> {
+    fn comparison_key(self, text: &str, prefix: usize) -> Vec<Vec<u8>> {
         let first: String = text.chars().take(prefix).collect();
         let text = if self.pads { first.trim_end_matches(' ') } else { first.as_str() };
         let word = |word: &str| {
@@ -41,7 +41,11 @@ impl Collation {
                 return word.as_bytes().to_vec();
             }
             let mut kept = Vec::new();
-            Fold::of(self.name).unwrap().push(Coding::Utf8, word.as_bytes(), &mut kept);
+            Fold::for_collation(self.name).unwrap().push_folded(
+                CharEncoding::Utf8,
+                word.as_bytes(),
+                &mut kept,
+            );
             kept
         };
         text.split(' ').map(word).collect()
@@ -57,22 +61,24 @@ pub struct Keys {
 }
 
 /// A prefix length that covers every value.
-pub const ALL: usize = 99;
+pub const NO_PREFIX: usize = 99;
 pub const KEYS: [Keys; 5] = [
     Keys { id: UNICODE, u: UNICODE, prefix: 2 },
     Keys { id: UCA_0900, u: UCA_0900_CS, prefix: 1 },
-    Keys { id: UCA_0900_CS, u: UCA_0900, prefix: ALL },
+    Keys { id: UCA_0900_CS, u: UCA_0900, prefix: NO_PREFIX },
     Keys { id: GENERAL, u: BINARY, prefix: 2 },
-    Keys { id: BINARY, u: GENERAL, prefix: ALL },
+    Keys { id: BINARY, u: GENERAL, prefix: NO_PREFIX },
 ];
 
 impl Keys {
     pub fn same_id(&self, a: &str, b: &str) -> bool {
-        self.id.key(a, ALL) == self.id.key(b, ALL)
+        self.id.comparison_key(a, NO_PREFIX) == self.id.comparison_key(b, NO_PREFIX)
     }
 
     fn same_u(&self, a: Option<&str>, b: Option<&str>) -> bool {
-        a.zip(b).is_some_and(|(a, b)| self.u.key(a, self.prefix) == self.u.key(b, self.prefix))
+        a.zip(b).is_some_and(|(a, b)| {
+            self.u.comparison_key(a, self.prefix) == self.u.comparison_key(b, self.prefix)
+        })
     }
 
     /// Inserts a row, or fails on a duplicate key.
@@ -86,7 +92,7 @@ impl Keys {
 }
 
 /// Returns the value of a string literal, or `None` for NULL.
-fn text(literal: &str) -> Option<&'static str> {
+fn parse_literal(literal: &str) -> Option<&'static str> {
     let (_, rest) = literal.split_once('\'')?;
     let (inner, _) = rest.split_once('\'').unwrap();
     Some(TEXTS.into_iter().find(|t| *t == inner).unwrap_or_else(|| panic!("{literal}")))
@@ -102,7 +108,7 @@ pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
         let tuples: Vec<Vec<&str>> =
             values.trim_matches(['(', ')']).split("),(").map(|t| t.split(',').collect()).collect();
         for t in &tuples {
-            let row = (text(t[0]).unwrap(), text(t[1]), t[2].parse().unwrap());
+            let row = (parse_literal(t[0]).unwrap(), parse_literal(t[1]), t[2].parse().unwrap());
             keys.insert(rows, row).map_err(failed)?;
         }
         return Ok(tuples.len());
@@ -112,9 +118,9 @@ pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
     let meets = |row: &Row, condition: &str| {
         let inner = condition.strip_prefix('(').and_then(|c| c.strip_suffix(')')).unwrap_or(condition);
         inner.split(" AND ").all(|c| match c.split_once('=').unwrap_or((c, "")) {
-            ("`id`", v) => keys.same_id(row.0, text(v).unwrap()),
-            ("CAST(`id` AS BINARY)", v) => row.0 == text(v).unwrap(),
-            ("CAST(`u` AS BINARY)", v) => row.1 == text(v),
+            ("`id`", v) => keys.same_id(row.0, parse_literal(v).unwrap()),
+            ("CAST(`id` AS BINARY)", v) => row.0 == parse_literal(v).unwrap(),
+            ("CAST(`u` AS BINARY)", v) => row.1 == parse_literal(v),
             ("`u` IS NULL", _) => row.1.is_none(),
             ("`v`", v) => v.parse() == Ok(row.2),
             other => panic!("{other:?}"),
@@ -143,8 +149,8 @@ pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
                 None => value,
             };
             match name.trim_matches('`') {
-                "id" => new.0 = text(value).unwrap(),
-                "u" => new.1 = text(value),
+                "id" => new.0 = parse_literal(value).unwrap(),
+                "u" => new.1 = parse_literal(value),
                 _ => new.2 = value.parse().unwrap(),
             }
         }
@@ -155,7 +161,8 @@ pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
 
 #[test]
 fn the_model_compares_keys_like_a_server() {
-    let same = |c: Collation, a: &str, b: &str, prefix| c.key(a, prefix) == c.key(b, prefix);
+    let same =
+        |c: Collation, a: &str, b: &str, prefix| c.comparison_key(a, prefix) == c.comparison_key(b, prefix);
     for (collation, a, b, equal) in [
         (UNICODE, "ß", "SS", true),
         (UNICODE, "a", "Á ", true),
@@ -168,8 +175,8 @@ fn the_model_compares_keys_like_a_server() {
         (BINARY, "a", "A", false),
         (UNICODE, "a b", "ab", false),
     ] {
-        assert_eq!(same(collation, a, b, ALL), equal, "{collation:?} {a:?} {b:?}");
+        assert_eq!(same(collation, a, b, NO_PREFIX), equal, "{collation:?} {a:?} {b:?}");
     }
-    assert!(same(UNICODE, "ßab", "ssab", ALL) && !same(UNICODE, "ßab", "ssab", 2));
-    assert!(same(UNICODE, "ssa", "ssb", 2) && !same(UNICODE, "ssa", "ssb", ALL));
+    assert!(same(UNICODE, "ßab", "ssab", NO_PREFIX) && !same(UNICODE, "ßab", "ssab", 2));
+    assert!(same(UNICODE, "ssa", "ssb", 2) && !same(UNICODE, "ssa", "ssb", NO_PREFIX));
 }

@@ -7,20 +7,20 @@ use dm_target::Batch;
 use proptest::{prelude::*, test_runner::TestCaseError};
 
 use super::{
-    changes::Changes,
+    changes::TransactionChanges,
     merge::Merger,
-    merge_text_keys::{ALL, Collation, KEYS, Keys, Row, TEXTS, execute},
+    merge_text_keys::{Collation, KEYS, Keys, NO_PREFIX, Row, TEXTS, execute},
 };
-use crate::tables::table::Table;
+use crate::tables::table::ReplicatedTable;
 
 /// One change on the source: the table index, the before image and the after image.
 type Step = (usize, Option<Row>, Option<Row>);
 
 /// Builds a table for each entry of `KEYS`. `change` can break the row writers for a negative control.
-fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<Table>> {
+fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<ReplicatedTable>> {
     let table = |(number, keys): (usize, &Keys)| {
         let text = |c: Collation| format!("VARCHAR(20) CHARACTER SET utf8mb4 COLLATE {}", c.name);
-        let prefix = if keys.prefix == ALL { String::new() } else { format!("({})", keys.prefix) };
+        let prefix = if keys.prefix == NO_PREFIX { String::new() } else { format!("({})", keys.prefix) };
         let sql = format!(
             "CREATE TABLE t{number} (id {} PRIMARY KEY, u {}, v INT, UNIQUE KEY u (u{prefix}))",
             text(keys.id),
@@ -32,18 +32,18 @@ fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<Table>> {
             RowWriter::new(&model, &model, RowWriterOptions { merged: number % 2 == 1 }).unwrap();
         assert_eq!(*writer.token_mode(), dm_schema::TokenMode::Keys, "{sql}");
         change(&mut writer);
-        Arc::new(Table {
+        Arc::new(ReplicatedTable {
             source: model.name.clone(),
             number: 0,
             hints: Vec::new(),
             writer,
             cascades: false,
             referenced: None,
-            checked: false,
+            foreign_key_checks: false,
             shared: false,
             filter: Default::default(),
-            noted: Default::default(),
-            other_charset: None,
+            safe_mode_warned: Default::default(),
+            charset_advice: None,
             sequence: false,
         })
     };
@@ -51,7 +51,7 @@ fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<Table>> {
 }
 
 /// Converts random inputs to changes that respect the unique keys. Also returns the final rows.
-fn history(plans: &[Plan]) -> (Vec<Step>, Vec<Vec<Row>>) {
+fn generate_history(plans: &[Plan]) -> (Vec<Step>, Vec<Vec<Row>>) {
     let mut target = vec![Vec::new(); KEYS.len()];
     let mut steps = Vec::new();
     for (v, &(table, what, id, u)) in (0..).zip(plans) {
@@ -79,12 +79,12 @@ fn history(plans: &[Plan]) -> (Vec<Step>, Vec<Vec<Row>>) {
     (steps, target)
 }
 
-fn changes(tables: &[Arc<Table>], steps: &[Step]) -> Changes {
+fn encode_changes(tables: &[Arc<ReplicatedTable>], steps: &[Step]) -> TransactionChanges {
     let image = |(id, u, v): Row| {
         let text = |text: &'static str| Value::Bytes(text.as_bytes());
         [Some(text(id)), Some(u.map_or(Value::Null, text)), Some(Value::Int(v))]
     };
-    let mut changes = Changes::default();
+    let mut changes = TransactionChanges::default();
     for (table, before, after) in steps {
         let (before, after) = (before.map(image), after.map(image));
         let change = match (&before, &after) {
@@ -93,15 +93,15 @@ fn changes(tables: &[Arc<Table>], steps: &[Step]) -> Changes {
             (None, Some(after)) => RowChange::Insert { after },
             (None, None) => unreachable!(),
         };
-        changes.change(change, &tables[*table], false).unwrap();
+        changes.encode_change(change, &tables[*table], false).unwrap();
     }
     changes
 }
 
-fn batch_of(tables: &[Arc<Table>], transactions: &[&[Step]]) -> Batch {
+fn merge_into_batch(tables: &[Arc<ReplicatedTable>], transactions: &[&[Step]]) -> Batch {
     let mut merger = Merger::default();
     for (n, steps) in transactions.iter().enumerate() {
-        merger.add(&mut changes(tables, steps), n);
+        merger.add_changes(&mut encode_changes(tables, steps), n);
     }
     let mut batch = Batch::new();
     merger.move_into(&mut batch, false);
@@ -126,14 +126,19 @@ fn plans() -> impl Strategy<Value = Vec<Plan>> {
 
 /// Checks that each merged statement matches a row and causes no duplicate key, and that the result equals
 /// the source byte for byte.
-fn check(tables: &[Arc<Table>], plans: &[Plan], cut: usize, batches: usize) -> Result<(), TestCaseError> {
-    let (steps, end) = history(plans);
+fn check_merged_result(
+    tables: &[Arc<ReplicatedTable>],
+    plans: &[Plan],
+    cut: usize,
+    batches: usize,
+) -> Result<(), TestCaseError> {
+    let (steps, end) = generate_history(plans);
     let mut target = vec![Vec::new(); KEYS.len()];
     let size = steps.len().div_ceil(batches).max(1);
     for steps in steps.chunks(size) {
         let transactions: Vec<&[Step]> = steps.chunks(cut).collect();
-        let batch = batch_of(tables, &transactions);
-        prop_assert!(batch.statements() <= steps.len());
+        let batch = merge_into_batch(tables, &transactions);
+        prop_assert!(batch.statement_count() <= steps.len());
         for sql in statements(&batch) {
             let done = execute(&mut target, &sql);
             prop_assert!(done.is_ok(), "{:?}\n{:#?}", done, statements(&batch));
@@ -151,7 +156,7 @@ proptest! {
     /// keys.
     #[test]
     fn merged_statements_produce_the_source_rows(plans in plans(), cut in 1_usize..8, batches in 1_usize..4) {
-        check(&tables(|_| {}), &plans, cut, batches)?;
+        check_merged_result(&tables(|_| {}), &plans, cut, batches)?;
     }
 }
 
@@ -167,7 +172,7 @@ fn broken_tokens_are_noticed() {
         let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(3000) };
         let rng = proptest::test_runner::TestRng::deterministic_rng(Default::default());
         let found = TestRunner::new_with_rng(config, rng)
-            .run(&(plans(), 1_usize..8), |(plans, cut)| check(&tables, &plans, cut, 1));
+            .run(&(plans(), 1_usize..8), |(plans, cut)| check_merged_result(&tables, &plans, cut, 1));
         assert!(found.is_err(), "{broken:?}");
     }
 }

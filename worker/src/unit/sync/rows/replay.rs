@@ -4,47 +4,47 @@ use std::sync::atomic::Ordering;
 use dm_proto::error::Code;
 use tracing::warn;
 
-use crate::{failure::Failure, tables::table::Table};
+use crate::{failure::Failure, tables::table::ReplicatedTable};
 
 /// Whether the changes of a transaction may have been applied before.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Replay {
+pub enum ReplayMode {
     /// The changes are new.
     #[default]
-    No,
+    Off,
     /// The user has requested safe mode. Tables without a key cannot be written idempotently, and are written
     /// as usual.
-    Asked,
+    Requested,
     /// The changes may have been applied. A table that cannot be written idempotently stops the task.
-    Window,
+    Required,
     /// Like `Required`, for changes that a load with several snapshots may have copied.
-    Loaded,
+    AfterLoad,
 }
 
-impl Replay {
+impl ReplayMode {
     /// Returns whether a table's changes are rewritten so that they can be applied twice.
-    pub fn rewrites(self, table: &Table) -> bool {
-        self != Self::No && !table.writer.is_keyless()
+    pub fn is_idempotent_for(self, table: &ReplicatedTable) -> bool {
+        self != Self::Off && !table.writer.is_keyless()
     }
 
     /// Fails if this mode requires idempotent writes and the table does not allow them.
-    pub fn check(self, table: &Table) -> Result<(), Failure> {
-        if self == Self::No || table.sequence {
+    pub fn check_table(self, table: &ReplicatedTable) -> Result<(), Failure> {
+        if self == Self::Off || table.sequence {
             return Ok(());
         }
-        if self == Self::Loaded && table.shared {
-            return Err(impossible(
+        if self == Self::AfterLoad && table.shared {
+            return Err(replay_failure(
                 table,
                 "other sources of the task may have written to the same target table since",
             ));
         }
         if table.writer.is_keyless() {
             return match self {
-                Self::Window | Self::Loaded => {
-                    Err(impossible(table, "the table has no key that identifies its rows"))
+                Self::Required | Self::AfterLoad => {
+                    Err(replay_failure(table, "the table has no key that identifies its rows"))
                 }
                 _ => {
-                    if !table.noted.swap(true, Ordering::Relaxed) {
+                    if !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
                         warn!(table = %table.source, "safe mode has no effect on a table without a key: rows that were already applied \
                          are inserted again");
                     }
@@ -57,7 +57,7 @@ impl Replay {
 }
 
 /// Builds the failure for a table whose changes cannot be applied twice.
-fn impossible(table: &Table, reason: &str) -> Failure {
+fn replay_failure(table: &ReplicatedTable, reason: &str) -> Failure {
     Failure::new(
         Code::ReplayNotPossible,
         format!(

@@ -6,9 +6,9 @@ use dm_binlog::{GtidSet, TableMap};
 use dm_proto::error::Code;
 use tracing::info;
 
-use super::{load_snapshots::LoadedTables, replay::Replay};
+use super::{load_snapshots::LoadSnapshots, replay::ReplayMode};
 use crate::{
-    checkpoint::applied_before::{AppliedBefore, Window},
+    checkpoint::applied_before::{AppliedBefore, SafeModeWindow},
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
@@ -18,15 +18,15 @@ use crate::{
 /// Chooses the replay mode of each transaction.
 pub struct SafeMode {
     /// Whether the task file sets `safe-mode`.
-    asked: bool,
+    requested: bool,
     /// The range of transactions that may have been applied before, with its parsed GTID set.
-    window: Option<(Window, Option<GtidSet>)>,
+    window: Option<(SafeModeWindow, Option<GtidSet>)>,
     /// Each load, with its first snapshot that contains the current transaction.
-    loads: Vec<(LoadedTables, Option<usize>)>,
-    now: Replay,
+    loads: Vec<(LoadSnapshots, Option<usize>)>,
+    current_mode: ReplayMode,
     server: String,
     /// Whether safe mode was enabled for the previous transaction. Only changes are logged.
-    on: Option<bool>,
+    was_enabled: Option<bool>,
 }
 
 impl SafeMode {
@@ -38,7 +38,7 @@ impl SafeMode {
         for applied in before {
             match applied {
                 AppliedBefore::Window(found) => window = Some(found),
-                AppliedBefore::Loaded(loaded) => loads.push((LoadedTables::new(context, loaded)?, None)),
+                AppliedBefore::Loaded(loaded) => loads.push((LoadSnapshots::new(context, loaded)?, None)),
             }
         }
         let window = match window {
@@ -56,59 +56,59 @@ impl SafeMode {
             None => None,
         };
         Ok(Self {
-            asked: context.subtask.syncer.safe_mode,
+            requested: context.subtask.syncer.safe_mode,
             window,
             loads,
-            now: Replay::No,
-            server: context.identity.text(),
-            on: None,
+            current_mode: ReplayMode::Off,
+            server: context.identity.unique_id(),
+            was_enabled: None,
         })
     }
 
     /// Chooses the replay mode for a transaction. The mode depends only on its GTID or position, so neither a
     /// restart nor a different order of transactions changes it.
-    pub fn begin(&mut self, transaction: &Transaction) {
+    pub fn begin_transaction(&mut self, transaction: &Transaction) {
         let replay = match &self.window {
-            Some((window, gtids)) if self.inside(window, gtids.as_ref(), transaction) => {
+            Some((window, gtids)) if self.is_in_window(window, gtids.as_ref(), transaction) => {
                 match window.strict {
-                    true => Replay::Window,
-                    false => Replay::Asked,
+                    true => ReplayMode::Required,
+                    false => ReplayMode::Requested,
                 }
             }
-            _ if self.asked => Replay::Asked,
-            _ => Replay::No,
+            _ if self.requested => ReplayMode::Requested,
+            _ => ReplayMode::Off,
         };
-        let on = replay != Replay::No;
-        if self.on != Some(on) {
-            if on || self.on.is_some() {
+        let on = replay != ReplayMode::Off;
+        if self.was_enabled != Some(on) {
+            if on || self.was_enabled.is_some() {
                 info!(on, place = %transaction.start.text(), "safe mode");
             }
-            self.on = Some(on);
+            self.was_enabled = Some(on);
         }
         for (loaded, snapshot) in &mut self.loads {
-            *snapshot = loaded.first_with(transaction);
+            *snapshot = loaded.first_snapshot_containing(transaction);
         }
-        self.now = replay;
+        self.current_mode = replay;
     }
 
     /// Returns the replay mode for a table's rows in the current transaction, or `None` if the load has
     /// already copied their result.
-    pub fn of_table(&self, map: &TableMap) -> Option<Replay> {
-        self.loads.iter().try_fold(self.now, |replay, (loaded, snapshot)| match snapshot {
-            Some(snapshot) => loaded.of_table(map, *snapshot, replay),
+    pub fn replay_mode(&self, map: &TableMap) -> Option<ReplayMode> {
+        self.loads.iter().try_fold(self.current_mode, |replay, (loaded, snapshot)| match snapshot {
+            Some(snapshot) => loaded.replay_mode(map, *snapshot, replay),
             None => Some(replay),
         })
     }
 
     /// Returns whether a load has already copied the result of a DDL statement.
-    pub fn has_ddl(
+    pub fn load_includes_ddl(
         &self,
         statement: &Statement,
         transaction: &Transaction,
         rules: &Rules,
     ) -> Result<bool, Failure> {
         for (loaded, _) in &self.loads {
-            if loaded.has_ddl(statement, transaction, rules)? {
+            if loaded.includes_ddl(statement, transaction, rules)? {
                 return Ok(true);
             }
         }
@@ -116,7 +116,12 @@ impl SafeMode {
     }
 
     /// Returns whether a transaction lies in the range that may have been applied before.
-    fn inside(&self, window: &Window, gtids: Option<&GtidSet>, transaction: &Transaction) -> bool {
+    fn is_in_window(
+        &self,
+        window: &SafeModeWindow,
+        gtids: Option<&GtidSet>,
+        transaction: &Transaction,
+    ) -> bool {
         if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
             return gtids.contains(gtid);
         }

@@ -7,10 +7,10 @@ use super::changes::NO_FOREIGN_KEY_CHECKS;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    guards::{Hazard, cascades::ParentChange, is_ignored, visibility, within},
-    source::{self, damaged},
-    tables::registry::Tables,
-    transaction::{assembler::Transaction, spool::Held, statement_changes::WithoutSideEffects},
+    guards::{Hazard, cascades::ParentChange, is_ignored, visibility, with_guard_timeout},
+    source::{self, corrupt_event_failure},
+    tables::registry::TableRegistry,
+    transaction::{assembler::Transaction, spool::SpooledEvent, statement_dml::SideEffectChecker},
 };
 
 const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
@@ -19,24 +19,24 @@ const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
 pub struct SideEffectGuard<'a> {
     context: &'a SubtaskContext,
     /// The source objects that are known to have no side effects.
-    harmless_objects: WithoutSideEffects,
+    harmless_objects: SideEffectChecker,
 }
 
 impl<'a> SideEffectGuard<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
-        Self { context, harmless_objects: WithoutSideEffects::default() }
+        Self { context, harmless_objects: SideEffectChecker::default() }
     }
 
     /// Rejects a statement-format write that may reach a migrated table through a trigger, a view or a function.
     pub async fn check_statement_writes(
         &mut self,
-        tables: &mut Tables,
+        tables: &mut TableRegistry,
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         if transaction.statement_changes.is_empty() {
             return Ok(());
         }
-        self.harmless_objects.check(&transaction.statement_changes, tables.source()).await
+        self.harmless_objects.check(&transaction.statement_changes, tables.source_catalog()).await
     }
 
     /// Rejects a transaction that may have fired a trigger hidden from the task's account, or a foreign key
@@ -44,7 +44,7 @@ impl<'a> SideEffectGuard<'a> {
     /// DDL statement only clears the caches.
     pub async fn check_side_effects(
         &mut self,
-        tables: &mut Tables,
+        tables: &mut TableRegistry,
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         if let Some(statement) = &transaction.ddl {
@@ -52,16 +52,16 @@ impl<'a> SideEffectGuard<'a> {
             // The statement may be a REVOKE.
             tables.source_grants = None;
             // It may also change a trigger, a view or a function.
-            self.harmless_objects = WithoutSideEffects::default();
+            self.harmless_objects = SideEffectChecker::default();
             return Ok(());
         }
         let subtask = &self.context.subtask;
         if !transaction.statement_changes.is_empty() && !is_ignored(subtask, visibility::ITEM) {
-            let failure = Box::pin(self.hidden_side_effects(tables, transaction)).await?;
+            let failure = Box::pin(self.find_hidden_side_effects(tables, transaction)).await?;
             self.stop_unless_legacy(HIDDEN_SIDE_EFFECTS, failure)?;
         }
         if !transaction.events.is_empty() && !is_ignored(subtask, Hazard::Cascades.item()) {
-            let failure = self.lost_cascade(tables, transaction).await?;
+            let failure = self.find_lost_cascade(tables, transaction).await?;
             self.stop_unless_legacy("lost_cascade", failure)?;
         }
         Ok(())
@@ -84,13 +84,13 @@ impl<'a> SideEffectGuard<'a> {
 
     /// Returns a failure if the account lacks the privileges to see the triggers and functions behind a
     /// statement-format write. Finding none would prove nothing in that case.
-    async fn hidden_side_effects(
+    async fn find_hidden_side_effects(
         &mut self,
-        tables: &mut Tables,
+        tables: &mut TableRegistry,
         transaction: &Transaction,
     ) -> Result<Option<Failure>, Failure> {
         let changes = &transaction.statement_changes;
-        if tables.source_grants.as_ref().is_some_and(|grants| changes.hidden_from(grants).is_none()) {
+        if tables.source_grants.as_ref().is_some_and(|grants| changes.visibility_failure(grants).is_none()) {
             return Ok(None);
         }
         if self.context.status.has_findings(HIDDEN_SIDE_EFFECTS) {
@@ -99,22 +99,22 @@ impl<'a> SideEffectGuard<'a> {
         let reading = async {
             visibility::read_grants(&mut source::connect(&self.context.source).await?, Scope::Upstream).await
         };
-        let grants = within(
+        let grants = with_guard_timeout(
             Scope::Upstream,
             "cannot read the privileges of the task's account on the source",
             reading,
         )
         .await?;
-        let hidden = changes.hidden_from(&grants);
+        let hidden = changes.visibility_failure(&grants);
         tables.source_grants = Some(grants);
         Ok(hidden)
     }
 
     /// Returns a failure if the transaction changes a parent table whose foreign key cascade the filters keep
     /// from the target.
-    async fn lost_cascade(
+    async fn find_lost_cascade(
         &mut self,
-        tables: &mut Tables,
+        tables: &mut TableRegistry,
         transaction: &Transaction,
     ) -> Result<Option<Failure>, Failure> {
         let risky = tables.risky_changes(self.context).await?;
@@ -122,13 +122,15 @@ impl<'a> SideEffectGuard<'a> {
             return Ok(None);
         }
         let mut events = transaction.events.read()?;
-        while let Some(held) = events.advance()? {
+        while let Some(held) = events.next_event()? {
             let (kind, map) = match &held {
-                Held::Passed(passed) => (passed.kind, &passed.table),
-                Held::Rows(rows) => match rows.read().map_err(|e| damaged(transaction.end.text(), e))? {
-                    event if event.flags & NO_FOREIGN_KEY_CHECKS != 0 => continue,
-                    event => (event.kind, &rows.table),
-                },
+                SpooledEvent::Excluded(passed) => (passed.kind, &passed.table),
+                SpooledEvent::Rows(rows) => {
+                    match rows.decode().map_err(|e| corrupt_event_failure(transaction.end.text(), e))? {
+                        event if event.flags & NO_FOREIGN_KEY_CHECKS != 0 => continue,
+                        event => (event.kind, &rows.table),
+                    }
+                }
             };
             let change = match kind {
                 RowsKind::Write => continue,

@@ -11,91 +11,93 @@ use dm_schema::TableName;
 use dm_target::{Attachment, ExecutedSet, ResumePoint};
 use tracing::{info, warn};
 
-use super::Start;
+use super::StreamStart;
 use crate::{
     checkpoint::{
-        applied_before::{AppliedBefore, Window},
+        applied_before::{AppliedBefore, SafeModeWindow},
+        build_start_point,
         dm_checkpoint::{DmCheckpoint, DmTables},
-        start_point,
         stored::StoredTables,
     },
     context::SubtaskContext,
     failure::Failure,
-    source::{Definitions, ServerLocation, SourceProof, effective_start, find_start_time, gtids_at},
-    tables::{at_target::AtTarget, registry::Tables},
+    source::{
+        ServerLocation, SourceCatalog, SourceFingerprint, effective_start, gtids_at, position_at_start_time,
+    },
+    tables::{persisted::PersistedDefinitions, registry::TableRegistry},
     target::errors::target_failure,
     unit::sync::rows::safe_mode::SafeMode,
 };
 
 /// Starts a new stream at the first of these that exists: `--start-time`, DM's checkpoint, `meta` in the task
 /// file, or (as in DM) the current end of the binlog for an incremental task.
-pub async fn begin(
+pub async fn start_new_stream(
     context: &SubtaskContext,
     attachment: &Attachment,
     dm: &DmTables,
-) -> Result<Start, Failure> {
+) -> Result<StreamStart, Failure> {
     let time = context.desired.borrow().as_ref().map(|d| d.start_time.clone()).unwrap_or_default();
     if !time.is_empty() {
-        let position = find_start_time(&context.source, &context.identity, &time).await?;
+        let position = position_at_start_time(&context.source, &context.identity, &time).await?;
         let start = StartPosition { file: Some(position.file), pos: position.pos, gtid: None };
         // As in DM, a time does not say exactly which transactions the target has, so some may be replayed.
-        let window = window(context, false).await?;
-        return begin_at(context, attachment, &start, Some(window), dm).await;
+        let window = window_to_binlog_end(context, false).await?;
+        return start_at_position(context, attachment, &start, Some(window), dm).await;
     }
     if let Some(checkpoint) = &dm.checkpoint {
-        return begin_from(context, attachment, dm, checkpoint).await;
+        return start_from_dm_checkpoint(context, attachment, dm, checkpoint).await;
     }
     match &context.subtask.start {
         Some(start) => {
-            start.given(&context.source_id)?;
-            begin_at(context, attachment, start, None, dm).await
+            start.ensure_specified(&context.source_id)?;
+            start_at_position(context, attachment, start, None, dm).await
         }
         None if context.subtask.task_mode == TaskMode::Incremental => {
             let BinlogPosition { file, pos } =
-                Definitions::new(Arc::clone(&context.source)).end().await?.position;
+                SourceCatalog::new(Arc::clone(&context.source)).binlog_end().await?.position;
             warn!(%file, pos, "the task has no `meta`, so it starts at the current end of the source's binlog");
             let start = StartPosition { file: Some(file), pos, gtid: None };
-            begin_at(context, attachment, &start, None, dm).await
+            start_at_position(context, attachment, &start, None, dm).await
         }
         None => Err(Failure::new(Code::MetaMissing, "the task has no binlog position to start from")),
     }
 }
 
 /// Starts a new stream at DM's checkpoint, in safe mode unless DM stopped cleanly.
-pub async fn begin_from(
+pub async fn start_from_dm_checkpoint(
     context: &SubtaskContext,
     attachment: &Attachment,
     tables: &DmTables,
     dm: &DmCheckpoint,
-) -> Result<Start, Failure> {
+) -> Result<StreamStart, Failure> {
     let by_gtid = context.source.enable_gtid && context.gtid_mode();
-    let window = if dm.exact { None } else { Some(window(context, true).await?) };
+    let window = if dm.exact { None } else { Some(window_to_binlog_end(context, true).await?) };
     let point = &dm.global;
     info!(
         place = %point.position.text(), gtids = %point.gtids,
         exact = dm.exact, "starting the binlog stream at DM's checkpoint"
     );
-    begin_at(context, attachment, &dm.start(by_gtid), window, tables).await
+    start_at_position(context, attachment, &dm.start_position(by_gtid), window, tables).await
 }
 
 /// Returns a safe-mode window up to the current end of the source's binlog, beyond which nothing can be
 /// applied. DM's own exit point may be outdated, and without one DM merely guesses a minute.
-async fn window(context: &SubtaskContext, strict: bool) -> Result<Window, Failure> {
-    let mut at = Definitions::new(Arc::clone(&context.source)).end().await?;
+async fn window_to_binlog_end(context: &SubtaskContext, strict: bool) -> Result<SafeModeWindow, Failure> {
+    let mut at = SourceCatalog::new(Arc::clone(&context.source)).binlog_end().await?;
     if !context.gtid_mode() {
         at.gtids.clear();
     }
-    Ok(Window { end: ServerLocation { server: context.identity.text(), at }, strict })
+    Ok(SafeModeWindow { end: ServerLocation { server: context.identity.unique_id(), at }, strict })
 }
 
 /// Writes the first checkpoint of a stream that starts at `start`, and returns the pipeline's initial state.
-async fn begin_at(
+async fn start_at_position(
     context: &SubtaskContext,
     attachment: &Attachment,
     start: &StartPosition,
-    window: Option<Window>,
+    window: Option<SafeModeWindow>,
     dm: &DmTables,
-) -> Result<Start, Failure> {
+) -> Result<StreamStart, Failure> {
     let start = effective_start(start, &context.source, &context.identity)?;
     let position = BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4));
     let gtids = match start.gtid {
@@ -106,14 +108,14 @@ async fn begin_at(
     };
     let first = BinlogLocation { position: position.clone(), gtids };
     let none: [(TableName, String); 0] = [];
-    let mut point = start_point(context, attachment, &first, none).await?;
+    let mut point = build_start_point(context, attachment, &first, none).await?;
     let before = window.map(AppliedBefore::Window);
     point.windows = before.as_ref().map(AppliedBefore::to_text).unwrap_or_default();
     // Otherwise the next attempt would restart at DM's checkpoint and apply transactions twice.
-    point.beside = dm.mark(context);
+    point.extra_statements = dm.mark_as_seen_sql(context);
     let fresh = before.is_none();
     let safe_mode = SafeMode::new(context, before)?;
-    let proof = SourceProof::parse(&point.position_proof)?;
+    let fingerprint = SourceFingerprint::parse(&point.source_fingerprint)?;
     let mut executed = point.executed.clone();
     let generation = attachment
         .begin(point)
@@ -127,16 +129,16 @@ async fn begin_at(
         }
     };
     info!(start = %executed, generation, "starting binlog replication");
-    let tables = Tables::new(context, StoredTables::default())?;
+    let tables = TableRegistry::new(context, StoredTables::default())?;
     let position = Some(position).filter(|p| !p.is_none());
-    Ok(Start {
+    Ok(StreamStart {
         at,
         executed,
         done_ddl: Vec::new(),
         tables,
-        at_target: AtTarget::default(),
-        proof,
-        known: None,
+        persisted: PersistedDefinitions::default(),
+        fingerprint,
+        applied_up_to: None,
         safe_mode,
         position,
         fresh,

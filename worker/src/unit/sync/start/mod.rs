@@ -9,25 +9,25 @@ use dm_target::{DdlRecord, ExecutedSet};
 
 use super::rows::safe_mode::SafeMode;
 use crate::{
-    source::SourceProof,
-    tables::{at_target::AtTarget, registry::Tables},
+    source::SourceFingerprint,
+    tables::{persisted::PersistedDefinitions, registry::TableRegistry},
 };
 
 /// The initial state of the pipeline.
-pub struct Start {
+pub struct StreamStart {
     pub at: StartAt,
     /// The transactions to skip, because they are applied.
     pub executed: ExecutedSet,
     /// The executed DDL statements of transactions that are not in `executed` yet.
     pub done_ddl: Vec<DdlRecord>,
-    pub tables: Tables,
+    pub tables: TableRegistry,
     /// The table definitions that the meta schema already has.
-    pub at_target: AtTarget,
+    pub persisted: PersistedDefinitions,
     /// The source fingerprint of the checkpoint.
-    pub proof: Option<SourceProof>,
+    pub fingerprint: Option<SourceFingerprint>,
     /// The position up to which the fingerprint shows this server's binlog to be applied. A GTID stream can
     /// start there, which saves the server's search for the position.
-    pub known: Option<BinlogPosition>,
+    pub applied_up_to: Option<BinlogPosition>,
     /// Tracks the changes that may have been applied before the stream started.
     pub safe_mode: SafeMode,
     /// The start position, if it is known.

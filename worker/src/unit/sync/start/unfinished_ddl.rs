@@ -11,34 +11,36 @@ use crate::{
     checkpoint::stored::StoredTables,
     context::SubtaskContext,
     failure::Failure,
-    tables::registry::Tables,
+    tables::registry::TableRegistry,
     target::errors::target_failure,
-    transaction::operators::find,
-    unit::sync::operators::pending::{Operators, gave},
+    transaction::operators::find_operator,
+    unit::sync::operators::pending::{PendingOperators, is_step_of_operator},
 };
 
 /// The result of recovering an unfinished DDL statement.
-pub enum Settled {
+pub enum DdlRecovery {
     /// The statement counts as executed.
-    Done,
+    Executed,
     /// The record was discarded, so the stream processes the transaction again.
-    Forgotten,
+    Discarded,
 }
 
 /// Resolves a DDL statement whose outcome is not recorded, from the target's definitions and any binlog
 /// operator. `start` and `head` are the positions of the statement and of its transaction. Fails if the user
 /// has to decide.
-pub async fn settle(
+pub async fn recover_unfinished_ddl(
     context: &SubtaskContext,
     attachment: &Attachment,
     record: &DdlRecord,
     [start, head]: &[BinlogPosition; 2],
     gtid: Option<&Gtid>,
-) -> Result<Settled, Failure> {
+) -> Result<DdlRecovery, Failure> {
     let target = |e: TargetError| target_failure(&context.process, &context.task, &context.source_id, &e);
     let sql = String::from_utf8_lossy(&record.sql).into_owned();
-    let pending = Operators::new(context);
-    let operator = find(pending.list(), start, gtid).or_else(|| find(pending.list(), head, gtid)).cloned();
+    let pending = PendingOperators::new(context);
+    let operator = find_operator(pending.list(), start, gtid)
+        .or_else(|| find_operator(pending.list(), head, gtid))
+        .cloned();
     let kind = operator.as_ref().map(|o| o.kind());
     if kind == Some(OperatorKind::OperatorSkip) {
         warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator skips it, so it counts as \
@@ -50,7 +52,7 @@ pub async fn settle(
             // The source may not send the event again.
             context.status.operator_done(operator.id);
         }
-        return Ok(Settled::Done);
+        return Ok(DdlRecovery::Executed);
     }
     // A partly executed ALTER cannot be planned again from scratch.
     let partly_executed = record.is_partly_executed();
@@ -58,23 +60,23 @@ pub async fn settle(
         // The statement builds indexes for an abandoned load of added tables. A resumed load checks which are
         // missing.
         attachment.forget_ddl(record).await.map_err(target)?;
-        return Ok(Settled::Forgotten);
+        return Ok(DdlRecovery::Discarded);
     }
-    if record.txn.is_some() && kind.is_none() && !partly_executed && is_merged(context, record)? {
+    if record.txn.is_some() && kind.is_none() && !partly_executed && affects_merged_table(context, record)? {
         // Other shards may have changed the table since, and the statement is planned again anyway.
         warn!(ddl = %sql, "the outcome of a shard's DDL statement is not recorded; planning it again");
         attachment.forget_ddl(record).await.map_err(target)?;
-        return Ok(Settled::Forgotten);
+        return Ok(DdlRecovery::Discarded);
     }
     warn!(ddl = %sql, "the outcome of a DDL statement is not recorded; checking the target's table definitions");
-    let rejected = context.lessons.take_refused_ddl(context.epoch) && record.jobs.is_none();
+    let rejected = context.retry_hints.take_rejected_ddl(context.epoch) && record.jobs.is_none();
     let decision = match rejected {
         true => Some(DdlDecision::Run),
         false => attachment.decide_ddl(record).await.map_err(target)?,
     };
     // The record is of the event's own statement, for which a binlog operator has since supplied other
     // statements.
-    let superseded = operator.as_ref().is_some_and(|o| !gave(o, record.ordinal));
+    let superseded = operator.as_ref().is_some_and(|o| !is_step_of_operator(o, record.ordinal));
     let replaced = kind == Some(OperatorKind::OperatorReplace);
     let run = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
     if superseded && partly_executed && !replaced {
@@ -87,7 +89,7 @@ pub async fn settle(
     if superseded && (run || (replaced && decision.is_none())) {
         warn!(transaction = %record.txn_text, ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator's statements replace it");
         attachment.forget_ddl(record).await.map_err(target)?;
-        return Ok(Settled::Forgotten);
+        return Ok(DdlRecovery::Discarded);
     }
     let Some(decision) = decision else {
         return Err(Failure::new(
@@ -105,7 +107,7 @@ pub async fn settle(
     if decision == DdlDecision::Run && record.txn.is_some() && !partly_executed {
         // Let the stream run the statement again, so that rows of other tables need not wait for it.
         attachment.forget_ddl(record).await.map_err(target)?;
-        return Ok(Settled::Forgotten);
+        return Ok(DdlRecovery::Discarded);
     }
     let resolved = attachment.resolve_ddl(record, decision).await;
     resolved.map_err(|e| {
@@ -116,20 +118,20 @@ pub async fn settle(
     if let Some(operator) = operator.filter(|_| record.last) {
         context.status.operator_done(operator.id);
     }
-    Ok(Settled::Done)
+    Ok(DdlRecovery::Executed)
 }
 
-fn is_merged(context: &SubtaskContext, record: &DdlRecord) -> Result<bool, Failure> {
+fn affects_merged_table(context: &SubtaskContext, record: &DdlRecord) -> Result<bool, Failure> {
     let [(object, _)] = record.before.as_slice() else { return Ok(false) };
     let Some(table) = &object.table else { return Ok(false) };
-    Ok(Tables::new(context, StoredTables::default())?
-        .catalog
+    Ok(TableRegistry::new(context, StoredTables::default())?
+        .tracker
         .is_merged(&TableName::new(&object.schema, table)))
 }
 
 /// Removes the pending DDL from `stored`, and applies its effects if its transaction is in `executed`. The
 /// flag says whether they were applied.
-pub fn settle_definitions(mut stored: StoredTables, executed: &ExecutedSet) -> (StoredTables, bool) {
+pub fn resolve_pending_definitions(mut stored: StoredTables, executed: &ExecutedSet) -> (StoredTables, bool) {
     let Some(pending) = stored.pending.take() else { return (stored, false) };
     if !executed.contains_text(&pending.transaction) {
         return (stored, false);

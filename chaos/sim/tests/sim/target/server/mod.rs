@@ -1,6 +1,6 @@
 //! The simulated server's state and connections.
+mod clauses;
 mod session;
-mod words;
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use super::{
     wire,
 };
 use crate::{
-    machine::Dice,
+    machine::SimRng,
     net::{Listener, Stream},
 };
 
@@ -36,9 +36,9 @@ pub struct Database {
     locks: BTreeMap<String, u64>,
     sessions: BTreeMap<u64, CancellationToken>,
     changed: Arc<Notify>,
-    dice: Dice,
+    dice: SimRng,
     /// One in this many write requests runs twice, as if a proxy had resent it. 0 disables this.
-    pub twice: u64,
+    pub duplicate_one_in: u64,
     /// The invariant violations found at commit time.
     pub violations: Vec<String>,
     /// Commits so far.
@@ -55,8 +55,8 @@ static DATABASE: LazyLock<Mutex<Database>> = LazyLock::new(|| {
         locks: BTreeMap::new(),
         sessions: BTreeMap::new(),
         changed: Arc::default(),
-        dice: Dice::new(0),
-        twice: 0,
+        dice: SimRng::new(0),
+        duplicate_one_in: 0,
         violations: Vec::new(),
         commits: 0,
         seen: BTreeMap::new(),
@@ -69,13 +69,13 @@ pub fn database() -> MutexGuard<'static, Database> {
 
 impl Database {
     pub fn seed(&mut self, seed: u64) {
-        self.dice = Dice::new(seed ^ 0x7461_7267_6574_0000);
+        self.dice = SimRng::new(seed ^ 0x7461_7267_6574_0000);
     }
 
     /// Makes all commits so far durable.
     pub fn flush(&mut self) {
         self.flushed = self.tables.clone();
-        self.flushed.end_all();
+        self.flushed.rollback_all();
     }
 
     /// Closes all sessions after a crash. With `lose_unflushed`, also discards the commits since the last
@@ -85,14 +85,14 @@ impl Database {
             self.tables = self.flushed.clone();
             self.seen.clear();
         }
-        self.tables.end_all();
+        self.tables.rollback_all();
         self.locks.clear();
         self.sessions.clear();
     }
 
     /// Commits a session's transaction, and records a violation if a lane's epoch decreases or its seq skips.
     fn commit(&mut self, session: u64) {
-        self.tables.end(session, true);
+        self.tables.end_transaction(session, true);
         self.commits += 1;
         for table in self.tables.names_ending("_lane") {
             for row in self.tables.committed(&table) {
@@ -114,7 +114,7 @@ impl Database {
     }
 
     fn rollback(&mut self, session: u64) {
-        self.tables.end(session, false);
+        self.tables.end_transaction(session, false);
         self.changed.notify_waiters();
     }
 
@@ -140,24 +140,24 @@ pub async fn serve(address: &'static str) {
             id
         };
         tokio::spawn(async move {
-            killed.run_until_cancelled(talk(stream, id)).await;
+            killed.run_until_cancelled(serve_connection(stream, id)).await;
             database().close(id);
         });
     }
 }
 
-async fn talk(mut stream: Stream, id: u64) {
+async fn serve_connection(mut stream: Stream, id: u64) {
     let mut session = Session::new(id);
     // This timeout simulates `wait_timeout`, which closes the session of a client that has vanished.
     while let Ok(Ok(text)) = tokio::time::timeout(Duration::from_secs(10), wire::receive(&mut stream)).await {
         let twice = {
             let mut database = database();
-            let twice = database.twice;
+            let twice = database.duplicate_one_in;
             text.starts_with(b"ROLLBACK;BEGIN;UPDATE") && twice > 0 && database.dice.once_in(twice)
         };
-        let response = session.packet(&text).await;
+        let response = session.execute_request(&text).await;
         if twice {
-            let _ = session.packet(&text).await;
+            let _ = session.execute_request(&text).await;
             session.rollback();
         }
         let Ok(bytes) = serde_json::to_vec(&response) else { return };

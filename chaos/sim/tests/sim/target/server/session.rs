@@ -2,14 +2,15 @@
 use std::time::Duration;
 
 use super::{
-    Database, database,
-    words::{ended, key_of, known, lock_name, whole},
+    Database,
+    clauses::{expect_end, lock_name, parse_final_condition, primary_key_columns, require_table},
+    database,
 };
 use crate::target::{
-    Failed,
+    SqlError,
     sql::{Reader, Row, Token, Value, statements},
-    tables::{Busy, Tables},
-    wire::Answer,
+    tables::{RowLocked, Tables},
+    wire::WireReply,
 };
 
 #[derive(Default)]
@@ -24,19 +25,19 @@ pub struct Session {
     row_count: u64,
 }
 
-enum Stop {
-    Failed(Failed),
+enum StatementError {
+    Failed(SqlError),
     Busy,
 }
 
-impl From<Failed> for Stop {
-    fn from(failed: Failed) -> Self {
+impl From<SqlError> for StatementError {
+    fn from(failed: SqlError) -> Self {
         Self::Failed(failed)
     }
 }
 
-impl From<Busy> for Stop {
-    fn from(_: Busy) -> Self {
+impl From<RowLocked> for StatementError {
+    fn from(_: RowLocked) -> Self {
         Self::Busy
     }
 }
@@ -52,8 +53,8 @@ impl Session {
     }
 
     /// Executes a multi-statement request, and stops at the first error.
-    pub async fn packet(&mut self, text: &[u8]) -> Answer {
-        let mut response = Answer::default();
+    pub async fn execute_request(&mut self, text: &[u8]) -> WireReply {
+        let mut response = WireReply::default();
         let all = match statements(text) {
             Ok(all) => all,
             Err(failed) => {
@@ -62,7 +63,7 @@ impl Session {
             }
         };
         for statement in all {
-            match self.statement(&statement).await {
+            match self.execute_statement(&statement).await {
                 Ok(outcome) => {
                     self.row_count = outcome.affected;
                     response.answers.push((outcome.affected, 0));
@@ -78,31 +79,35 @@ impl Session {
     }
 
     /// Executes one statement, waiting for row locks up to the simulated `innodb_lock_wait_timeout`.
-    async fn statement(&mut self, tokens: &[Token]) -> Result<Outcome, Failed> {
+    async fn execute_statement(&mut self, tokens: &[Token]) -> Result<Outcome, SqlError> {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(2);
         loop {
             let changed = database().changed.clone();
             let changed = changed.notified();
-            let tried = self.attempt(tokens);
+            let tried = self.try_execute(tokens);
             if !self.in_transaction {
                 let failed = tried.is_err();
                 let mut database = database();
-                if failed { database.rollback(self.id) } else { database.tables.end(self.id, true) }
+                if failed {
+                    database.rollback(self.id)
+                } else {
+                    database.tables.end_transaction(self.id, true)
+                }
             }
             match tried {
                 Ok(outcome) => return Ok(outcome),
-                Err(Stop::Failed(failed)) => return Err(failed),
-                Err(Stop::Busy) => {
+                Err(StatementError::Failed(failed)) => return Err(failed),
+                Err(StatementError::Busy) => {
                     if tokio::time::timeout_at(deadline, changed).await.is_err() {
                         let message = "Lock wait timeout exceeded; try restarting transaction".to_owned();
-                        return Err(Failed { code: 1205, message });
+                        return Err(SqlError { code: 1205, message });
                     }
                 }
             }
         }
     }
 
-    fn attempt(&mut self, tokens: &[Token]) -> Result<Outcome, Stop> {
+    fn try_execute(&mut self, tokens: &[Token]) -> Result<Outcome, StatementError> {
         let mut reader = Reader::new(tokens);
         let done = |affected| Ok(Outcome { affected, rows: Vec::new() });
         if reader.take("PING") || reader.take("CREATE DATABASE") {
@@ -130,13 +135,13 @@ impl Session {
         let mut guard = database();
         let database = &mut *guard;
         if reader.take("KILL CONNECTION") {
-            let Value::Number(id) = reader.literal()? else { return Err(Failed::syntax("KILL").into()) };
+            let Value::Number(id) = reader.literal()? else { return Err(SqlError::syntax("KILL").into()) };
             return match database.sessions.get(&u64::try_from(id).unwrap_or(0)) {
                 Some(session) => {
                     session.cancel();
                     done(0)
                 }
-                None => Err(Failed { code: 1094, message: "Unknown thread id".to_owned() }.into()),
+                None => Err(SqlError { code: 1094, message: "Unknown thread id".to_owned() }.into()),
             };
         }
         if reader.take("SELECT") {
@@ -144,30 +149,30 @@ impl Session {
         }
         if reader.take("CREATE TABLE IF NOT EXISTS") {
             let table = reader.table()?;
-            database.tables.create(&table, key_of(tokens));
+            database.tables.create(&table, primary_key_columns(tokens));
             // Real servers flush their log after a DDL.
             database.flush();
             return done(0);
         }
         let tables = &mut database.tables;
         if reader.take("UPDATE") {
-            let table = known(tables, reader.table()?)?;
+            let table = require_table(tables, reader.table()?)?;
             reader.expect("SET")?;
             let mut sets = Vec::new();
             loop {
                 let column = reader.name()?;
-                reader.need(b'=')?;
+                reader.expect_symbol(b'=')?;
                 sets.push((column, reader.expression()?));
-                if !reader.sign(b',') {
+                if !reader.take_symbol(b',') {
                     break;
                 }
             }
-            let condition = whole(&mut reader)?;
+            let condition = parse_final_condition(&mut reader)?;
             return done(tables.update(self.id, &table, &condition, &sets)?);
         }
         if reader.take("DELETE FROM") {
-            let table = known(tables, reader.table()?)?;
-            let condition = whole(&mut reader)?;
+            let table = require_table(tables, reader.table()?)?;
+            let condition = parse_final_condition(&mut reader)?;
             return done(tables.delete(self.id, &table, &condition)?);
         }
         let ignore = reader.take("INSERT IGNORE INTO");
@@ -175,36 +180,36 @@ impl Session {
         if ignore || replace || reader.take("INSERT INTO") {
             return done(self.insert(tables, &mut reader, ignore, replace)?);
         }
-        Err(Failed::syntax(&format!("{tokens:?}")).into())
+        Err(SqlError::syntax(&format!("{tokens:?}")).into())
     }
 
     /// Evaluates the row-count guard `= IF(ROW_COUNT() = n, 1, (SELECT 1 UNION ALL SELECT 2))`, which fails
     /// with error 1242 on a mismatch.
-    fn guard(&self, reader: &mut Reader<'_>) -> Result<(), Stop> {
-        reader.need(b'=')?;
+    fn guard(&self, reader: &mut Reader<'_>) -> Result<(), StatementError> {
+        reader.expect_symbol(b'=')?;
         reader.expect("IF")?;
-        reader.need(b'(')?;
+        reader.expect_symbol(b'(')?;
         reader.expect("ROW_COUNT")?;
-        reader.need(b'(')?;
-        reader.need(b')')?;
-        reader.need(b'=')?;
+        reader.expect_symbol(b'(')?;
+        reader.expect_symbol(b')')?;
+        reader.expect_symbol(b'=')?;
         if reader.literal()? == Value::Number(self.row_count.into()) {
             return Ok(());
         }
-        Err(Failed { code: 1242, message: "Subquery returns more than 1 row".to_owned() }.into())
+        Err(SqlError { code: 1242, message: "Subquery returns more than 1 row".to_owned() }.into())
     }
 
-    fn select(&self, database: &mut Database, reader: &mut Reader<'_>) -> Result<Outcome, Stop> {
+    fn select(&self, database: &mut Database, reader: &mut Reader<'_>) -> Result<Outcome, StatementError> {
         let text = |text: &str| Value::Text(text.as_bytes().to_vec());
         let one = |row: Vec<Value>| Ok(Outcome { affected: 0, rows: vec![row] });
         if reader.take("GET_LOCK") {
-            reader.need(b'(')?;
+            reader.expect_symbol(b'(')?;
             let name = lock_name(reader)?;
             let holder = *database.locks.entry(name).or_insert(self.id);
             return one(vec![Value::Number((holder == self.id).into())]);
         }
         if reader.take("IS_USED_LOCK") {
-            reader.need(b'(')?;
+            reader.expect_symbol(b'(')?;
             let name = lock_name(reader)?;
             return one(vec![
                 database.locks.get(&name).map_or(Value::Null, |id| Value::Number((*id).into())),
@@ -214,10 +219,10 @@ impl Session {
             return one(vec![text("9.7.0"), text("target|3306|1|/data"), Value::Number(64 << 20)]);
         }
         if reader.take("engine FROM information_schema") {
-            reader.need(b'.')?;
+            reader.expect_symbol(b'.')?;
             reader.expect("tables")?;
-            let condition = whole(reader)?;
-            let part = |column: &str| match condition.of(column) {
+            let condition = parse_final_condition(reader)?;
+            let part = |column: &str| match condition.literal_for(column) {
                 Some(Value::Text(name)) => String::from_utf8_lossy(name).into_owned(),
                 _ => String::new(),
             };
@@ -230,11 +235,11 @@ impl Session {
         }
         let columns = reader.names()?;
         reader.expect("FROM")?;
-        let table = known(&database.tables, reader.table()?)?;
+        let table = require_table(&database.tables, reader.table()?)?;
         let condition = reader.condition()?;
         let order = if reader.take("ORDER BY") { reader.names()? } else { Vec::new() };
         let lock = reader.take("FOR UPDATE");
-        ended(reader)?;
+        expect_end(reader)?;
         if lock {
             database.tables.lock(self.id, &table, &condition)?;
         }
@@ -251,30 +256,30 @@ impl Session {
         reader: &mut Reader<'_>,
         ignore: bool,
         replace: bool,
-    ) -> Result<u64, Stop> {
-        let table = known(tables, reader.table()?)?;
-        reader.need(b'(')?;
+    ) -> Result<u64, StatementError> {
+        let table = require_table(tables, reader.table()?)?;
+        reader.expect_symbol(b'(')?;
         let columns = reader.names()?;
-        reader.need(b')')?;
+        reader.expect_symbol(b')')?;
         reader.expect("VALUES")?;
         let mut inserted = 0;
         loop {
-            reader.need(b'(')?;
+            reader.expect_symbol(b'(')?;
             let mut row = Row::new();
             for (n, column) in columns.iter().enumerate() {
                 if n > 0 {
-                    reader.need(b',')?;
+                    reader.expect_symbol(b',')?;
                 }
                 row.insert(column.clone(), reader.literal()?);
             }
-            reader.need(b')')?;
+            reader.expect_symbol(b')')?;
             let existed = tables.insert(self.id, &table, row, replace)?;
             if existed && !ignore && !replace {
-                return Err(Failed { code: 1062, message: "Duplicate entry".to_owned() }.into());
+                return Err(SqlError { code: 1062, message: "Duplicate entry".to_owned() }.into());
             }
             inserted += u64::from(!existed || replace);
-            if !reader.sign(b',') {
-                ended(reader)?;
+            if !reader.take_symbol(b',') {
+                expect_end(reader)?;
                 return Ok(inserted);
             }
         }

@@ -2,24 +2,24 @@
 //! before the source.
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
-    Left, SqlMode, TableDefaults, TableModel, TableName,
-    ddl::{DdlKind, DdlStatement, Sequences, parse},
-    left_of, same_table,
+    RemainingDdl, SqlMode, TableDefaults, TableModel, TableName,
+    ddl::{DdlKind, DdlStatement, SequenceUse, parse},
+    describe_table_mismatch, remaining_ddl,
 };
-use dm_target::{DdlObject, DdlStep, without_counter};
+use dm_target::{DdlObject, DdlStep, strip_auto_increment};
 
 use crate::{
     checkpoint::stored::PendingDdl,
     failure::Failure,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::{Note, Plan},
+        facts::{Facts, RuleError},
+        plan::{Plan, PlanNote},
         session::source::SessionVariable,
     },
 };
 
 /// A table that exists on the target.
-struct There {
+struct ExistingTable {
     /// The parsed definition. If parsing has failed, the statement runs unchanged and the target reports any
     /// conflict.
     model: Option<TableModel>,
@@ -28,7 +28,7 @@ struct There {
 
 /// Removes the steps and clauses whose result the target already has. Rejects the statement if the target has
 /// a different object of the same name.
-pub fn leave_out(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
+pub fn remove_applied_steps(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
     let mut remaining_steps = Vec::with_capacity(plan.steps.len());
     // The target does not show the changes of earlier steps yet, so their tables cannot be compared.
     let mut changed: Vec<TableName> = Vec::new();
@@ -39,21 +39,21 @@ pub fn leave_out(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
         let known = !names.is_empty() && !names.iter().any(|name| changed.contains(name));
         let part = parse(&sql, SqlMode::default(), "").ok().filter(|parts| known && parts.len() == 1);
         let remaining = match part.and_then(|mut parts| parts.pop()) {
-            Some(part) => lacking(facts, &part, &step, &plan.pending)?,
-            None => Left::Whole,
+            Some(part) => remaining_work(facts, &part, &step, &plan.pending)?,
+            None => RemainingDdl::All,
         };
         match remaining {
-            Left::Whole => {}
-            Left::Nothing => {
+            RemainingDdl::All => {}
+            RemainingDdl::Nothing => {
                 let text = "skipping DDL: the target already has its result";
-                plan.notes.push(Note::info(&sql, text));
+                plan.notes.push(PlanNote::info(&sql, text));
                 continue;
             }
-            Left::Part(rest) => {
+            RemainingDdl::Partial(rest) => {
                 let text = format!(
                     "the target already has part of the statement's result; executing the rest: [{rest}]"
                 );
-                plan.notes.push(Note::warning(&sql, text));
+                plan.notes.push(PlanNote::warning(&sql, text));
                 step.sql = rest.into_bytes();
             }
         }
@@ -65,64 +65,70 @@ pub fn leave_out(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
 }
 
 /// Returns how much of a routed statement still has to be executed on the target.
-fn lacking(
+fn remaining_work(
     facts: &Facts<'_>,
     part: &DdlStatement,
     step: &DdlStep,
     pending: &PendingDdl,
-) -> Result<Left, Stop> {
-    let Some(subject) = part.subject().filter(|s| !s.is_schema()) else { return Ok(Left::Whole) };
+) -> Result<RemainingDdl, RuleError> {
+    let Some(subject) = part.subject().filter(|s| !s.is_schema()) else { return Ok(RemainingDdl::All) };
     // The shard coordinator has already compared a merged table with the target.
-    if part.sequences == Sequences::Subject || facts.catalog.is_merged(subject) {
-        return Ok(Left::Whole);
+    if part.sequences == SequenceUse::Subject || facts.catalog.is_merged(subject) {
+        return Ok(RemainingDdl::All);
     }
     let zone = SessionVariable::TimeZone.find_statement(&step.session);
-    let existing = there(facts, subject, zone)?;
-    let nothing_if = |done: bool| if done { Left::Nothing } else { Left::Whole };
+    let existing = existing_table(facts, subject, zone)?;
+    let nothing_if = |done: bool| if done { RemainingDdl::Nothing } else { RemainingDdl::All };
     if let Some(new) = &part.new_name {
-        if !new.only || part.if_exists || existing.is_some() {
-            return Ok(Left::Whole);
+        if !new.is_only_change || part.if_exists || existing.is_some() {
+            return Ok(RemainingDdl::All);
         }
-        let Some(existing) = self::there(facts, &new.name, zone)? else { return Ok(Left::Whole) };
-        return Ok(nothing_if(is_renamed(facts, &new.name, &existing, pending)?));
+        let Some(existing) = self::existing_table(facts, &new.name, zone)? else {
+            return Ok(RemainingDdl::All);
+        };
+        return Ok(nothing_if(is_already_renamed(facts, &new.name, &existing, pending)?));
     }
     let existing = match (part.kind, existing) {
         (DdlKind::DropTable, None) => return Ok(nothing_if(!part.if_exists)),
         (_, existing) => existing.and_then(|existing| Some((existing.model?, existing.create))),
     };
-    let Some((model, create)) = existing else { return Ok(Left::Whole) };
+    let Some((model, create)) = existing else { return Ok(RemainingDdl::All) };
     if matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
-        not_another_table(facts, subject, &create)?;
+        check_case_collision(facts, subject, &create)?;
     }
     match part.kind {
-        DdlKind::CreateTable | DdlKind::CreateTableLike if !part.if_not_exists && !part.replaces() => {
-            let Some(expected) = made(facts, part, step, zone)? else { return Ok(Left::Whole) };
-            match same_table(&expected, &model) {
-                None => Ok(Left::Nothing),
-                Some(reason) => Err(differs(subject, &reason, part.canonical(), &create).into()),
+        DdlKind::CreateTable | DdlKind::CreateTableLike
+            if !part.if_not_exists && !part.is_create_or_replace() =>
+        {
+            let Some(expected) = created_table(facts, part, step, zone)? else {
+                return Ok(RemainingDdl::All);
+            };
+            match describe_table_mismatch(&expected, &model) {
+                None => Ok(RemainingDdl::Nothing),
+                Some(reason) => Err(definition_conflict(subject, &reason, part.canonical(), &create).into()),
             }
         }
         DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
-            let after = after(facts, subject, pending);
-            left_of(part.canonical(), &model, &create, after.as_ref()).map_err(|d| {
-                differs(
+            let after = source_table_after(facts, subject, pending);
+            remaining_ddl(part.canonical(), &model, &create, after.as_ref()).map_err(|d| {
+                definition_conflict(
                     subject,
                     "a different column, index or constraint has the same name",
-                    &d.asked,
-                    &d.there,
+                    &d.expected,
+                    &d.actual,
                 )
                 .into()
             })
         }
-        _ => Ok(Left::Whole),
+        _ => Ok(RemainingDdl::All),
     }
 }
 
 /// Fails if a case-insensitive target resolves the name of a new table to another table of the task. `create`
 /// is the target's `SHOW CREATE TABLE` for the new name.
-fn not_another_table(facts: &Facts<'_>, new: &TableName, create: &str) -> Result<(), Failure> {
+fn check_case_collision(facts: &Facts<'_>, new: &TableName, create: &str) -> Result<(), Failure> {
     let resolved_name =
-        model(create, &new.schema).map(|model| model.name).filter(|resolved_name| resolved_name != new);
+        parse_table(create, &new.schema).map(|model| model.name).filter(|resolved_name| resolved_name != new);
     let Some(resolved_name) = resolved_name else { return Ok(()) };
     let is_routed_here = |name: &&TableName| matches!(facts.catalog.rules.target_of(name), Ok(Some(to)) if to == resolved_name);
     let Some(other) = facts.catalog.names().find(is_routed_here) else { return Ok(()) };
@@ -137,43 +143,47 @@ fn not_another_table(facts: &Facts<'_>, new: &TableName, create: &str) -> Result
 }
 
 /// Returns a target table's definition, or `None` if the table does not exist.
-fn there(facts: &Facts<'_>, name: &TableName, zone: Option<&str>) -> Result<Option<There>, Stop> {
-    Ok(facts.target_text(name, zone)?.map(|create| There {
-        model: model(create, &name.schema).map(|model| model.renamed(name.clone())),
-        create: without_counter(create),
+fn existing_table(
+    facts: &Facts<'_>,
+    name: &TableName,
+    zone: Option<&str>,
+) -> Result<Option<ExistingTable>, RuleError> {
+    Ok(facts.target_create_table(name, zone)?.map(|create| ExistingTable {
+        model: parse_table(create, &name.schema).map(|model| model.renamed(name.clone())),
+        create: strip_auto_increment(create),
     }))
 }
 
 /// Returns the definition that a CREATE TABLE statement would produce on the target.
-fn made(
+fn created_table(
     facts: &Facts<'_>,
     part: &DdlStatement,
     step: &DdlStep,
     zone: Option<&str>,
-) -> Result<Option<TableModel>, Stop> {
+) -> Result<Option<TableModel>, RuleError> {
     if part.kind == DdlKind::CreateTableLike {
         let Some(like) = part.tables.get(1) else { return Ok(None) };
         // CREATE TABLE ... LIKE does not copy foreign keys.
-        let model = there(facts, like, zone)?.and_then(|existing| existing.model);
+        let model = existing_table(facts, like, zone)?.and_then(|existing| existing.model);
         return Ok(model.map(|model| TableModel { foreign_keys: Vec::new(), ..model }));
     }
     let schema = step.objects.first().map(|object| object.schema.as_str()).unwrap_or_default();
-    Ok(model(part.canonical(), schema))
+    Ok(parse_table(part.canonical(), schema))
 }
 
 /// Returns the tracked definition, right after the statement, of the source table that is routed to `target`.
 /// The source's current definition could be newer.
-fn after(facts: &Facts<'_>, target: &TableName, pending: &PendingDdl) -> Option<TableModel> {
+fn source_table_after(facts: &Facts<'_>, target: &TableName, pending: &PendingDdl) -> Option<TableModel> {
     let rules = &facts.catalog.rules;
     let is_routed_here = |name: &TableName| matches!(rules.target_of(name), Ok(Some(to)) if to == *target);
     pending.after.iter().find(|after| is_routed_here(&after.name()))?.model().ok()
 }
 
 /// Checks that the target table under a rename's new name is the renamed table. Fails if its columns differ.
-fn is_renamed(
+fn is_already_renamed(
     facts: &Facts<'_>,
     to: &TableName,
-    existing: &There,
+    existing: &ExistingTable,
     pending: &PendingDdl,
 ) -> Result<bool, Failure> {
     for after in &pending.after {
@@ -186,18 +196,18 @@ fn is_renamed(
             return Ok(true);
         }
         let reason = "a table with the new name exists and has different columns";
-        return Err(differs(to, reason, &expected.shape(), &existing.create));
+        return Err(definition_conflict(to, reason, &expected.shape(), &existing.create));
     }
     // No definition is stored. The table's first row will reveal a mismatch.
     Ok(true)
 }
 
-fn model(create: &str, schema: &str) -> Option<TableModel> {
+fn parse_table(create: &str, schema: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), schema, &TableDefaults::default()).ok()
 }
 
 /// Builds the failure for a target table that conflicts with the result of a statement.
-fn differs(table: &TableName, reason: &str, expected: &str, existing: &str) -> Failure {
+fn definition_conflict(table: &TableName, reason: &str, expected: &str, existing: &str) -> Failure {
     let line = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     Failure::new(
         Code::DatabaseExecute,

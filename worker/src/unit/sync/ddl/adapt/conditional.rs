@@ -16,15 +16,15 @@ use dm_target::{DdlStep, Feature};
 use crate::{
     failure::Failure,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::{Note, Plan, table_of},
+        facts::{Facts, RuleError},
+        plan::{Plan, PlanNote, step_table},
         tokens::is_any_keyword,
     },
 };
 
 /// Resolves the conditional clauses of each step against the target's tables, and removes the steps that have
 /// no effect.
-pub fn resolve(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
+pub fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
     let text = |step: &DdlStep| String::from_utf8_lossy(&step.sql).into_owned();
     if facts.target.mariadb {
         for step in &mut plan.steps {
@@ -35,9 +35,9 @@ pub fn resolve(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
         return Ok(());
     }
     if facts.source.flavor == Flavor::MariaDb {
-        plan.steps.iter_mut().for_each(|step| step.sql = in_mysql_syntax(&text(step)).into_bytes());
+        plan.steps.iter_mut().for_each(|step| step.sql = to_mysql_syntax(&text(step)).into_bytes());
     }
-    if !plan.steps.iter().any(|step| depends_on_table(&text(step))) {
+    if !plan.steps.iter().any(|step| has_conditional_clause(&text(step))) {
         return Ok(());
     }
     // The tables as the earlier steps leave them; `None` if a table does not exist.
@@ -45,17 +45,19 @@ pub fn resolve(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
     for mut step in std::mem::take(&mut plan.steps) {
         let sql = text(&step);
         let part = parse(&sql, SqlMode::default(), "").ok().and_then(|mut parts| parts.pop());
-        let (Some(name), Some(part)) = (table_of(&step), part) else {
+        let (Some(name), Some(part)) = (step_table(&step), part) else {
             plan.steps.push(step);
             continue;
         };
         let mut table = match tables.remove(&name) {
             Some(table) => table,
-            None => existing(facts, &name)?,
+            None => target_table_objects(facts, &name)?,
         };
-        let Some(resolved) = resolved(facts, &part, sql.clone(), table.as_ref()) else {
-            plan.notes
-                .push(Note::info(&sql, "the statement has no effect on the target's table and is skipped"));
+        let Some(resolved) = resolve_statement(facts, &part, sql.clone(), table.as_ref()) else {
+            plan.notes.push(PlanNote::info(
+                &sql,
+                "the statement has no effect on the target's table and is skipped",
+            ));
             tables.insert(name, table);
             continue;
         };
@@ -73,17 +75,17 @@ pub fn resolve(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
 
 /// Returns the columns, indexes, constraints and partitions of a target table, or `None` if it does not
 /// exist.
-fn existing(facts: &Facts<'_>, name: &TableName) -> Result<Option<TableObjects>, Stop> {
-    let Some(create) = facts.target_text(name, None)? else { return Ok(None) };
+fn target_table_objects(facts: &Facts<'_>, name: &TableName) -> Result<Option<TableObjects>, RuleError> {
+    let Some(create) = facts.target_create_table(name, None)? else { return Ok(None) };
     let unreadable = || {
         let message = format!("cannot parse the definition of table {name} on the target");
         Failure::new(Code::DdlUnparseable, message).into()
     };
-    TableObjects::of_definition(create).map(Some).ok_or_else(unreadable)
+    TableObjects::from_definition(create).map(Some).ok_or_else(unreadable)
 }
 
 /// Returns whether a statement has a clause that can be resolved only with the table's definition.
-fn depends_on_table(sql: &str) -> bool {
+fn has_conditional_clause(sql: &str) -> bool {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut c = Cursor::new(&tokens);
     if c.eat_any_word(&["CREATE", "DROP"]) && c.is_any_word(&["TABLE", "DATABASE", "SCHEMA"]) {
@@ -95,7 +97,7 @@ fn depends_on_table(sql: &str) -> bool {
 }
 
 /// Returns the statement with its conditions resolved against `table`, or `None` if it has no effect.
-fn resolved(
+fn resolve_statement(
     facts: &Facts<'_>,
     part: &DdlStatement,
     mut sql: String,
@@ -118,7 +120,7 @@ fn resolved(
         }
         (DdlKind::CreateIndex | DdlKind::DropIndex, Some(table)) => {
             let plain = without_condition(&sql).unwrap_or(sql);
-            let Some((name, replacement)) = index_statement(&plain, table) else { return Some(plain) };
+            let Some((name, replacement)) = parse_index_statement(&plain, table) else { return Some(plain) };
             let is_void = if table.has_index(&name) { part.if_not_exists } else { part.if_exists };
             (!is_void).then(|| replacement.unwrap_or(plain))
         }
@@ -127,7 +129,7 @@ fn resolved(
 }
 
 /// Reads CREATE INDEX or DROP INDEX. Returns the index name and, for `CREATE OR REPLACE`, the equivalent ALTER TABLE.
-fn index_statement(sql: &str, table: &TableObjects) -> Option<(String, Option<String>)> {
+fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Option<String>)> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let index = tokens.iter().position(|token| token.is_word("INDEX"))?;
     let name_token = tokens.get(index + 1)?;
@@ -153,12 +155,12 @@ fn index_statement(sql: &str, table: &TableObjects) -> Option<(String, Option<St
 /// Removes MariaDB's locking clauses and IGNORE; the target then rejects the rows that the source has deleted, if any.
 /// Keeps the names of foreign keys: MySQL takes the name in `FOREIGN KEY name`
 /// only for the index, so that a later DROP FOREIGN KEY would not find the key.
-fn in_mysql_syntax(sql: &str) -> String {
+fn to_mysql_syntax(sql: &str) -> String {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut out = sql.to_owned();
     for (at, token) in tokens.iter().enumerate().rev() {
         let mut c = Cursor::new(&tokens);
-        c.go_to(at);
+        c.seek(at);
         let follows_table = at >= 2 && tokens[at - 2].is_punct('.');
         let waits =
             follows_table && (c.eat_word("NOWAIT") || (c.eat_word("WAIT") && c.eat_number().is_some()));

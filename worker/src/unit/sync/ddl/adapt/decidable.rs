@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use dm_schema::{Difference, SqlMode, TableModel, TableName};
 use dm_target::{DdlClass, DdlStep};
 
-use crate::unit::sync::ddl::facts::{Facts, Stop};
+use crate::unit::sync::ddl::facts::{Facts, RuleError};
 
 /// Marks the steps that visibly change the target's definition as decidable, so that crash recovery can tell
 /// whether they ran.
@@ -12,7 +12,7 @@ use crate::unit::sync::ddl::facts::{Facts, Stop};
 /// The text alone does not show this for `ADD INDEX (a)` or `CHANGE a b .., CHANGE b a ..`. An index can
 /// replace the implicit index of a foreign key under the same name, and swapped columns can be moved back to
 /// their positions.
-pub fn classify(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), Stop> {
+pub fn mark_decidable_steps(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), RuleError> {
     if steps.iter().all(|step| step.class != DdlClass::Neither) {
         return Ok(());
     }
@@ -32,7 +32,7 @@ pub fn classify(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), Stop> {
         if after.apply_alter(&String::from_utf8_lossy(&step.sql), SqlMode::default()).is_err() {
             return Ok(());
         }
-        if step.class == DdlClass::Neither && shows(&before, &after) {
+        if step.class == DdlClass::Neither && differs_visibly(&before, &after) {
             step.class = DdlClass::Decidable;
         }
         models.insert(name, after);
@@ -43,7 +43,7 @@ pub fn classify(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), Stop> {
 /// Returns whether the names or order of the columns, the names of the keys, or the number of foreign keys
 /// differ. Keys count only in tables without foreign keys, because the server manages their implicit indexes
 /// itself.
-fn shows(before: &TableModel, after: &TableModel) -> bool {
+fn differs_visibly(before: &TableModel, after: &TableModel) -> bool {
     let columns_differ = before.diff(after).iter().any(|difference| {
         matches!(
             difference,
@@ -66,25 +66,25 @@ mod tests {
 
     use super::*;
 
-    fn visible(create: &str, alter: &str) -> bool {
+    fn is_change_visible(create: &str, alter: &str) -> bool {
         let mode = SqlMode::default();
         let before = TableModel::parse_create(create, mode, "d", &TableDefaults::default()).unwrap();
         let mut after = before.clone();
         after.apply_alter(alter, mode).unwrap();
-        shows(&before, &after)
+        differs_visibly(&before, &after)
     }
 
     #[test]
     fn detects_changes_that_the_definition_shows() {
         let plain = "CREATE TABLE t (a INT, b INT, KEY a (a))";
-        assert!(visible(plain, "ALTER TABLE `d`.`t` ADD INDEX (a)"), "a_2");
-        assert!(visible(plain, "ALTER TABLE `d`.`t` ADD FOREIGN KEY (a) REFERENCES q (id)"));
-        assert!(visible(plain, "ALTER TABLE `d`.`t` ADD INDEX (a), ADD INDEX (a), DROP INDEX a"));
-        assert!(visible(plain, "ALTER TABLE `d`.`t` CHANGE a b INT, CHANGE b a INT"));
-        assert!(!visible(plain, "ALTER TABLE `d`.`t` CHANGE a b INT, CHANGE b a INT FIRST"));
+        assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` ADD INDEX (a)"), "a_2");
+        assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` ADD FOREIGN KEY (a) REFERENCES q (id)"));
+        assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` ADD INDEX (a), ADD INDEX (a), DROP INDEX a"));
+        assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` CHANGE a b INT, CHANGE b a INT"));
+        assert!(!is_change_visible(plain, "ALTER TABLE `d`.`t` CHANGE a b INT, CHANGE b a INT FIRST"));
         let child = "CREATE TABLE t (a INT, KEY a (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
         assert!(
-            !visible(child, "ALTER TABLE `d`.`t` ADD INDEX (a)"),
+            !is_change_visible(child, "ALTER TABLE `d`.`t` ADD INDEX (a)"),
             "the index may replace the implicit index of the foreign key"
         );
     }

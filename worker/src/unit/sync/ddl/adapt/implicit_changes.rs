@@ -11,8 +11,8 @@ use dm_target::DdlStep;
 use crate::{
     transaction::assembler::Statement,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::table_of,
+        facts::{Facts, RuleError},
+        plan::step_table,
         tokens::is_any_keyword,
     },
 };
@@ -28,10 +28,14 @@ struct Alteration<'a> {
 }
 
 /// Adds the clauses that give the step the side effects of the source's statement.
-pub fn write_out(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -> Result<(), Stop> {
+pub fn add_implicit_changes(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    statement: &Statement,
+) -> Result<(), RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
     let ([part], Some(target_name), Some(mut clauses)) =
-        (statement.statements.as_slice(), table_of(step), AlterClauses::parse(&sql))
+        (statement.statements.as_slice(), step_table(step), AlterClauses::parse(&sql))
     else {
         return Ok(());
     };
@@ -66,7 +70,7 @@ pub fn write_out(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -
 ///
 /// A server drops such an index as soon as another index starts with the same columns. The load has created
 /// the index explicitly, so the target would keep it.
-fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Result<Vec<String>, Stop> {
+fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Result<Vec<String>, RuleError> {
     let Alteration { sql, source_name, before, after, .. } = alteration;
     let mut drops = Vec::new();
     // TiDB rejects a statement that drops the index of a foreign key and adds its replacement.
@@ -74,7 +78,7 @@ fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Resu
         return Ok(drops);
     }
     for old in before.keys.iter().filter(|key| may_be_implicit(before, key) && after.keys.contains(key)) {
-        let replaces = |new: &Key| !before.keys.contains(new) && !new.special && starts_with(new, old);
+        let replaces = |new: &Key| !before.keys.contains(new) && !new.special && key_starts_with(new, old);
         if !after.keys.iter().any(replaces) {
             continue;
         }
@@ -107,7 +111,7 @@ fn may_be_implicit(table: &TableModel, key: &Key) -> bool {
 }
 
 /// Returns whether the leading columns of `key` are those of `prefix`.
-fn starts_with(key: &Key, prefix: &Key) -> bool {
+fn key_starts_with(key: &Key, prefix: &Key) -> bool {
     let column = |part: &KeyPart| (part.column.as_deref().map(str::to_lowercase), part.prefix);
     key.parts.iter().take(prefix.parts.len()).map(column).eq(prefix.parts.iter().map(column))
 }
@@ -130,12 +134,12 @@ fn promote_timestamp(
     facts: &Facts<'_>,
     alteration: &Alteration<'_>,
     column: &Column,
-) -> Result<Option<String>, Stop> {
+) -> Result<Option<String>, RuleError> {
     let present = facts.source_table(alteration.source_name)?.and_then(|table| table.column(&column.name));
     let Some(present) = present.filter(|present| present.on_update_now && present.ty == column.ty) else {
         return Ok(None);
     };
-    let Some(create) = facts.target_text(&alteration.target_name, None)? else { return Ok(None) };
+    let Some(create) = facts.target_create_table(&alteration.target_name, None)? else { return Ok(None) };
     let printed = defined_columns(create).into_iter().find(|printed| printed.column.is_named(&column.name));
     let Some(span) = printed.map(|printed| printed.span) else { return Ok(None) };
     let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();

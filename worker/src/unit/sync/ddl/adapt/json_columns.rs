@@ -8,8 +8,8 @@ use dm_schema::{
 use dm_target::{DdlClass, DdlObject, DdlStep};
 
 use crate::unit::sync::ddl::{
-    facts::{Facts, Stop},
-    plan::{second_step, table_of},
+    facts::{Facts, RuleError},
+    plan::{second_step, step_table},
     tokens::is_any_keyword,
 };
 
@@ -22,7 +22,7 @@ const DEFAULTS_ORDINAL: u32 = 1 << 19;
 ///   is added with a default, which the second step drops.
 /// - `CONVERT TO CHARACTER SET` leaves JSON columns alone, where MariaDB would give them the table's collation. The second
 ///   step defines them as JSON again.
-pub fn adapt(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, Stop> {
+pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
     // The last object has the table's name after the statement.
     let (Some(clauses), Some(DdlObject { schema, table: Some(table) })) =
@@ -54,7 +54,7 @@ pub fn adapt(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, Stop>
     }
     let mut new_defaults = Vec::new();
     if converts {
-        for (name, attributes) in existing_columns(facts, &step, &new_name)? {
+        for (name, attributes) in existing_json_columns(facts, &step, &new_name)? {
             let kept =
                 clauses.new_name_of(&name).filter(|name| !defined.iter().any(|d| d.column.is_named(name)));
             let Some(kept) = kept else { continue };
@@ -78,22 +78,22 @@ pub fn adapt(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, Stop>
 }
 
 /// Returns the name of each JSON column of the step's table, and its attributes after the character set and collation.
-fn existing_columns<'a>(
+fn existing_json_columns<'a>(
     facts: &Facts<'a>,
     step: &DdlStep,
     new_name: &TableName,
-) -> Result<Vec<(String, &'a str)>, Stop> {
-    let create = match facts.target_text(table_of(step).as_ref().unwrap_or(new_name), None)? {
+) -> Result<Vec<(String, &'a str)>, RuleError> {
+    let create = match facts.target_create_table(step_table(step).as_ref().unwrap_or(new_name), None)? {
         Some(create) => create,
         // The worker has restarted between the two steps.
-        None => facts.target_text(new_name, None)?.unwrap_or_default(),
+        None => facts.target_create_table(new_name, None)?.unwrap_or_default(),
     };
     let read = |DefinedColumn { column, span, .. }| {
         let check = format!(" CHECK (json_valid({}))", quote_identifier(&column.name));
         let definition = create.get(span)?.strip_suffix(&check)?;
         let tokens = tokenize(definition, SqlMode::default()).ok()?;
         let mut c = Cursor::new(&tokens);
-        c.go_to(2);
+        c.seek(2);
         while c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("COLLATE") {
             c.take();
         }

@@ -13,25 +13,25 @@ use dm_target::{DdlClass, DdlObject, DdlStep};
 
 use crate::{
     failure::Failure,
-    transaction::assembler::{Statement, short},
+    transaction::assembler::{Statement, abbreviate_sql},
     translation::log_omission,
     unit::sync::ddl::{
         adapt::{implicit_changes, json_columns},
-        facts::{Facts, Stop},
-        plan::{class_of, second_step, table_of},
+        facts::{Facts, RuleError},
+        plan::{recovery_class, second_step, step_table},
         session::source::SessionVariable,
     },
 };
 
 /// Rewrites and splits the steps so that they have the same result on the target's tables as the statement
 /// had on the source's.
-pub fn for_target(
+pub fn rewrite_for_target(
     facts: &Facts<'_>,
     mut steps: Vec<DdlStep>,
     statement: &Statement,
-) -> Result<Vec<DdlStep>, Stop> {
+) -> Result<Vec<DdlStep>, RuleError> {
     steps = complete_translation(facts, steps)?;
-    let before_key = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same();
+    let before_key = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same_family();
     for step in &mut steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
         let upper = sql.to_ascii_uppercase();
@@ -42,23 +42,27 @@ pub fn for_target(
             continue;
         };
         let Some(model) = facts.target_table(&TableName::new(&object.schema, table))? else { continue };
-        if let Some(rewritten) = model.alter_here(&sql, before_key) {
+        if let Some(rewritten) = model.adapt_alter_for_target(&sql, before_key) {
             step.sql = rewritten.into_bytes();
         }
     }
     if let [step] = steps.as_mut_slice() {
-        implicit_changes::write_out(facts, step, statement)?;
+        implicit_changes::add_implicit_changes(facts, step, statement)?;
     }
     steps = steps.into_iter().flat_map(|step| split_rename_clause(facts, step)).collect();
     if facts.dialect.is_to_mariadb() {
-        let adapted = steps.into_iter().map(|step| json_columns::adapt(facts, step));
+        let adapted = steps.into_iter().map(|step| json_columns::adapt_json_columns(facts, step));
         steps = adapted.collect::<Result<Vec<_>, _>>()?.concat();
     }
-    Ok(if facts.target.mariadb { steps } else { steps.into_iter().flat_map(drop_and_create).collect() })
+    Ok(if facts.target.mariadb {
+        steps
+    } else {
+        steps.into_iter().flat_map(split_create_or_replace).collect()
+    })
 }
 
 /// Splits MariaDB's `CREATE OR REPLACE` of a table or database into the two statements that it stands for.
-fn drop_and_create(step: DdlStep) -> Vec<DdlStep> {
+fn split_create_or_replace(step: DdlStep) -> Vec<DdlStep> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
     let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
     let mut c = Cursor::new(&tokens);
@@ -76,12 +80,12 @@ fn drop_and_create(step: DdlStep) -> Vec<DdlStep> {
 }
 
 /// Applies the part of the dialect translation that depends on the target's table or session.
-fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, Stop> {
+fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, RuleError> {
     steps.retain(|step| !is_alter_database_without_options(&String::from_utf8_lossy(&step.sql)));
     let (dialect, mut altered) = (facts.dialect, HashSet::new());
     for step in &mut steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
-        refuse(&sql, dialect.refusal(&sql))?;
+        reject_untranslatable(&sql, dialect.rejection_reason(&sql))?;
         step.session.extend(dialect.session_setting().map(str::to_owned));
         let Some(object) = step.objects.first() else { continue };
         let Some(table) = object.table.as_ref().map(|table| TableName::new(&object.schema, table)) else {
@@ -92,8 +96,8 @@ fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Ve
             continue;
         }
         let zone = SessionVariable::TimeZone.find_statement(&step.session);
-        let Some(create) = facts.target_text(&table, zone)? else { continue };
-        refuse(&sql, dialect.refusal_for_table(&sql, create))?;
+        let Some(create) = facts.target_create_table(&table, zone)? else { continue };
+        reject_untranslatable(&sql, dialect.rejection_reason_for_table(&sql, create))?;
         if let Some(adapted) = dialect.adapt_to_table(&sql, create, |what| log_omission(what, &sql)) {
             step.sql = adapted.into_bytes();
         }
@@ -102,11 +106,11 @@ fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Ve
 }
 
 /// Fails if there is a `reason` why the statement cannot be translated for the target.
-fn refuse(sql: &str, reason: Option<String>) -> Result<(), Failure> {
+fn reject_untranslatable(sql: &str, reason: Option<String>) -> Result<(), Failure> {
     let Some(reason) = reason else { return Ok(()) };
     Err(Failure::new(
         Code::DefinitionRejected,
-        format!("cannot translate [{}] for the target: {reason}", short(sql)),
+        format!("cannot translate [{}] for the target: {reason}", abbreviate_sql(sql)),
     )
     .scope(Scope::Downstream)
     .workaround("Replace the statement with one that has the same result on the target."))
@@ -135,9 +139,9 @@ fn split_rename_clause(facts: &Facts<'_>, step: DdlStep) -> Vec<DdlStep> {
 fn alter_then_rename(step: &DdlStep) -> Option<Vec<DdlStep>> {
     let [old, DdlObject { schema, table: Some(table) }] = step.objects.as_slice() else { return None };
     let new_name = TableName::new(schema, table);
-    let old_name = table_of(step).filter(|name| *name != new_name)?;
+    let old_name = step_table(step).filter(|name| *name != new_name)?;
     let alter = AlterClauses::parse(&String::from_utf8_lossy(&step.sql))?.without_rename()?.to_string();
-    let class = class_of(parse(&alter, SqlMode::default(), &old.schema).ok()?.first()?);
+    let class = recovery_class(parse(&alter, SqlMode::default(), &old.schema).ok()?.first()?);
     let rename = format!("RENAME TABLE {} TO {}", old_name.quoted(), new_name.quoted());
     Some(vec![
         DdlStep { sql: alter.into_bytes(), class, objects: vec![old.clone()], ..step.clone() },

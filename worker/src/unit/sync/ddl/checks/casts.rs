@@ -4,7 +4,7 @@ use dm_schema::{ColumnType, TypeKind};
 
 /// The ways in which the source and the target differ.
 #[derive(Debug, Clone, Copy)]
-pub struct Servers {
+pub struct ServerDifferences {
     /// Exactly one of them is MariaDB.
     pub one_is_mariadb: bool,
     /// Exactly one of them is MySQL 8.0 or later.
@@ -12,7 +12,7 @@ pub struct Servers {
 }
 
 /// A conversion that gives different values on the two servers for some rows.
-pub struct Hazard {
+pub struct ConversionHazard {
     /// The SQL condition that selects those rows on the target.
     pub condition: String,
     /// How the results differ.
@@ -21,7 +21,7 @@ pub struct Hazard {
     pub can_update: bool,
 }
 
-impl Hazard {
+impl ConversionHazard {
     /// Creates a hazard that the user can resolve with an UPDATE on the target before the conversion.
     pub fn new(condition: String, difference: &'static str) -> Self {
         Self { condition, difference, can_update: true }
@@ -41,64 +41,71 @@ pub struct Cast<'a> {
     pub to: &'a ColumnType,
     /// In strict mode a server rejects most of the values that it would otherwise adjust in its own way.
     pub strict: bool,
-    pub servers: Servers,
+    pub servers: ServerDifferences,
 }
 
 impl Cast<'_> {
     /// Returns the rows that the two servers would convert differently, or `None` if they agree on all
     /// values.
-    pub fn hazard(&self) -> Option<Hazard> {
+    pub fn hazard(&self) -> Option<ConversionHazard> {
         match self.from.kind {
-            kind if kind.is_text() || kind.is_binary() => self.of_string(),
-            TypeKind::Json => self.of_json(),
-            TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp => self.of_date(),
-            TypeKind::Float => self.of_float().or_else(|| self.of_number()),
-            kind if is_number(kind) || kind == TypeKind::Year => self.of_number(),
+            kind if kind.is_text() || kind.is_binary() => self.string_hazard(),
+            TypeKind::Json => self.json_hazard(),
+            TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp => self.date_hazard(),
+            TypeKind::Float => self.float_hazard().or_else(|| self.number_hazard()),
+            kind if is_number(kind) || kind == TypeKind::Year => self.number_hazard(),
             _ => None,
         }
     }
 
     /// Builds the SQL condition that matches the column's text against a regular expression.
-    fn matches(&self, pattern: &str) -> String {
+    fn regexp_condition(&self, pattern: &str) -> String {
         format!("CONVERT({} USING utf8mb4) REGEXP '{pattern}'", self.column)
     }
 
     /// Returns how the servers differ when they convert a string column, if they do.
-    fn of_string(&self) -> Option<Hazard> {
-        let Servers { one_is_mariadb, one_is_mysql_8 } = self.servers;
+    fn string_hazard(&self) -> Option<ConversionHazard> {
+        let ServerDifferences { one_is_mariadb, one_is_mysql_8 } = self.servers;
         let (condition, difference) = match self.to.kind {
             _ if self.strict => return None,
             kind if kind.is_integer() && one_is_mariadb => (
-                self.matches("^[[:space:]]*[-+]?[0-9]*([.][5-9]|[.]?[0-9]*[eE][-+]?[0-9])"),
+                self.regexp_condition("^[[:space:]]*[-+]?[0-9]*([.][5-9]|[.]?[0-9]*[eE][-+]?[0-9])"),
                 "MySQL rounds a number with a fraction or an exponent, where MariaDB reads only its leading digits",
             ),
             TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp if one_is_mysql_8 => (
-                self.matches(":[0-9.]+[-+][0-9]+:[0-9]+"),
+                self.regexp_condition(":[0-9.]+[-+][0-9]+:[0-9]+"),
                 "only MySQL 8 applies the time zone offset of a value",
             ),
             TypeKind::Time if one_is_mariadb => {
-                (self.matches("[0-9]T[0-9]"), "only MariaDB reads the time after a `T`")
+                (self.regexp_condition("[0-9]T[0-9]"), "only MariaDB reads the time after a `T`")
             }
             TypeKind::Set if one_is_mariadb => {
-                let condition = format!("{} AND {}", self.matches("^ *[0-9]+$"), self.exceeds_members());
-                return Some(Hazard::without_update(condition, EXCESS_BITS));
+                let condition = format!(
+                    "{} AND {}",
+                    self.regexp_condition("^ *[0-9]+$"),
+                    self.exceeds_members_condition()
+                );
+                return Some(ConversionHazard::without_update(condition, EXCESS_BITS));
             }
             _ => return None,
         };
-        Some(Hazard::new(condition, difference))
+        Some(ConversionHazard::new(condition, difference))
     }
 
     /// Returns how the servers differ when they convert a JSON column to a number, if they do.
-    fn of_json(&self) -> Option<Hazard> {
+    fn json_hazard(&self) -> Option<ConversionHazard> {
         let to_number = is_number(self.to.kind) || self.to.kind == TypeKind::Bit;
         let same = if self.to.kind.is_integer() { "^-?[0-9]+$" } else { "^-?[0-9][-+.0-9e]*$" };
         (to_number && self.servers.one_is_mariadb && !self.strict).then(|| {
-            Hazard::new(format!("NOT ({})", self.matches(same)), "MariaDB converts the text of a JSON value")
+            ConversionHazard::new(
+                format!("NOT ({})", self.regexp_condition(same)),
+                "MariaDB converts the text of a JSON value",
+            )
         })
     }
 
     /// Returns how the servers differ when they convert a DATE, DATETIME or TIMESTAMP column, if they do.
-    fn of_date(&self) -> Option<Hazard> {
+    fn date_hazard(&self) -> Option<ConversionHazard> {
         let column = self.column;
         let has_fraction = self.from.length.is_some_and(|digits| digits > 0);
         let condition = match self.to.kind {
@@ -107,7 +114,7 @@ impl Cast<'_> {
             _ if self.strict => return None,
             TypeKind::Year => {
                 let difference = "only MariaDB takes the year of a date";
-                return Some(Hazard::without_update(format!("YEAR({column}) > 0"), difference));
+                return Some(ConversionHazard::without_update(format!("YEAR({column}) > 0"), difference));
             }
             _ if !has_fraction || self.from.kind != TypeKind::DateTime => return None,
             TypeKind::Timestamp => {
@@ -118,19 +125,19 @@ impl Cast<'_> {
             }
             _ => return None,
         };
-        Some(Hazard::new(condition, OUT_OF_RANGE))
+        Some(ConversionHazard::new(condition, OUT_OF_RANGE))
     }
 
     /// Returns the differences between the servers that are specific to converting a FLOAT column.
-    fn of_float(&self) -> Option<Hazard> {
+    fn float_hazard(&self) -> Option<ConversionHazard> {
         let (column, to) = (self.column, self.to.kind);
         if to.is_integer() && self.servers.one_is_mariadb {
-            return Some(Hazard::without_update(format!("{column} > 9.2e18"), OUT_OF_RANGE));
+            return Some(ConversionHazard::without_update(format!("{column} > 9.2e18"), OUT_OF_RANGE));
         }
         // A temporal type is parsed from the printed number.
         let is_printed = to.is_text() || to.is_binary() || has_date(to);
         (is_printed && self.from.decimals.is_none() && self.servers.one_is_mysql_8).then(|| {
-            Hazard::without_update(
+            ConversionHazard::without_update(
                 format!(
                     "ABS({column}) BETWEEN 1e-16 AND 9.9999e-5 OR ABS({column}) BETWEEN 9.9999e10 AND 1e15"
                 ),
@@ -140,24 +147,27 @@ impl Cast<'_> {
     }
 
     /// Returns how MySQL and MariaDB differ when they convert a numeric or YEAR column, if they do.
-    fn of_number(&self) -> Option<Hazard> {
+    fn number_hazard(&self) -> Option<ConversionHazard> {
         let column = self.column;
         let has_numeric_label = self.to.labels.iter().any(|label| label.parse::<f64>().is_ok());
         let condition = match self.to.kind {
             _ if !self.servers.one_is_mariadb => return None,
             TypeKind::Enum | TypeKind::Set if has_numeric_label || !self.from.kind.is_integer() => {
-                return Some(Hazard::without_update(
+                return Some(ConversionHazard::without_update(
                     format!("{column} IS NOT NULL"),
                     "MySQL looks for a member with the text of a number, where MariaDB takes the number as an index",
                 ));
             }
             TypeKind::Year if self.from.kind.is_float() => {
                 let difference = "MySQL rounds a year, and MariaDB truncates it";
-                return Some(Hazard::new(format!("{column} <> FLOOR({column})"), difference));
+                return Some(ConversionHazard::new(format!("{column} <> FLOOR({column})"), difference));
             }
             _ if self.strict => return None,
             TypeKind::Set => {
-                return Some(Hazard::new(format!("{column} < 0 OR {}", self.exceeds_members()), EXCESS_BITS));
+                return Some(ConversionHazard::new(
+                    format!("{column} < 0 OR {}", self.exceeds_members_condition()),
+                    EXCESS_BITS,
+                ));
             }
             TypeKind::Time => format!("ABS({column}) > 8385959"),
             TypeKind::Bit if self.from.kind == TypeKind::Decimal => format!("{column} < 0"),
@@ -166,11 +176,11 @@ impl Cast<'_> {
             }
             _ => return None,
         };
-        Some(Hazard::new(condition, OUT_OF_RANGE))
+        Some(ConversionHazard::new(condition, OUT_OF_RANGE))
     }
 
     /// Builds the SQL condition for numbers with more bits than the new SET type has members.
-    fn exceeds_members(&self) -> String {
+    fn exceeds_members_condition(&self) -> String {
         format!("{} >= POW(2, {})", self.column, self.to.labels.len())
     }
 }

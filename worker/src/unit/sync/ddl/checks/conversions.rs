@@ -4,13 +4,13 @@ use dm_proto::error::Code;
 use dm_schema::{Column, TableName, TypeKind, ddl::defined_columns, quote_identifier};
 use dm_target::DdlStep;
 
-use super::casts::{Cast, Hazard, Servers, has_date};
+use super::casts::{Cast, ConversionHazard, ServerDifferences, has_date};
 use crate::{
     failure::Failure,
     transaction::assembler::Statement,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::table_of,
+        facts::{Facts, RuleError},
+        plan::step_table,
     },
 };
 
@@ -18,13 +18,17 @@ use crate::{
 pub const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";
 
 /// Rejects a statement that would convert an existing row differently on the target than on the source.
-pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), Stop> {
+pub fn check_type_conversions(
+    facts: &Facts<'_>,
+    steps: &[DdlStep],
+    statement: &Statement,
+) -> Result<(), RuleError> {
     for step in steps {
-        let Some(table) = table_of(step) else { continue };
+        let Some(table) = step_table(step) else { continue };
         for defined in defined_columns(&String::from_utf8_lossy(&step.sql)) {
             let Some(previous) = &defined.previous else { continue };
-            for Hazard { condition, difference, can_update } in
-                hazards(facts, statement, &table, previous, &defined.column)?
+            for ConversionHazard { condition, difference, can_update } in
+                conversion_hazards(facts, statement, &table, previous, &defined.column)?
             {
                 let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
                 if facts.target_scan(query)?.is_empty() {
@@ -58,13 +62,13 @@ pub fn casts_time_to_zero_date(facts: &Facts<'_>) -> bool {
 }
 
 /// Returns the hazards of converting the column `previous` of the target's `table` to `new`.
-fn hazards(
+fn conversion_hazards(
     facts: &Facts<'_>,
     statement: &Statement,
     table: &TableName,
     previous: &str,
     new: &Column,
-) -> Result<Vec<Hazard>, Stop> {
+) -> Result<Vec<ConversionHazard>, RuleError> {
     let versions = [&facts.source.version, &facts.target.version].map(|version| version.split('.').next());
     let versions_differ = versions[0] != versions[1] || facts.target_is_tidb();
     let is_string = new.ty.kind.is_text() || new.ty.kind.is_binary();
@@ -77,31 +81,35 @@ fn hazards(
     let Some(old) = model.column(previous).filter(|old| !old.is_generated()) else { return Ok(Vec::new()) };
     let mut found = Vec::new();
     if has_date(new.ty.kind) {
-        found.extend(current_date(facts, statement, old));
+        found.extend(current_date_hazard(facts, statement, old));
     }
     if is_lossy {
         let charset = new.charset.as_deref().or(model.charset.as_deref());
         found.extend(
-            [truncation(old, new), invalid_characters(old, new, charset), nulls(facts, old, new)]
-                .into_iter()
-                .flatten(),
+            [
+                truncation_hazard(old, new),
+                invalid_character_hazard(old, new, charset),
+                null_replacement_hazard(facts, old, new),
+            ]
+            .into_iter()
+            .flatten(),
         );
     }
     if is_string {
-        found.extend(json_numbers(facts, old));
+        found.extend(json_number_hazard(facts, old));
     }
-    found.extend(cast(facts, statement, old, new)?);
+    found.extend(cast_hazard(facts, statement, old, new)?);
     Ok(found)
 }
 
 /// Returns how the servers differ when they cast the values of column `old` to the type of `new`, if they do.
-fn cast(
+fn cast_hazard(
     facts: &Facts<'_>,
     statement: &Statement,
     old: &Column,
     new: &Column,
-) -> Result<Option<Hazard>, Stop> {
-    let servers = Servers {
+) -> Result<Option<ConversionHazard>, RuleError> {
+    let servers = ServerDifferences {
         one_is_mariadb: (facts.source.flavor == Flavor::MariaDb) != facts.target.mariadb,
         one_is_mysql_8: facts.source_is_mysql_8() != facts.target_is_mysql_8(),
     };
@@ -118,7 +126,7 @@ fn cast(
 
 /// Returns a hazard if the target cannot reproduce the date that TIME values get when they become a date
 /// type. That date is normally the session's current date.
-fn current_date(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Option<Hazard> {
+fn current_date_hazard(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Option<ConversionHazard> {
     let difference = if casts_time_to_zero_date(facts) && !facts.target.mariadb {
         "the source's old_mode gives a TIME value the zero date, which the target cannot do"
     } else if facts.source.flavor == Flavor::MySql && statement.time_zone.is_none() {
@@ -127,17 +135,17 @@ fn current_date(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Optio
         return None;
     };
     let condition = format!("{} IS NOT NULL", quote_identifier(&old.name));
-    (old.ty.kind == TypeKind::Time).then_some(Hazard::without_update(condition, difference))
+    (old.ty.kind == TypeKind::Time).then_some(ConversionHazard::without_update(condition, difference))
 }
 
 /// Returns a hazard for a column that becomes NOT NULL. MySQL replaces NULL with the type's zero value, while
 /// MariaDB can use the column's previous default.
-fn nulls(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<Hazard> {
+fn null_replacement_hazard(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<ConversionHazard> {
     let has_default =
         |column: &Column| column.default.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
-    let may_differ = !facts.dialect.is_same() && (has_default(old) || has_default(new));
+    let may_differ = !facts.dialect.is_same_family() && (has_default(old) || has_default(new));
     (may_differ && old.nullable && !new.nullable).then(|| {
-        Hazard::new(
+        ConversionHazard::new(
             format!("{} IS NULL", quote_identifier(&old.name)),
             "MySQL and MariaDB replace NULL with different values",
         )
@@ -146,10 +154,10 @@ fn nulls(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<Hazard> {
 
 /// Returns a hazard for a TEXT or BLOB column that shrinks. Of 400 bytes, MySQL 5.7 keeps 144 in a TINYTEXT,
 /// and MariaDB 255.
-fn truncation(old: &Column, new: &Column) -> Option<Hazard> {
-    let (old_limit, limit) = (capacity(old.ty.kind)?, capacity(new.ty.kind)?);
+fn truncation_hazard(old: &Column, new: &Column) -> Option<ConversionHazard> {
+    let (old_limit, limit) = (capacity_bytes(old.ty.kind)?, capacity_bytes(new.ty.kind)?);
     (old_limit > limit).then(|| {
-        Hazard::new(
+        ConversionHazard::new(
             format!("LENGTH({}) > {limit}", quote_identifier(&old.name)),
             "the target may truncate long values to another length than the source",
         )
@@ -158,11 +166,11 @@ fn truncation(old: &Column, new: &Column) -> Option<Hazard> {
 
 /// Returns a hazard for a binary column that becomes text. MySQL truncates a value at the first invalid byte,
 /// while MariaDB replaces each such byte with `?`.
-fn invalid_characters(old: &Column, new: &Column, charset: Option<&str>) -> Option<Hazard> {
+fn invalid_character_hazard(old: &Column, new: &Column, charset: Option<&str>) -> Option<ConversionHazard> {
     let has_bytes = old.ty.kind.is_binary() || matches!(old.ty.kind, TypeKind::Geometry | TypeKind::Bit);
     let bytes = format!("CAST({} AS BINARY)", quote_identifier(&old.name));
     let charset = charset.filter(|_| has_bytes && new.ty.kind.is_text())?;
-    Some(Hazard::new(
+    Some(ConversionHazard::new(
         format!("NOT (CAST(CONVERT({bytes} USING {charset}) AS BINARY) <=> {bytes})"),
         "the target may treat bytes that are not characters differently than the source",
     ))
@@ -170,21 +178,21 @@ fn invalid_characters(old: &Column, new: &Column, charset: Option<&str>) -> Opti
 
 /// Returns a hazard for a JSON column that becomes a string. MySQL 5.7 prints the DOUBLE `1.0` as `1`, and
 /// other servers as `1.0`.
-fn json_numbers(facts: &Facts<'_>, old: &Column) -> Option<Hazard> {
+fn json_number_hazard(facts: &Facts<'_>, old: &Column) -> Option<ConversionHazard> {
     let source_is_57 = facts.source_is_mysql_57();
     if old.ty.kind != TypeKind::Json || source_is_57 == facts.target_is_mysql_57() {
         return None;
     }
     // MySQL 5.7 does not show which of its whole numbers are DOUBLE values.
     let number = if source_is_57 { "[0-9][.]0" } else { r"(^|\\[| )-?[0-9]+" };
-    Some(Hazard::new(
+    Some(ConversionHazard::new(
         format!("CAST({} AS CHAR) REGEXP '{number}(,|[}}]|\\\\]|$)'", quote_identifier(&old.name)),
         "MySQL 5.7 prints a whole DOUBLE in JSON as `1` where other servers print `1.0`",
     ))
 }
 
 /// Returns the bytes that a TEXT or BLOB type holds.
-fn capacity(kind: TypeKind) -> Option<u32> {
+fn capacity_bytes(kind: TypeKind) -> Option<u32> {
     match kind {
         TypeKind::TinyText | TypeKind::TinyBlob => Some(0xFF),
         TypeKind::Text | TypeKind::Blob => Some(0xFFFF),

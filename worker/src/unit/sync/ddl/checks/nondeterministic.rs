@@ -7,13 +7,13 @@ use dm_schema::{
 use dm_target::DdlStep;
 
 use crate::unit::sync::ddl::{
-    facts::{Facts, Stop},
-    plan::refused,
+    facts::{Facts, RuleError},
+    plan::ddl_rejection,
 };
 
 /// Functions whose results differ between servers even in identical sessions. Defaults that use sequences are
 /// rejected elsewhere.
-const OWN: [&str; 18] = [
+const NONDETERMINISTIC_FUNCTIONS: [&str; 18] = [
     "CONNECTION_ID",
     "CURRENT_ROLE",
     "CURRENT_USER",
@@ -35,14 +35,16 @@ const OWN: [&str; 18] = [
 ];
 
 /// Rejects a statement that adds a column with nondeterministic values to a table that has rows.
-pub fn check(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), Stop> {
+pub fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), RuleError> {
     for step in steps {
         let sql = String::from_utf8_lossy(&step.sql);
-        let Some(object) = step.objects.first().filter(|_| may_differ(&sql)) else { continue };
+        let Some(object) = step.objects.first().filter(|_| may_add_nondeterministic_column(&sql)) else {
+            continue;
+        };
         let Some(table) = &object.table else { continue };
         let target = TableName::new(&object.schema, table);
         let Some(model) = facts.target_table(&target)? else { continue };
-        let Some((column, reason)) = differs(model, &sql) else { continue };
+        let Some((column, reason)) = find_nondeterministic_column(model, &sql) else { continue };
         if !facts.target_has_rows(&target)? {
             continue;
         }
@@ -50,7 +52,7 @@ pub fn check(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), Stop> {
             "the existing rows of table {target} would get different values in column {column} than on \
              the source: {reason}"
         );
-        return Err(refused(&message)
+        return Err(ddl_rejection(&message)
             .workaround(format!(
                 "Exclude the table from this task with `block-allow-list`, drop {target} on the target, \
                  and load it again with a separate task. If the values may differ, replace the statement \
@@ -62,16 +64,17 @@ pub fn check(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), Stop> {
 }
 
 /// Returns whether the keywords of a statement call for the full check, which queries the target.
-fn may_differ(sql: &str) -> bool {
+fn may_add_nondeterministic_column(sql: &str) -> bool {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
     let words = || tokens.iter().filter(|t| t.kind == TokenKind::Word);
     let counts = || words().any(|t| t.is_word("AUTO_INCREMENT") || t.is_word("SERIAL"));
     words().any(|t| t.is_word("ADD"))
-        && (counts() || words().any(|t| OWN.iter().any(|function| t.is_word(function))))
+        && (counts()
+            || words().any(|t| NONDETERMINISTIC_FUNCTIONS.iter().any(|function| t.is_word(function))))
 }
 
 /// Returns the first added column whose values would differ between servers, with the reason.
-fn differs(before: &TableModel, sql: &str) -> Option<(String, &'static str)> {
+fn find_nondeterministic_column(before: &TableModel, sql: &str) -> Option<(String, &'static str)> {
     // A statement that does not fit the definition is not executed anyway.
     let added = before.columns_added(sql, SqlMode::default()).ok()?;
     added.into_iter().find_map(|column| {
@@ -89,7 +92,10 @@ fn differs(before: &TableModel, sql: &str) -> Option<(String, &'static str)> {
                 t.is_word(function) && (called || function.starts_with("CURRENT_"))
             })
         };
-        OWN.iter().any(calls).then_some((column.name, "the default value is nondeterministic"))
+        NONDETERMINISTIC_FUNCTIONS
+            .iter()
+            .any(calls)
+            .then_some((column.name, "the default value is nondeterministic"))
     })
 }
 
@@ -99,10 +105,12 @@ mod tests {
 
     use super::*;
 
-    fn column(create: &str, alter: &str) -> Option<String> {
+    fn rejected_column(create: &str, alter: &str) -> Option<String> {
         let mode = SqlMode::default();
         let before = TableModel::parse_create(create, mode, "d", &TableDefaults::default()).unwrap();
-        differs(&before, alter).filter(|_| may_differ(alter)).map(|(column, _)| column)
+        find_nondeterministic_column(&before, alter)
+            .filter(|_| may_add_nondeterministic_column(alter))
+            .map(|(column, _)| column)
     }
 
     #[test]
@@ -122,7 +130,7 @@ mod tests {
             // The default applies only to future rows, whose values are in the binlog.
             (keyed, "ALTER a SET DEFAULT (uuid()), ADD id INT", false),
         ] {
-            let found = column(create, &format!("ALTER TABLE `d`.`t` {change}"));
+            let found = rejected_column(create, &format!("ALTER TABLE `d`.`t` {change}"));
             assert_eq!(found.as_deref(), differs.then_some("id"), "{change}");
         }
     }

@@ -17,14 +17,14 @@ use crate::{
     failure::Failure,
     transaction::assembler::Statement,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::{Mismatch, table_of},
+        facts::{Facts, RuleError},
+        plan::{ResultMismatch, step_table},
         tokens::is_any_keyword,
     },
 };
 
 #[derive(Debug, PartialEq, Eq)]
-enum Method {
+enum PartitionMethod {
     /// RANGE of an expression, or LIST.
     ByValue,
     RangeColumns(Vec<String>),
@@ -35,14 +35,18 @@ enum Method {
 }
 
 /// Rejects TRUNCATE, EXCHANGE and DROP PARTITION if they would remove different rows than on the source.
-pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), Stop> {
+pub fn check_partition_rows(
+    facts: &Facts<'_>,
+    steps: &[DdlStep],
+    statement: &Statement,
+) -> Result<(), RuleError> {
     let ([part], [step]) = (statement.statements.as_slice(), steps) else { return Ok(()) };
-    let (Some(source), Some(target), DdlKind::AlterTable) = (part.subject(), table_of(step), part.kind)
+    let (Some(source), Some(target), DdlKind::AlterTable) = (part.subject(), step_table(step), part.kind)
     else {
         return Ok(());
     };
     let Some(partitions) = emptied_partitions(part.canonical()) else { return Ok(()) };
-    let Some(cause) = difference(facts, source, &target, &partitions)? else { return Ok(()) };
+    let Some(cause) = distribution_difference(facts, source, &target, &partitions)? else { return Ok(()) };
     if !facts.target_has_rows(&target)? {
         return Ok(());
     }
@@ -60,11 +64,11 @@ pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Res
 /// With the COPY algorithm, MySQL 8 moves the rows to the next partition instead of deleting them.
 /// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global
 /// value is used.
-pub fn adapt_drop(
+pub fn adapt_drop_partition(
     facts: &Facts<'_>,
     step: &mut DdlStep,
     tokens: &[Token<'_>],
-) -> Result<Option<Mismatch>, Stop> {
+) -> Result<Option<ResultMismatch>, RuleError> {
     if !tokens.windows(2).any(|t| t[0].is_word("DROP") && t[1].is_word("PARTITION")) {
         return Ok(None);
     }
@@ -79,7 +83,7 @@ pub fn adapt_drop(
         step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
         return Ok(None);
     }
-    Ok(keeps_rows.then(|| Mismatch {
+    Ok(keeps_rows.then(|| ResultMismatch {
         reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
             .to_owned(),
         advice: "Replace the statement with a REORGANIZE PARTITION that merges the partition into the next one.".to_owned(),
@@ -93,7 +97,7 @@ fn emptied_partitions(sql: &str) -> Option<Vec<String>> {
         is_any_keyword(&t[0], &["TRUNCATE", "EXCHANGE", "DROP"]) && t[1].is_word("PARTITION")
     })?;
     let mut c = Cursor::new(&tokens);
-    c.go_to(at + 2);
+    c.seek(at + 2);
     c.eat_words(&["IF", "EXISTS"]);
     if c.is_word("ALL") {
         return None;
@@ -106,26 +110,26 @@ fn emptied_partitions(sql: &str) -> Option<Vec<String>> {
 }
 
 /// Returns why the target may have other rows in these partitions.
-fn difference(
+fn distribution_difference(
     facts: &Facts<'_>,
     source: &TableName,
     target: &TableName,
     partitions: &[String],
-) -> Result<Option<String>, Stop> {
-    let Some(create) = facts.target_text(target, None)? else { return Ok(None) };
-    let Some(table) = TableObjects::of_definition(create) else { return Ok(None) };
+) -> Result<Option<String>, RuleError> {
+    let Some(create) = facts.target_create_table(target, None)? else { return Ok(None) };
+    let Some(table) = TableObjects::from_definition(create) else { return Ok(None) };
     let names_subpartition = !partitions.iter().all(|name| table.has_partition(name));
-    let of_subpartitions = method(create, "SUBPARTITION").filter(|_| names_subpartition);
-    match of_subpartitions.or_else(|| method(create, "PARTITION")) {
-        Some(Method::Key(_)) if facts.target_is_tidb() => {
+    let of_subpartitions = parse_partition_method(create, "SUBPARTITION").filter(|_| names_subpartition);
+    match of_subpartitions.or_else(|| parse_partition_method(create, "PARTITION")) {
+        Some(PartitionMethod::Key(_)) if facts.target_is_tidb() => {
             Ok(Some("TiDB has another hash function for KEY partitioning".to_owned()))
         }
-        Some(Method::Hash | Method::LinearHash) if facts.target_is_tidb() => {
-            let is_plain = source_method(facts, source)? == Some(Method::Hash);
+        Some(PartitionMethod::Hash | PartitionMethod::LinearHash) if facts.target_is_tidb() => {
+            let is_plain = source_partition_method(facts, source)? == Some(PartitionMethod::Hash);
             Ok((!is_plain)
                 .then(|| "TiDB distributes the rows of LINEAR HASH partitioning as HASH does".to_owned()))
         }
-        Some(Method::Key(names)) => {
+        Some(PartitionMethod::Key(names)) => {
             let model = &table.model;
             let columns: Vec<&Column> = match model.identity_key().filter(|_| names.is_empty()) {
                 Some((_, indexes)) => indexes.iter().map(|index| &model.columns[*index]).collect(),
@@ -139,7 +143,7 @@ fn difference(
             }
             Ok(None)
         }
-        Some(Method::RangeColumns(names)) => {
+        Some(PartitionMethod::RangeColumns(names)) => {
             for column in
                 names.iter().filter_map(|name| table.model.column(name)).filter(|c| c.ty.kind.is_text())
             {
@@ -155,16 +159,16 @@ fn difference(
 }
 
 /// Returns whether KEY partitioning gives a value of the target's column the same hash as on the source.
-fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<bool, Stop> {
+fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<bool, RuleError> {
     let kind = column.ty.kind;
     if !kind.is_text() {
         let is_portable =
             kind.is_integer() || kind.is_binary() || matches!(kind, TypeKind::Decimal | TypeKind::DateTime);
-        return Ok(is_portable || facts.dialect.is_same());
+        return Ok(is_portable || facts.dialect.is_same_family());
     }
     // If the table is gone from the source, a later statement drops or renames it, and only the families can be compared.
     let on_source = source_collation(facts, source, column)?;
-    Ok(on_source.map_or(facts.dialect.is_same(), |own| own == collation(column)))
+    Ok(on_source.map_or(facts.dialect.is_same_family(), |own| own == effective_collation(column)))
 }
 
 /// Returns whether the values of a string column have the same order on both servers.
@@ -173,8 +177,8 @@ pub fn sorts_alike(
     source: &TableName,
     target: &TableName,
     column: &Column,
-) -> Result<bool, Stop> {
-    let on_target = collation(column);
+) -> Result<bool, RuleError> {
+    let on_target = effective_collation(column);
     let on_source = source_collation(facts, source, column)?;
     let Some(on_source) = on_source.filter(|own| *own != on_target && !same_rules(own, &on_target)) else {
         return Ok(true);
@@ -188,12 +192,16 @@ pub fn sorts_alike(
 }
 
 /// Returns the current collation of the column of the same name in the source table, if it still exists.
-fn source_collation(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<Option<String>, Stop> {
-    Ok(facts.source_table(source)?.and_then(|model| model.column(&column.name)).map(collation))
+fn source_collation(
+    facts: &Facts<'_>,
+    source: &TableName,
+    column: &Column,
+) -> Result<Option<String>, RuleError> {
+    Ok(facts.source_table(source)?.and_then(|model| model.column(&column.name)).map(effective_collation))
 }
 
 /// Returns a column's explicit collation, or else the default of its character set.
-fn collation(column: &Column) -> String {
+fn effective_collation(column: &Column) -> String {
     let charset = column.charset.as_deref().unwrap_or_default();
     let default =
         || default_collation(charset).map_or_else(|| format!("{charset}_general_ci"), str::to_owned);
@@ -201,31 +209,36 @@ fn collation(column: &Column) -> String {
 }
 
 /// Returns the source's partitioning at this position of the binlog, or else its present one.
-fn source_method(facts: &Facts<'_>, source: &TableName) -> Result<Option<Method>, Stop> {
+fn source_partition_method(
+    facts: &Facts<'_>,
+    source: &TableName,
+) -> Result<Option<PartitionMethod>, RuleError> {
     let known = facts.catalog.get(source).and_then(|table| {
         let mut newest_first = table.altered.iter().rev().map(|ddl| &ddl.sql).chain([&table.create]);
-        newest_first.find_map(|sql| method(sql, "PARTITION"))
+        newest_first.find_map(|sql| parse_partition_method(sql, "PARTITION"))
     });
     match known {
         Some(method) => Ok(Some(method)),
-        None => Ok(facts.source_text(source)?.and_then(|create| method(create, "PARTITION"))),
+        None => Ok(facts
+            .source_create_table(source)?
+            .and_then(|create| parse_partition_method(create, "PARTITION"))),
     }
 }
 
 /// Reads the `PARTITION BY` or `SUBPARTITION BY` clause of a statement.
-fn method(sql: &str, level: &str) -> Option<Method> {
+fn parse_partition_method(sql: &str, level: &str) -> Option<PartitionMethod> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
-    c.go_to(tokens.windows(2).position(|t| t[0].is_word(level) && t[1].is_word("BY"))? + 2);
+    c.seek(tokens.windows(2).position(|t| t[0].is_word(level) && t[1].is_word("BY"))? + 2);
     let is_linear = c.eat_word("LINEAR");
     if c.is_word("HASH") {
-        return Some(if is_linear { Method::LinearHash } else { Method::Hash });
+        return Some(if is_linear { PartitionMethod::LinearHash } else { PartitionMethod::Hash });
     }
     let is_key = c.is_word("KEY");
     if !is_key && !c.is_words(&["RANGE", "COLUMNS"]) {
-        return Some(Method::ByValue);
+        return Some(PartitionMethod::ByValue);
     }
     let list = tokens[c.index()..].iter().skip_while(|t| !t.is_punct('(')).take_while(|t| !t.is_punct(')'));
     let columns = list.filter_map(|token| Some(token.identifier()?.into_owned())).collect();
-    Some(if is_key { Method::Key(columns) } else { Method::RangeColumns(columns) })
+    Some(if is_key { PartitionMethod::Key(columns) } else { PartitionMethod::RangeColumns(columns) })
 }

@@ -14,24 +14,24 @@ use crate::{
     failure::Failure,
     transaction::assembler::Statement,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
+        facts::{Facts, RuleError},
         normalise::source_engine::is_non_transactional,
-        plan::table_of,
+        plan::step_table,
     },
 };
 
 /// Rejects an ALTER TABLE that numbers existing rows or deletes duplicates, if the row order matters and may
 /// differ between the servers.
-pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), Stop> {
+pub fn check_row_order(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), RuleError> {
     for step in steps {
-        let Some(table) = table_of(step) else { continue };
+        let Some(table) = step_table(step) else { continue };
         let sql = String::from_utf8_lossy(&step.sql);
         let reason = if let Some(effect) = order_dependent_effect(facts, &table, &sql, statement)? {
             format!(
                 "{table} has no key that sorts alike on both servers or is not InnoDB on the source, so the order of its \
                  rows on each server decides {effect}"
             )
-        } else if continues_counter(facts, &table, &sql)? {
+        } else if inherits_auto_increment_counter(facts, &table, &sql)? {
             format!(
                 "each server numbers the rows of {table} from the AUTO_INCREMENT counter of its own table"
             )
@@ -54,7 +54,7 @@ fn order_dependent_effect(
     table: &TableName,
     sql: &str,
     statement: &Statement,
-) -> Result<Option<&'static str>, Stop> {
+) -> Result<Option<&'static str>, RuleError> {
     const NO_AUTO_VALUE_ON_ZERO: u64 = 1 << 19;
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut c = Cursor::new(&tokens);
@@ -68,16 +68,16 @@ fn order_dependent_effect(
         return Ok(None);
     }
     let Some(before) = facts.target_table(table)? else { return Ok(None) };
-    if has_same_order(facts, statement, table, before)? {
+    if has_same_row_order(facts, statement, table, before)? {
         return Ok(None);
     }
-    let has_rows = |clauses: String| -> Result<bool, Stop> {
+    let has_rows = |clauses: String| -> Result<bool, RuleError> {
         Ok(!facts.target_scan(format!("SELECT 1, 1 FROM {} {clauses} LIMIT 1", table.quoted()))?.is_empty())
     };
-    const NUMBERS: &str = "which row gets which AUTO_INCREMENT value";
+    const NUMBERING_EFFECT: &str = "which row gets which AUTO_INCREMENT value";
     let is_new = |d: &DefinedColumn| d.previous.is_none() && before.column(&d.column.name).is_none();
     if numbered.as_ref().is_some_and(is_new) && facts.target_has_rows(table)? {
-        return Ok(Some(NUMBERS));
+        return Ok(Some(NUMBERING_EFFECT));
     }
     let converted = numbered.and_then(|d| before.column(&d.previous?));
     if let Some(column) = converted.filter(|column| !column.auto_increment) {
@@ -88,13 +88,13 @@ fn order_dependent_effect(
             String::new()
         };
         if has_rows(format!("WHERE {name} IS NULL{or_zero}"))? {
-            return Ok(Some(NUMBERS));
+            return Ok(Some(NUMBERING_EFFECT));
         }
     }
     let mut after = before.clone();
     if ignores && after.apply_alter(sql, SqlMode::default()).is_ok() {
         for key in after.unique_keys().filter(|key| !before.keys.contains(key)) {
-            if has_rows(duplicates(key, before))? {
+            if has_rows(duplicate_search_clauses(key, before))? {
                 return Ok(Some("which of the duplicates ALTER IGNORE keeps"));
             }
         }
@@ -103,12 +103,12 @@ fn order_dependent_effect(
 }
 
 /// Returns whether the source and the target are certain to store a table's rows in the same order.
-fn has_same_order(
+fn has_same_row_order(
     facts: &Facts<'_>,
     statement: &Statement,
     name: &TableName,
     target: &TableModel,
-) -> Result<bool, Stop> {
+) -> Result<bool, RuleError> {
     let (Some((key, columns)), Some(part)) = (target.identity_key(), statement.statements.last()) else {
         return Ok(false);
     };
@@ -134,7 +134,11 @@ fn has_same_order(
 
 /// Returns whether a new column takes over the AUTO_INCREMENT counter of an existing column in a table with
 /// rows. The counters can differ, because rolled back and ignored rows advance only the source's.
-fn continues_counter(facts: &Facts<'_>, table: &TableName, sql: &str) -> Result<bool, Stop> {
+fn inherits_auto_increment_counter(
+    facts: &Facts<'_>,
+    table: &TableName,
+    sql: &str,
+) -> Result<bool, RuleError> {
     let defined = defined_columns(sql);
     let Some(new) = defined.iter().find(|d| d.column.auto_increment && d.previous.is_none()) else {
         return Ok(false);
@@ -150,7 +154,7 @@ fn continues_counter(facts: &Facts<'_>, table: &TableName, sql: &str) -> Result<
 }
 
 /// Returns the clauses that find duplicates of a new key. Any row counts if the key has a column that is not there yet.
-fn duplicates(key: &Key, before: &TableModel) -> String {
+fn duplicate_search_clauses(key: &Key, before: &TableModel) -> String {
     let value = |part: &KeyPart| {
         let name = quote_identifier(&before.column(part.column.as_ref()?)?.name);
         Some(part.prefix.map_or_else(|| name.clone(), |length| format!("LEFT({name}, {length})")))

@@ -10,18 +10,18 @@ use dm_schema::{
 
 use crate::{
     transaction::assembler::Statement,
-    unit::sync::ddl::facts::{Facts, Stop},
+    unit::sync::ddl::facts::{Facts, RuleError},
 };
 
 /// Replaces `DEFAULT` by the character set and collation that the source has used.
-pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
+pub fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let server_collation = statement.variables.collation_server.as_deref();
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
         let sql = part.canonical().to_owned();
         let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
         for at in (1..tokens.len()).rev() {
             let mut c = Cursor::new(&tokens);
-            c.go_to(at);
+            c.seek(at);
             let names_charset = c.eat_word("CHARSET") || c.eat_words(&["CHARACTER", "SET"]);
             c.eat_punct('=');
             let Some(word) = c.take().filter(|word| names_charset && word.is_word("DEFAULT")) else {
@@ -29,7 +29,7 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
             };
             let converts = tokens[at - 1].is_word("TO");
             let resolved = match default_database(facts, part, converts, &statement.schema) {
-                Some(database) => of_database(facts, database)?,
+                Some(database) => database_charset(facts, database)?,
                 None => server_collation
                     .and_then(|own| Some((charset_of_collation(own)?.to_owned(), Some(own.to_owned())))),
             };
@@ -40,8 +40,8 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
                 Some(collation) if !c.is_word("COLLATE") => format!("{charset} COLLATE {collation}"),
                 _ => charset,
             };
-            part.cut(word.start..word.end);
-            part.insert(&[(word.start, text)]);
+            part.remove_text(word.start..word.end);
+            part.insert_text(&[(word.start, text)]);
         }
     }
     Ok(())
@@ -65,8 +65,8 @@ fn default_database<'a>(
 
 /// Returns the character set of a source database and, if known, its collation. The target's copy has them as they were at
 /// this position of the binlog.
-fn of_database(facts: &Facts<'_>, name: &str) -> Result<Option<(String, Option<String>)>, Stop> {
-    if let Some(target) = facts.catalog.rules.databases(&TableName::schema_only(name))?.first()
+fn database_charset(facts: &Facts<'_>, name: &str) -> Result<Option<(String, Option<String>)>, RuleError> {
+    if let Some(target) = facts.catalog.rules.target_databases(&TableName::schema_only(name))?.first()
         && let Some(copy) = facts.target_database(&target.schema)?
     {
         return Ok(Some((copy.charset.clone(), Some(copy.collation.clone()))));

@@ -12,16 +12,16 @@ use dm_schema::{
 
 use crate::{
     failure::Failure,
-    transaction::{assembler::Statement, statement::Printed},
+    transaction::{assembler::Statement, statement::PrintedDefinition},
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::Mismatch,
+        facts::{Facts, RuleError},
+        plan::ResultMismatch,
     },
 };
 
 /// Restores what the server has omitted from a CREATE TABLE that it generated for the binlog. Rejects the
 /// statement if the target table could store different values.
-pub fn complete(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
+pub fn complete_printed_definition(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let (Some(printed), [part]) = (statement.printed, statement.statements.as_mut_slice()) else {
         return Ok(());
     };
@@ -31,9 +31,9 @@ pub fn complete(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop
     }
     restore_literals(facts, part, &table)?;
     let mismatch = match printed {
-        Printed::Complete => None,
-        Printed::WithoutTableCharset => add_table_charset(facts, part, &table)?,
-        Printed::WithoutColumnAttributes => Some(Mismatch {
+        PrintedDefinition::Complete => None,
+        PrintedDefinition::WithoutTableCharset => add_table_charset(facts, part, &table)?,
+        PrintedDefinition::WithoutColumnAttributes => Some(ResultMismatch {
             reason: format!(
                 "the session's sql_mode has removed column attributes from the logged definition of {table}"
             ),
@@ -44,7 +44,7 @@ pub fn complete(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop
     };
     match mismatch {
         None => Ok(()),
-        Some(Mismatch { reason, advice }) => {
+        Some(ResultMismatch { reason, advice }) => {
             Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
         }
     }
@@ -56,7 +56,7 @@ fn add_table_charset(
     facts: &Facts<'_>,
     part: &mut DdlStatement,
     table: &TableName,
-) -> Result<Option<Mismatch>, Stop> {
+) -> Result<Option<ResultMismatch>, RuleError> {
     let Some(TableModel { charset: Some(charset), collation, .. }) = facts.source_table(table)? else {
         return Ok(None);
     };
@@ -66,7 +66,7 @@ fn add_table_charset(
         collation.map(|name| format!(" COLLATE={name}")).unwrap_or_default()
     );
     if facts.catalog.charset(&table.schema).is_some_and(|of_database| of_database != charset) {
-        return Ok(Some(Mismatch {
+        return Ok(Some(ResultMismatch {
             reason: format!("the source has logged the definition of {table} without its character set"),
             advice: format!(
                 "The table now has{options} on the source. Unless a later statement has changed that, replace the \
@@ -77,23 +77,23 @@ fn add_table_charset(
     let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
     if let Some(columns) = tokens.iter().position(|token| token.is_punct('(')) {
         let mut c = Cursor::new(&tokens);
-        c.go_to(columns);
+        c.seek(columns);
         c.skip_parens();
         let after_columns = c.end_of_last();
-        part.insert(&[(after_columns, options)]);
+        part.insert_text(&[(after_columns, options)]);
     }
     Ok(None)
 }
 
 /// Restores the members and defaults that were printed with `?`, and the FLOAT defaults that were rounded.
-fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableName) -> Result<(), Stop> {
+fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableName) -> Result<(), RuleError> {
     let sql = part.canonical().to_owned();
     let mut suspects = defined_columns(&sql);
     suspects.retain(|d| sql[d.span.clone()].contains('?') || d.column.ty.kind == TypeKind::Float);
     if suspects.is_empty() {
         return Ok(());
     }
-    let Some(exact) = facts.source_text(table)? else { return Ok(()) };
+    let Some(exact) = facts.source_create_table(table)? else { return Ok(()) };
     let [logged_tokens, exact_tokens] =
         [&sql, exact].map(|text| tokenize(text, SqlMode::default()).unwrap_or_default());
     let exact_columns = defined_columns(exact);
@@ -104,18 +104,19 @@ fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableNam
         };
         let is_printed_as =
             if logged.column.ty.kind == TypeKind::Float { is_rounded } else { has_lost_characters };
-        let pairs =
-            literals(&logged_tokens, &logged.span).into_iter().zip(literals(&exact_tokens, &present.span));
+        let pairs = column_literals(&logged_tokens, &logged.span)
+            .into_iter()
+            .zip(column_literals(&exact_tokens, &present.span));
         for (lossy, literal) in pairs.rev().filter(|(lossy, literal)| is_printed_as(lossy, literal)) {
-            part.cut(lossy.start..lossy.end);
-            part.insert(&[(lossy.start, literal.text.to_owned())]);
+            part.remove_text(lossy.start..lossy.end);
+            part.insert_text(&[(lossy.start, literal.text.to_owned())]);
         }
     }
     Ok(())
 }
 
 /// Returns the strings and numbers of a column definition. The sign of a number is a token of its own.
-fn literals<'a>(tokens: &[Token<'a>], span: &Range<usize>) -> Vec<Token<'a>> {
+fn column_literals<'a>(tokens: &[Token<'a>], span: &Range<usize>) -> Vec<Token<'a>> {
     let is_literal = |token: &&Token<'_>| matches!(token.kind, TokenKind::Str { .. } | TokenKind::Number);
     tokens.iter().filter(|token| span.contains(&token.start)).filter(is_literal).copied().collect()
 }

@@ -4,18 +4,18 @@
 use dm_binlog::Flavor;
 use dm_schema::{
     SqlMode, TableDefaults, TableModel,
-    ddl::{DdlKind, DdlStatement, Reference, references},
+    ddl::{DdlKind, DdlStatement, ReferencesClause, references_clauses},
     quote_identifier,
 };
 
 use crate::{
     transaction::assembler::Statement,
-    unit::sync::ddl::facts::{Facts, Stop},
+    unit::sync::ddl::facts::{Facts, RuleError},
 };
 
 /// Rewrites each REFERENCES clause as an explicit foreign key, or removes it if the source has ignored it.
-pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
-    let (flavor, obeys) = (facts.source.flavor, facts.source.obeys_references());
+pub fn expand_references(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+    let (flavor, obeys) = (facts.source.flavor, facts.source.supports_inline_references());
     for part in &mut statement.statements {
         let defines = matches!(part.kind, DdlKind::CreateTable | DdlKind::AlterTable);
         if !defines || !part.canonical().to_ascii_uppercase().contains("REFERENCES") {
@@ -23,28 +23,28 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
         }
         let original = part.clone();
         // Edit the last clause first, so that the positions of the others stay valid.
-        for reference in references(original.canonical()).iter().rev() {
-            if reference.of_column && !obeys {
-                part.cut(reference.start..reference.end);
+        for reference in references_clauses(original.canonical()).iter().rev() {
+            if reference.is_inline && !obeys {
+                part.remove_text(reference.start..reference.end);
                 continue;
             }
-            let parent = match (reference.named, flavor) {
+            let parent = match (reference.has_parent_columns, flavor) {
                 (true, _) => None,
                 (false, Flavor::MariaDb) => Some(reference.columns.clone()),
-                (false, Flavor::MySql) => primary_key(facts, &original, reference)?,
+                (false, Flavor::MySql) => parent_primary_key(facts, &original, reference)?,
             };
-            part.insert(&written_out(reference, parent));
+            part.insert_text(&foreign_key_insertions(reference, parent));
         }
     }
     Ok(())
 }
 
 /// Returns the primary key columns of the source table that a REFERENCES clause names.
-fn primary_key(
+fn parent_primary_key(
     facts: &Facts<'_>,
     part: &DdlStatement,
-    reference: &Reference,
-) -> Result<Option<Vec<String>>, Stop> {
+    reference: &ReferencesClause,
+) -> Result<Option<Vec<String>>, RuleError> {
     let clause = &part.canonical()[reference.start..reference.table_end];
     let Some(parent) = part.tables.iter().find(|name| clause.ends_with(&name.quoted())) else {
         return Ok(None);
@@ -52,23 +52,23 @@ fn primary_key(
     if part.subject() == Some(parent) && part.kind == DdlKind::CreateTable {
         let defaults = TableDefaults::default();
         let own = TableModel::parse_create(part.canonical(), SqlMode::default(), &parent.schema, &defaults);
-        return Ok(own.ok().as_ref().and_then(primary));
+        return Ok(own.ok().as_ref().and_then(primary_key_columns));
     }
-    Ok(facts.table_before(parent)?.as_ref().and_then(primary))
+    Ok(facts.table_before(parent)?.as_ref().and_then(primary_key_columns))
 }
 
-fn primary(table: &TableModel) -> Option<Vec<String>> {
+fn primary_key_columns(table: &TableModel) -> Option<Vec<String>> {
     let key = table.keys.iter().find(|key| key.primary)?;
     key.parts.iter().map(|part| part.column.clone()).collect()
 }
 
 /// Returns the texts, with their offsets, that turn a REFERENCES clause into a FOREIGN KEY clause with the
 /// `parent` columns.
-fn written_out(reference: &Reference, parent: Option<Vec<String>>) -> Vec<(usize, String)> {
+fn foreign_key_insertions(reference: &ReferencesClause, parent: Option<Vec<String>>) -> Vec<(usize, String)> {
     let list = |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(", ");
     let mut added = Vec::new();
-    if reference.of_column && reference.last {
-        let key = format!(", {}FOREIGN KEY ({}) ", reference.verb, list(&reference.columns));
+    if reference.is_inline && reference.ends_definition {
+        let key = format!(", {}FOREIGN KEY ({}) ", reference.item_prefix, list(&reference.columns));
         added.push((reference.start, key));
     }
     added.extend(parent.map(|names| (reference.table_end, format!(" ({})", list(&names)))));
@@ -94,8 +94,8 @@ mod tests {
             ),
         ] {
             let mut part = parse(sql, SqlMode::default(), "d").unwrap().remove(0);
-            for reference in references(part.canonical()).iter().rev() {
-                part.insert(&written_out(reference, Some(vec!["id".to_owned()])));
+            for reference in references_clauses(part.canonical()).iter().rev() {
+                part.insert_text(&foreign_key_insertions(reference, Some(vec!["id".to_owned()])));
             }
             assert_eq!(part.canonical(), expected);
         }

@@ -8,12 +8,12 @@ use dm_schema::{
 
 use crate::{
     transaction::assembler::Statement,
-    unit::sync::ddl::facts::{Facts, Stop},
+    unit::sync::ddl::facts::{Facts, RuleError},
 };
 
 /// Adds clauses that redefine each unique key from which an ALTER TABLE drops a column, if the target is
 /// MariaDB and the source is not.
-pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
+pub fn redefine_shortened_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     for part in &mut statement.statements {
         let drops = part.canonical().to_ascii_uppercase().contains("DROP");
         if !facts.dialect.is_to_mariadb() || part.kind != DdlKind::AlterTable || !drops {
@@ -21,23 +21,23 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
         }
         let Some(subject) = part.subject() else { continue };
         let Some(before) = facts.table_before(subject)? else { continue };
-        let added = shorter_keys(&before, part.canonical());
+        let added = shortened_key_clauses(&before, part.canonical());
         if !added.is_empty() {
-            part.insert(&[(part.canonical().len(), added)]);
+            part.insert_text(&[(part.canonical().len(), added)]);
         }
     }
     Ok(())
 }
 
 /// Returns the DROP and ADD clauses for the unique keys that a statement shortens, each preceded by a comma.
-fn shorter_keys(before: &TableModel, sql: &str) -> String {
+fn shortened_key_clauses(before: &TableModel, sql: &str) -> String {
     let mut after = before.clone();
     // A statement that does not fit the definition is not executed anyway.
     if after.apply_alter(sql, SqlMode::default()).is_err() {
         return String::new();
     }
     let mut added = String::new();
-    for key in before.unique_keys().filter(|key| !is_dropped(sql, key)) {
+    for key in before.unique_keys().filter(|key| !drops_key(sql, key)) {
         let same = |other: &&Key| other.name.eq_ignore_ascii_case(&key.name);
         let Some(left) = after.unique_keys().find(same).filter(|left| left.parts.len() < key.parts.len())
         else {
@@ -60,7 +60,7 @@ fn shorter_keys(before: &TableModel, sql: &str) -> String {
 }
 
 /// Returns whether a statement drops the key explicitly.
-fn is_dropped(sql: &str, key: &Key) -> bool {
+fn drops_key(sql: &str, key: &Key) -> bool {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return true };
     let mut c = Cursor::new(&tokens);
     while !c.at_end() {
@@ -99,7 +99,11 @@ mod tests {
             ("DROP b, ADD x INT", ""),
             ("DROP INDEX k", ""),
         ] {
-            assert_eq!(shorter_keys(&before, &format!("ALTER TABLE `d`.`t` {change}")), added, "{change}");
+            assert_eq!(
+                shortened_key_clauses(&before, &format!("ALTER TABLE `d`.`t` {change}")),
+                added,
+                "{change}"
+            );
         }
     }
 }

@@ -9,7 +9,7 @@ use dm_schema::{
 use crate::{
     checkpoint::stored::StoredTable,
     transaction::assembler::Statement,
-    unit::sync::ddl::facts::{Facts, Stop},
+    unit::sync::ddl::facts::{Facts, RuleError},
 };
 
 /// Returns whether the table of a CREATE TABLE or ALTER TABLE has an engine such as MyISAM on the source.
@@ -19,7 +19,7 @@ pub fn is_non_transactional(
     facts: &Facts<'_>,
     part: &DdlStatement,
     named: Option<&str>,
-) -> Result<bool, Stop> {
+) -> Result<bool, RuleError> {
     let Some(subject) = part.subject() else { return Ok(false) };
     let known = facts.catalog.get(subject).filter(|_| part.kind == DdlKind::AlterTable);
     let known = known.map(StoredTable::model).transpose()?.and_then(|model| model.engine);
@@ -33,13 +33,13 @@ pub fn is_non_transactional(
 
 /// Replaces each foreign key that the source has ignored by the index that the source has created for it. The target
 /// would otherwise cascade deletions to rows that the source keeps.
-pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
+pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let mode = SqlMode::default();
     // InnoDB in MySQL 5.7 reads foreign keys from the statement's text, and skips executable comments.
     let in_comments = facts.source_is_mysql_57() && has_foreign_keys_only_in_comments(&statement.sql);
     for part in &mut statement.statements {
         let sql = part.canonical().to_owned();
-        let items = foreign_key_items(&sql);
+        let items = foreign_key_spans(&sql);
         let Some(subject) = part.subject().filter(|_| part.kind.is_ddl() && !items.is_empty()) else {
             continue;
         };
@@ -67,14 +67,14 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
         if (!in_comments || added_in_place) && !is_non_transactional(facts, part, after.engine.as_deref())? {
             continue;
         }
-        let mut indexes = after.keys.iter().filter(|key| key.generated && !old_keys.contains(key));
-        while let Some(item) = foreign_key_items(part.canonical()).pop() {
+        let mut indexes = after.keys.iter().filter(|key| key.implicit && !old_keys.contains(key));
+        while let Some(item) = foreign_key_spans(part.canonical()).pop() {
             match indexes.next_back() {
                 Some(index) => {
-                    part.cut(item.definition.clone());
-                    part.insert(&[(item.definition.start, index_definition(index))]);
+                    part.remove_text(item.definition.clone());
+                    part.insert_text(&[(item.definition.start, index_definition(index))]);
                 }
-                None => part.cut(item.with_separator),
+                None => part.remove_text(item.with_separator),
             }
         }
     }
@@ -91,21 +91,21 @@ fn has_foreign_keys_only_in_comments(sql: &str) -> bool {
 }
 
 /// The bytes of one `[CONSTRAINT name] FOREIGN KEY ...`.
-struct Item {
+struct ForeignKeySpan {
     definition: std::ops::Range<usize>,
     /// Includes `ADD` and one adjacent comma.
     with_separator: std::ops::Range<usize>,
 }
 
 /// Returns the byte ranges of the foreign keys that a statement defines.
-fn foreign_key_items(sql: &str) -> Vec<Item> {
+fn foreign_key_spans(sql: &str) -> Vec<ForeignKeySpan> {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut items = Vec::new();
     for at in (2..tokens.len()).filter(|at| tokens[*at].is_word("FOREIGN") && !tokens[at - 1].is_word("DROP"))
     {
         let first = (at - 2..at).find(|word| tokens[*word].is_word("CONSTRAINT")).unwrap_or(at);
         let mut c = Cursor::new(&tokens);
-        c.go_to(at);
+        c.seek(at);
         c.skip_item();
         let definition = tokens[first].start..c.end_of_last();
         let with_separator = match &tokens[..first] {
@@ -118,7 +118,7 @@ fn foreign_key_items(sql: &str) -> Vec<Item> {
                 start..c.end_of_last()
             }
         };
-        items.push(Item { definition, with_separator });
+        items.push(ForeignKeySpan { definition, with_separator });
     }
     items
 }

@@ -5,14 +5,14 @@ use dm_schema::{
 };
 
 use crate::{
-    rules::Online,
+    rules::OnlineDdlRole,
     transaction::assembler::Statement,
-    unit::sync::ddl::facts::{Facts, Stop},
+    unit::sync::ddl::facts::{Facts, RuleError},
 };
 
 /// Returns the statement with those pairs of a RENAME TABLE skipped that rename a view. The event does not tell views
 /// from tables.
-pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, Stop> {
+pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, RuleError> {
     let mut statement = statement.clone();
     // The names that earlier pairs have given to tables.
     let mut tables: Vec<TableName> = Vec::new();
@@ -29,15 +29,18 @@ pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Sta
 
 /// Returns whether a renamed object is a view: the task knows no such table, the target has none to rename,
 /// and the source has no table of the new name. The view itself may have been dropped since.
-fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, Stop> {
+fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, RuleError> {
     let rules = &facts.catalog.rules;
-    if facts.catalog.get(old).is_some() || [old, new].iter().any(|name| rules.online(name) != Online::No) {
+    if facts.catalog.get(old).is_some()
+        || [old, new].iter().any(|name| rules.online_ddl_role(name) != OnlineDdlRole::Ordinary)
+    {
         return Ok(false);
     }
-    let has_table = |name: &TableName| -> Result<bool, Stop> {
+    let has_table = |name: &TableName| -> Result<bool, RuleError> {
         let database = facts.target_database(&name.schema)?;
-        Ok(database
-            .is_some_and(|db| db.tables.iter().any(|table| db.folded(table) == db.folded(&name.table))))
+        Ok(database.is_some_and(|db| {
+            db.tables.iter().any(|table| db.comparable_name(table) == db.comparable_name(&name.table))
+        }))
     };
     let is_table = match rules.target_of(old)? {
         Some(target) => has_table(&target)?,

@@ -4,54 +4,54 @@ use std::collections::BTreeMap;
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
-    ddl::{DdlKind, DdlStatement, Rewritten, Sequences, TableObjects},
+    ddl::{DdlKind, DdlStatement, Rewritten, SequenceUse, TableObjects},
 };
 use dm_target::TxnId;
 
 use crate::{
-    checkpoint::stored::{PendingDdl, StoredChange, StoredDdl, StoredStatement, StoredTable},
+    checkpoint::stored::{PendingDdl, StoredDdl, StoredOnlineDdl, StoredStatement, StoredTable},
     failure::Failure,
-    rules::Online,
-    tables::catalog::Catalog,
-    transaction::assembler::short,
-    unit::sync::ddl::planning::online::Handling,
+    rules::OnlineDdlRole,
+    tables::schema_tracker::SchemaTracker,
+    transaction::assembler::abbreviate_sql,
+    unit::sync::ddl::planning::online::OnlineAction,
 };
 
 /// Returns the pending changes of a transaction that changes no definition.
-pub fn no_effects(txn: &TxnId) -> PendingDdl {
+pub fn no_catalog_changes(txn: &TxnId) -> PendingDdl {
     PendingDdl { transaction: txn.to_string(), ..PendingDdl::default() }
 }
 
 /// The changes that the parts of an event have made so far, as an overlay on the unchanged catalog.
-pub struct Effects<'a> {
-    catalog: &'a Catalog,
-    after: Vec<StoredTable>,
-    gone: Vec<(String, String)>,
+pub struct CatalogChanges<'a> {
+    catalog: &'a SchemaTracker,
+    updated: Vec<StoredTable>,
+    removed: Vec<(String, String)>,
     /// The new list of all online schema changes, or `None` if it is unchanged.
-    online: Option<Vec<StoredChange>>,
+    online: Option<Vec<StoredOnlineDdl>>,
     /// The new default character sets, by database.
     charsets: BTreeMap<String, String>,
 }
 
-impl<'a> Effects<'a> {
-    pub fn new(catalog: &'a Catalog) -> Self {
-        Self { catalog, after: Vec::new(), gone: Vec::new(), online: None, charsets: BTreeMap::new() }
+impl<'a> CatalogChanges<'a> {
+    pub fn new(catalog: &'a SchemaTracker) -> Self {
+        Self { catalog, updated: Vec::new(), removed: Vec::new(), online: None, charsets: BTreeMap::new() }
     }
 
     /// Converts the changes to the form that the checkpoint stores.
-    pub fn pending(self, txn: &TxnId) -> PendingDdl {
-        let Self { after, gone, online, charsets, .. } = self;
-        PendingDdl { after, gone, online, charsets, ..no_effects(txn) }
+    pub fn into_pending(self, txn: &TxnId) -> PendingDdl {
+        let Self { updated, removed, online, charsets, .. } = self;
+        PendingDdl { after: updated, gone: removed, online, charsets, ..no_catalog_changes(txn) }
     }
 
     /// Tracks the default character set of a database, which its new tables inherit. This is needed even if
     /// the target skips the statement.
-    pub fn follow_charset(&mut self, part: &DdlStatement) {
+    pub fn track_database_charset(&mut self, part: &DdlStatement) {
         let Some(schema) = part.subject().map(|s| &s.schema) else { return };
-        let known = self.charset_of(schema);
+        let known = self.database_charset(schema);
         let charset = match part.kind {
             // With IF NOT EXISTS, the statement may have left an existing database unchanged.
-            DdlKind::CreateDatabase if known.is_empty() || part.makes || !part.if_not_exists => {
+            DdlKind::CreateDatabase if known.is_empty() || part.known_to_create || !part.if_not_exists => {
                 part.database_charset()
             }
             DdlKind::AlterDatabase => part.database_charset(),
@@ -65,45 +65,46 @@ impl<'a> Effects<'a> {
     }
 
     /// Returns the default character set of a source database, or an empty string if it is unknown.
-    fn charset_of(&self, schema: &str) -> String {
+    fn database_charset(&self, schema: &str) -> String {
         let known = self.charsets.get(schema).map(String::as_str);
         known.or_else(|| self.catalog.charset(schema)).unwrap_or_default().to_owned()
     }
 
     /// Returns the online schema change that uses this shadow table.
-    pub fn change(&self, shadow: &TableName) -> Option<&StoredChange> {
-        self.online().iter().find(|c| c.shadow() == *shadow)
+    pub fn online_change(&self, shadow: &TableName) -> Option<&StoredOnlineDdl> {
+        self.online_changes().iter().find(|c| c.shadow_table() == *shadow)
     }
 
     /// Returns the online schema changes in progress.
-    fn online(&self) -> &[StoredChange] {
-        self.online.as_deref().unwrap_or(self.catalog.online())
+    fn online_changes(&self) -> &[StoredOnlineDdl] {
+        self.online.as_deref().unwrap_or(self.catalog.online_ddls())
     }
 
     /// Stops tracking the online schema change that uses this shadow table.
-    pub fn forget(&mut self, shadow: &TableName) {
-        if self.change(shadow).is_some() {
-            self.online = Some(self.online().iter().filter(|c| c.shadow() != *shadow).cloned().collect());
+    pub fn forget_online_change(&mut self, shadow: &TableName) {
+        if self.online_change(shadow).is_some() {
+            self.online =
+                Some(self.online_changes().iter().filter(|c| c.shadow_table() != *shadow).cloned().collect());
         }
     }
 
     /// Applies one statement of an online schema change to the tracked state. `session` is stored with a
     /// recorded statement for its replay at the cutover.
-    pub fn online_part(
+    pub fn apply_online_action(
         &mut self,
         part: &DdlStatement,
-        action: &Handling,
+        action: &OnlineAction,
         session: Vec<String>,
         mode: SqlMode,
         included: &impl Fn(&StoredTable) -> bool,
     ) -> Result<(), Failure> {
         let Some(subject) = part.subject() else { return Ok(()) };
         match action {
-            Handling::Begin => {
-                self.forget(subject);
-                if let Online::Shadow(real) = self.catalog.rules.online(subject) {
-                    let mut online = self.online().to_vec();
-                    online.push(StoredChange {
+            OnlineAction::Begin => {
+                self.forget_online_change(subject);
+                if let OnlineDdlRole::Shadow(real) = self.catalog.rules.online_ddl_role(subject) {
+                    let mut online = self.online_changes().to_vec();
+                    online.push(StoredOnlineDdl {
                         schema: subject.schema.clone(),
                         table: subject.table.clone(),
                         real: real.table,
@@ -111,145 +112,152 @@ impl<'a> Effects<'a> {
                     });
                     self.online = Some(online);
                 }
-                self.apply(part, mode, included)
+                self.apply_statement(part, mode, included)
             }
-            Handling::Remember => {
-                let mut online = self.online().to_vec();
-                if let Some(change) = online.iter_mut().find(|c| c.shadow() == *subject) {
+            OnlineAction::Record => {
+                let mut online = self.online_changes().to_vec();
+                if let Some(change) = online.iter_mut().find(|c| c.shadow_table() == *subject) {
                     change.statements.push(StoredStatement {
                         sql: part.canonical().to_owned(),
-                        mode: mode.of_canonical().bits(),
+                        mode: mode.for_canonical_sql().bits(),
                         session,
                     });
                     self.online = Some(online);
                 }
                 // The statement may not fit: the shadow's template can be a definition that the load has
                 // copied after the cutover.
-                self.follow(part, mode, included);
+                self.apply_or_invalidate(part, mode, included);
                 Ok(())
             }
-            Handling::Forget => {
-                self.forget(subject);
-                if self.get(subject).is_some() {
-                    self.remove(subject);
+            OnlineAction::Forget => {
+                self.forget_online_change(subject);
+                if self.definition(subject).is_some() {
+                    self.remove_definition(subject);
                 }
                 Ok(())
             }
-            Handling::PutAside => {
-                self.remove(subject);
+            OnlineAction::RetireOriginal => {
+                self.remove_definition(subject);
                 Ok(())
             }
-            Handling::CutOver(real) => {
-                self.forget(subject);
-                let model = self.get(subject);
-                self.remove(subject);
+            OnlineAction::CutOver(real) => {
+                self.forget_online_change(subject);
+                let model = self.definition(subject);
+                self.remove_definition(subject);
                 if let Some(model) = model {
-                    self.move_to(model, real);
+                    self.rename_table(model, real);
                 }
                 Ok(())
             }
-            Handling::Ordinary | Handling::Nothing | Handling::Refuse(..) => Ok(()),
+            OnlineAction::Ordinary | OnlineAction::Ignore | OnlineAction::Reject(..) => Ok(()),
         }
     }
 
     /// Returns a table's definition including the changes so far, or `None` if it is unknown or removed.
-    pub fn get(&self, name: &TableName) -> Option<StoredTable> {
-        if let Some(table) = self.after.iter().find(|t| t.name() == *name) {
+    pub fn definition(&self, name: &TableName) -> Option<StoredTable> {
+        if let Some(table) = self.updated.iter().find(|t| t.name() == *name) {
             return Some(table.clone());
         }
-        if self.gone.iter().any(|(s, t)| *s == name.schema && *t == name.table) {
+        if self.removed.iter().any(|(s, t)| *s == name.schema && *t == name.table) {
             return None;
         }
         self.catalog.get(name).cloned()
     }
 
-    fn put(&mut self, table: StoredTable) {
-        self.after.retain(|t| t.name() != table.name());
-        self.after.push(table);
+    fn set_definition(&mut self, table: StoredTable) {
+        self.updated.retain(|t| t.name() != table.name());
+        self.updated.push(table);
     }
 
-    pub fn remove(&mut self, name: &TableName) {
-        self.after.retain(|t| t.name() != *name);
-        self.gone.push((name.schema.clone(), name.table.clone()));
+    pub fn remove_definition(&mut self, name: &TableName) {
+        self.updated.retain(|t| t.name() != *name);
+        self.removed.push((name.schema.clone(), name.table.clone()));
     }
 
-    fn move_to(&mut self, mut table: StoredTable, to: &TableName) {
-        self.remove(&table.name());
+    fn rename_table(&mut self, mut table: StoredTable, to: &TableName) {
+        self.remove_definition(&table.name());
         table.schema.clone_from(&to.schema);
         table.table.clone_from(&to.table);
-        self.put(table);
+        self.set_definition(table);
     }
 
     /// Applies a statement to the definitions. If that fails, removes the table's definition, so that it is
     /// read from the source when the next row arrives.
-    pub fn follow(&mut self, part: &DdlStatement, mode: SqlMode, included: &impl Fn(&StoredTable) -> bool) {
-        if self.apply(part, mode, included).is_err()
+    pub fn apply_or_invalidate(
+        &mut self,
+        part: &DdlStatement,
+        mode: SqlMode,
+        included: &impl Fn(&StoredTable) -> bool,
+    ) {
+        if self.apply_statement(part, mode, included).is_err()
             && let Some(subject) = part.subject()
         {
-            self.remove(subject);
+            self.remove_definition(subject);
         }
     }
 
     /// Applies a statement to the definitions. An ALTER is ignored for a table for which `included` returns
     /// true, because its definition was read after the statement.
-    pub fn apply(
+    pub fn apply_statement(
         &mut self,
         part: &DdlStatement,
         mode: SqlMode,
         included: &impl Fn(&StoredTable) -> bool,
     ) -> Result<(), Failure> {
         let Some(subject) = part.subject() else { return Ok(()) };
-        if part.sequences == Sequences::Subject {
+        if part.sequences == SequenceUse::Subject {
             // All sequences have the same definition, which is read when the first value arrives.
-            self.remove(subject);
+            self.remove_definition(subject);
             return Ok(());
         }
         // The canonical text does not depend on the quoting modes, but it still depends on REAL_AS_FLOAT.
-        let mode = mode.of_canonical().bits();
+        let mode = mode.for_canonical_sql().bits();
         match part.kind {
-            DdlKind::CreateTable if part.if_not_exists && !part.makes && !self.is_new_shard(subject)? => {
+            DdlKind::CreateTable
+                if part.if_not_exists && !part.known_to_create && !self.is_new_shard(subject)? =>
+            {
                 // The table may have existed before, so its definition is read when its first row arrives.
             }
-            DdlKind::CreateTable => self.put(StoredTable {
+            DdlKind::CreateTable => self.set_definition(StoredTable {
                 schema: subject.schema.clone(),
                 table: subject.table.clone(),
                 create: part.canonical().to_owned(),
                 mode,
-                charset: self.charset_of(&subject.schema),
+                charset: self.database_charset(&subject.schema),
                 ..StoredTable::default()
             }),
             DdlKind::CreateTableLike => {
-                let model = part.tables.get(1).and_then(|like| self.get(like));
+                let model = part.tables.get(1).and_then(|like| self.definition(like));
                 match model {
-                    _ if part.if_not_exists && !part.makes && !self.is_new_shard(subject)? => {}
+                    _ if part.if_not_exists && !part.known_to_create && !self.is_new_shard(subject)? => {}
                     Some(mut model) => {
                         model.schema.clone_from(&subject.schema);
                         model.table.clone_from(&subject.table);
-                        self.put(model);
+                        self.set_definition(model);
                     }
-                    None => self.remove(subject),
+                    None => self.remove_definition(subject),
                 }
             }
             DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
-                if let Some(table) = self.get(subject).filter(|t| !included(t)) {
-                    self.alter(table, part, mode)?;
+                if let Some(table) = self.definition(subject).filter(|t| !included(t)) {
+                    self.alter_table(table, part, mode)?;
                 }
             }
-            DdlKind::DropTable => self.remove(subject),
+            DdlKind::DropTable => self.remove_definition(subject),
             DdlKind::DropDatabase => {
-                if self.online().iter().any(|c| c.schema == subject.schema) {
-                    let left = self.online().iter().filter(|c| c.schema != subject.schema);
+                if self.online_changes().iter().any(|c| c.schema == subject.schema) {
+                    let left = self.online_changes().iter().filter(|c| c.schema != subject.schema);
                     self.online = Some(left.cloned().collect());
                 }
                 let inside: Vec<TableName> =
                     self.catalog.names().filter(|n| n.schema == subject.schema).cloned().collect();
                 for name in inside {
-                    self.remove(&name);
+                    self.remove_definition(&name);
                 }
             }
             DdlKind::RenameTable => {
-                if let (Some(table), Some(to)) = (self.get(subject), part.tables.get(1)) {
-                    self.move_to(table, to);
+                if let (Some(table), Some(to)) = (self.definition(subject), part.tables.get(1)) {
+                    self.rename_table(table, to);
                 }
             }
             _ => {}
@@ -261,19 +269,19 @@ impl<'a> Effects<'a> {
     /// the stream starts.
     fn is_new_shard(&self, name: &TableName) -> Result<bool, Failure> {
         let target = self.catalog.rules.target_of(name)?;
-        Ok(self.get(name).is_none() && target.is_some_and(|target| self.catalog.is_merged(&target)))
+        Ok(self.definition(name).is_none() && target.is_some_and(|target| self.catalog.is_merged(&target)))
     }
 
     /// Appends an ALTER TABLE or index statement to a stored definition. Fails if the statement does not fit
     /// the definition.
-    fn alter(&mut self, mut table: StoredTable, part: &DdlStatement, mode: u64) -> Result<(), Failure> {
+    fn alter_table(&mut self, mut table: StoredTable, part: &DdlStatement, mode: u64) -> Result<(), Failure> {
         let before = table.name();
         let mut model = table.model()?;
-        let sql = match TableObjects::of_model(model.clone()).resolve_conditions(part.canonical()) {
+        let sql = match TableObjects::from_model(model.clone()).resolve_conditions(part.canonical()) {
             Rewritten::Unchanged => part.canonical().to_owned(),
             Rewritten::Text(sql) => sql,
             Rewritten::Empty => {
-                self.put(table);
+                self.set_definition(table);
                 return Ok(());
             }
         };
@@ -282,16 +290,16 @@ impl<'a> Effects<'a> {
                 Code::DdlUnparseable,
                 format!(
                     "cannot apply the statement to the stored definition of table {before}: {}",
-                    short(&sql)
+                    abbreviate_sql(&sql)
                 ),
             )
             .cause(e)
         })?;
         table.altered.push(StoredDdl { sql, mode });
         if model.name == before {
-            self.put(table);
+            self.set_definition(table);
         } else {
-            self.move_to(table, &model.name);
+            self.rename_table(table, &model.name);
         }
         Ok(())
     }

@@ -1,17 +1,19 @@
 //! Binlog event filters on DDL.
 use dm_proto::error::Code;
 use dm_schema::{
-    EventTypes, SqlMode, TableModel, Verdict,
+    EventTypes, FilterDecision, SqlMode, TableModel,
     ddl::{DdlKind, DdlStatement},
 };
 
-use crate::{checkpoint::stored::StoredTable, failure::Failure, rules::Rules, transaction::assembler::short};
+use crate::{
+    checkpoint::stored::StoredTable, failure::Failure, rules::Rules, transaction::assembler::abbreviate_sql,
+};
 
 /// Returns whether the binlog event filters skip a statement, and fails if a filter stops the task.
 ///
 /// `original` is the event's text if the event has only this part. `table` is the changed table's definition
 /// before the statement.
-pub fn skipped(
+pub fn is_skipped_by_filter(
     part: &DdlStatement,
     original: Option<&str>,
     rules: &Rules,
@@ -19,16 +21,16 @@ pub fn skipped(
 ) -> Result<bool, Failure> {
     let Some(subject) = part.subject().filter(|_| !rules.events.is_empty()) else { return Ok(false) };
     let models = match part.kind {
-        DdlKind::AlterTable | DdlKind::DropIndex => table.and_then(|t| before_and_after(t, part)),
+        DdlKind::AlterTable | DdlKind::DropIndex => table.and_then(|t| models_before_and_after(t, part)),
         _ => None,
     };
-    let types = EventTypes::of_statement(part, models.as_ref().map(|(b, a)| (b, a)));
+    let types = EventTypes::for_statement(part, models.as_ref().map(|(b, a)| (b, a)));
     let mut texts = vec![part.canonical()];
     texts.extend(original);
-    let mut verdicts: Vec<Verdict<'_>> = Vec::new();
+    let mut verdicts: Vec<FilterDecision<'_>> = Vec::new();
     let database = subject.is_schema() && part.kind.is_ddl();
     if database {
-        let replaced = part.replaces().then_some(DdlKind::DropDatabase);
+        let replaced = part.is_create_or_replace().then_some(DdlKind::DropDatabase);
         let kinds = [Some(part.kind), replaced].into_iter().flatten();
         verdicts.extend(kinds.map(|kind| rules.events.decide_schema(&subject.schema, kind, &texts)));
     }
@@ -41,18 +43,18 @@ pub fn skipped(
             Code::FilterStops,
             format!(
                 "event filter `{name}` stops the task: {reason}, origin SQL: [{}]",
-                short(part.canonical())
+                abbreviate_sql(part.canonical())
             ),
         ))
     };
     let skip = verdicts.iter().find_map(|v| match v {
-        Verdict::Skip(name) => Some(*name),
+        FilterDecision::Skip(name) => Some(*name),
         _ => None,
     });
     for verdict in &verdicts {
         match verdict {
-            Verdict::Refuse(name) => return stop(name, "its action for this statement is Error"),
-            Verdict::Unknown(name) => {
+            FilterDecision::Reject(name) => return stop(name, "its action for this statement is Error"),
+            FilterDecision::Unknown(name) => {
                 return stop(
                     name,
                     &format!(
@@ -65,7 +67,7 @@ pub fn skipped(
         }
     }
     match skip {
-        Some(name) if verdicts.contains(&Verdict::Keep) => stop(
+        Some(name) if verdicts.contains(&FilterDecision::Keep) => stop(
             name,
             "the filter skips only some clauses of the statement, which cannot be executed separately",
         ),
@@ -74,7 +76,7 @@ pub fn skipped(
 }
 
 /// Returns a table's definition before and after an ALTER statement, or `None` if either cannot be computed.
-fn before_and_after(table: &StoredTable, part: &DdlStatement) -> Option<(TableModel, TableModel)> {
+fn models_before_and_after(table: &StoredTable, part: &DdlStatement) -> Option<(TableModel, TableModel)> {
     let before = table.model().ok()?;
     let mut after = before.clone();
     after.apply_alter(part.canonical(), SqlMode::default()).ok()?;

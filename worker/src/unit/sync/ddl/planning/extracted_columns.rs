@@ -4,35 +4,42 @@ use dm_schema::ddl::{DdlKind, DdlStatement};
 
 use crate::{
     failure::Failure,
-    tables::catalog::Catalog,
-    translation::no_extract_target,
+    tables::schema_tracker::SchemaTracker,
+    translation::missing_extract_table_error,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::Note,
+        facts::{Facts, RuleError},
+        plan::PlanNote,
     },
 };
 
 /// Returns whether a statement creates a table to which a route adds columns. The user must create such a
 /// table on the target in advance.
-pub fn made_by_hand(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
+pub fn creates_table_with_extracted_columns(
+    part: &DdlStatement,
+    catalog: &SchemaTracker,
+) -> Result<bool, Failure> {
     if !matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
         return Ok(false);
     }
-    part.subject().map_or(Ok(false), |name| catalog.rules.extracted(name).map(|e| !e.is_empty()))
+    part.subject().map_or(Ok(false), |name| catalog.rules.extracted_columns(name).map(|e| !e.is_empty()))
 }
 
 /// Returns a failure if a rename would change the values that a route extracts from the table's name. The
 /// rows on the target hold the values of the old name.
-pub fn moves_values(part: &DdlStatement, catalog: &Catalog) -> Result<Option<Failure>, Failure> {
+pub fn extracted_values_conflict(
+    part: &DdlStatement,
+    catalog: &SchemaTracker,
+) -> Result<Option<Failure>, Failure> {
     let (Some(old), Some(new)) = (part.subject(), &part.new_name) else { return Ok(None) };
-    let (before, after) = (catalog.rules.extracted(old)?, catalog.rules.extracted(&new.name)?);
-    let values = |of: &[dm_schema::Extracted]| {
+    let (before, after) =
+        (catalog.rules.extracted_columns(old)?, catalog.rules.extracted_columns(&new.name)?);
+    let values = |of: &[dm_schema::ExtractedColumn]| {
         of.iter().map(|e| (e.column.to_lowercase(), e.value.clone())).collect::<Vec<_>>()
     };
     if values(&before) == values(&after) {
         return Ok(None);
     }
-    let text = |of: &[dm_schema::Extracted]| match of {
+    let text = |of: &[dm_schema::ExtractedColumn]| match of {
         [] => "none".to_owned(),
         all => all.iter().map(|e| format!("{} = '{}'", e.column, e.value)).collect::<Vec<_>>().join(", "),
     };
@@ -50,19 +57,23 @@ pub fn moves_values(part: &DdlStatement, catalog: &Catalog) -> Result<Option<Fai
 
 /// Checks that the target already has a new table to which a route adds columns. The CREATE TABLE itself is
 /// not executed.
-pub fn check_made(facts: &Facts<'_>, part: &DdlStatement, notes: &mut Vec<Note>) -> Result<(), Stop> {
+pub fn check_extract_target_exists(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+    notes: &mut Vec<PlanNote>,
+) -> Result<(), RuleError> {
     let rules = &facts.catalog.rules;
     let Some(source) = part.subject() else { return Ok(()) };
-    if !made_by_hand(part, facts.catalog)? {
+    if !creates_table_with_extracted_columns(part, facts.catalog)? {
         return Ok(());
     }
     let Some(target) = rules.target_of(source)? else { return Ok(()) };
-    if facts.target_text(&target, None)?.is_none() {
-        return Err(no_extract_target(source, &target, &rules.extracted(source)?).into());
+    if facts.target_create_table(&target, None)?.is_none() {
+        return Err(missing_extract_table_error(source, &target, &rules.extracted_columns(source)?).into());
     }
     let text = format!(
         "skipping CREATE TABLE: a route adds columns to {target}, which already exists on the target"
     );
-    notes.push(Note::info(part.canonical(), text));
+    notes.push(PlanNote::info(part.canonical(), text));
     Ok(())
 }

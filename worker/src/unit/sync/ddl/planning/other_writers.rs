@@ -6,13 +6,13 @@ use dm_schema::{
 };
 
 use crate::{
-    failure::{Failure, Next},
+    failure::{Failure, RetryPolicy},
     rules::Rules,
-    tables::catalog::Catalog,
-    transaction::assembler::short,
+    tables::schema_tracker::SchemaTracker,
+    transaction::assembler::abbreviate_sql,
     unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::{Note, refused},
+        facts::{Facts, RuleError},
+        plan::{PlanNote, ddl_rejection},
     },
 };
 
@@ -25,7 +25,7 @@ pub enum OtherWriter {
     Sources(Vec<String>),
     /// The ids of other sources whose rules allow them to write to the table, and that have not reported
     /// their tables yet.
-    Silent(Vec<String>),
+    NotStarted(Vec<String>),
 }
 
 /// Returns the other writer whose rows a DROP, TRUNCATE or RENAME would affect, or `None` if only the
@@ -33,19 +33,22 @@ pub enum OtherWriter {
 ///
 /// A source that has not reported its tables is assumed to have all that its rules allow.
 /// `cross_source_guard` catches the tables that another source creates during planning.
-pub fn other_writer(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<OtherWriter>, Stop> {
-    match (part.subject(), taken(facts, part)?) {
-        (Some(subject), Some(target)) => other_writer_to(facts, subject, &target),
+pub fn find_affected_writer(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+) -> Result<Option<OtherWriter>, RuleError> {
+    match (part.subject(), removed_target_table(facts, part)?) {
+        (Some(subject), Some(target)) => find_other_writer(facts, subject, &target),
         _ => Ok(None),
     }
 }
 
 /// Returns the target table whose rows a statement removes or moves, if any.
-pub fn taken(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>, Stop> {
+pub fn removed_target_table(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>, RuleError> {
     let rules = &facts.catalog.rules;
     let removes = [DdlKind::DropTable, DdlKind::TruncateTable];
     // For merged shards, the coordinator compares CREATE OR REPLACE with the existing table instead.
-    let replaces = part.replaces() && !facts.catalog.merges_shards;
+    let replaces = part.is_create_or_replace() && !facts.catalog.merges_shards;
     let takes = removes.contains(&part.kind) || part.new_name.is_some() || replaces;
     let Some(subject) = part.subject().filter(|_| takes) else { return Ok(None) };
     let Some(target) = rules.target_of(subject)? else { return Ok(None) };
@@ -55,19 +58,19 @@ pub fn taken(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>
         // Both names are routed to the same target table.
         return Ok(None);
     }
-    if replaces && facts.target_text(&target, None)?.is_none() {
+    if replaces && facts.target_create_table(&target, None)?.is_none() {
         return Ok(None);
     }
     Ok(Some(target))
 }
 
 /// Returns a table or source, other than `subject`, that may have rows in a target table or database.
-pub fn other_writer_to(
+pub fn find_other_writer(
     facts: &Facts<'_>,
     subject: &TableName,
     target: &TableName,
-) -> Result<Option<OtherWriter>, Stop> {
-    if let Some(others) = others_with(facts, target)? {
+) -> Result<Option<OtherWriter>, RuleError> {
+    if let Some(others) = find_other_sources(facts, target)? {
         return Ok(Some(others));
     }
     let rules = &facts.catalog.rules;
@@ -76,13 +79,13 @@ pub fn other_writer_to(
     }
     // Include the tables that the source has dropped since, which the catalog still knows.
     let names = facts.source_table_names()?.iter().chain(facts.catalog.names());
-    Ok(among(names, subject, target, rules)?.map(|name| OtherWriter::Table(name.clone())))
+    Ok(find_table_routed_to(names, subject, target, rules)?.map(|name| OtherWriter::Table(name.clone())))
 }
 
 /// Returns the task's other sources that may have rows in a target table or database.
-pub fn others_with(facts: &Facts<'_>, target: &TableName) -> Result<Option<OtherWriter>, Stop> {
-    let Catalog { rules, others, merges_shards, .. } = facts.catalog;
-    let others: Vec<&Rules> = others.iter().filter(|rules| rules.may_feed(target)).collect();
+pub fn find_other_sources(facts: &Facts<'_>, target: &TableName) -> Result<Option<OtherWriter>, RuleError> {
+    let SchemaTracker { rules, others, merges_shards, .. } = facts.catalog;
+    let others: Vec<&Rules> = others.iter().filter(|rules| rules.may_write_to(target)).collect();
     if others.is_empty() {
         return Ok(None);
     }
@@ -100,7 +103,7 @@ pub fn others_with(facts: &Facts<'_>, target: &TableName) -> Result<Option<Other
             continue;
         };
         for name in &source.tables {
-            if rules.target_of(name)?.is_some_and(|to| is_in(&to, target)) {
+            if rules.target_of(name)?.is_some_and(|to| is_within(&to, target)) {
                 writers.push(format!("{name} of source {id}"));
                 break;
             }
@@ -108,20 +111,20 @@ pub fn others_with(facts: &Facts<'_>, target: &TableName) -> Result<Option<Other
     }
     Ok(match (writers.is_empty(), not_started.is_empty()) {
         (false, _) => Some(OtherWriter::Sources(writers)),
-        (true, false) => Some(OtherWriter::Silent(not_started)),
+        (true, false) => Some(OtherWriter::NotStarted(not_started)),
         (true, true) => None,
     })
 }
 
 /// Returns whether `table` is the table `target` or belongs to the database `target`. Letter case is ignored,
 /// as the target may ignore it too.
-pub fn is_in(table: &TableName, target: &TableName) -> bool {
+pub fn is_within(table: &TableName, target: &TableName) -> bool {
     table.schema.eq_ignore_ascii_case(&target.schema)
         && (target.is_schema() || table.table.eq_ignore_ascii_case(&target.table))
 }
 
 /// Returns the first of `names`, outside `subject`, that is routed to the table or database `target`.
-fn among<'n>(
+fn find_table_routed_to<'n>(
     names: impl Iterator<Item = &'n TableName>,
     subject: &TableName,
     target: &TableName,
@@ -139,11 +142,11 @@ fn among<'n>(
 
 /// Returns whether a statement drops or truncates a shard, and adds a warning if so. As in DM, the merged
 /// table keeps its rows.
-pub fn keeps_rows(
-    catalog: &Catalog,
+pub fn skips_shard_removal(
+    catalog: &SchemaTracker,
     part: &DdlStatement,
     other: &OtherWriter,
-    notes: &mut Vec<Note>,
+    notes: &mut Vec<PlanNote>,
 ) -> bool {
     let removes = [DdlKind::DropTable, DdlKind::TruncateTable, DdlKind::DropDatabase].contains(&part.kind);
     if !catalog.merges_shards || !removes {
@@ -152,7 +155,7 @@ pub fn keeps_rows(
     let text = format!(
         "skipping the DROP or TRUNCATE of a shard: its rows stay in the table that it shares with {other}"
     );
-    notes.push(Note::warning(part.canonical(), text));
+    notes.push(PlanNote::warning(part.canonical(), text));
     true
 }
 
@@ -160,14 +163,14 @@ impl std::fmt::Display for OtherWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Table(name) => write!(f, "{name}"),
-            Self::Sources(tables) => write!(f, "{}", short(&tables.join(", "))),
-            Self::Silent(ids) => write!(f, "other sources ({})", short(&ids.join(", "))),
+            Self::Sources(tables) => write!(f, "{}", abbreviate_sql(&tables.join(", "))),
+            Self::NotStarted(ids) => write!(f, "other sources ({})", abbreviate_sql(&ids.join(", "))),
         }
     }
 }
 
 /// Builds the failure for a statement that would remove or move the rows of another writer.
-pub fn would_remove(other: &OtherWriter) -> Failure {
+pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
     const DELETE_MANUALLY: &str = "Delete this table's rows on the target manually, then skip the statement.";
     let (other_rows, workaround) = match other {
         OtherWriter::Table(_) => (format!("holds rows of {other}"), DELETE_MANUALLY.to_owned()),
@@ -175,8 +178,11 @@ pub fn would_remove(other: &OtherWriter) -> Failure {
             format!("holds rows of {other}"),
             format!("{DELETE_MANUALLY} To remove the other rows too, replace the statement with itself."),
         ),
-        OtherWriter::Silent(ids) => (
-            format!("may hold rows of sources that have not started yet ({})", short(&ids.join(", "))),
+        OtherWriter::NotStarted(ids) => (
+            format!(
+                "may hold rows of sources that have not started yet ({})",
+                abbreviate_sql(&ids.join(", "))
+            ),
             format!(
                 "Run `resume-task` once those sources are running and have reported their tables. If none \
                  of them has or is about to create such a table, replace the statement with itself to \
@@ -186,7 +192,11 @@ pub fn would_remove(other: &OtherWriter) -> Failure {
         ),
     };
     let reason = format!("the statement would remove or move a target table that also {other_rows}");
-    let failure = refused(&reason).workaround(workaround);
+    let failure = ddl_rejection(&reason).workaround(workaround);
     // Retry, because those sources may be about to start.
-    if matches!(other, OtherWriter::Silent(_)) { failure.next(Next::Retry) } else { failure }
+    if matches!(other, OtherWriter::NotStarted(_)) {
+        failure.retry_policy(RetryPolicy::Retry)
+    } else {
+        failure
+    }
 }

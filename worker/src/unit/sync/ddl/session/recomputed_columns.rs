@@ -12,17 +12,21 @@ use super::source::SessionVariable;
 use crate::{
     transaction::assembler::Statement,
     unit::sync::ddl::{
-        facts::{Facts, Scan, Stop},
-        plan::{Mismatch, table_of},
+        facts::{Facts, RuleError, TargetScan},
+        plan::{ResultMismatch, step_table},
         session::{time_zone, zone_dependence::depends_on_zone},
     },
 };
 
 /// Makes the target recompute time-zone-dependent stored columns only if the source has done so. Returns a
 /// mismatch if that is unknown and affects a row. The step must already have its session for the target.
-pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -> Result<Option<Mismatch>, Stop> {
+pub fn adapt_column_recomputation(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    statement: &Statement,
+) -> Result<Option<ResultMismatch>, RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
-    let (Some(name), Some(mut clauses)) = (table_of(step), AlterClauses::parse(&sql)) else {
+    let (Some(name), Some(mut clauses)) = (step_table(step), AlterClauses::parse(&sql)) else {
         return Ok(None);
     };
     let Some(table) = facts.target_table(&name)? else { return Ok(None) };
@@ -50,15 +54,16 @@ pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -> Re
     if SessionVariable::TimeZone.find_statement(&step.session).is_none() {
         // Most rows were probably written in this zone, so that a copy changes nothing.
         step.session.extend(
-            time_zone::like_source_default(facts)?.map(|zone| SessionVariable::TimeZone.set_string(&zone)),
+            time_zone::target_zone_for_source_default(facts)?
+                .map(|zone| SessionVariable::TimeZone.set_string(&zone)),
         );
     }
-    let scan = Scan {
-        query: changing_row(&name, &columns),
+    let scan = TargetScan {
+        query: changed_row_query(&name, &columns),
         setup: SessionVariable::TimeZone.find_statement(&step.session).map(str::to_owned),
     };
     let servers = &facts.dialect.servers;
-    if servers.source == servers.target || facts.target_scan_after(scan)?.is_empty() {
+    if servers.source == servers.target || facts.target_scan_with_setup(scan)?.is_empty() {
         return Ok(None);
     }
     if !may_have_copied {
@@ -67,7 +72,7 @@ pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -> Re
         step.sql = clauses.to_string().into_bytes();
         return Ok(None);
     }
-    Ok(Some(Mismatch {
+    Ok(Some(ResultMismatch {
         reason: format!(
             "the stored generated column {} of {name} has values from another time zone than the statement's, and the \
              binlog does not tell whether the source has computed them again",
@@ -90,7 +95,7 @@ fn requires_copy(sql: &str, table: &TableModel) -> bool {
 }
 
 /// Builds the query for one row that a copy of the table would change.
-fn changing_row(table: &TableName, columns: &[&Column]) -> String {
+fn changed_row_query(table: &TableName, columns: &[&Column]) -> String {
     let is_unchanged = |column: &&Column| {
         let conversion = if column.ty.kind == TypeKind::Date { "DATE" } else { "" };
         format!("{} <=> {conversion}({})", quote_identifier(&column.name), column.expression.0)

@@ -16,7 +16,7 @@ use dm_schema::{
 use crate::{transaction::assembler::Statement, unit::sync::ddl::tokens::is_any_keyword};
 
 /// Selects InnoDB for a statement that names no engine, or an engine that the source did not know either.
-pub const INNODB: &str = "SET default_storage_engine = InnoDB";
+pub const SET_DEFAULT_ENGINE: &str = "SET default_storage_engine = InnoDB";
 /// MySQL rounds fractional seconds by default, and MariaDB truncates them. Each has a flag for the other behaviour.
 pub const TRUNCATE_FRACTIONS: &str =
     "SET sql_mode = CONCAT(@@sql_mode /*!80000 , ',TIME_TRUNCATE_FRACTIONAL' */)";
@@ -100,7 +100,7 @@ const REPLAYED_MODES: [(u64, &str); 15] = [
 ];
 
 /// Returns the statements that recreate the source's session, as far as it affects the result.
-pub fn session(statement: &Statement) -> Vec<String> {
+pub fn source_session(statement: &Statement) -> Vec<String> {
     let (mode, variables) = (statement.sql_mode, &statement.variables);
     let part = statement.statements.first();
     let text = part.map(|part| part.canonical()).unwrap_or_default();
@@ -121,9 +121,9 @@ pub fn session(statement: &Statement) -> Vec<String> {
     let mut session = vec![
         "SET NAMES utf8mb4".to_owned(),
         format!("SET timestamp = {}.{:06}", statement.timestamp, statement.microseconds),
-        set_modes(SqlMode::from_bits(bits)),
+        set_sql_mode(SqlMode::from_bits(bits)),
         if mode.truncates_fractions() { TRUNCATE_FRACTIONS } else { ROUND_FRACTIONS }.to_owned(),
-        INNODB.to_owned(),
+        SET_DEFAULT_ENGINE.to_owned(),
     ];
     session.extend(statement.time_zone.as_deref().map(|zone| SessionVariable::TimeZone.set_string(zone)));
     // An event omits the default values, and the target's global values can be others.
@@ -154,7 +154,7 @@ pub fn session(statement: &Statement) -> Vec<String> {
 }
 
 /// Builds the SET statement for the `sql_mode` flags that affect DDL.
-fn set_modes(mode: SqlMode) -> String {
+fn set_sql_mode(mode: SqlMode) -> String {
     let names = REPLAYED_MODES.iter().filter(|(bit, _)| mode.bits() & bit != 0).map(|(_, name)| *name);
     let names = names.collect::<Vec<_>>().join(",");
     // In ORACLE mode, `||` takes NULL for an empty string.
@@ -170,5 +170,5 @@ fn set_modes(mode: SqlMode) -> String {
 /// Returns the `sql_mode` bits that this version does not know.
 pub fn unknown_modes(mode: SqlMode) -> u64 {
     let known_flags = if mode.is_mariadb() { 35 } else { 33 };
-    mode.read_by(false).bits() >> known_flags << known_flags
+    mode.with_mariadb(false).bits() >> known_flags << known_flags
 }

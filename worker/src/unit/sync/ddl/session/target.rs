@@ -14,8 +14,8 @@ use crate::{
             conversions::{ZERO_DATE_TIME_CAST, casts_time_to_zero_date},
             partitions,
         },
-        facts::{Facts, Stop},
-        plan::{Mismatch, Note, Plan},
+        facts::{Facts, RuleError},
+        plan::{Plan, PlanNote, ResultMismatch},
         session::{fractional_seconds, time_zone},
         tokens::{calls_any_function, is_any_keyword},
     },
@@ -29,13 +29,13 @@ pub fn with_target_sessions(
     facts: &Facts<'_>,
     mut plan: Plan,
     statement: &Statement,
-) -> Result<(Plan, Option<Mismatch>), Stop> {
+) -> Result<(Plan, Option<ResultMismatch>), RuleError> {
     let unknown = unknown_modes(statement.sql_mode);
     if unknown != 0 && !plan.steps.is_empty() {
         let text = format!(
             "the source's sql_mode has unknown flags ({unknown:#x}), which are not set on the target"
         );
-        plan.notes.push(Note::warning(&statement.sql, text));
+        plan.notes.push(PlanNote::warning(&statement.sql, text));
     }
     let mut mismatch = None;
     for step in &mut plan.steps {
@@ -45,9 +45,9 @@ pub fn with_target_sessions(
         set_unlogged_variables(facts, step, &tokens)?;
         mismatch = mismatch
             .or(check_locale(facts, step, &tokens))
-            .or(partitions::adapt_drop(facts, step, &tokens)?)
-            .or(fractional_seconds::adapt(facts, step)?)
-            .or(time_zone::adapt(facts, step, statement.timestamp, plan.remembered)?);
+            .or(partitions::adapt_drop_partition(facts, step, &tokens)?)
+            .or(fractional_seconds::adapt_fraction_rounding(facts, step)?)
+            .or(time_zone::adapt_time_zone(facts, step, statement.timestamp, plan.is_cutover)?);
     }
     Ok((plan, mismatch))
 }
@@ -58,14 +58,18 @@ fn translate_collation(facts: &Facts<'_>, step: &mut DdlStep) {
     let Some(name) = SessionVariable::CollationConnection.take_value(&mut step.session) else { return };
     if facts.target.converts_text {
         let known = KnownCollations::new(facts.target.collations.iter().cloned());
-        let own = known.same(&name).or_else(|| known.closest(&name));
+        let own = known.server_spelling(&name).or_else(|| known.closest(&name));
         step.session.extend(own.map(|own| SessionVariable::CollationConnection.set_string(own)));
     }
 }
 
 /// Sets the variables that expressions depend on and that no event carries. The source's global value is the only
 /// evidence of the session's.
-fn set_unlogged_variables(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Result<(), Stop> {
+fn set_unlogged_variables(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    tokens: &[Token<'_>],
+) -> Result<(), RuleError> {
     let variables = [
         ("div_precision_increment", 4, tokens.iter().any(|t| t.is_punct('/'))),
         ("default_week_format", 0, calls_any_function(tokens, &["WEEK"])),
@@ -100,13 +104,13 @@ fn set_unlogged_variables(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token
 
 /// Removes `lc_time_names` from the session for TiDB, which has only English names of months and days.
 /// Returns a mismatch if existing rows would be affected.
-fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Option<Mismatch> {
+fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Option<ResultMismatch> {
     if !facts.target_is_tidb() {
         return None;
     }
     let locale = SessionVariable::LcTimeNames.take_value(&mut step.session)?;
     let computes_rows = tokens.first().is_some_and(|t| t.is_word("ALTER"));
-    (locale != "0" && computes_rows && calls_any_function(tokens, LOCALE_FUNCTIONS)).then(|| Mismatch {
+    (locale != "0" && computes_rows && calls_any_function(tokens, LOCALE_FUNCTIONS)).then(|| ResultMismatch {
         reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
             .to_owned(),
         advice: "If English names of months and days are acceptable, replace the statement with itself."

@@ -10,7 +10,7 @@ use dm_schema::{
 
 use crate::unit::sync::ddl::tokens::is_any_keyword;
 
-const NOW: [&str; 8] = [
+const CURRENT_TIME_FUNCTIONS: [&str; 8] = [
     "NOW",
     "CURRENT_TIMESTAMP",
     "LOCALTIME",
@@ -23,7 +23,7 @@ const NOW: [&str; 8] = [
 
 /// One way in which a statement depends on the time zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Dependence {
+pub enum ZoneDependence {
     /// A local time that is converted to an instant, as seconds since 1970. `span` is the literal's text from the opening
     /// quote up to its fractional seconds.
     Literal { span: Range<usize>, local: i64 },
@@ -39,7 +39,7 @@ pub enum Dependence {
 
 /// Returns the dependences of the definition itself: TIMESTAMP defaults and partition bounds. `before` is the table that
 /// an ALTER TABLE changes.
-pub fn of_literals(sql: &str, before: Option<&TableModel>) -> Vec<Dependence> {
+pub fn literal_dependences(sql: &str, before: Option<&TableModel>) -> Vec<ZoneDependence> {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let defined = defined_columns(sql);
     let is_timestamp_default = |at: usize| {
@@ -56,17 +56,17 @@ pub fn of_literals(sql: &str, before: Option<&TableModel>) -> Vec<Dependence> {
     let mut found = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         let mut c = Cursor::new(&tokens);
-        c.go_to(at + 1);
+        c.seek(at + 1);
         let converts = token.is_word("UNIX_TIMESTAMP") && c.eat_punct('(');
         if converts || (token.is_word("DEFAULT") && is_timestamp_default(at)) {
-            found.extend(constant(&mut c));
+            found.extend(parse_time_constant(&mut c));
         }
     }
     found
 }
 
 /// Reads the operand at the cursor, if it is a constant time.
-fn constant(c: &mut Cursor<'_, '_>) -> Option<Dependence> {
+fn parse_time_constant(c: &mut Cursor<'_, '_>) -> Option<ZoneDependence> {
     while c.eat_punct('(') {}
     let prefix = c
         .peek()
@@ -86,14 +86,16 @@ fn constant(c: &mut Cursor<'_, '_>) -> Option<Dependence> {
         return None;
     }
     let is_operand = c.peek().is_some_and(|t| t.is_punct('+') || t.is_punct('-'));
-    Some(match parse_local(seconds).filter(|_| !is_operand) {
-        Some(local) => Dependence::Literal { span: token.start + 1..token.start + 1 + seconds.len(), local },
-        None => Dependence::Constant,
+    Some(match parse_local_time(seconds).filter(|_| !is_operand) {
+        Some(local) => {
+            ZoneDependence::Literal { span: token.start + 1..token.start + 1 + seconds.len(), local }
+        }
+        None => ZoneDependence::Constant,
     })
 }
 
 /// Parses `YYYY-MM-DD` or `YYYY-MM-DD hh:mm:ss` as seconds since 1970, without a time zone.
-fn parse_local(text: &str) -> Option<i64> {
+fn parse_local_time(text: &str) -> Option<i64> {
     let (year, rest) = text.split_once('-').filter(|(year, _)| year.len() == 4)?;
     let fields =
         rest.split(['-', ' ', 'T', ':']).map(|field| field.parse().ok()).collect::<Option<Vec<u32>>>()?;
@@ -107,13 +109,13 @@ fn parse_local(text: &str) -> Option<i64> {
 }
 
 /// Formats a local time as `YYYY-MM-DD hh:mm:ss`.
-pub fn local_text(local: i64) -> Option<String> {
+pub fn format_local_time(local: i64) -> Option<String> {
     let at = DateTime::from_timestamp(local, 0).filter(|at| at.year() <= 9999)?;
     Some(at.naive_utc().to_string())
 }
 
 /// Returns the existing columns that an ALTER TABLE changes to a type with a date. A TIME value gets the current date then.
-pub fn changed_to_dates(sql: &str) -> Vec<String> {
+pub fn columns_changed_to_dates(sql: &str) -> Vec<String> {
     let has_date =
         |kind| matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Year);
     defined_columns(sql)
@@ -124,28 +126,28 @@ pub fn changed_to_dates(sql: &str) -> Vec<String> {
 }
 
 /// Returns the dependences of the values that an ALTER TABLE gives to the existing rows of `before`.
-pub fn of_rows(sql: &str, before: &TableModel) -> Vec<Dependence> {
+pub fn row_dependences(sql: &str, before: &TableModel) -> Vec<ZoneDependence> {
     let defined = defined_columns(sql);
     let mut found = Vec::new();
     for DefinedColumn { column, previous, .. } in &defined {
         let old = previous.as_ref().and_then(|name| before.column(name));
         match (column.generated, old) {
             (Generated::Stored, _) => {
-                of_expression(&column.expression.0, column, before, &defined, &mut found)
+                add_expression_dependences(&column.expression.0, column, before, &defined, &mut found)
             }
             (Generated::No, Some(old)) if is_timestamp(old) != is_timestamp(column) => {
-                found.push(values_of(old))
+                found.push(column_dependence(old))
             }
             (Generated::No, None) if previous.is_none() => {
                 let default = column.default.as_deref().unwrap_or_default();
-                of_expression(default, column, before, &defined, &mut found);
+                add_expression_dependences(default, column, before, &defined, &mut found);
             }
             _ => {}
         }
     }
     // A rebuild computes stored columns again.
     for column in before.columns.iter().filter(|column| column.generated == Generated::Stored) {
-        of_expression(&column.expression.0, column, before, &defined, &mut found);
+        add_expression_dependences(&column.expression.0, column, before, &defined, &mut found);
     }
     found
 }
@@ -153,23 +155,24 @@ pub fn of_rows(sql: &str, before: &TableModel) -> Vec<Dependence> {
 /// Returns whether the value of a generated column of `table` depends on the session's time zone.
 pub fn depends_on_zone(column: &Column, table: &TableModel) -> bool {
     let mut found = Vec::new();
-    of_expression(&column.expression.0, column, table, &[], &mut found);
+    add_expression_dependences(&column.expression.0, column, table, &[], &mut found);
     !found.is_empty()
 }
 
 /// Adds the dependences of an expression whose result is stored in `result`.
-fn of_expression(
+fn add_expression_dependences(
     expression: &str,
     result: &Column,
     before: &TableModel,
     defined: &[DefinedColumn],
-    found: &mut Vec<Dependence>,
+    found: &mut Vec<ZoneDependence>,
 ) {
     let tokens = tokenize(expression, SqlMode::default()).unwrap_or_default();
     let has = |words: &[&str]| tokens.iter().any(|token| is_any_keyword(token, words));
-    let is_bare_now = tokens.first().is_some_and(|token| is_any_keyword(token, &NOW)) && tokens.len() <= 4;
-    if has(&NOW) && !(is_timestamp(result) && is_bare_now) {
-        found.push(Dependence::Now);
+    let is_bare_now = tokens.first().is_some_and(|token| is_any_keyword(token, &CURRENT_TIME_FUNCTIONS))
+        && tokens.len() <= 4;
+    if has(&CURRENT_TIME_FUNCTIONS) && !(is_timestamp(result) && is_bare_now) {
+        found.push(ZoneDependence::Now);
     }
     let names: Vec<_> = tokens.iter().filter_map(Token::identifier).collect();
     let inputs: Vec<&Column> = names.iter().filter_map(|name| before.column(name)).collect();
@@ -178,19 +181,21 @@ fn of_expression(
             && defined.iter().any(|d| is_timestamp(&d.column) && d.column.is_named(name))
     };
     if has(&["FROM_UNIXTIME", "CONVERT_TZ"]) || names.iter().any(|name| is_new_timestamp(name)) {
-        found.push(Dependence::Rows);
+        found.push(ZoneDependence::Rows);
     } else if is_timestamp(result) && has(&["INTERVAL"]) {
         // The result may lie beyond a transition that no input reaches.
-        found.push(Dependence::Rows);
+        found.push(ZoneDependence::Rows);
     } else {
         let converts_local = is_timestamp(result) || has(&["UNIX_TIMESTAMP"]);
-        found.extend(inputs.into_iter().filter(|input| converts_local != is_timestamp(input)).map(values_of));
+        found.extend(
+            inputs.into_iter().filter(|input| converts_local != is_timestamp(input)).map(column_dependence),
+        );
     }
 }
 
 /// Returns the time zone dependence of converting a column's existing values.
-fn values_of(column: &Column) -> Dependence {
-    Dependence::Column { name: column.name.clone(), is_timestamp: is_timestamp(column) }
+fn column_dependence(column: &Column) -> ZoneDependence {
+    ZoneDependence::Column { name: column.name.clone(), is_timestamp: is_timestamp(column) }
 }
 
 fn is_timestamp(column: &Column) -> bool {

@@ -8,37 +8,39 @@ use dm_proto::{
     worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict},
 };
 use dm_schema::{TableModel, TableName, ddl::DdlKind};
-use dm_target::{TxnId, without_counter};
+use dm_target::{TxnId, strip_auto_increment};
 use tracing::{info, warn};
 
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, Next},
-    tables::names::{lower, table_number},
+    failure::{Failure, RetryPolicy},
+    tables::names::{lowercase_name, table_number},
     transaction::{
         assembler::{Statement, Transaction},
-        operators::find,
+        operators::find_operator,
     },
     unit::sync::{
         apply_state::ApplyState,
         ddl::{
             plan::{DdlEvent, Plan},
-            planning::{catalog_changes::no_effects, databases::if_absent},
+            planning::{catalog_changes::no_catalog_changes, databases::create_database_if_not_exists},
             rule_runner::RuleRunner,
             session::source::SessionVariable,
-            shards::decision::{Decided, Request, creates_table, in_turn, notes_of},
+            shards::decision::{
+                ShardDdlRequest, TurnOutcome, creates_table, decide_shard_ddl, stored_merge_state,
+            },
         },
-        operators::pending::Operators,
-        shard_report::is_newer,
+        operators::pending::PendingOperators,
+        shard_report::is_ahead_of_stream,
     },
 };
 
 /// How often a blocked statement rereads the target table, which the operator may have altered manually.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The other shards and the target's definition when a statement was blocked. A change to either triggers a
 /// new decision.
-type Basis = (Vec<ShardGroup>, Option<String>);
+type DecisionInputs = (Vec<ShardGroup>, Option<String>);
 
 /// Reports this source's shards before the first event, so that the DDL of other sources takes them into
 /// account. A statement that blocked the previous attempt is reported as waiting unless it has been applied.
@@ -46,17 +48,17 @@ pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_
     if !state.catalog().merges_shards {
         return Ok(());
     }
-    for name in state.tables_mut().source().tables().await? {
+    for name in state.tables_mut().source_catalog().list_tables().await? {
         if context.drain.is_cancelled() {
             return Ok(());
         }
         let target = state.catalog().rules.target_of(&name)?;
         if target.is_some_and(|t| state.catalog().is_merged(&t))
             && state.catalog().get(&name).is_none()
-            && let Some(mut stored) = state.tables_mut().servers.at_source(&name).await?
+            && let Some(mut stored) = state.tables_mut().servers.source_definition(&name).await?
         {
             stored.merge.unchecked = true;
-            state.tables_mut().catalog.insert(stored);
+            state.tables_mut().tracker.insert(stored);
         }
     }
     state.stage_changed_definitions().await;
@@ -81,7 +83,7 @@ pub struct ShardCoordinator<'s, 'a> {
     context: &'a SubtaskContext,
     state: &'s mut ApplyState<'a>,
     runner: &'s mut RuleRunner<'a>,
-    operators: &'s mut Operators<'a>,
+    operators: &'s mut PendingOperators<'a>,
 }
 
 impl<'s, 'a> ShardCoordinator<'s, 'a> {
@@ -89,7 +91,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         context: &'a SubtaskContext,
         state: &'s mut ApplyState<'a>,
         runner: &'s mut RuleRunner<'a>,
-        operators: &'s mut Operators<'a>,
+        operators: &'s mut PendingOperators<'a>,
     ) -> Self {
         Self { context, state, runner, operators }
     }
@@ -106,32 +108,34 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             return Ok(Coordination::Ready);
         }
         for step in plan.steps.iter_mut().filter(|s| s.objects.iter().all(|o| o.table.is_none())) {
-            step.sql = if_absent(&step.sql);
+            step.sql = create_database_if_not_exists(&step.sql);
         }
-        let Some(mut request) = self.request(plan, txn, statement).await? else {
+        let Some(mut request) = self.build_request(plan, txn, statement).await? else {
             return Ok(Coordination::Ready);
         };
         self.state.drain_table(table_number(&request.target)).await?;
         let outcome = self.wait_for_turn(&mut request, plan, transaction).await;
         // Discard the cached row writers, because other shards may have altered the target table during the
         // wait.
-        self.state.tables_mut().replace_of(&[lower(&request.target)], no_effects(txn));
+        self.state
+            .tables_mut()
+            .apply_ddl_to_tables(&[lowercase_name(&request.target)], no_catalog_changes(txn));
         if !matches!(outcome, Ok(Coordination::Ready)) {
             // Release the turn, so that other shards can continue.
-            request.asked.waits = true;
-            self.state.publish_shards(Some(request.asked))?;
+            request.report.waits = true;
+            self.state.publish_shards(Some(request.report))?;
         }
         outcome
     }
 
     /// Builds the request for a turn. Returns `None` unless the plan creates or alters exactly one merged
     /// table.
-    async fn request(
+    async fn build_request(
         &mut self,
         plan: &Plan,
         txn: &TxnId,
         statement: &Statement,
-    ) -> Result<Option<Request>, Failure> {
+    ) -> Result<Option<ShardDdlRequest>, Failure> {
         use DdlKind::{AlterTable, CreateIndex, CreateTable, CreateTableLike, DropIndex, RenameTable};
         let kinds = [AlterTable, CreateIndex, DropIndex, CreateTable, CreateTableLike, RenameTable];
         let Some(object) = plan.steps.first().and_then(|step| step.objects.first()) else { return Ok(None) };
@@ -155,7 +159,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             plan.pending.after.iter().find(|t| t.name() == shard).cloned().or_else(|| before.clone());
         if after.is_none() && !plan.steps.iter().any(|s| creates_table(&String::from_utf8_lossy(&s.sql))) {
             // The merge state is stored with a definition, so fall back to the source's current one.
-            after = self.state.tables_mut().servers.at_source(&shard).await?;
+            after = self.state.tables_mut().servers.source_definition(&shard).await?;
             if let Some(after) = &mut after {
                 after.merge.unchecked = true;
             }
@@ -164,11 +168,13 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             // Keep the merge state even if an online schema change has recreated the table.
             after.merge = before.merge;
         }
-        let (_, applied) = self.context.status.sync.places();
+        let (_, applied) = self.context.status.sync.positions();
         let executed = self.state.target().executed();
-        let shape = match after.as_ref().filter(|after| !is_newer(after, &applied, &executed)) {
+        let shape = match after.as_ref().filter(|after| !is_ahead_of_stream(after, &applied, &executed)) {
             Some(after) => {
-                let standing = |model: TableModel| notes_of(Some(after)).standing(&model, &plan.text());
+                let standing = |model: TableModel| {
+                    stored_merge_state(Some(after)).shape_while_waiting(&model, &plan.joined_sql())
+                };
                 after.model().map(standing).unwrap_or_default()
             }
             None => String::new(),
@@ -181,36 +187,36 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             table: shard.table.clone(),
             target_schema: target.schema.clone(),
             target_table: target.table.clone(),
-            ddl: plan.text(),
+            ddl: plan.joined_sql(),
             shape,
             waits: false,
             reason: String::new(),
         };
         let zone = plan.steps.iter().find_map(|step| SessionVariable::TimeZone.find_statement(&step.session));
-        Ok(Some(Request { shard, target, after, zone: zone.map(str::to_owned), asked: report }))
+        Ok(Some(ShardDdlRequest { shard, target, after, set_time_zone: zone.map(str::to_owned), report }))
     }
 
     /// Requests turns from the leader until the statement can run or the subtask stops. Fails with a
     /// retryable error if a binlog operator is set for the statement in the meantime.
     async fn wait_for_turn(
         &mut self,
-        request: &mut Request,
+        request: &mut ShardDdlRequest,
         plan: &mut Plan,
         transaction: &Transaction,
     ) -> Result<Coordination, Failure> {
         let mut desired = self.context.desired.clone();
-        let mut inputs: Option<Basis> = None;
-        self.state.publish_shards(Some(request.asked.clone()))?;
+        let mut inputs: Option<DecisionInputs> = None;
+        self.state.publish_shards(Some(request.report.clone()))?;
         loop {
             let turn = desired.borrow_and_update().as_ref().and_then(|d| d.shards.as_ref()?.turn.clone());
             let turn =
-                turn.filter(|t| t.ddl.as_ref().is_some_and(|d| d.transaction == request.asked.transaction));
+                turn.filter(|t| t.ddl.as_ref().is_some_and(|d| d.transaction == request.report.transaction));
             if let Some(turn) = turn {
-                let is_current_round = turn.ddl.as_ref().is_some_and(|ddl| ddl.round == request.asked.round);
-                if request.asked.waits {
+                let is_current_round = turn.ddl.as_ref().is_some_and(|ddl| ddl.round == request.report.round);
+                if request.report.waits {
                     let shards_changed = inputs.as_ref().is_none_or(|(others, _)| *others != turn.others);
                     if shards_changed || turn.verdict() != ShardVerdict::ShardOpen {
-                        self.ask_again(request)?;
+                        self.request_new_turn(request)?;
                     }
                 } else if turn.granted
                     && is_current_round
@@ -221,20 +227,22 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             }
             let gtid = transaction.gtid.as_ref();
             let operator = self.operators.refresh().and_then(|list| {
-                [transaction.position(), &transaction.start].into_iter().find_map(|at| find(list, at, gtid))
+                [transaction.position(), &transaction.start]
+                    .into_iter()
+                    .find_map(|at| find_operator(list, at, gtid))
             });
             if operator.is_some() {
                 let message = "restarting the subtask to apply the binlog operator that was set for a DDL statement \
                  waiting for other shards";
-                return Err(Failure::new(Code::ShardOperator, message).next(Next::Retry));
+                return Err(Failure::new(Code::ShardOperator, message).retry_policy(RetryPolicy::Retry));
             }
             tokio::select! {
                 changed = desired.changed() => if changed.is_err() { return Ok(Coordination::Interrupted) },
                 () = self.context.drain.cancelled() => return Ok(Coordination::Interrupted),
-                () = tokio::time::sleep(LOOK_AGAIN), if request.asked.waits => {
-                    let current = self.shown(request).await?;
+                () = tokio::time::sleep(TARGET_POLL_INTERVAL), if request.report.waits => {
+                    let current = self.read_target_definition(request).await?;
                     if inputs.as_ref().is_none_or(|(_, create)| *create != current) {
-                        self.ask_again(request)?;
+                        self.request_new_turn(request)?;
                     }
                 }
             }
@@ -242,18 +250,23 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
     }
 
     /// Asks the leader for another turn for a blocked statement.
-    fn ask_again(&mut self, request: &mut Request) -> Result<(), Failure> {
-        let report = &mut request.asked;
+    fn request_new_turn(&mut self, request: &mut ShardDdlRequest) -> Result<(), Failure> {
+        let report = &mut request.report;
         (report.round, report.waits) = (report.round + 1, false);
         report.reason.clear();
         self.state.publish_shards(Some(report.clone()))
     }
 
     /// Returns the merged table's `SHOW CREATE TABLE` without its AUTO_INCREMENT counter.
-    async fn shown(&mut self, request: &Request) -> Result<Option<String>, Failure> {
-        let create =
-            self.state.tables_mut().servers.target.read_in(&request.target, request.zone.as_deref()).await?;
-        Ok(create.map(|create| without_counter(&create)))
+    async fn read_target_definition(&mut self, request: &ShardDdlRequest) -> Result<Option<String>, Failure> {
+        let create = self
+            .state
+            .tables_mut()
+            .servers
+            .target
+            .read_definition_in_zone(&request.target, request.set_time_zone.as_deref())
+            .await?;
+        Ok(create.map(|create| strip_auto_increment(&create)))
     }
 
     /// Decides the statement during its turn, in which no other source changes the target table or the shard
@@ -261,34 +274,37 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
     /// shards.
     async fn take_turn(
         &mut self,
-        request: &mut Request,
+        request: &mut ShardDdlRequest,
         plan: &mut Plan,
         turn: ShardTurn,
-        inputs: &mut Option<Basis>,
+        inputs: &mut Option<DecisionInputs>,
     ) -> Result<bool, Failure> {
-        let (ddl, verdict) = (request.asked.ddl.clone(), turn.verdict());
+        let (ddl, verdict) = (request.report.ddl.clone(), turn.verdict());
         if verdict != ShardVerdict::ShardOpen {
             warn!(shard = %request.shard, %ddl, verdict = verdict.as_str_name(), "applying the operator's decision on a shard DDL");
         }
-        let reason =
-            match self.runner.run(self.state, |facts| in_turn(facts, request, &plan.steps, &turn)).await? {
-                Decided::Runs(decision) => {
-                    decision.enter(plan, request, self.state.catalog())?;
-                    let now = plan.text();
-                    info!(shard = %request.shard, %ddl, %now, "shard DDL is ready to execute");
-                    return Ok(true);
-                }
-                Decided::Waits(reason) => reason,
-            };
+        let reason = match self
+            .runner
+            .run(self.state, |facts| decide_shard_ddl(facts, request, &plan.steps, &turn))
+            .await?
+        {
+            TurnOutcome::Execute(decision) => {
+                decision.apply_to_plan(plan, request, self.state.catalog())?;
+                let now = plan.joined_sql();
+                info!(shard = %request.shard, %ddl, %now, "shard DDL is ready to execute");
+                return Ok(true);
+            }
+            TurnOutcome::Wait(reason) => reason,
+        };
         let message = format!("cannot apply {ddl} of shard {}: {reason}", request.shard);
         if self.context.subtask.shard_mode == Some(ShardMode::Optimistic { strict: true }) {
-            request.asked.reason = reason;
+            request.report.reason = reason;
             return Err(Failure::new(Code::ShardConflict, message));
         }
         warn!(%message, "shard DDL is waiting for other shards");
-        (request.asked.waits, request.asked.reason) = (true, reason);
-        self.state.publish_shards(Some(request.asked.clone()))?;
-        *inputs = Some((turn.others, self.shown(request).await?));
+        (request.report.waits, request.report.reason) = (true, reason);
+        self.state.publish_shards(Some(request.report.clone()))?;
+        *inputs = Some((turn.others, self.read_target_definition(request).await?));
         Ok(false)
     }
 }

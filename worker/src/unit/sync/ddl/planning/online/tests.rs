@@ -3,7 +3,7 @@ use dm_proto::config::TaskConfig;
 use super::*;
 use crate::checkpoint::stored::StoredStatement;
 
-fn rules(lists: &str) -> Rules {
+fn task_rules(lists: &str) -> Rules {
     let task = TaskConfig::parse(&format!(
         "name: t\ntask-mode: all\ntarget-database:\n  host: h\n  port: 1\n  user: u\nmysql-instances:\n  - source-id: s\n{lists}"
     ))
@@ -11,12 +11,12 @@ fn rules(lists: &str) -> Rules {
     Rules::new(&task.subtasks[0]).unwrap()
 }
 
-fn judge(sql: &str, rules: &Rules, open: &[StoredChange]) -> Vec<Handling> {
-    handlings(&parse(sql, SqlMode::default(), "shop").unwrap(), rules, open).unwrap()
+fn classify(sql: &str, rules: &Rules, open: &[StoredOnlineDdl]) -> Vec<OnlineAction> {
+    online_actions(&parse(sql, SqlMode::default(), "shop").unwrap(), rules, open).unwrap()
 }
 
-fn change(statements: &[&str]) -> StoredChange {
-    StoredChange {
+fn online_change(statements: &[&str]) -> StoredOnlineDdl {
+    StoredOnlineDdl {
         schema: "shop".to_owned(),
         table: "_t_gho".to_owned(),
         real: "t".to_owned(),
@@ -27,32 +27,32 @@ fn change(statements: &[&str]) -> StoredChange {
     }
 }
 
-fn refused(handlings: &[Handling]) -> bool {
-    handlings.iter().any(|h| matches!(h, Handling::Refuse(..)))
+fn is_rejected(handlings: &[OnlineAction]) -> bool {
+    handlings.iter().any(|h| matches!(h, OnlineAction::Reject(..)))
 }
 
 #[test]
 fn classifies_every_statement_of_the_tools() {
-    let rules = rules("");
+    let rules = task_rules("");
     for (sql, handling) in [
-        ("create /* gh-ost */ table `shop`.`_t_ghc` (id int)", Handling::Nothing),
-        ("drop /* gh-ost */ table if exists `shop`.`_t_del`", Handling::Nothing),
-        ("create /* gh-ost */ table `shop`.`_t_gho` like `shop`.`t`", Handling::Begin),
-        ("CREATE TABLE `shop`.`_t_new` (id int)", Handling::Begin),
-        ("CREATE TABLE IF NOT EXISTS `shop`.`_t_new` (id int)", Handling::Nothing),
-        ("alter /* gh-ost */ table `shop`.`_t_gho` add v int", Handling::Remember),
-        ("CREATE INDEX i ON _t_gho (v)", Handling::Remember),
-        ("DROP INDEX i ON _t_gho", Handling::Remember),
-        ("ALTER TABLE _t_gho UNION = (a, b)", Handling::Forget),
-        ("TRUNCATE TABLE _t_gho", Handling::Nothing),
-        ("DROP TABLE IF EXISTS `shop`.`_t_new`", Handling::Forget),
-        ("RENAME TABLE _t_gho TO _t_del", Handling::Forget),
-        ("RENAME TABLE _t_del TO _t_old", Handling::Nothing),
-        ("ALTER TABLE t ADD v INT", Handling::Ordinary),
-        ("RENAME TABLE t TO u", Handling::Ordinary),
-        ("DROP DATABASE shop", Handling::Ordinary),
+        ("create /* gh-ost */ table `shop`.`_t_ghc` (id int)", OnlineAction::Ignore),
+        ("drop /* gh-ost */ table if exists `shop`.`_t_del`", OnlineAction::Ignore),
+        ("create /* gh-ost */ table `shop`.`_t_gho` like `shop`.`t`", OnlineAction::Begin),
+        ("CREATE TABLE `shop`.`_t_new` (id int)", OnlineAction::Begin),
+        ("CREATE TABLE IF NOT EXISTS `shop`.`_t_new` (id int)", OnlineAction::Ignore),
+        ("alter /* gh-ost */ table `shop`.`_t_gho` add v int", OnlineAction::Record),
+        ("CREATE INDEX i ON _t_gho (v)", OnlineAction::Record),
+        ("DROP INDEX i ON _t_gho", OnlineAction::Record),
+        ("ALTER TABLE _t_gho UNION = (a, b)", OnlineAction::Forget),
+        ("TRUNCATE TABLE _t_gho", OnlineAction::Ignore),
+        ("DROP TABLE IF EXISTS `shop`.`_t_new`", OnlineAction::Forget),
+        ("RENAME TABLE _t_gho TO _t_del", OnlineAction::Forget),
+        ("RENAME TABLE _t_del TO _t_old", OnlineAction::Ignore),
+        ("ALTER TABLE t ADD v INT", OnlineAction::Ordinary),
+        ("RENAME TABLE t TO u", OnlineAction::Ordinary),
+        ("DROP DATABASE shop", OnlineAction::Ordinary),
     ] {
-        assert_eq!(judge(sql, &rules, &[]), [handling], "{sql}");
+        assert_eq!(classify(sql, &rules, &[]), [handling], "{sql}");
     }
     let real = TableName::new("shop", "t");
     for swap in [
@@ -60,14 +60,18 @@ fn classifies_every_statement_of_the_tools() {
         "RENAME TABLE `shop`.`t` TO `shop`.`_t_old`, `shop`.`_t_new` TO `shop`.`t`",
         "RENAME TABLE t TO _t_20260102030405_del, _t_gho TO t",
     ] {
-        assert_eq!(judge(swap, &rules, &[]), [Handling::PutAside, Handling::CutOver(real.clone())], "{swap}");
+        assert_eq!(
+            classify(swap, &rules, &[]),
+            [OnlineAction::RetireOriginal, OnlineAction::CutOver(real.clone())],
+            "{swap}"
+        );
     }
 }
 
 #[test]
 fn a_manual_rename_is_not_a_cutover() {
-    let rules = rules("");
-    let open = [change(&["ALTER TABLE `shop`.`_t_gho` ADD v int"])];
+    let rules = task_rules("");
+    let open = [online_change(&["ALTER TABLE `shop`.`_t_gho` ADD v int"])];
     for sql in [
         "RENAME TABLE t TO _t_del",
         "RENAME TABLE _t_gho TO t",
@@ -84,47 +88,49 @@ fn a_manual_rename_is_not_a_cutover() {
         "RENAME TABLE t TO _t_del, other._t_gho TO t",
         "RENAME TABLE u TO _t_del, _t_gho TO t",
     ] {
-        assert!(refused(&judge(sql, &rules, &open)), "{sql}");
+        assert!(is_rejected(&classify(sql, &rules, &open)), "{sql}");
     }
-    let Some(Handling::Refuse(_, workaround)) = judge("RENAME TABLE _t_gho TO t", &rules, &open).pop() else {
+    let Some(OnlineAction::Reject(_, workaround)) = classify("RENAME TABLE _t_gho TO t", &rules, &open).pop()
+    else {
         panic!("the rename must be rejected");
     };
     assert!(workaround.contains("ADD v int") && workaround.contains("online-ddl: false"), "{workaround}");
     // pt-online-schema-change can drop the original table first if foreign keys refer to it.
-    assert!(refused(&judge("DROP TABLE IF EXISTS `shop`.`t`", &rules, &open)));
-    assert!(!refused(&judge("DROP TABLE IF EXISTS `shop`.`t`", &rules, &[])));
+    assert!(is_rejected(&classify("DROP TABLE IF EXISTS `shop`.`t`", &rules, &open)));
+    assert!(!is_rejected(&classify("DROP TABLE IF EXISTS `shop`.`t`", &rules, &[])));
 }
 
 #[test]
 fn task_rules_define_shadow_tables() {
     let swap = "RENAME TABLE t TO _t_del, _t_gho TO t";
-    let off = rules("online-ddl: false\n");
-    assert_eq!(judge(swap, &off, &[]), [Handling::Ordinary, Handling::Ordinary]);
-    let scheme = rules("online-ddl: false\nonline-ddl-scheme: pt\n");
-    assert!(matches!(judge(swap, &scheme, &[])[1], Handling::CutOver(_)));
-    let own = rules("shadow-table-rules: ['(.+)__shadow']\ntrash-table-rules: ['(.+)__trash']\n");
-    assert_eq!(judge(swap, &own, &[]), [Handling::Ordinary, Handling::Ordinary]);
+    let off = task_rules("online-ddl: false\n");
+    assert_eq!(classify(swap, &off, &[]), [OnlineAction::Ordinary, OnlineAction::Ordinary]);
+    let scheme = task_rules("online-ddl: false\nonline-ddl-scheme: pt\n");
+    assert!(matches!(classify(swap, &scheme, &[])[1], OnlineAction::CutOver(_)));
+    let own = task_rules("shadow-table-rules: ['(.+)__shadow']\ntrash-table-rules: ['(.+)__trash']\n");
+    assert_eq!(classify(swap, &own, &[]), [OnlineAction::Ordinary, OnlineAction::Ordinary]);
     let theirs = "RENAME TABLE t TO t__trash, t__shadow TO t";
-    assert!(matches!(judge(theirs, &own, &[])[1], Handling::CutOver(_)));
+    assert!(matches!(classify(theirs, &own, &[])[1], OnlineAction::CutOver(_)));
     // A table is not a shadow table if its original is not migrated.
     let list = "    block-allow-list: l\nblock-allow-list:\n  l:\n    do-tables:\n      - {db-name: shop, tbl-name: _orders_new}\n";
-    let listed = rules(list);
+    let listed = task_rules(list);
     let name = TableName::new("shop", "_orders_new");
-    assert_eq!(listed.online(&name), Online::No);
+    assert_eq!(listed.online_ddl_role(&name), OnlineDdlRole::Ordinary);
     assert_eq!(listed.target_of(&name).unwrap(), Some(name));
     // The block-allow-list applies to the original table, not to the name of its shadow table.
     let list = "    block-allow-list: l\nblock-allow-list:\n  l:\n    do-tables:\n      - {db-name: shop, tbl-name: t}\n";
-    assert!(matches!(judge(swap, &rules(list), &[])[1], Handling::CutOver(_)));
+    assert!(matches!(classify(swap, &task_rules(list), &[])[1], OnlineAction::CutOver(_)));
 }
 
 #[test]
 fn recorded_statements_are_rewritten_for_the_original_table() {
-    let change = change(&[
+    let change = online_change(&[
         "ALTER TABLE `shop`.`_t_gho` ADD `_t_gho` int, ADD CONSTRAINT f FOREIGN KEY (p) REFERENCES `shop`.`_t_gho` (id), \
          ADD FOREIGN KEY (q) REFERENCES `b`.`u` (id)",
         "CREATE INDEX i ON `shop`.`_t_gho` (v)",
     ]);
-    let made: Vec<String> = on_real(&change).unwrap().iter().map(|(s, _)| s.canonical().to_owned()).collect();
+    let made: Vec<String> =
+        statements_for_original(&change).unwrap().iter().map(|(s, _)| s.canonical().to_owned()).collect();
     assert_eq!(
         made,
         [

@@ -1,0 +1,99 @@
+//! Signal handling, the instructions for `--keep`, and clean-up at the end of the demo.
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use dm_proto::error::shell_word;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::deployment::{Deployment, TASK};
+
+/// Handlers for SIGINT and SIGTERM, so that the demo can stop its processes and delete their data before it
+/// exits.
+pub struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    pub fn listen() -> Result<Self> {
+        let interrupt = signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?;
+        let terminate = signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?;
+        Ok(Self { interrupt, terminate })
+    }
+
+    /// Waits for the next signal and returns its name.
+    pub async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.interrupt.recv() => "SIGINT",
+            _ = self.terminate.recv() => "SIGTERM",
+        }
+    }
+}
+
+/// Prints how to connect to the running cluster and how to stop it.
+pub fn print_instructions(deployment: &Deployment) -> Result<()> {
+    let path = dmctl_path()?.display().to_string();
+    let dmctl = format!("{} --master-addr={}", shell_word(&path), deployment.cluster.master_addrs());
+    println!(
+        "==> the cluster keeps running until you press Ctrl-C here (or run: kill {}). The demo then stops \
+         all its",
+        std::process::id()
+    );
+    println!("    processes and deletes the databases. To explore the cluster from another terminal:");
+    println!("    {dmctl} list-member");
+    println!("    {dmctl} query-status {TASK}");
+    println!("    {dmctl} top");
+    for master in deployment.cluster.names(true) {
+        let master = deployment.cluster.member(&master)?;
+        if master.was_started() {
+            println!("    http://{}/dashboard/    # in a browser", master.addr());
+            break;
+        }
+    }
+    for (what, database) in [("source", &deployment.source), ("target", &deployment.target)] {
+        println!(
+            "    mariadb -h 127.0.0.1 -P {} -u root -p{}    # the {what}",
+            database.port(),
+            shell_word(database.password())
+        );
+    }
+    Ok(())
+}
+
+/// Stops all processes. Keeps the configuration files and logs, and also the members' data directories if the
+/// demo `failed`.
+pub fn close(deployment: Deployment, failed: bool) -> Result<()> {
+    let dir = deployment.cluster.dir().to_owned();
+    let members = [deployment.cluster.names(true), deployment.cluster.names(false)].concat();
+    deployment.cluster.keep();
+    drop(deployment);
+    let data = members.iter().map(|name| dir.join(name)).filter(|data| data.is_dir());
+    for data in data.filter(|_| !failed) {
+        std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+    }
+    println!("==> the configuration files and logs are kept in {}", dir.display());
+    Ok(())
+}
+
+/// Returns the absolute path of `dmctl`, in the directory of the cluster's other programs.
+fn dmctl_path() -> Result<PathBuf> {
+    let dir = match std::env::var_os("DM_BIN_DIR") {
+        Some(dir) => PathBuf::from(dir),
+        None => {
+            let exe = std::env::current_exe().context("cannot determine the path of dm-chaos")?;
+            exe.parent().context("the path of dm-chaos has no parent directory")?.to_owned()
+        }
+    };
+    std::path::absolute(dir.join("dmctl")).context("cannot determine the absolute path of dmctl")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shell_word;
+
+    #[test]
+    fn a_path_is_quoted_only_where_a_shell_would_split_it() {
+        assert_eq!(shell_word("/opt/raft-dm/bin/dmctl"), "/opt/raft-dm/bin/dmctl");
+        assert_eq!(shell_word("/home/Zoë's data/dmctl"), r#""/home/Zoë's data/dmctl""#);
+    }
+}

@@ -1,0 +1,241 @@
+//! Leadership transfers and membership changes.
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    sync::atomic::Ordering,
+    time::Duration,
+};
+
+use openraft::{
+    ChangeMembers, Instant,
+    alias::InstantOf,
+    async_runtime::watch::WatchReceiver,
+    errors::{ClientWriteError, RaftError},
+    metrics::SerdeInstant,
+};
+
+use crate::{
+    Consensus, Leadership, Machine, Member, MembershipError,
+    consensus::ADMISSION_TIMEOUT,
+    network,
+    types::{PeerNode, TypeConfig},
+};
+
+impl<M: Machine> Consensus<M> {
+    /// Returns how long a member may go without acknowledging a heartbeat before it counts as unreachable.
+    fn unreachable_timeout(&self) -> Duration {
+        self.inner.config.election_max.max(Duration::from_secs(1))
+    }
+
+    /// Sets whether this member stands for election. Either way it votes, and leadership can be transferred
+    /// to it.
+    pub fn stand_for_election(&self, stands: bool) {
+        // A member that is shutting down or has failed never stands for election again.
+        if self.ensure_running().is_ok() {
+            self.inner.raft.runtime_config().elect(stands);
+            self.inner.evicted.store(!stands, Ordering::Relaxed);
+        }
+    }
+
+    /// Transfers leadership to `to`, or else to the most up-to-date voter that stands for election, and waits
+    /// until that member is the leader.
+    pub async fn transfer_leader(&self, to: Option<u64>) -> Result<(), MembershipError> {
+        self.ensure_running().map_err(MembershipError::Fatal)?;
+        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        let own = self.inner.identity.node_id;
+        let Some(replication) = metrics.replication.filter(|_| metrics.current_leader == Some(own)) else {
+            return Err(MembershipError::NotLeader { leader: self.other_leader() });
+        };
+        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
+        let mut others: Vec<_> =
+            replication.iter().filter(|(id, _)| **id != own && voters.contains(id)).collect();
+        others.sort_by_key(|(_, matched)| Reverse(**matched));
+        let others: Vec<u64> = others.into_iter().map(|(id, _)| *id).collect();
+        let target = match to {
+            Some(id) if id != own && voters.contains(&id) => id,
+            Some(id) => {
+                return Err(MembershipError::Rejected(format!(
+                    "member {id:x} is already the leader, or is not a voter"
+                )));
+            }
+            None => self.choose_successor(&others).await.ok_or_else(|| {
+                MembershipError::Rejected("there is no other voter to transfer leadership to".into())
+            })?,
+        };
+        let mut leadership = self.leadership();
+        let triggered = self.inner.raft.trigger().transfer_leader(target).await;
+        triggered.map_err(|error| MembershipError::Fatal(error.to_string()))?;
+        let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|leader| leader.id == target);
+        let waiting = leadership.wait_for(leads);
+        match tokio::time::timeout(self.inner.config.request_timeout, waiting).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => {
+                Err(MembershipError::Unknown("timed out waiting for the member to become the leader".into()))
+            }
+        }
+    }
+
+    /// Returns the first of `voters` that responds and is not evicted. Falls back to the first voter, because
+    /// an evicted leader is better than none.
+    async fn choose_successor(&self, voters: &[u64]) -> Option<u64> {
+        let (inner, members) = (&self.inner, self.members());
+        for &id in voters {
+            let Some(member) = members.iter().find(|member| member.id == id) else { continue };
+            let (addr, timeout) = (&member.peer_addr, inner.config.peer_timeout);
+            let hello = network::hello(&inner.identity, &inner.channels, addr, timeout).await;
+            if hello.is_ok_and(|hello| hello.node_id == id && !hello.evicted) {
+                return Some(id);
+            }
+        }
+        voters.first().copied()
+    }
+
+    /// Adds a running member as a learner, and promotes it to a voter once it has caught up. A member started
+    /// with `join` requests this itself.
+    pub async fn add_member(&self, member: Member) -> Result<(), MembershipError> {
+        let node =
+            PeerNode { name: member.name, peer_addr: member.peer_addr, client_addr: member.client_addr };
+        let adding = async {
+            self.inner.raft.add_learner(member.id, node, true).await?;
+            if member.voter {
+                let voters = ChangeMembers::AddVoterIds(BTreeSet::from([member.id]));
+                self.inner.raft.change_membership(voters, true).await?;
+            }
+            Ok(())
+        };
+        self.run_membership_change(ADMISSION_TIMEOUT, adding).await
+    }
+
+    /// Removes a member permanently; its data directory cannot rejoin. A leader transfers leadership before
+    /// it is removed.
+    ///
+    /// The removal is rejected unless a majority of the remaining voters is reachable. Otherwise neither this
+    /// change nor any later entry could be committed.
+    pub async fn remove_member(&self, id: u64) -> Result<(), MembershipError> {
+        self.ensure_running().map_err(MembershipError::Fatal)?;
+        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        if metrics.current_leader != Some(self.inner.identity.node_id) {
+            return Err(MembershipError::NotLeader { leader: self.other_leader() });
+        }
+        let membership = metrics.membership_config.membership();
+        if membership.get_node(&id).is_none() {
+            return Err(MembershipError::Rejected(format!("there is no member {id:x}")));
+        }
+        let voter = membership.voter_ids().any(|voter| voter == id);
+        if voter && membership.voter_ids().count() == 1 {
+            return Err(MembershipError::Rejected("cannot remove the last voter of the cluster".into()));
+        }
+        if voter {
+            let all: BTreeSet<u64> = membership.voter_ids().collect();
+            let rest: BTreeSet<u64> = all.iter().copied().filter(|other| *other != id).collect();
+            let enough = |up: &BTreeSet<u64>| is_majority(up, &all) && is_majority(up, &rest);
+            if !self.wait_for_heartbeat_acks(enough).await? {
+                return Err(MembershipError::Rejected(
+                    "without this member, the reachable members would have no majority; remove the \
+                     unreachable member first"
+                        .into(),
+                ));
+            }
+        }
+        let ids = BTreeSet::from([id]);
+        let change = match voter {
+            true => ChangeMembers::RemoveVoters(ids),
+            false => ChangeMembers::RemoveNodes(ids),
+        };
+        let removing = async { self.inner.raft.change_membership(change, false).await.map(drop) };
+        self.run_membership_change(self.inner.config.request_timeout, removing).await
+    }
+
+    /// Returns whether the set of members that acknowledge a heartbeat satisfies `enough` within
+    /// [`Self::unreachable_timeout`]. Only heartbeats sent after this call count, because a member may have
+    /// died since an earlier one.
+    async fn wait_for_heartbeat_acks(
+        &self,
+        enough: impl Fn(&BTreeSet<u64>) -> bool,
+    ) -> Result<bool, MembershipError> {
+        let own = self.inner.identity.node_id;
+        let now = InstantOf::<TypeConfig>::now();
+        let mut watch = self.inner.raft.metrics();
+        let heard = async {
+            loop {
+                let metrics = watch.borrow_watched().clone();
+                let Some(acked) = metrics.heartbeat.filter(|_| metrics.current_leader == Some(own)) else {
+                    return Err(MembershipError::NotLeader { leader: self.other_leader() });
+                };
+                let fresh = acked.iter().filter(|(_, at)| at.is_some_and(|at| *at >= now)).map(|(id, _)| *id);
+                if enough(&fresh.chain([own]).collect()) {
+                    return Ok(true);
+                }
+                if watch.changed().await.is_err() {
+                    return Err(MembershipError::Fatal("the consensus engine has stopped".into()));
+                }
+            }
+        };
+        tokio::time::timeout(self.unreachable_timeout(), heard).await.unwrap_or(Ok(false))
+    }
+
+    /// Returns the members that acknowledge this leader's heartbeats, or an empty set on a follower. Waits up
+    /// to `timeout` for members that have not acknowledged any yet.
+    pub async fn reachable_members(&self, timeout: Duration) -> BTreeSet<u64> {
+        let own = self.inner.identity.node_id;
+        let watch = self.inner.raft.metrics();
+        let silences = || {
+            let metrics = watch.borrow_watched().clone();
+            let acked = metrics.heartbeat.filter(|_| metrics.current_leader == Some(own)).unwrap_or_default();
+            let silence = |id, at: Option<SerdeInstant<InstantOf<TypeConfig>>>| match id == own {
+                true => Some(Duration::ZERO),
+                false => at.map(|at| at.elapsed()),
+            };
+            acked.into_iter().map(|(id, at)| (id, silence(id, at))).collect::<BTreeMap<_, _>>()
+        };
+        let mut changes = self.inner.raft.metrics();
+        let all_heard = async {
+            // An error means that the engine has stopped, so no more acknowledgements will arrive.
+            while silences().values().any(Option::is_none) && changes.changed().await.is_ok() {}
+        };
+        // After the timeout, the silent members are simply missing from the result.
+        let _ = tokio::time::timeout(timeout, all_heard).await;
+        let heard =
+            |silence: &Option<Duration>| silence.is_some_and(|silence| silence < self.unreachable_timeout());
+        silences().into_iter().filter(|(_, silence)| heard(silence)).map(|(id, _)| id).collect()
+    }
+
+    /// Runs a membership change with a timeout, and translates openraft's errors.
+    async fn run_membership_change(
+        &self,
+        timeout: Duration,
+        change: impl Future<Output = Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
+    ) -> Result<(), MembershipError> {
+        self.ensure_running().map_err(MembershipError::Fatal)?;
+        match tokio::time::timeout(timeout, change).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
+                Err(MembershipError::NotLeader { leader: self.other_leader() })
+            }
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
+                Err(MembershipError::Rejected(error.to_string()))
+            }
+            Ok(Err(error)) => Err(MembershipError::Unknown(error.to_string())),
+            Err(_) => Err(MembershipError::Unknown("the membership change timed out".into())),
+        }
+    }
+}
+
+fn is_majority(up: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool {
+    up.intersection(voters).count() * 2 > voters.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_is_more_than_half_of_the_voters() {
+        let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
+        assert!(is_majority(&set(&[1]), &set(&[1])));
+        assert!(!is_majority(&set(&[1]), &set(&[1, 2])));
+        assert!(is_majority(&set(&[1, 2, 9]), &set(&[1, 2, 3])));
+        assert!(!is_majority(&set(&[1, 8, 9]), &set(&[1, 2, 3])), "non-voters do not count");
+    }
+}

@@ -1,0 +1,123 @@
+//! Assembles the overview of the whole cluster.
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+use dm_proto::{
+    FindingKind,
+    pb::{GetOverviewResponse, SourceView, SubtaskState},
+    worker::Stage,
+};
+use dm_state::State;
+
+use super::{findings, locks, members, subtasks};
+use crate::{
+    audit::paused_by,
+    context::LeaderContext,
+    leader::{SourceSummary, TaskSummary, listed_locks, workers_too_old_error},
+    node::now_ms,
+    status::ObservedSource,
+};
+
+/// Builds the overview from the replicated state and the workers' last reports.
+pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
+    let masters = members::master_views(ctx).await;
+    let files = ctx.state(|state| ctx.leader.config_summaries.stored_files(state));
+    let (sources, tasks) = ctx.leader.config_summaries.summarise(files, &ctx.node.settings.vault);
+    let leader = ctx.node.settings.name.clone();
+    let mut overview =
+        GetOverviewResponse { result: true, now_ms: now_ms(), leader, masters, ..Default::default() };
+    ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks));
+    overview.balance = members::balancing_moves(&overview.workers);
+    overview.findings.extend(overview.locks.iter().flat_map(findings::lock_findings));
+    overview.findings.extend(overview.workers.iter().filter_map(findings::worker_finding));
+    overview.findings.extend(overview.masters.iter().filter_map(findings::master_finding));
+    add_start_times(&mut overview, ctx);
+    overview.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
+    overview
+}
+
+/// Adds the workers, locks, sources and subtasks to the overview, with the findings about sources and
+/// subtasks.
+fn add_observed(
+    overview: &mut GetOverviewResponse,
+    ctx: &LeaderContext,
+    state: &State,
+    sources: &BTreeMap<String, SourceSummary>,
+    tasks: &BTreeMap<String, TaskSummary>,
+) {
+    let now = Instant::now();
+    overview.workers = members::worker_views(ctx, state, now, overview.now_ms);
+    overview.locks = listed_locks(state, "").iter().map(locks::lock_view).collect();
+    let waiting = overview.locks.iter().flat_map(|lock| {
+        lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| (&lock.task, &shard.source))
+    });
+    let waiting: BTreeSet<(&String, &String)> = waiting.collect();
+    let live = ctx.leader.workers.live(now);
+    for id in state.sources.keys() {
+        let observed = ObservedSource::capture(ctx, state, id);
+        let observed = observed.as_ref().filter(|observed| observed.is_alive && observed.is_monitored());
+        let source = SourceView {
+            source: id.clone(),
+            address: sources.get(id).map(|summary| summary.address.clone()).unwrap_or_default(),
+            enabled: sources.get(id).is_none_or(|summary| summary.enabled),
+            worker: observed.map(|observed| observed.binding.worker.clone()).unwrap_or_default(),
+            relay: observed.and_then(ObservedSource::relay),
+        };
+        let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
+        overview
+            .findings
+            .extend(findings::source_finding(&source, has_tasks, || workers_too_old_error(state, id, &live)));
+        for (task, stored) in state.tasks_of(id) {
+            let mut view =
+                subtasks::subtask_view(task, &source, stored, observed, waiting.contains(&(task, id)));
+            let summary = tasks.get(task).cloned().unwrap_or_default();
+            let limit = stored.load_limit.or(summary.load_limits.get(id).copied()).unwrap_or_default();
+            (view.rows_limit, view.bytes_limit) = (limit.rows_per_second, limit.bytes_per_second);
+            (view.mode, view.target, view.meta_schema) = (summary.mode, summary.target, summary.meta_schema);
+            if stored.desired == Stage::Paused {
+                (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
+            }
+            let since_ms = view.since_ms;
+            let report = observed.and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
+            let mut found = findings::subtask_findings(&view, report);
+            found
+                .iter_mut()
+                .filter(|finding| finding.kind() == Some(FindingKind::Paused))
+                .for_each(|f| f.since_ms = since_ms);
+            overview.findings.extend(found);
+            overview.subtasks.push(view);
+        }
+        overview.sources.push(source);
+    }
+    overview.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
+}
+
+/// Sets the start time of each state and finding that has none from the audit log, and escalates long-lasting
+/// findings.
+fn add_start_times(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
+    let complete =
+        overview.subtasks.iter().all(|s| s.state() != SubtaskState::StateUnknown || s.report_age_ms > 0);
+    let mut keys: Vec<String> =
+        overview.subtasks.iter().map(|s| format!("{}/{}/{}", s.state, s.task, s.source)).collect();
+    keys.extend(
+        overview
+            .findings
+            .iter()
+            .map(|f| format!("{}/{}/{}/{}/{}", f.kind, f.task, f.source, f.member, f.place)),
+    );
+    let times = overview
+        .subtasks
+        .iter_mut()
+        .map(|s| &mut s.since_ms)
+        .chain(overview.findings.iter_mut().map(|f| &mut f.since_ms));
+    for (time, seen) in times
+        .zip(ctx.node.history.first_seen(&keys, overview.now_ms, complete))
+        .filter(|(time, _)| **time == 0)
+    {
+        *time = seen;
+    }
+    overview.findings.iter_mut().for_each(|finding| findings::escalate(finding, overview.now_ms));
+}

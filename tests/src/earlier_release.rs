@@ -1,0 +1,49 @@
+//! The programs of the earliest release, and a directory in which upgrade tests replace them with the current
+//! build.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+
+use crate::{Scratch, cache_dir};
+
+/// Returns the directory in which `deploy/earlier-build.sh` built the programs of commit 9d37e4f. If it is
+/// missing, fails in CI, and elsewhere prints a notice and returns `None` so that the test is skipped.
+pub fn earlier_programs() -> Result<Option<PathBuf>> {
+    let dir = cache_dir().join("build-9d37e4f");
+    if dir.is_dir() {
+        return Ok(Some(dir));
+    }
+    let reason = format!("directory {} does not exist: run deploy/earlier-build.sh", dir.display());
+    ensure!(std::env::var_os("CI").is_none(), reason);
+    eprintln!("\n*** NOT TESTED: {reason} ***\n");
+    Ok(None)
+}
+
+/// A directory of symbolic links to programs. As with a package upgrade, replacing a program affects its next
+/// start but no running process.
+#[derive(Debug)]
+pub struct InstalledPrograms(Scratch);
+
+impl InstalledPrograms {
+    /// Installs `dm-master`, `dm-worker` and `dmctl` from the directory `from`.
+    pub fn new(from: &Path) -> Result<Self> {
+        let installed = Self(Scratch::new("programs")?);
+        for program in ["dm-master", "dm-worker", "dmctl"] {
+            installed.install(program, from)?;
+        }
+        Ok(installed)
+    }
+
+    /// Replaces one program with the version in the directory `from`.
+    pub fn install(&self, program: &str, from: &Path) -> Result<()> {
+        let new = self.path().join("new");
+        std::os::unix::fs::symlink(std::path::absolute(from.join(program))?, &new)?;
+        Ok(std::fs::rename(new, self.path().join(program))?)
+    }
+
+    /// Returns the directory to use as [`crate::ClusterOptions::programs`].
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+}

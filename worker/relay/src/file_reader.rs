@@ -1,0 +1,96 @@
+//! Reads complete events from a binlog file through a read-ahead buffer.
+use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
+
+use bytes::{Bytes, BytesMut};
+use dm_binlog::{EventHeader, HEADER_LEN};
+
+use crate::error::RelayError;
+
+const READ_AHEAD_BYTES: u64 = 1 << 20;
+/// The largest `max_allowed_packet`, plus a margin for headers.
+const MAX_EVENT_BYTES: usize = (1 << 30) + (1 << 20);
+/// The offset of the first event in a binlog file.
+pub(crate) const FIRST_EVENT_POS: u64 = 4;
+
+/// A buffered reader of the events in one binlog file.
+#[derive(Debug)]
+pub(crate) struct BinlogFileReader {
+    file: File,
+    name: String,
+    pos: u64,
+    buffer: BytesMut,
+}
+
+impl BinlogFileReader {
+    /// Opens a binlog file at `pos`, which must be the start of an event or the end of the file.
+    pub fn open(path: &Path, pos: u64) -> Result<Self, RelayError> {
+        let file = File::open(path).map_err(RelayError::io("open", path))?;
+        let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default().to_owned();
+        Ok(Self { file, name, pos, buffer: BytesMut::new() })
+    }
+
+    /// Returns the offset of the next event.
+    pub fn pos(&self) -> u64 {
+        self.pos
+    }
+
+    pub fn file_size(&self) -> Result<u64, RelayError> {
+        self.file.metadata().map(|m| m.len()).map_err(RelayError::io("read", Path::new(&self.name)))
+    }
+
+    /// Returns the next event if all of it is in the buffer. Does not read from disk.
+    pub fn take_buffered(&mut self) -> Result<Option<Bytes>, RelayError> {
+        let Some(size) = self.next_event_size()? else { return Ok(None) };
+        if self.buffer.len() < size {
+            return Ok(None);
+        }
+        self.pos += size as u64;
+        Ok(Some(self.buffer.split_to(size).freeze()))
+    }
+
+    /// Returns the size of the next event, or `None` if its header is not buffered yet. Fails if the size is
+    /// impossible.
+    fn next_event_size(&self) -> Result<Option<usize>, RelayError> {
+        if self.buffer.len() < HEADER_LEN {
+            return Ok(None);
+        }
+        let header =
+            EventHeader::parse(&self.buffer).map_err(RelayError::corrupt_event(&self.name, self.pos))?;
+        let size = header.event_size as usize;
+        if (HEADER_LEN..=MAX_EVENT_BYTES).contains(&size) {
+            return Ok(Some(size));
+        }
+        Err(RelayError::Corrupt(format!(
+            "the relay log event at ({}, {}) has an invalid size of {size} bytes",
+            self.name, self.pos
+        )))
+    }
+
+    /// Reads more of the file into the buffer, but not beyond offset `end`. Returns `false` if nothing is
+    /// left to read.
+    pub fn fill_buffer(&mut self, end: u64) -> Result<bool, RelayError> {
+        let buffered = self.buffer.len();
+        let at = self.pos + buffered as u64;
+        let missing = self.next_event_size()?.map_or(0, |size| size.saturating_sub(buffered) as u64);
+        let wanted = missing.max(READ_AHEAD_BYTES).min(end.saturating_sub(at)) as usize;
+        if wanted == 0 {
+            return Ok(false);
+        }
+        self.buffer.resize(buffered + wanted, 0);
+        let read = self.file.read_at(&mut self.buffer[buffered..], at);
+        self.buffer.truncate(buffered + read.as_ref().map_or(0, |n| *n));
+        read.map(|n| n > 0).map_err(RelayError::io("read", Path::new(&self.name)))
+    }
+
+    /// Returns the next event, or `None` if no complete event is left before offset `end`.
+    pub fn next_event(&mut self, end: u64) -> Result<Option<Bytes>, RelayError> {
+        loop {
+            if let Some(event) = self.take_buffered()? {
+                return Ok(Some(event));
+            }
+            if !self.fill_buffer(end)? {
+                return Ok(None);
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The merge state that is kept for a shard between its DDL statements.
+
+use std::collections::BTreeMap;
+
+use super::alter_statement::{AlterStatement, ClauseKind};
+use crate::model::TableModel;
+
+/// How the columns of a shard differ from those of the merged table. Column names are in lower case.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShardMergeState {
+    /// Columns whose value on the target may differ from the source's until the row is next changed.
+    pub unreliable_columns: Vec<String>,
+    /// Columns that the shard has dropped but whose old values remain on the target, each with
+    /// [`MergeTurn::latest`] at the time of the drop.
+    pub dropped_columns: BTreeMap<String, u64>,
+    /// Columns that the shard's statements have created on the target, each with [`MergeTurn::latest`] at
+    /// that time.
+    pub created_columns: BTreeMap<String, u64>,
+    /// The target names of columns that another shard has already renamed, until this shard reaches the same
+    /// statement.
+    pub renamed: BTreeMap<String, String>,
+}
+
+/// A logical clock for DDL on the merged table. Each arrival of a source at a statement gets the next
+/// sequence number.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MergeTurn {
+    /// The sequence number of this source's arrival.
+    pub arrival: u64,
+    /// The sequence number of the latest arrival of any source.
+    pub latest: u64,
+    /// The [`ShardMergeState::created_columns`] of all shards.
+    pub created_columns: BTreeMap<String, u64>,
+}
+
+impl ShardMergeState {
+    /// Records that a statement of the shard was skipped, which left the target table unchanged.
+    pub fn record_skipped(&mut self, sql: &str, turn: &MergeTurn) {
+        let (mut added, mut dropped) = (Vec::new(), Vec::new());
+        for change in clause_kinds(sql) {
+            match change {
+                ClauseKind::AddColumn(name) => added.push(name.to_lowercase()),
+                ClauseKind::DropColumn(name) => dropped.push(name.to_lowercase()),
+                ClauseKind::ChangeColumn(from, to) => {
+                    dropped.push(from.to_lowercase());
+                    added.push(to.to_lowercase());
+                }
+                _ => {}
+            }
+        }
+        self.dropped_columns.retain(|name, _| !added.contains(name));
+        self.dropped_columns
+            .extend(dropped.into_iter().filter(|name| !added.contains(name)).map(|name| (name, turn.latest)));
+        self.unreliable_columns.extend(added);
+    }
+
+    /// Returns the [`TableModel::shape`] that the shard reports while it waits at `sql`, given its definition
+    /// `after` the statement. Recreated columns are omitted, so that other shards may drop the old ones.
+    pub fn shape_while_waiting(&self, after: &TableModel, sql: &str) -> String {
+        let changes = clause_kinds(sql);
+        let drops = |name: &str| {
+            let dropped = |change: &ClauseKind| matches!(change, ClauseKind::DropColumn(column) if column.eq_ignore_ascii_case(name));
+            self.dropped_columns.contains_key(&name.to_lowercase()) || changes.iter().any(dropped)
+        };
+        let recreated = changes.iter().filter_map(|change| match change {
+            ClauseKind::AddColumn(name) if drops(name) => Some(name.as_str()),
+            _ => None,
+        });
+        let mut next_state = self.clone();
+        for change in &changes {
+            if let ClauseKind::ChangeColumn(from, to) = change {
+                next_state.record_rename(from, to);
+            }
+        }
+        after.without_columns(recreated).with_renamed_columns(&next_state.renamed).shape()
+    }
+}
+
+/// Returns the kind of each clause in a statement, or nothing if the statement cannot be split.
+fn clause_kinds(sql: &str) -> Vec<ClauseKind> {
+    AlterStatement::parse(sql)
+        .map(|alter| alter.clauses)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|part| part.kind)
+        .collect()
+}

@@ -1,0 +1,72 @@
+//! The generated names and implicit indexes of foreign keys.
+
+use super::column::same_name;
+use super::error::ModelError;
+use super::key::Key;
+use super::key_parser::NewForeignKey;
+use super::table::TableModel;
+use crate::name::TableName;
+use crate::sql_mode::SqlMode;
+
+const GENERATED_NAME_INFIX: &str = "_ibfk_";
+
+/// Generates the names `table_ibfk_1`, `table_ibfk_2` and so on, in statement order.
+pub(super) struct ForeignKeyNames {
+    last: u32,
+    mariadb: bool,
+}
+
+impl ForeignKeyNames {
+    /// Starts after the highest generated name that `table` already uses.
+    pub fn for_table(table: &TableModel, mode: SqlMode) -> Self {
+        let prefix = format!("{}{GENERATED_NAME_INFIX}", table.name.table);
+        let numbers = table.foreign_keys.iter().filter_map(|f| f.name.as_deref()?.strip_prefix(&prefix));
+        Self { last: numbers.filter_map(|n| n.parse().ok()).max().unwrap_or(0), mariadb: mode.is_mariadb() }
+    }
+}
+
+impl TableModel {
+    /// Adds a foreign key, with an implicit index unless an existing index covers it. Returns the name of a
+    /// replaced index, as [`TableModel::add_key`] does.
+    pub(super) fn add_foreign_key(
+        &mut self,
+        foreign: NewForeignKey,
+        names: &mut ForeignKeyNames,
+    ) -> Result<Option<String>, ModelError> {
+        let NewForeignKey { key: mut foreign, index_name } = foreign;
+        let key_name = foreign.name.clone().or_else(|| index_name.clone()).unwrap_or_default();
+        if foreign.name.is_none() {
+            foreign.name = index_name.filter(|_| names.mariadb).or_else(|| {
+                names.last = names.last.saturating_add(1);
+                Some(format!("{}{GENERATED_NAME_INFIX}{}", self.name.table, names.last))
+            });
+        }
+        let key = Key { implicit: true, ..Key::from_columns(key_name, &foreign.columns) };
+        self.foreign_keys.push(foreign);
+        // If two implicit indexes have the same columns, the server keeps the newer one.
+        let equal = |old: &Key| old.implicit && old.parts.len() == key.parts.len();
+        if self.keys.iter().any(|old| old.covers(&key) && !equal(old)) {
+            return Ok(None);
+        }
+        self.add_key(key)
+    }
+
+    /// Renames the table and the foreign keys whose names were generated from the table name.
+    pub(super) fn rename(&mut self, name: TableName) {
+        if name.table != self.name.table {
+            for own in self.foreign_keys.iter_mut().filter_map(|f| f.name.as_mut()) {
+                let number = own
+                    .strip_prefix(self.name.table.as_str())
+                    .and_then(|n| n.strip_prefix(GENERATED_NAME_INFIX));
+                if let Some(number) = number {
+                    *own = format!("{}{GENERATED_NAME_INFIX}{number}", name.table);
+                }
+            }
+        }
+        self.name = name;
+    }
+
+    pub(super) fn drop_foreign_key(&mut self, name: &str) {
+        self.foreign_keys.retain(|f| !f.name.as_deref().is_some_and(|own| same_name(own, name)));
+    }
+}

@@ -1,0 +1,218 @@
+//! Row changes encoded as SQL fragments, from which single-row and multi-row statements are assembled.
+
+use dm_binlog::Value;
+
+use super::strict_mode::StrictModeNeeds;
+
+/// The kind of a row change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum RowKind {
+    /// An inserted row.
+    Insert,
+    /// An updated row.
+    Update,
+    /// A deleted row.
+    Delete,
+}
+
+/// A buffer with the SQL fragments of many row changes.
+#[derive(Debug, Clone, Default)]
+pub struct SqlFragments {
+    pub(super) text: Vec<u8>,
+    /// The end offset of each fragment, at which the next one starts.
+    pub(super) ends: Vec<usize>,
+}
+
+/// One row change, as indexes into a [`SqlFragments`] buffer.
+#[derive(Debug, Clone, Copy)]
+pub struct EncodedChange {
+    /// The kind of the change.
+    pub kind: RowKind,
+    /// The condition on the identity key.
+    pub(super) key: usize,
+    /// The condition on the other columns. It is empty if the key is sufficient.
+    pub(super) extra_condition: usize,
+    /// The written values, in column order.
+    pub(super) values: usize,
+    /// The bitmap of the columns that have a value.
+    pub(super) included: usize,
+    /// The bitmap of the columns whose value changes.
+    pub(super) changed: usize,
+    pub(super) changed_count: usize,
+    /// The first of the statements that must run before the change, and their number.
+    pub(super) preparations: (usize, usize),
+    /// The key of the written row, followed by the fragment that compares its stored generated columns.
+    pub(super) check: Option<usize>,
+    /// Whether the change needs a statement of its own.
+    pub(super) standalone: bool,
+    /// Whether the change may already have been applied.
+    pub(super) is_replay: bool,
+    /// The properties of the values that decide whether strict mode is used.
+    pub(super) needs: StrictModeNeeds,
+    /// The maximum size of the change in a multi-row statement.
+    pub(super) bytes: usize,
+}
+
+impl SqlFragments {
+    /// Returns the total size of the fragments in bytes.
+    pub fn len(&self) -> usize {
+        self.text.len()
+    }
+
+    /// Returns whether the buffer has no text.
+    pub fn is_empty(&self) -> bool {
+        self.text.is_empty()
+    }
+
+    /// Removes all fragments.
+    pub fn clear(&mut self) {
+        self.text.clear();
+        self.ends.clear();
+    }
+
+    /// Moves all fragments of `other` to this buffer. Returns the index offset to pass to
+    /// [`EncodedChange::shifted`].
+    pub fn append(&mut self, other: &mut SqlFragments) -> usize {
+        if self.ends.is_empty() {
+            // Swapping avoids copying the text of a large transaction.
+            std::mem::swap(self, other);
+            return 0;
+        }
+        let (base, fragments) = (self.text.len(), self.ends.len());
+        self.text.append(&mut other.text);
+        self.ends.extend(other.ends.drain(..).map(|end| end + base));
+        fragments
+    }
+
+    pub(super) fn get(&self, fragment: usize) -> &[u8] {
+        let start = fragment.checked_sub(1).and_then(|p| self.ends.get(p)).copied().unwrap_or(0);
+        let end = self.ends.get(fragment).copied().unwrap_or(start);
+        self.text.get(start..end).unwrap_or_default()
+    }
+
+    /// Returns the index that the next fragment will have.
+    pub(super) fn next_index(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// Ends the fragment that is being written.
+    pub(super) fn end_fragment(&mut self) {
+        self.ends.push(self.text.len());
+    }
+
+    /// Shortens the buffer to `text` bytes and the given number of fragments.
+    pub(super) fn truncate(&mut self, text: usize, fragments: usize) {
+        self.text.truncate(text);
+        self.ends.truncate(fragments);
+    }
+}
+
+/// Returns whether the bit of `column` is set in a bitmap.
+pub(super) fn has_bit(bits: &[u8], column: usize) -> bool {
+    bits.get(column / 8).is_some_and(|byte| byte >> (column % 8) & 1 == 1)
+}
+
+/// Appends a bitmap of the wanted columns and returns their number.
+pub(super) fn push_bitmap(out: &mut Vec<u8>, columns: usize, wanted: impl Fn(usize) -> bool) -> usize {
+    let mut count = 0;
+    for first in (0..columns).step_by(8) {
+        let bits = (first..columns.min(first + 8)).filter(|&i| wanted(i));
+        out.push(bits.fold(0, |byte, i| {
+            count += 1;
+            byte | 1 << (i - first)
+        }));
+    }
+    count
+}
+
+impl EncodedChange {
+    /// Returns the change with its indexes shifted by the offset that [`SqlFragments::append`] returned.
+    #[must_use]
+    pub fn shifted(mut self, by: usize) -> Self {
+        self.key += by;
+        self.extra_condition += by;
+        self.included += by;
+        self.changed += by;
+        self.values += by;
+        self.preparations.0 += by;
+        self.check = self.check.map(|fragment| fragment + by);
+        self
+    }
+
+    /// Returns the maximum number of bytes that the change adds to a statement.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether the change is encoded for safe mode, in which foreign key actions must not be
+    /// repeated.
+    pub fn is_replay(&self) -> bool {
+        self.is_replay
+    }
+
+    /// Returns whether the change may be part of a multi-row statement: it finds its row by a key that it
+    /// does not change, and affects no other row.
+    pub fn may_merge(&self) -> bool {
+        !self.standalone
+    }
+
+    /// Returns whether two changes of the same table can be written in one statement.
+    pub fn merges_with(&self, other: &Self, fragments: &SqlFragments) -> bool {
+        let same_kind = self.kind == other.kind && self.is_replay == other.is_replay;
+        !self.standalone && !other.standalone && same_kind && self.same_columns(other, fragments)
+    }
+
+    /// Returns whether both changes write the same columns.
+    fn same_columns(&self, other: &Self, fragments: &SqlFragments) -> bool {
+        fragments.get(self.included) == fragments.get(other.included)
+    }
+
+    /// Combines this change and the `next` change of the same row into one, if possible. The caller must
+    /// ensure that no change between them touches a key of the row.
+    #[must_use]
+    pub fn compact_with(&self, next: &Self, fragments: &mut SqlFragments) -> Option<Self> {
+        if self.standalone
+            || next.standalone
+            || self.is_replay
+            || next.is_replay
+            || fragments.get(self.key) != fragments.get(next.key)
+        {
+            return None;
+        }
+        match (self.kind, next.kind) {
+            // The combined change matches the row as it was before both changes.
+            (RowKind::Insert | RowKind::Update, RowKind::Update) if self.same_columns(next, fragments) => {
+                let bytes = self.bytes.max(next.bytes);
+                let both = Self { values: next.values, needs: next.needs, check: next.check, bytes, ..*self };
+                if fragments.get(self.changed) == fragments.get(next.changed) {
+                    return Some(both);
+                }
+                let bits = |fragment| fragments.get(fragment).to_vec();
+                let (a, b) = (bits(self.changed), bits(next.changed));
+                let changed = fragments.next_index();
+                let any = |i: usize| has_bit(&a, i) || has_bit(&b, i);
+                let changed_count = push_bitmap(&mut fragments.text, a.len().max(b.len()) * 8, any);
+                fragments.end_fragment();
+                Some(Self { changed, changed_count, ..both })
+            }
+            (RowKind::Update, RowKind::Delete) => Some(Self {
+                key: self.key,
+                extra_condition: self.extra_condition,
+                bytes: self.bytes,
+                ..*next
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether a column is unchanged: its values are identical, or the after image omits it.
+pub(super) fn is_unchanged(before: Option<Value<'_>>, after: Option<Value<'_>>) -> bool {
+    match (before, after) {
+        (_, None) => true,
+        // Compare the bits, because `0` and `-0` are equal but not identical.
+        (Some(Value::Float(a)), Some(Value::Float(b))) => a.to_bits() == b.to_bits(),
+        (Some(Value::Double(a)), Some(Value::Double(b))) => a.to_bits() == b.to_bits(),
+        (before, after) => before == after,
+    }
+}

@@ -1,0 +1,58 @@
+//! Safe mode: idempotent statements for changes that may already have been applied.
+
+use super::{
+    change::{RowChange, RowImage},
+    error::WriteError,
+    fragments::{EncodedChange, SqlFragments},
+    writer::RowWriter,
+    writer_fragments::WriteMode,
+};
+
+impl RowWriter {
+    /// Encodes a change that may already have been applied. An INSERT becomes a REPLACE, which needs a full
+    /// row image and removes any row with an equal unique key. A DELETE may match no row.
+    pub fn encode_replay(
+        &self,
+        out: &mut SqlFragments,
+        change: RowChange<'_, '_>,
+    ) -> Result<EncodedChange, WriteError> {
+        if let RowChange::Insert { after } = change {
+            if let Some(column) = &self.safe.target_only_column {
+                let table = self.target().quoted();
+                return Err(WriteError::TargetColumnOnly { table, column: column.clone() });
+            }
+            if let Some(i) = self.first_missing_column(after).filter(|_| !self.safe.allows_partial_images()) {
+                return Err(self.missing_column_error(i));
+            }
+        }
+        self.encode_with_mode(out, change, WriteMode::Replay)
+    }
+
+    /// Replays partial row images as if they were full, as a deliberate fault for tests.
+    #[cfg(feature = "broken")]
+    pub fn replay_partial_images(&mut self) {
+        self.safe.partial = true;
+    }
+
+    /// Returns whether both images are known to have the same values in every unique key.
+    pub fn same_unique_keys(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
+        columns_are_equal(self.safe.unique.as_deref(), before, after)
+    }
+
+    /// Returns whether both images are known to have the same values in every index, unique or not.
+    pub fn same_keys(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
+        columns_are_equal(self.safe.keys.as_deref(), before, after)
+    }
+}
+
+/// Returns whether both images contain all `columns` with equal values. Returns `false` if the columns are
+/// unknown.
+fn columns_are_equal(columns: Option<&[usize]>, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
+    columns.is_some_and(|columns| {
+        columns.iter().all(|&i| {
+            let (before, after) =
+                (before.get(i).and_then(Option::as_ref), after.get(i).and_then(Option::as_ref));
+            before.is_some() && before == after
+        })
+    })
+}

@@ -1,0 +1,50 @@
+//! Queries for a server's current binlog position, binlog filters and binlog files.
+use dm_binlog::{BinlogLocation, BinlogPosition};
+use dm_dial::Query as _;
+use dm_proto::error::{Code, Scope};
+use mysql_async::{Conn, Row};
+
+use crate::failure::{Failure, from_mysql};
+
+/// The result of `SHOW MASTER STATUS`.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct BinlogStatus {
+    /// The current end of the binlog. The GTID set is empty on MariaDB.
+    pub location: BinlogLocation,
+    /// The databases of `binlog-do-db`, separated by commas.
+    pub do_db: String,
+    /// The databases of `binlog-ignore-db`, separated by commas.
+    pub ignore_db: String,
+}
+
+/// Returns the server's current binlog position and binlog filters, or `None` if binary logging is disabled.
+pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>, Failure> {
+    // MySQL 8.2 renamed the statement, and 8.4 removed the old name.
+    let renamed = conn.server_version() >= (8, 2, 0) && conn.server_version() < (10, 0, 0);
+    let names = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
+    // A proxy may report a different version than its server, so try the other statement after a syntax
+    // error.
+    let row: Option<Row> = match conn.query_first(names[usize::from(!renamed)]).await {
+        Err(mysql_async::Error::Server(e)) if e.code == 1064 => {
+            conn.query_first(names[usize::from(renamed)]).await
+        }
+        other => other,
+    }
+    .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the current binlog position of the source"))?;
+    let Some(row) = row else { return Ok(None) };
+    let position = (row.get_opt::<String, _>(0), row.get_opt::<u64, _>(1));
+    let (Some(Ok(file)), Some(Ok(pos))) = position else {
+        let message = "the source's response to SHOW MASTER STATUS contains no binlog position";
+        return Err(Failure::new(Code::MasterStatusEmpty, message));
+    };
+    // Some proxies omit these columns.
+    let text = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok).unwrap_or_default();
+    let location = BinlogLocation { position: BinlogPosition { file, pos }, gtids: text(4) };
+    Ok(Some(BinlogStatus { location, do_db: text(2), ignore_db: text(3) }))
+}
+
+/// Lists the server's binlog files with their sizes in bytes, oldest first.
+pub async fn list_binlog_files(conn: &mut Conn) -> mysql_async::Result<Vec<(String, u64)>> {
+    let rows: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
+    Ok(rows.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect())
+}

@@ -1,0 +1,263 @@
+//! The source fingerprint, which detects that a source no longer has the binlog that the task has read.
+use std::time::Duration;
+
+use dm_binlog::{ChecksumAlgorithm, Decoder, Event, EventHeader, HEADER_LEN, type_code};
+use dm_proto::{config::SourceConfig, error::Code};
+use dm_replication::{ReplicationError, StartAt};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    SourceIdentity,
+    binlog::{binlog_failure, corrupt_event_failure, open_binlog},
+};
+use crate::{connection::QueryTimeout, failure::Failure};
+
+const OPEN_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10)).with_code(Code::BinlogRead);
+/// A server may search an entire binlog file for a GTID position before it sends anything.
+const GTID_SEARCH_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
+/// Limits the events that are read at the start of a stream. Rotate, format description and GTID list events
+/// come first.
+const MAX_LEADING_EVENTS: usize = 8;
+const CHECKSUM_BYTES: usize = 4;
+
+/// Facts about a server's binlog that change if the binlog is reset or replaced. The field names are part of
+/// the checkpoint format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct SourceFingerprint {
+    /// The identity of the server. It is empty in the first version of the format.
+    #[serde(default)]
+    pub server: String,
+    pub file: String,
+    /// The creation time of the file. After RESET MASTER, a file with the same name has a different time.
+    pub created: u32,
+    /// A transaction that has been applied on the target.
+    #[serde(default)]
+    pub applied: Option<AppliedEvent>,
+    /// A later file to which an idle source has rotated. It is checked after `file` has been purged.
+    #[serde(default)]
+    pub reached: Option<ReachedFile>,
+}
+
+/// A binlog file that the stream has reached.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachedFile {
+    pub file: String,
+    /// The creation time of the file.
+    pub created: u32,
+}
+
+/// The event that ended an applied transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct AppliedEvent {
+    /// The GTID of the transaction, or empty if it has none.
+    pub gtid: String,
+    /// On MariaDB, the previous GTID in the same domain. It is empty for the first transaction.
+    #[serde(default)]
+    pub before: String,
+    pub begin: u64,
+    pub end: u64,
+    /// The result of [`hash_event`].
+    pub hash: u64,
+    /// The commit time on the originating server, which replicas preserve. The unit is microseconds on MySQL
+    /// and seconds on MariaDB, and 0 means unknown.
+    pub committed: u64,
+    /// Whether all earlier transactions in this server's binlog have been applied too.
+    #[serde(default)]
+    pub settled: bool,
+}
+
+/// The beginning of a binlog stream.
+#[derive(Debug)]
+pub struct BinlogStart {
+    /// The creation time of the binlog file.
+    pub created: u32,
+    /// The end position and the hash of the event at the requested position.
+    pub event: Option<(u64, u64)>,
+}
+
+/// Hashes a binlog event. The result does not depend on the event's position, or on whether it is sent with a
+/// checksum.
+pub fn hash_event(header: &EventHeader, bytes: &[u8], checksum: Option<ChecksumAlgorithm>) -> u64 {
+    let end = match checksum {
+        Some(ChecksumAlgorithm::Crc32) => bytes.len().saturating_sub(CHECKSUM_BYTES),
+        Some(ChecksumAlgorithm::None) | None => bytes.len(),
+    };
+    let seed = u64::from(header.timestamp) << 32 | u64::from(header.server_id);
+    xxh3_64_with_seed(
+        bytes.get(HEADER_LEN..end).unwrap_or_default(),
+        seed ^ u64::from(header.type_code) << 24,
+    )
+}
+
+impl SourceFingerprint {
+    /// Builds a fingerprint from the server's identity and the creation time of binlog file `file`.
+    pub async fn read(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<Self, Failure> {
+        let found = read_stream_start(source, identity, StartAt::beginning_of_file(file), false).await?;
+        let found = found.map_err(|e| binlog_failure(&e))?;
+        Ok(Self {
+            server: identity.unique_id(),
+            file: file.to_owned(),
+            created: found.created,
+            ..Self::default()
+        })
+    }
+
+    /// Serialises the fingerprint as JSON for the checkpoint.
+    pub fn to_text(&self) -> String {
+        let applied = self.applied.as_ref().map(|a| {
+            json!({
+                "gtid": a.gtid, "before": a.before, "begin": a.begin, "end": a.end, "hash": a.hash,
+                "committed": a.committed, "settled": a.settled,
+            })
+        });
+        let mut text =
+            json!({"server": self.server, "file": self.file, "created": self.created, "applied": applied});
+        if let Some(reached) = &self.reached {
+            text["reached"] = json!(reached);
+        }
+        text.to_string()
+    }
+
+    /// Parses a stored fingerprint, either JSON or the first format, `FILE CREATED`. Returns `None` for an
+    /// empty string.
+    pub fn parse(text: &str) -> Result<Option<Self>, Failure> {
+        let broken = || {
+            Failure::new(
+                Code::CheckpointBroken,
+                format!("cannot parse the source fingerprint in the checkpoint: {text:?}"),
+            )
+        };
+        if text.is_empty() {
+            return Ok(None);
+        }
+        if text.starts_with('{') {
+            return serde_json::from_str(text).map(Some).map_err(|e| broken().cause(e));
+        }
+        let (file, created) = text.rsplit_once(' ').ok_or_else(broken)?;
+        let created = created.parse().map_err(|_| broken())?;
+        Ok(Some(Self { file: file.to_owned(), created, ..Self::default() }))
+    }
+}
+
+/// Opens a binlog stream at `start`, and returns the creation time of its file. With `hash_first_event`, also
+/// hashes the first event at that position.
+///
+/// The inner error comes from the replication connection, for example if the source rejects the position. The
+/// outer error is a timeout or a corrupt stream.
+pub async fn read_stream_start(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    start: StartAt,
+    hash_first_event: bool,
+) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
+    let timeout = if matches!(start, StartAt::Gtid(_)) { GTID_SEARCH_TIMEOUT } else { OPEN_TIMEOUT };
+    timeout
+        .run(
+            "cannot open a binlog stream on the source",
+            read_leading_events(source, identity, start, hash_first_event),
+        )
+        .await
+}
+
+/// Reads the format description event at `start`, and optionally hashes the next event. The caller must apply
+/// a timeout.
+async fn read_leading_events(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    start: StartAt,
+    hash_first_event: bool,
+) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
+    let mut client = match open_binlog(source, identity, start).await {
+        Ok(client) => client,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut decoder = Decoder::new(identity.flavor);
+    let mut found = None;
+    for _ in 0..MAX_LEADING_EVENTS {
+        let bytes = match client.next().await {
+            Ok(bytes) => bytes,
+            Err(error) => return Ok(Err(error)),
+        };
+        let header = EventHeader::parse(&bytes)
+            .map_err(|e| corrupt_event_failure("at the position of the last applied transaction", e))?;
+        if matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
+            // The server has nothing more to send, so there is no event at this position.
+            break;
+        }
+        if found.is_some()
+            && let Some(end) = header.next_position()
+        {
+            // Do not decode the event: a rows event would lack its table map.
+            let hash = hash_event(&header, &bytes, decoder.checksum());
+            found = found.map(|f: BinlogStart| BinlogStart { event: Some((u64::from(end), hash)), ..f });
+            break;
+        }
+        let (header, event) = decoder
+            .decode(&bytes)
+            .map_err(|e| corrupt_event_failure("at the position of the last applied transaction", e))?;
+        if matches!(event, Event::Format(_)) {
+            found = Some(BinlogStart { created: header.timestamp, event: None });
+            if !hash_first_event {
+                break;
+            }
+        }
+    }
+    client.close().await;
+    match found {
+        Some(found) => Ok(Ok(found)),
+        None => Err(Failure::new(
+            Code::BinlogCorrupt,
+            "the binlog stream of the source does not begin with a format description event",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every format that a release has stored on a target must stay readable.
+    #[test]
+    fn parses_every_stored_format() {
+        assert_eq!(SourceFingerprint::parse("").unwrap(), None);
+        let first = SourceFingerprint::parse("my binlog.000001 1700000000").unwrap().unwrap();
+        assert_eq!((first.file.as_str(), first.created), ("my binlog.000001", 1_700_000_000));
+        assert!(first.server.is_empty() && first.applied.is_none());
+        let second = r#"{"server":"mariadb:1:x","file":"binlog.000002","created":1700000001,"applied":{"gtid":"0-1-7","before":"0-1-6","begin":400,"end":431,"hash":18446744073709551615,"committed":1700000002}}"#;
+        let golden = second.replace("2}}", r#"2,"settled":true}}"#);
+        for (text, settled) in [(second, false), (&golden, true)] {
+            let applied = SourceFingerprint::parse(text).unwrap().unwrap().applied.unwrap();
+            assert_eq!((applied.begin, applied.end, applied.hash), (400, 431, u64::MAX));
+            assert_eq!(applied.settled, settled);
+        }
+        assert_eq!(SourceFingerprint::parse(&golden).unwrap().unwrap().to_text(), golden);
+        let third = golden.replace("}}", r#"},"reached":{"created":1700000003,"file":"binlog.000003"}}"#);
+        let proof = SourceFingerprint::parse(&third).unwrap().unwrap();
+        assert_eq!(proof.reached.as_ref().unwrap().created, 1_700_000_003);
+        assert_eq!(SourceFingerprint::parse(&proof.to_text()).unwrap().unwrap(), proof);
+        for broken in ["x", "binlog.000001 x", "{\"file\":1}"] {
+            assert!(SourceFingerprint::parse(broken).is_err(), "{broken}");
+        }
+    }
+
+    #[test]
+    fn event_hash_ignores_only_position_and_checksum() {
+        let event = |log_pos: u8, body: u8, tail: &[u8]| {
+            let mut bytes = vec![7, 0, 0, 0, 16, 1, 0, 0, 0, 0, 0, 0, 0, log_pos, 0, 0, 0, 0, 0, body, 2, 3];
+            bytes.extend_from_slice(tail);
+            bytes
+        };
+        let of =
+            |bytes: &[u8], checksum| hash_event(&EventHeader::parse(bytes).unwrap(), bytes, Some(checksum));
+        use ChecksumAlgorithm::{Crc32, None};
+        let plain = of(&event(9, 1, &[]), None);
+        assert_eq!(plain, of(&event(8, 1, &[1, 2, 3, 4]), Crc32));
+        assert_ne!(plain, of(&event(9, 2, &[]), None));
+        let mut later = event(9, 1, &[]);
+        later[0] = 8;
+        assert_ne!(plain, of(&later, None));
+    }
+}

@@ -1,0 +1,51 @@
+//! Verifies that the target aborts a request after a failed compare-and-swap.
+
+use bytes::Bytes;
+
+use crate::error::TargetError;
+use crate::link::Link;
+use crate::literal::text_literal;
+use crate::names::MetaNames;
+use crate::spec::TargetSpec;
+
+/// Tests the fence on a scratch row that is never committed. A matching swap must pass its guard, and a
+/// second swap with the same `seq` must abort the request with error 1242. That error closes the connection.
+pub(super) async fn verify_fence(
+    mut link: Link,
+    spec: &TargetSpec,
+    names: &MetaNames,
+) -> Result<(), TargetError> {
+    let not_held = |what: String| TargetError::FenceNotHeld { what };
+    let key = u32::MAX - (rand::random::<u32>() >> 2);
+    let row = format!("`source_id` = {} AND `stream` = {key} AND `lane` = -2", text_literal(&spec.source_id));
+    let swap = format!(
+        "UPDATE {} SET `seq` = `seq` + 1, `low` = 'x' WHERE {row} AND `epoch` = 7 AND `seq` = 5;",
+        names.lane
+    );
+    let (begin, guard) = (spec.profile.begin, spec.profile.guard.rows(1));
+    let text = format!(
+        "ROLLBACK;{begin};INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, \
+         `generation`, `low`, `done`) VALUES ({}, {key}, -2, '', 7, 0, 5, 0, '', '');\
+         {swap}{guard};SET @dm_first = 1;{swap}{guard};SET @dm_second = 1;COMMIT",
+        names.lane,
+        text_literal(&spec.source_id),
+    );
+    // ROLLBACK, BEGIN, INSERT, swap, guard, SET, swap, guard: the guard of the second swap is statement 7.
+    match link.send_request(text.as_bytes(), &Bytes::new(), spec.limits.statement).await {
+        Ok(_) => {
+            return Err(not_held("the self-test continued after a statement that had to fail".to_owned()));
+        }
+        Err(e) => match e.error {
+            TargetError::Sql { code: 1242, .. } if e.statement == 7 => {}
+            TargetError::Sql { .. } if e.statement >= 3 => {
+                return Err(not_held(format!(
+                    "statement {} of the self-test failed: {}",
+                    e.statement,
+                    e.error.user_cause()
+                )));
+            }
+            other => return Err(other),
+        },
+    }
+    Ok(())
+}

@@ -1,0 +1,288 @@
+//! Builds a multi-statement request: the fence, the row statements and COMMIT.
+
+use bytes::Bytes;
+
+use crate::batch::{Batch, Expected, FOREIGN_KEY_CHECKS_OFF, FOREIGN_KEY_CHECKS_ON};
+use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
+use crate::link::RequestError;
+use crate::literal;
+use crate::names::{MetaNames, stream_of};
+use crate::profile::Guard;
+use crate::session;
+use crate::spec::TargetSpec;
+
+const SET_UTC: &[u8] = b"SET time_zone = '+00:00'";
+
+/// The purpose of a statement in a request, needed to interpret its result or error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StatementRole {
+    /// A statement whose result is not inspected: transaction control, a setting, or a write to a meta table.
+    Frame,
+    /// The guard after the swap.
+    Fence,
+    /// A row statement at `start..end` in the request's text. Deviations from `expected` rows are counted.
+    Row { expected: Option<u64>, start: usize, end: usize },
+    /// The guard after a row statement.
+    Guard { statement: usize, expected: u64 },
+    /// The guard after a row statement whose warnings are known.
+    WarningGuard { statement: usize },
+    /// The guard after a record's statement.
+    RecordGuard,
+}
+
+/// The compare-and-swap on a lane row that fences a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Swap<'a> {
+    pub(crate) lane: i32,
+    pub(crate) attempt: u64,
+    /// The last known `seq` of the lane row.
+    pub(crate) seq: u64,
+    pub(crate) low: &'a str,
+    pub(crate) done: &'a str,
+}
+
+/// One fenced target transaction, sent as a single multi-statement request.
+#[derive(Debug)]
+pub(crate) struct Request {
+    pub(crate) text: Vec<u8>,
+    /// The input of the request's `LOAD DATA LOCAL` statement, if any.
+    pub(crate) infile_data: Bytes,
+    roles: Vec<StatementRole>,
+    guard: Guard,
+}
+
+impl Request {
+    /// Starts a request with `ROLLBACK; BEGIN;`, the compare-and-swap and the guard that aborts it if the
+    /// swap fails.
+    pub(crate) fn begin(spec: &TargetSpec, names: &MetaNames, swap: Swap<'_>) -> Self {
+        let mut request = Self {
+            text: Vec::with_capacity(512),
+            infile_data: Bytes::new(),
+            roles: Vec::with_capacity(8),
+            guard: spec.profile.guard,
+        };
+        if !spec.breaks_rollback() {
+            request.add(StatementRole::Frame, b"ROLLBACK");
+        }
+        if !spec.breaks_begin() {
+            request.add(StatementRole::Frame, spec.profile.begin.as_bytes());
+        }
+        let out = &mut request.text;
+        out.extend_from_slice(format!("UPDATE {} SET `seq` = `seq` + 1, `low` = ", names.lane).as_bytes());
+        literal::text(out, swap.low);
+        out.extend_from_slice(b", `done` = ");
+        literal::text(out, swap.done);
+        out.extend_from_slice(b" WHERE `source_id` = ");
+        literal::text(out, &spec.source_id);
+        let stream = stream_of(spec, swap.lane);
+        out.extend_from_slice(format!(" AND `stream` = {stream} AND `lane` = {}", swap.lane).as_bytes());
+        if !spec.breaks_epoch() {
+            out.extend_from_slice(
+                format!(" AND `epoch` = {} AND `attempt` = {}", spec.epoch, swap.attempt).as_bytes(),
+            );
+        }
+        if !spec.breaks_seq() {
+            out.extend_from_slice(format!(" AND `seq` = {}", swap.seq).as_bytes());
+        }
+        out.push(b';');
+        request.roles.push(StatementRole::Frame);
+        request.add(StatementRole::Fence, request.guard.rows(1).as_bytes());
+        request
+    }
+
+    fn add(&mut self, role: StatementRole, sql: &[u8]) {
+        self.text.extend_from_slice(sql);
+        self.text.push(b';');
+        self.roles.push(role);
+    }
+
+    /// Adds the batch's row statements with their guards. Session variables that they change are reset first,
+    /// because the request may be retried after a deadlock part way through.
+    pub(crate) fn add_batch(&mut self, batch: &Batch, spec: &TargetSpec) {
+        if batch.changes_session {
+            self.add(
+                StatementRole::Frame,
+                if spec.foreign_key_checks { FOREIGN_KEY_CHECKS_ON } else { FOREIGN_KEY_CHECKS_OFF }
+                    .as_bytes(),
+            );
+        }
+        if batch.changes_time_zone {
+            self.add(StatementRole::Frame, SET_UTC);
+        }
+        let mode = |non_strict| session::set_mode(&spec.address, non_strict).into_bytes();
+        let mut is_non_strict = false;
+        if batch.statements.iter().any(|s| s.expected.non_strict) {
+            self.add(StatementRole::Frame, &mode(false));
+        }
+        self.text.reserve(batch.sql.len() + batch.statement_count() * 80);
+        self.infile_data = batch.infile_data.clone();
+        for (n, (sql, statement)) in batch.iter_statements().enumerate() {
+            let Expected { rows, strict, warnings, non_strict } = statement.expected;
+            if is_non_strict != non_strict {
+                self.add(StatementRole::Frame, &mode(non_strict));
+                is_non_strict = non_strict;
+            }
+            let start = self.text.len();
+            self.add(StatementRole::Row { expected: rows, start, end: start + sql.len() }, sql);
+            if let Some(warnings) = warnings {
+                // A truncated DECIMAL digit raises only a note, which no `sql_mode` turns into an error.
+                // `@@warning_count` includes notes.
+                let rows = rows.filter(|_| strict).map(|rows| ("ROW_COUNT()", rows));
+                let expected: Vec<_> = rows.into_iter().chain([("@@warning_count", warnings)]).collect();
+                self.add(StatementRole::WarningGuard { statement: n }, self.guard.text(&expected).as_bytes());
+            } else if let (Some(expected), true) = (rows, strict) {
+                self.add(
+                    StatementRole::Guard { statement: n, expected },
+                    self.guard.rows(expected).as_bytes(),
+                );
+            }
+        }
+        if is_non_strict {
+            self.add(StatementRole::Frame, &mode(false));
+        }
+        if batch.changes_time_zone {
+            self.add(StatementRole::Frame, SET_UTC);
+        }
+    }
+
+    /// Adds a statement on a meta table.
+    pub(crate) fn record(&mut self, sql: &[u8]) {
+        self.add(StatementRole::Frame, sql);
+    }
+
+    /// Adds a statement on a meta table that must match exactly `n` rows.
+    pub(crate) fn record_exactly(&mut self, sql: &[u8], n: u64) {
+        self.add(StatementRole::Frame, sql);
+        self.add(StatementRole::RecordGuard, self.guard.rows(n).as_bytes());
+    }
+
+    /// Appends COMMIT.
+    pub(crate) fn commit(mut self) -> Self {
+        self.text.extend_from_slice(b"COMMIT");
+        self.roles.push(StatementRole::Frame);
+        self
+    }
+
+    pub(crate) fn statement_count(&self) -> usize {
+        self.roles.len()
+    }
+
+    /// Returns the total deviation from the expected row counts, and the total warnings, of the row
+    /// statements.
+    pub(crate) fn count_misses_and_warnings(&self, results: &[crate::link::StatementResult]) -> (u64, u64) {
+        let mut missed = 0;
+        let mut warnings = 0;
+        for (role, result) in self.roles.iter().zip(results) {
+            if let StatementRole::Row { expected, .. } = role {
+                missed += expected.map_or(0, |n| n.abs_diff(result.affected));
+                warnings += result.warnings;
+            }
+        }
+        (missed, warnings)
+    }
+
+    /// Interprets an error by the role of the statement that failed, and adds the table of a row statement.
+    pub(crate) fn classify(&self, failed: RequestError, connection: ConnectionRole) -> TargetError {
+        let RequestError { statement: index, mut error } = failed;
+        let operation = self.table_written_by(index).map_or(Operation::Execute, Operation::WriteRows);
+        if let TargetError::Sql { context, .. } | TargetError::Unanswered { context, .. } = &mut error {
+            context.operation = operation.clone();
+        }
+        let TargetError::Sql { code: 1242, .. } = error else { return error };
+        let context = ErrorContext::new(connection, operation);
+        match self.roles.get(index) {
+            Some(StatementRole::Fence) => TargetError::Refused1242 { connection },
+            Some(&StatementRole::Guard { statement, expected }) => {
+                TargetError::RowsMissed { context, statement, expected, at: String::new() }
+            }
+            Some(&StatementRole::WarningGuard { statement }) => {
+                TargetError::Warned { context, statement, at: String::new() }
+            }
+            Some(StatementRole::RecordGuard) => {
+                TargetError::MetaMissing { what: "a progress record".to_owned() }
+            }
+            _ => error,
+        }
+    }
+
+    /// Returns the quoted table name of the row statement at `index`, or of the one that the guard at `index` checks.
+    fn table_written_by(&self, index: usize) -> Option<String> {
+        let role = match self.roles.get(index)? {
+            StatementRole::Guard { .. } | StatementRole::WarningGuard { .. } => {
+                self.roles.get(index.checked_sub(1)?)?
+            }
+            role => role,
+        };
+        let &StatementRole::Row { start, end, .. } = role else { return None };
+        first_quoted_name(self.text.get(start..end)?)
+    }
+}
+
+/// Returns the first backtick-quoted name of a row statement, which is its table. Reading the name back after an
+/// error saves storing one with every statement.
+fn first_quoted_name(sql: &[u8]) -> Option<String> {
+    let (head, rest) = sql.split_at(sql.iter().position(|byte| *byte == b'`')?);
+    // Once values have begun, a backtick may be part of the user's data.
+    if head.iter().any(|byte| b"(=".contains(byte)) {
+        return None;
+    }
+    let mut quoted = false;
+    let end = rest.iter().position(|byte| {
+        quoted ^= *byte == b'`';
+        !quoted && !b"`.".contains(byte)
+    });
+    Some(String::from_utf8_lossy(&rest[..end.unwrap_or(rest.len())]).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::TargetAddress;
+    use crate::txn::TxnIdMode;
+
+    #[test]
+    fn finds_the_table_of_a_row_statement() {
+        for (sql, table) in [
+            ("INSERT INTO `d`.`t`(`id`) VALUES (1)", Some("`d`.`t`")),
+            ("UPDATE `a b`.`c``d` SET `v`=1", Some("`a b`.`c``d`")),
+            ("LOAD DATA LOCAL INFILE 'rows' INTO TABLE `d`.`t`", Some("`d`.`t`")),
+            ("SET @v = '`secret`'", None),
+        ] {
+            assert_eq!(first_quoted_name(sql.as_bytes()).as_deref(), table, "{sql}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_table_of_the_failed_statement() {
+        let address = TargetAddress {
+            host: String::new(),
+            port: 0,
+            user: String::new(),
+            password: String::new(),
+            tls: None,
+            session: Vec::new(),
+        };
+        let spec =
+            TargetSpec::new(address, "dm_meta", "task", "source", "cluster", 1, 1, TxnIdMode::Position);
+        let mut batch = Batch::new();
+        batch.push_statement(b"DELETE FROM `d`.`a`", Some(1), true);
+        batch.push_statement(b"DELETE FROM `d`.`b`", Some(1), true);
+        let swap = Swap { lane: 0, attempt: 1, seq: 0, low: "", done: "" };
+        let mut request = Request::begin(&spec, &MetaNames::new(&spec), swap);
+        let first = request.statement_count();
+        request.add_batch(&batch, &spec);
+        let fail = |statement, code| {
+            let lane = ConnectionRole::Lane(0);
+            let context = ErrorContext::new(lane, Operation::Execute);
+            let error =
+                TargetError::Sql { code, state: "23000".to_owned(), message: "text".to_owned(), context };
+            request.classify(RequestError { statement, error }, lane)
+        };
+
+        let rejected = fail(first + 2, 1451);
+        assert_eq!(rejected.user_message(), "cannot write rows to table `d`.`b` on the target");
+        assert_eq!(rejected.user_cause(), "Error 1451 (23000): text");
+        let missed = fail(first + 1, 1242).user_message();
+        assert!(missed.contains("`d`.`a` on the target: a change did not match exactly 1 row"), "{missed}");
+    }
+}
