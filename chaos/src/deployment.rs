@@ -71,13 +71,6 @@ impl Deployment {
         self.cluster.start_task(task).await.context("start-task")
     }
 
-    /// Creates the source and starts the task over these schemas with four lanes.
-    pub async fn start_task_on_lanes(&self, schemas: &[&str]) -> Result<()> {
-        let source = SourceFile::new(SOURCE, &self.source);
-        self.cluster.create_source(&source).await.context("operate-source create")?;
-        self.start_on_lanes(&TaskFile::new(TASK, SOURCE, &self.target, schemas)).await
-    }
-
     /// Starts `task` with four concurrent lanes. The source must already exist.
     pub async fn start_on_lanes(&self, task: &TaskFile) -> Result<()> {
         let mut task = task.clone();

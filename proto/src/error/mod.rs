@@ -128,11 +128,6 @@ impl Error {
     pub fn retryable(&self) -> bool {
         self.verdict == Verdict::Retryable
     }
-
-    /// Returns whether the error persists until the operator intervenes.
-    pub fn needs_intervention(&self) -> bool {
-        self.verdict == Verdict::NeedsPerson
-    }
 }
 
 impl Code {

@@ -76,11 +76,6 @@ impl Identity {
         self.cluster.borrow().clone()
     }
 
-    /// Subscribes to the cluster id.
-    pub fn cluster_watch(&self) -> watch::Receiver<Option<String>> {
-        self.cluster.subscribe()
-    }
-
     /// Returns whether this member has ever been a voter.
     pub fn was_voter(&self) -> bool {
         self.dir().member().was_voter

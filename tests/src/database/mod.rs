@@ -228,11 +228,6 @@ impl Database {
         self.port = other.port;
     }
 
-    /// Replaces the additional lines of `my.cnf`, for the next restart.
-    pub fn set_extra(&mut self, lines: Vec<String>) {
-        self.options.extra = lines;
-    }
-
     /// Suspends the server with SIGSTOP. Connections stay open but get no response.
     pub fn freeze(&self) -> Result<()> {
         self.running()?.freeze()

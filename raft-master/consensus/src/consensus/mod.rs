@@ -105,11 +105,6 @@ impl<M: Machine> Consensus<M> {
         self.inner.identity.cluster_id()
     }
 
-    /// Subscribes to the cluster id.
-    pub fn cluster_id_watch(&self) -> watch::Receiver<Option<String>> {
-        self.inner.identity.cluster_watch()
-    }
-
     /// Proposes a command and waits until it is committed and applied here.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Proposed, ProposeError> {
         let (size, max) = (command.len(), self.inner.config.max_command);
@@ -236,12 +231,6 @@ impl<M: Machine> Consensus<M> {
     /// `within`. The vote on disk also names a leader, but after a restart that leader may be long gone.
     pub fn has_leader_contact(&self, within: Duration) -> bool {
         self.quorum_fresh() || self.inner.identity.has_leader_contact(within)
-    }
-
-    /// Triggers a snapshot, after which the log is purged.
-    pub async fn snapshot_now(&self) -> Result<(), FatalError> {
-        let triggered = self.inner.raft.trigger().snapshot().await;
-        triggered.map_err(|error| FatalError::Engine(error.to_string()))
     }
 
     /// Returns the index of the last entry in the newest snapshot, if any.
