@@ -4,7 +4,7 @@
 //! statement in that string have a fixed syntax on which DM's users rely. Only this module parses them, and nothing depends on
 //! the wording around them.
 use crate::{
-    error::{Code, shell_word, with_task},
+    error::{Code, shell_word},
     worker::StopPoint,
 };
 
@@ -39,29 +39,29 @@ pub fn has_origin_sql(message: &str) -> bool {
 impl StopPoint {
     /// Creates the stop point for the transaction at `file:pos`. `gtid` is empty if the source has no GTIDs.
     pub fn new(file: String, pos: u64, gtid: String) -> Self {
-        Self { file, pos, gtid, advice: String::new() }
+        Self { file, pos, gtid, commands: String::new() }
     }
 
-    /// Returns `workaround` followed by the commands that skip or replace the transaction, and stores the
-    /// workaround without them in `advice`.
+    /// Returns `workaround` followed by the commands that skip or replace the transaction, and stores their text.
     pub fn append_commands(&mut self, workaround: &str, task: &str, source: &str) -> String {
-        self.advice = with_task(workaround, task);
         let (task, source) = (shell_word(task), shell_word(source));
         let arguments = format!("{task} --binlog-pos {}:{} -s {source}", self.file, self.pos);
+        self.commands = format!(
+            "{SKIP_COMMAND_PREFIX} `dmctl binlog skip {arguments}`; to run other statements in its place: \
+             `dmctl binlog replace {arguments} \"SQL;\"`."
+        );
         let separator = if workaround.is_empty() { "" } else { " " };
-        format!(
-            "{workaround}{separator}{SKIP_COMMAND_PREFIX} `dmctl binlog skip {arguments}`; to run other statements in its \
-             place: `dmctl binlog replace {arguments} \"SQL;\"`."
-        )
+        format!("{workaround}{separator}{}", self.commands)
     }
 
-    /// Returns `workaround` without the commands that [`Self::append_commands`] added.
-    pub fn strip_commands<'a>(&'a self, workaround: &'a str) -> &'a str {
-        if !self.advice.is_empty() {
-            return &self.advice;
+    /// Returns `workaround` without the commands that [`Self::append_commands`] added. Advice that was added
+    /// before or after them is kept.
+    pub fn strip_commands(&self, workaround: &str) -> String {
+        if !self.commands.is_empty() {
+            return workaround.replace(&format!(" {}", self.commands), "");
         }
         // Workers of earlier versions send only the combined text.
-        workaround.split_once(&format!(" {SKIP_COMMAND_PREFIX}")).map_or(workaround, |(advice, _)| advice)
+        workaround.split(&format!(" {SKIP_COMMAND_PREFIX}")).next().unwrap_or_default().to_owned()
     }
 }
 
@@ -82,6 +82,10 @@ mod tests {
         let workaround = stop.append_commands("Create the table.", "shop", "s1");
         assert!(workaround.contains("`dmctl binlog skip shop --binlog-pos bin.000001:4 -s s1`"));
         assert_eq!(stop.strip_commands(&workaround), "Create the table.");
+        assert_eq!(
+            stop.strip_commands(&format!("First. {workaround} Last.")),
+            "First. Create the table. Last."
+        );
         assert_eq!(
             StopPoint::default().strip_commands(&workaround),
             "Create the table.",

@@ -117,7 +117,7 @@ fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &s
                     stopped.remedies.push(remedy("replace", &words));
                 }
                 // The remedies already contain the skip and replace commands.
-                stopped.advice = at.strip_commands(&stopped.advice).to_owned();
+                stopped.advice = at.strip_commands(&stopped.advice);
                 stopped.place = position;
             }
             stopped
