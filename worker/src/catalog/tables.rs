@@ -8,7 +8,7 @@ use dm_dial::Query as _;
 use dm_schema::{TableName, quote_string};
 use mysql_async::{Conn, Result};
 
-use crate::connection::{BatchQuery, StatementRows, none_if_missing};
+use crate::connection::{BatchQuery, StatementRows, convert_rows, none_if_missing};
 
 const IS_BASE_TABLE: &str = "TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
 pub(super) const SYSTEM_DATABASES: &str = "('mysql', 'information_schema', 'performance_schema', 'sys')";
@@ -37,12 +37,19 @@ pub async fn list_base_tables(conn: &mut Conn) -> Result<Vec<TableName>> {
 /// Lists the base tables outside the system databases.
 pub async fn list_user_tables(server: &mut impl BatchQuery) -> Result<Vec<TableName>> {
     let condition = format!("{IS_BASE_TABLE} AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");
-    server.query_rows(tables_sql(NAMES, &condition)).await.map(to_table_names)
+    query_table_names(server, tables_sql(NAMES, &condition)).await
 }
 
 /// Lists the tables, views and sequences of all databases.
 pub async fn list_all_tables(server: &mut impl BatchQuery) -> Result<Vec<TableName>> {
-    server.query_rows(format!("SELECT {NAMES} FROM information_schema.TABLES")).await.map(to_table_names)
+    query_table_names(server, format!("SELECT {NAMES} FROM information_schema.TABLES")).await
+}
+
+/// Runs a query that lists tables. A "no such table" error must not pass for a server without tables.
+async fn query_table_names(server: &mut impl BatchQuery, sql: String) -> Result<Vec<TableName>> {
+    let unreadable = || mysql_async::Error::Other("information_schema.TABLES is not available".into());
+    let rows = server.query_batch(&[sql]).await?.pop().flatten().ok_or_else(unreadable)?;
+    convert_rows(rows).map(to_table_names)
 }
 
 /// Lists the sequences of all databases.
