@@ -391,3 +391,27 @@ async fn kill_at_each_step_scenario(system: &mut ShardCluster) -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skip_that_is_set_while_a_shard_waits_is_applied() -> Result<()> {
+    let scenario = async |system: &mut ShardCluster| {
+        let [one, two] = system.sources.as_slice() else { bail!("two sources") };
+        let rename = "ALTER TABLE shop.t_1 CHANGE v w INT";
+        one.run(&[rename]).await?;
+        let end: Option<(String, u64, String, String)> =
+            one.conn().await?.query_first("SHOW MASTER STATUS").await?;
+        let position = end.map(|(file, pos, ..)| format!("{file}:{pos}")).context("no binlog")?;
+        one.run(&["INSERT INTO shop.t_1 VALUES (1, 1)", "INSERT INTO shop.t_1 VALUES (2, 2)"]).await?;
+        system.wait_for_lock("the wait", |_, msg| msg.contains("is waiting")).await?;
+        system
+            .cluster
+            .dmctl(&["binlog", "skip", TASK, "-s", SOURCES[0], "-b", &position])
+            .await?
+            .success()?;
+        two.run(&[rename]).await?;
+        // The tables become equal only if the target has skipped the first INSERT.
+        one.run(&["SET sql_log_bin = 0", "DELETE FROM shop.t_1 WHERE id = 1"]).await?;
+        system.wait_equal(1, "id, w").await
+    };
+    ShardCluster::start("pessimistic", 1, 1).await?.run(scenario).await
+}

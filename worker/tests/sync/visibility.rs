@@ -1,6 +1,9 @@
 //! Accounts that cannot see every object, and sources that do not log every change.
 use anyhow::{Context, Result};
-use dm_proto::{pb::Severity, worker::MetaStage};
+use dm_proto::{
+    pb::Severity,
+    worker::{MetaStage, OperatorKind, StopPoint},
+};
 use dm_tests::{
     Database, DatabaseOptions,
     Server::{self, MariaDb, MySql57, MySql80, MySql84},
@@ -9,6 +12,7 @@ use dm_tests::{
 
 use crate::{
     fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check},
+    operators::{binlog_operator, set_operator},
     target_automation::{
         assert_item, assert_passes, doctor, simulate_upgrade, stop_error, stops_without_synced,
         wait_for_finding, wait_for_synced,
@@ -182,6 +186,28 @@ async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
 
 const HEARTBEAT: [&str; 2] = ["CREATE DATABASE other", "CREATE TABLE other.hb (id INT)"];
 const STATEMENT_FORMAT: &str = "SET SESSION binlog_format = STATEMENT";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_from_a_skipped_statement_is_detected() -> Result<()> {
+    let fixture = shop_fixture(MariaDb, MariaDb).await?;
+    fixture.source.run(&HEARTBEAT).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.pause(&leader).await?;
+    // The first write makes the worker cache that the table has no trigger.
+    fixture.source.run(&[STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (1)"]).await?;
+    let (file, pos) = fixture.binlog_end().await?;
+    let next_event = StopPoint::new(file, pos, String::new());
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &next_event, &[])).await?;
+    fixture.resume(&leader).await?;
+    fixture.wait_caught_up().await?;
+
+    let trigger =
+        "CREATE TRIGGER other.tr AFTER INSERT ON other.hb FOR EACH ROW INSERT INTO shop.a VALUES (NEW.id, 0)";
+    fixture.source.run(&[trigger, STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (2)"]).await?;
+    let error = stops_without_synced(&fixture, &leader, 36014).await?;
+    assert!(error.message.contains("trigger other.tr"), "{error:?}");
+    Ok(())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Result<()> {
