@@ -434,7 +434,10 @@ impl<'a> Pipeline<'a> {
                 self.state.batcher_mut().attach_to_next(prepare_txn);
             }
         }
-        if !replaced {
+        if replaced {
+            // The transaction still took effect on the source, and may have been DDL.
+            self.side_effects.clear_caches(self.state.tables_mut());
+        } else {
             self.side_effects
                 .check_side_effects(self.state.tables_mut(), &transaction)
                 .await

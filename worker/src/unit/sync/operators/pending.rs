@@ -42,6 +42,12 @@ impl<'a> PendingOperators<'a> {
         Some(&self.list)
     }
 
+    /// Returns the new list if the assignment has changed, and leaves the change for [`Self::refresh`] to report.
+    pub fn peek_changed(&self) -> Option<Arc<[ErrorOperator]>> {
+        let desired = self.desired.borrow();
+        desired.as_ref().filter(|_| desired.has_changed()).map(|desired| Arc::clone(&desired.operators))
+    }
+
     /// Returns the binlog operators as of the last refresh.
     pub fn list(&self) -> &Arc<[ErrorOperator]> {
         &self.list

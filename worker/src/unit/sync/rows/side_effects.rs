@@ -39,6 +39,12 @@ impl<'a> SideEffectGuard<'a> {
         self.harmless_objects.check(&transaction.statement_changes, tables.source_catalog()).await
     }
 
+    /// Discards what is known about the source's privileges, triggers, views and functions, which DDL can change.
+    pub fn clear_caches(&mut self, tables: &mut TableRegistry) {
+        tables.source_grants = None;
+        self.harmless_objects = SideEffectChecker::default();
+    }
+
     /// Rejects a transaction that may have fired a trigger hidden from the task's account, or a foreign key
     /// cascade that the target would miss. Must be called before any part of the transaction is applied. A
     /// DDL statement only clears the caches.
@@ -49,10 +55,7 @@ impl<'a> SideEffectGuard<'a> {
     ) -> Result<(), Failure> {
         if let Some(statement) = &transaction.ddl {
             self.context.status.guards.count_ddl(statement.sql.to_ascii_uppercase().contains("REFERENCES"));
-            // The statement may be a REVOKE.
-            tables.source_grants = None;
-            // It may also change a trigger, a view or a function.
-            self.harmless_objects = SideEffectChecker::default();
+            self.clear_caches(tables);
             return Ok(());
         }
         let subtask = &self.context.subtask;

@@ -83,7 +83,7 @@ pub struct ShardCoordinator<'s, 'a> {
     context: &'a SubtaskContext,
     state: &'s mut ApplyState<'a>,
     runner: &'s mut RuleRunner<'a>,
-    operators: &'s mut PendingOperators<'a>,
+    operators: &'s PendingOperators<'a>,
 }
 
 impl<'s, 'a> ShardCoordinator<'s, 'a> {
@@ -91,7 +91,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         context: &'a SubtaskContext,
         state: &'s mut ApplyState<'a>,
         runner: &'s mut RuleRunner<'a>,
-        operators: &'s mut PendingOperators<'a>,
+        operators: &'s PendingOperators<'a>,
     ) -> Self {
         Self { context, state, runner, operators }
     }
@@ -226,12 +226,12 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                 }
             }
             let gtid = transaction.gtid.as_ref();
-            let operator = self.operators.refresh().and_then(|list| {
+            let has_operator = self.operators.peek_changed().is_some_and(|list| {
                 [transaction.position(), &transaction.start]
                     .into_iter()
-                    .find_map(|at| find_operator(list, at, gtid))
+                    .any(|at| find_operator(&list, at, gtid).is_some())
             });
-            if operator.is_some() {
+            if has_operator {
                 let message = "restarting the subtask to apply the binlog operator that was set for a DDL statement \
                  waiting for other shards";
                 return Err(Failure::new(Code::ShardOperator, message).retry_policy(RetryPolicy::Retry));
