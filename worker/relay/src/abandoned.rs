@@ -23,8 +23,8 @@ pub fn remove_abandoned(base: &Path, keep: &[String], min_age: Duration) -> Resu
             continue;
         }
         // Opening fails for a relay log that is in use or has a newer format, so such a log is kept.
-        if let Ok(folder) = RelayDir::open(&path) {
-            fs::remove_dir_all(folder.path()).map_err(RelayError::io("remove", &path))?;
+        if let Ok(relay_dir) = RelayDir::open(&path) {
+            fs::remove_dir_all(relay_dir.path()).map_err(RelayError::io("remove", &path))?;
             info!(folder = %path.display(), "removed the relay log of a source that has moved to another worker");
         }
     }

@@ -110,7 +110,7 @@ impl RelayLog {
         }
         let subdirs = self.dir.list_subdirs()?;
         let limit = match policy {
-            PurgePolicy::Before { subdir: folder, file } => Some(self.locate_file(&subdirs, folder, file)?),
+            PurgePolicy::Before { subdir, file } => Some(self.locate_file(&subdirs, subdir, file)?),
             _ => None,
         };
         let now = SystemTime::now();

@@ -160,7 +160,7 @@ fn writer_recovers_from_truncation_at_any_offset() {
             let path = dir.path().join("uuid.000001/b.000001");
             std::fs::write(&path, &file[..cut]).unwrap();
             let (_log, mut writer) = open(dir.path(), flavor);
-            let (folder, from) = match writer.resume() {
+            let (subdir, from) = match writer.resume() {
                 Some(StartAt::Position(at)) if at.file == "b.000001" => ("uuid.000001", at.pos),
                 None => ("uuid.000002", 4),
                 other => panic!("{other:?}"),
@@ -169,7 +169,7 @@ fn writer_recovers_from_truncation_at_any_offset() {
             write(&mut writer, &stream("b.000001", &file, from)).unwrap();
             assert!(writer.is_verified());
             assert!(
-                std::fs::read(dir.path().join(folder).join("b.000001")).unwrap() == file,
+                std::fs::read(dir.path().join(subdir).join("b.000001")).unwrap() == file,
                 "{flavor} {cut}"
             );
         }
