@@ -284,7 +284,8 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    /// Advances past a quoted string or identifier. A doubled quote does not end it.
+    /// Advances past a quoted string or identifier. A doubled quote does not end it. With `backslash`, a
+    /// backslash escapes the next character.
     fn skip_quoted(&mut self, quote: u8, backslash: bool) -> Result<(), LexError> {
         let start = self.at;
         self.at += 1;

@@ -2,7 +2,7 @@
 //!
 //! The diff is exact, and each caller filters out the differences that do not matter to it. It covers what
 //! [`TableModel`] compares, so it ignores CHECK constraints, comments, partitioning and the text of expressions. Whether
-//! the values of one column fit into another is a separate question: see [`Fit`](crate::Fit).
+//! the values of one column fit into another is a separate question: see [`crate::ColumnFit`].
 
 use super::column::Column;
 use super::key::{ForeignKey, Key};

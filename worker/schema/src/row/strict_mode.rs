@@ -187,10 +187,13 @@ mod tests {
     }
 
     fn statement_and_mode(w: &RowWriter, changes: &[RowChange<'_, '_>]) -> (String, ExecutionMode) {
-        let (mut pieces, mut out) = (SqlFragments::default(), Vec::new());
-        let all: Vec<_> = changes.iter().map(|c| w.encode(&mut pieces, *c).unwrap()).collect();
-        assert!(all.iter().all(|c| all.len() == 1 || c.merges_with(&all[0], &pieces)), "they do not merge");
-        let terms = w.push_statement(&mut out, &pieces, &all).mode;
+        let (mut fragments, mut out) = (SqlFragments::default(), Vec::new());
+        let all: Vec<_> = changes.iter().map(|c| w.encode(&mut fragments, *c).unwrap()).collect();
+        assert!(
+            all.iter().all(|c| all.len() == 1 || c.merges_with(&all[0], &fragments)),
+            "they do not merge"
+        );
+        let terms = w.push_statement(&mut out, &fragments, &all).mode;
         (String::from_utf8_lossy(&out).into_owned(), terms)
     }
 
@@ -227,8 +230,8 @@ mod tests {
             ("UPDATE `d`.`t` SET `id`=2,`e`=0,`f`=1 WHERE `id`=3", with_warnings(1))
         );
         // A multi-row UPDATE would use CASE, which produces different warnings.
-        let mut pieces = SqlFragments::default();
-        let update = w.encode(&mut pieces, RowChange::Update { before: &one, after: &one }).unwrap();
+        let mut fragments = SqlFragments::default();
+        let update = w.encode(&mut fragments, RowChange::Update { before: &one, after: &one }).unwrap();
         assert!(!update.may_merge());
 
         let load = LoadWriter::new(&source, &source).unwrap();
