@@ -126,7 +126,7 @@ impl TargetSpec {
 
     /// Fails unless `found` is the id of this cluster or of one that it was recovered from.
     pub(crate) fn check_owner(&self, found: &str) -> Result<(), TargetError> {
-        if found == self.cluster_id || self.former_clusters.iter().any(|former| former == found) {
+        if found == self.cluster_id || self.former_clusters.iter().any(|previous| previous == found) {
             return Ok(());
         }
         Err(TargetError::Foreign { found: found.to_owned(), ours: self.cluster_id.clone() })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tracing::Instrument;
 
-use super::{Attachment, check_ready};
+use super::{Attachment, check_accepts_writes};
 use crate::ddl::ConcurrentDdl;
 use crate::error::TargetError;
 use crate::shared::Shared;
@@ -24,7 +24,7 @@ impl Attachment {
     pub async fn begin_ddl(&self, ddl: ConcurrentDdl) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
-        check_ready(&shared.state())?;
+        check_accepts_writes(&shared.state())?;
         let complete = ddl.steps.split_last().is_some_and(|(last, rest)| {
             last.last
                 && rest.iter().all(|s| !s.last)

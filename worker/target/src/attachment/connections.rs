@@ -59,13 +59,16 @@ pub(super) async fn open_identified(
     );
     statements.extend_from_slice(queries);
     let (link, mut results) = Link::open_with_queries(spec, role, &statements).await?;
-    let (_, server, packet): (String, String, u64) = results.first()?.ok_or_else(|| {
+    let (_, server, max_packet): (String, String, u64) = results.first()?.ok_or_else(|| {
         TargetError::Corrupt { what: "the server's identity".to_owned(), message: "no row".to_owned() }
     })?;
     if lane_attempt.is_some() && !lock_acquired(&mut results)? {
         return Err(TargetError::connection_unusable(role, "GET_LOCK() failed on a new connection"));
     }
-    Ok((IdentifiedLink { link, server, max_packet: usize::try_from(packet).unwrap_or(usize::MAX) }, results))
+    Ok((
+        IdentifiedLink { link, server, max_packet: usize::try_from(max_packet).unwrap_or(usize::MAX) },
+        results,
+    ))
 }
 
 /// Opens the connections of `lanes` concurrently.

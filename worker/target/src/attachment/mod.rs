@@ -92,7 +92,7 @@ impl Attachment {
         shared.check_alive()?;
         // There is no await below, so a batch is queued completely or not at all.
         let mut state = shared.state();
-        check_ready(&state)?;
+        check_accepts_writes(&state)?;
         if batch.tables.iter().any(|t| state.ddl_tables.contains(t)) && !shared.spec.breaks_ddl_order() {
             return Err(TargetError::Misuse {
                 message: "rows of a table were submitted while its DDL was running".to_owned(),
@@ -187,7 +187,7 @@ impl Attachment {
     /// Drains all batches, then executes one DDL statement between its intent record and its done record.
     pub async fn execute_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
-        check_ready(&self.shared.state())?;
+        check_accepts_writes(&self.shared.state())?;
         self.shared.drained().await?;
         if let Some(txn) = &step.txn
             && self.shared.state().tracker.acked().contains(txn)
@@ -235,7 +235,7 @@ impl Attachment {
     /// it. Some of its statements may already have run or been attempted.
     pub async fn skip(&self, txn: &TxnId) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
-        check_ready(&self.shared.state())?;
+        check_accepts_writes(&self.shared.state())?;
         self.shared.drained().await?;
         if self.shared.state().tracker.acked().contains(txn) {
             return Err(TargetError::Misuse { message: format!("transaction {txn} is already applied") });
@@ -297,7 +297,7 @@ impl Attachment {
     /// the main stream's executed set.
     pub async fn finish_added_load(&self, added: AddedTables) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
-        check_ready(&self.shared.state())?;
+        check_accepts_writes(&self.shared.state())?;
         self.shared.drained().await?;
         self.shared
             .with_control_lane(async |shared, control| shared.add_tables_to_main_stream(control, added).await)
@@ -309,7 +309,7 @@ impl Attachment {
     async fn start(&self, start: StartPoint, finish: bool) -> Result<u64, TargetError> {
         let _order = self.shared.order.lock().await;
         // An unfinished DDL does not block a restart, which deletes its record.
-        let check = if finish { check_ready } else { check_load_not_finished };
+        let check = if finish { check_accepts_writes } else { check_load_not_finished };
         check(&self.shared.state())?;
         self.shared.drained().await?;
         self.shared
@@ -455,7 +455,7 @@ impl Attachment {
 }
 
 /// Fails if an unfinished DDL is unresolved or this attachment has finished its load.
-fn check_ready(state: &State) -> Result<(), TargetError> {
+fn check_accepts_writes(state: &State) -> Result<(), TargetError> {
     if state.has_unfinished_ddl {
         let message = "a DDL statement with an unknown outcome must be resolved first".to_owned();
         return Err(TargetError::Misuse { message });

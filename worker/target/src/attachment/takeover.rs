@@ -363,8 +363,8 @@ async fn insert_missing_lane_rows(shared: &Shared, found: &[LaneRow]) -> Result<
     shared
         .with_control_lane(async |shared, control| {
             shared
-                .send_control_request(control, &[], |packet| {
-                    packet.record_exactly(sql.as_bytes(), missing.len() as u64)
+                .send_control_request(control, &[], |request| {
+                    request.record_exactly(sql.as_bytes(), missing.len() as u64)
                 })
                 .await
         })
