@@ -102,9 +102,11 @@ impl Caller {
         if self.role >= needed {
             return Ok(());
         }
-        if let Some(lacks) = self.lacks_token {
-            return Err(Code::JoinTokenRefused
-                .error(format!("{} {lacks}, but {operation} requires the cluster's token", self.name)));
+        if let Some(token_problem) = self.lacks_token {
+            return Err(Code::JoinTokenRefused.error(format!(
+                "{} {token_problem}, but {operation} requires the cluster's token",
+                self.name
+            )));
         }
         let (has, needs) = (self.role.as_str(), needed.as_str());
         Err(Code::RoleTooLow

@@ -29,17 +29,20 @@ impl JoinToken {
         if self.optional || peer.identity == PeerIdentity::JoinToken {
             return Ok(caller);
         }
-        let lacks = match token_from_headers(headers) {
+        let token_problem = match token_from_headers(headers) {
             Some(token) if self.tokens.contains(&token) => return Ok(caller),
             Some(_) => "presented a wrong join token",
             None => "presented no join token",
         };
         if is_forwarded(headers) {
-            return Err(
-                Code::JoinTokenRefused.error(format!("{} forwarded a request but {lacks}", peer.address))
-            );
+            return Err(Code::JoinTokenRefused
+                .error(format!("{} forwarded a request as a master but {token_problem}", peer.address))
+                .with_workaround(
+                    "Set `join-token-path` to the cluster's token file on the master that forwarded \
+                     the request, then restart it.",
+                ));
         }
-        Ok(Caller { role: Role::Viewer, lacks_token: Some(lacks), ..caller })
+        Ok(Caller { role: Role::Viewer, lacks_token: Some(token_problem), ..caller })
     }
 }
 

@@ -36,6 +36,7 @@ pub struct LogLines<W> {
 }
 
 impl<W: Write> LogLines<W> {
+    /// Creates a layer that writes JSON lines to `out` if `json` is set, and text lines otherwise.
     pub fn new(json: bool, out: W) -> Self {
         Self { json, out: Mutex::new(out) }
     }

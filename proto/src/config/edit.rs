@@ -16,33 +16,40 @@ pub fn with_values(
     let mut root = YamlNode::parse(file)?;
     for (path, value) in changes {
         let value = value.as_deref().map(YamlNode::parse).transpose()?;
-        if path.len() > MAX_DEPTH || set_at_path(&mut root, &path, value).is_none() {
-            let named = path[..path.len().min(MAX_DEPTH + 1)].join(".");
-            return Err(Code::ConfigYaml.error(format!(
-                "cannot set `{named}`: the path does not match the structure of the configuration"
-            )));
+        let edit_error = |reason: String| {
+            let setting = path[..path.len().min(MAX_DEPTH + 1)].join(".");
+            Code::ConfigYaml
+                .error(format!("cannot change the setting `{setting}`: {reason}"))
+                .with_workaround("Correct the name of the setting, or edit the YAML text directly.")
+        };
+        if path.len() > MAX_DEPTH {
+            return Err(edit_error(format!("it is nested more than {MAX_DEPTH} levels deep")));
         }
+        set_at_path(&mut root, &path, value).map_err(edit_error)?;
     }
     root.to_yaml()
 }
 
-/// Sets or removes the value at `path`. Returns `None` if the path does not match the structure of `node`.
-fn set_at_path(mut node: &mut YamlNode, path: &[String], value: Option<YamlNode>) -> Option<()> {
-    let (last, before) = path.split_last()?;
-    for key in before {
-        node = match child_index(node, key, value.is_some())? {
-            Some(at) => child_mut(node, at)?,
-            None => return Some(()),
+/// Sets or removes the value at `path`. The error names the segment that does not fit `node`.
+fn set_at_path(mut node: &mut YamlNode, path: &[String], value: Option<YamlNode>) -> Result<(), String> {
+    let (last, parents) = path.split_last().ok_or("its name is empty")?;
+    let mismatch = |key: &str| format!("the parent of `{key}` is neither a map nor a list with that index");
+    for key in parents {
+        node = match child_index(node, key, value.is_some()).ok_or_else(|| mismatch(key))? {
+            Some(at) => child_mut(node, at).ok_or_else(|| mismatch(key))?,
+            None => return Ok(()),
         };
     }
-    let Some(at) = child_index(node, last, value.is_some())? else { return Some(()) };
+    let Some(at) = child_index(node, last, value.is_some()).ok_or_else(|| mismatch(last))? else {
+        return Ok(());
+    };
     match (value, node) {
-        (Some(value), node) => *child_mut(node, at)? = value,
+        (Some(value), node) => *child_mut(node, at).ok_or_else(|| mismatch(last))? = value,
         (None, YamlNode::Map(entries)) => drop(entries.remove(at)),
         (None, YamlNode::List(items)) => drop(items.remove(at)),
         (None, _) => {}
     }
-    Some(())
+    Ok(())
 }
 
 /// Returns the index of the child `key`, creating the child if `add` is set. Returns `Some(None)` if the

@@ -63,7 +63,11 @@ impl DatabaseYaml {
         block: &str,
         warnings: &mut Vec<String>,
     ) -> Result<(Endpoint, BTreeMap<String, String>), Error> {
-        let missing = |key: &str| Code::ConfigYaml.error(format!("{block}: `{key}` is missing"));
+        let missing = |key: &str| {
+            Code::ConfigYaml
+                .error(format!("{block}: `{key}` is missing"))
+                .with_workaround(format!("Add `{key}` to this block."))
+        };
         let host = non_empty(self.host).ok_or_else(|| missing("host"))?;
         let port = self.port.filter(|p| *p != 0).ok_or_else(|| missing("port"))?;
         let user = non_empty(self.user).ok_or_else(|| missing("user"))?;

@@ -26,9 +26,12 @@ impl JoinTokenConfig {
     pub(crate) fn from_keys(path: Option<String>, optional: Option<bool>) -> Result<Option<Self>, Error> {
         let optional = optional.unwrap_or(false);
         match non_empty(path) {
-            None if optional => {
-                Err(Code::JoinTokenInvalid.error("`join-token-optional` is set without `join-token-path`"))
-            }
+            None if optional => Err(Code::JoinTokenInvalid
+                .error("`join-token-optional` is set without `join-token-path`")
+                .with_workaround(
+                    "Set `join-token-path` to the cluster's token file, or remove \
+                     `join-token-optional`.",
+                )),
             path => Ok(path.map(|path| Self { path: path.into(), optional })),
         }
     }

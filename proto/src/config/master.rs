@@ -245,7 +245,12 @@ impl MasterConfig {
             allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..MasterFile::default()
         };
-        toml::to_string(&file).map_err(|e| Code::MasterConfigToml.error(e.to_string()))
+        toml::to_string(&file).map_err(|e| {
+            Code::MasterConfigToml
+                .error("cannot convert the dm-master configuration to TOML")
+                .with_cause(e)
+                .with_workaround(Code::Internal.entry().workaround)
+        })
     }
 }
 
@@ -289,7 +294,9 @@ impl MasterFile {
             && !["new", "existing"].contains(&state.as_str())
         {
             let message = format!("initial-cluster-state `{state}` is unknown; use `new` or `existing`");
-            return Err(Code::MasterConfigToml.error(message));
+            return Err(Code::MasterConfigToml
+                .error(message)
+                .with_workaround("Correct or remove `initial-cluster-state`."));
         }
         let bad = Code::MasterAddrInvalid;
         let listen = non_empty(self.master_addr).ok_or_else(|| bad.error("`master-addr` is missing"))?;
@@ -368,10 +375,14 @@ fn parse_initial_cluster(
     let mut members: Vec<(String, String)> = Vec::new();
     for item in split_list(text) {
         let pair = item.split_once('=').filter(|(name, _)| !name.is_empty());
-        let (member, url) =
-            pair.ok_or_else(|| bad.error(format!("initial-cluster: `{item}` is not name=url")))?;
+        let (member, url) = pair.ok_or_else(|| {
+            bad.error(format!("initial-cluster: `{item}` is not name=url"))
+                .with_workaround("Write each member as `NAME=http://HOST:PORT`, separated by commas.")
+        })?;
         if members.iter().any(|(known, _)| known == member) {
-            return Err(bad.error(format!("initial-cluster: member `{member}` is listed twice")));
+            return Err(bad
+                .error(format!("initial-cluster: member `{member}` is listed twice"))
+                .with_workaround("List each master once, under its own name."));
         }
         members.push((member.to_owned(), parse_reachable_address(url, bad, "initial-cluster")?));
     }

@@ -57,8 +57,11 @@ impl YamlNode {
     /// Serialises the tree as YAML.
     pub(super) fn to_yaml(&self) -> Result<String, Error> {
         // Omit the cause, which could quote a secret.
-        let text = serde_saphyr::to_string(self)
-            .map_err(|_| Code::ConfigYaml.error("cannot serialise the configuration as YAML"))?;
+        let text = serde_saphyr::to_string(self).map_err(|_| {
+            Code::ConfigYaml
+                .error("cannot serialise the configuration as YAML")
+                .with_workaround(Code::Internal.entry().workaround)
+        })?;
         // Use the same quotes as DM, because scripts replace the placeholder with `sed`.
         Ok(text.replace(&format!(": \"{REDACTED}\"\n"), &format!(": '{REDACTED}'\n")))
     }

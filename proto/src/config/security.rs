@@ -114,7 +114,8 @@ impl SecurityYaml {
         if roots.is_none() && !names.is_empty() {
             return Err(tls_config_error(
                 "`cert-allowed-cn` needs `ssl-ca`: without it any certificate is accepted",
-            ));
+            )
+            .with_workaround("Set `ssl-ca`, or remove `cert-allowed-cn`."));
         }
         if roots.is_none() {
             warnings.push(

@@ -219,9 +219,11 @@ impl SourceYaml {
             warnings.extend(filter.misconfiguration_warning());
             filters.push(filter);
         }
-        let from = self
-            .from
-            .ok_or_else(|| Code::ConfigYaml.error(format!("source `{source_id}`: `from` is missing")))?;
+        let from = self.from.ok_or_else(|| {
+            Code::ConfigYaml
+                .error(format!("source `{source_id}`: `from` is missing"))
+                .with_workaround("Add `from` with the `host`, `port`, `user` and `password` of the source.")
+        })?;
         let (from, session) = from.validate("from", &mut warnings)?;
         let checker = self.checker.unwrap_or_default().validate(&source_id)?;
         let defaults = CheckerYaml::default().validate(&source_id)?;
@@ -244,6 +246,7 @@ impl SourceYaml {
             Some(value) => u64::try_from(value).map_err(|_| {
                 Code::ConfigYaml
                     .error(format!("source `{source_id}`: `purge.{key}: {value}` must not be negative"))
+                    .with_workaround("Specify 0 or a positive number, or remove the key.")
             }),
         };
         let expires = non_negative("expires", purge.expires, 0)?;
@@ -278,7 +281,9 @@ impl CheckerYaml {
         let duration = |key: &str, text: Option<String>, default: u64| match non_empty(text) {
             None => Ok(Duration::from_secs(default)),
             Some(text) => parse_duration(&text).ok_or_else(|| {
-                Code::ConfigYaml.error(format!("source `{source}`: `{key}: {text}` is not a duration"))
+                Code::ConfigYaml
+                    .error(format!("source `{source}`: `{key}: {text}` is not a duration"))
+                    .with_workaround("Specify a duration with a unit, such as `30s`, or remove the key.")
             }),
         };
         // DM parses these keys and then overrides them, so they are only validated.

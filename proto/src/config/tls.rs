@@ -94,7 +94,12 @@ pub struct TlsConfig {
 impl TlsConfig {
     /// Validates the raw settings. Returns `None` if TLS is not configured.
     pub fn from_keys(keys: TlsKeys) -> Result<Option<Self>, Error> {
-        let bad = |message: String| Err(Code::TlsInvalid.error(message));
+        let bad = |message: String| {
+            Err(Code::TlsInvalid.error(message).with_workaround(
+                "Correct the reported TLS settings in the configuration file or on the command \
+                 line.",
+            ))
+        };
         let given = keys.nodes.unwrap_or_default();
         let names = given.iter().map(|name| name.trim().to_owned());
         // An empty name would match every certificate that has no common name.

@@ -286,12 +286,14 @@ impl LoaderYaml {
         let max_bytes_per_second = bytes.as_deref().map_or(Some(0), parse_size).ok_or_else(|| {
             Code::ConfigYaml
                 .error(format!("`max-bytes-per-second: {}` is not a size", bytes.unwrap_or_default()))
+                .with_workaround("Specify a size such as `64MiB`, or remove the key.")
         })?;
         let latency = non_empty(self.max_target_latency);
         let max_target_latency =
             latency.as_deref().map_or(Some(Duration::ZERO), parse_duration).ok_or_else(|| {
                 Code::ConfigYaml
                     .error(format!("`max-target-latency: {}` is not a duration", latency.unwrap_or_default()))
+                    .with_workaround("Specify a duration with a unit, such as `200ms`, or remove the key.")
             })?;
         let pool_size =
             Some(legacy_threads).filter(|n| *n > 0).or(self.pool_size).filter(|n| *n > 0).unwrap_or(16);

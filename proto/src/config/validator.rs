@@ -101,7 +101,9 @@ impl ValidatorYaml {
             })?),
         };
         let bad = |key: &str, text: &str, what: &str| {
-            Code::ConfigYaml.error(format!("validator `{name}`: `{key}: {text}` is not a {what}"))
+            Code::ConfigYaml
+                .error(format!("validator `{name}`: `{key}: {text}` is not a {what}"))
+                .with_workaround(format!("Correct the value of `{key}`, or remove the key."))
         };
         let duration = |key: &str, text: Option<String>, default: Duration| match non_empty(text) {
             Some(text) => parse_duration(&text).ok_or_else(|| bad(key, &text, "duration")),

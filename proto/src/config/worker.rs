@@ -147,7 +147,12 @@ impl WorkerConfig {
             allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..WorkerFile::default()
         };
-        toml::to_string(&file).map_err(|e| Code::WorkerConfigToml.error(e.to_string()))
+        toml::to_string(&file).map_err(|e| {
+            Code::WorkerConfigToml
+                .error("cannot convert the dm-worker configuration to TOML")
+                .with_cause(e)
+                .with_workaround(Code::Internal.entry().workaround)
+        })
     }
 }
 

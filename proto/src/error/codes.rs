@@ -61,7 +61,7 @@ codes! {
         "Use one of the listed names, or `all`.";
     ConfigYaml 20003 "config" Internal Medium NeedsPerson,
         "A task or source file is not valid YAML, has an unknown key, or has a missing or invalid value.",
-        "Correct the reported line or key.";
+        "Correct the reported problem in the task or source file.";
     SourceIdMissing 20005 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` has no `source-id`.",
         "Set `source-id` in every entry.";
@@ -451,7 +451,7 @@ codes! {
         "Start the task with its previous rules, and migrate the added tables in a separate task.";
     GtidOutOfOrder 51042 "sync-unit" Upstream High NeedsPerson,
         "A MariaDB source logged a GTID out of order, which `gtid_strict_mode=ON` would have rejected. The GTID does not show whether the transaction was already applied.",
-        "Run `stop-task`. Set `enable-gtid: false` in the source file and run `operate-source update`. In the task file, set `task-mode: incremental` and set `meta` to this position. Then run `start-task --remove-meta`.";
+        "Run `stop-task`. Set `enable-gtid: false` in the source file and run `operate-source update FILE`. In the task file, set `task-mode: incremental` and set `meta` to this position. Then run `start-task --remove-meta`.";
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
         "A configuration cannot be encrypted or decrypted, because the masters have no secret key or the wrong one.",
         "Set `secret-key-path` to the cluster's key file on every master, then restart the masters.";
@@ -495,7 +495,7 @@ codes! {
         "No shard DDL lock has this ID, or the shard is not waiting at the lock.",
         "List the locks with `shard-ddl-lock`. A lock is released automatically when all shards have applied the same DDL statement.";
     ShardOperator 51073 "sync-unit" Internal Low Retryable,
-        "A binlog operator was set for a DDL statement that was waiting for other shards.",
+        "A skip, replace or inject operation was requested for a DDL statement that was waiting for other shards.",
         "No action is needed: the task resumes automatically.";
     ValidationRuns 51080 "validator" Internal Medium NeedsPerson,
         "The mode or start time cannot be changed while validation is running.",

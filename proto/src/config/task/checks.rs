@@ -66,6 +66,7 @@ pub(super) fn parse_task_mode(text: Option<String>) -> Result<TaskMode, Error> {
         "dump" => Ok(TaskMode::Dump),
         "load" => Ok(TaskMode::Load),
         "load&sync" => Ok(TaskMode::LoadSync),
+        "" => Err(Code::TaskModeInvalid.error("task: `task-mode` is missing or empty")),
         other => Err(Code::TaskModeInvalid.error(format!("task-mode `{other}` is unknown"))),
     }
 }

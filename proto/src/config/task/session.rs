@@ -67,14 +67,18 @@ pub(super) fn validate_session(
         let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !plain || name.is_empty() {
             let message = format!("target-database: `{name}` in `session` is not a valid variable name");
-            return Err(Code::SessionVariable.error(message));
+            return Err(Code::SessionVariable
+                .error(message)
+                .with_workaround("Correct the name, or remove the variable from `session`."));
         }
         if REJECTED_VARIABLES.contains(&name.as_str()) {
             let message = format!(
                 "target-database: `session` must not set `{name}`, because changing it would break \
                  replication"
             );
-            return Err(Code::SessionVariable.error(message));
+            return Err(Code::SessionVariable
+                .error(message)
+                .with_workaround("Remove the variable from `session`."));
         }
         if OVERRIDDEN_VARIABLES.contains(&name.as_str()) {
             warnings.push(format!("`{name}` in the target's `session` has no effect"));
