@@ -26,9 +26,10 @@ impl From<ProposeError> for HandlerError {
         match error {
             ProposeError::NotLeader { .. } => Self::NotLeader,
             ProposeError::Unknown(reason) => Self::Unknown(reason),
-            too_large @ ProposeError::TooLarge { .. } => {
-                Self::Refused(Error::new(Code::InvalidOperation, too_large.to_string()))
-            }
+            too_large @ ProposeError::TooLarge { .. } => Self::Refused(
+                Error::new(Code::InvalidOperation, too_large.to_string())
+                    .with_workaround("Reduce the size of the configuration or statements in the request."),
+            ),
             ProposeError::Fatal(reason) => Self::Stopping(reason),
         }
     }
@@ -43,10 +44,21 @@ impl From<ReadError> for HandlerError {
     }
 }
 
+/// The workaround for a command that timed out while another command held its lock.
+pub const RETRY_AFTER_OTHER_OPERATION: &str = "Wait for the other operation to finish, then retry.";
+
+/// The workaround for a read-only request that a worker did not respond to.
+pub const RETRY_WHEN_WORKER_ONLINE: &str =
+    "Check with `list-member --worker` that the worker is online, then retry.";
+
 /// Converts a rejection by the state machine to an error, preserving a code that this version does not know.
 pub fn rejection_error(code: i32, message: String) -> Error {
     let known = Code::from_number(code);
     let mut error = Error::new(known.unwrap_or(Code::InvalidOperation), message);
     error.code = code;
-    error
+    match known {
+        // These codes also cover limits and concurrent changes, where the arguments are not at fault.
+        None | Some(Code::InvalidOperation) => error.with_workaround("Fix the reported cause, then retry."),
+        Some(_) => error,
+    }
 }

@@ -105,7 +105,13 @@ impl Vault {
     /// Encrypts a password for use in a configuration file.
     pub fn encrypt(&self, text: &str) -> Result<String, Error> {
         let missing = "cannot encrypt the password: secret key not initialized";
-        self.key.as_ref().map(|key| key.encrypt(text)).ok_or_else(|| Code::SecretKeyMissing.error(missing))
+        self.key.as_ref().map(|key| key.encrypt(text)).ok_or_else(|| {
+            Code::SecretKeyMissing.error(missing).with_workaround(
+                "Set `secret-key-path` to the same key file on every master, then restart the \
+                 masters. If the cluster has no key yet, generate one with `openssl rand -hex \
+                 32`.",
+            )
+        })
     }
 }
 

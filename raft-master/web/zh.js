@@ -94,7 +94,8 @@ export const zh = {
   "The master that serves this page is not responding.": "提供此页面的 master 没有响应。",
   "Other masters:": "其他 master：",
   "Served by {master}, leader {leader}": "页面来自 {master}，leader 为 {leader}",
-  "No TLS: anyone who can reach this port has full access": "未启用 TLS：能访问此端口的人都可以执行任何操作",
+  "No TLS: unless a join token is required, anyone who can reach this port has full access":
+    "未启用 TLS：除非要求提供 join token，否则能访问此端口的人都可以执行任何操作",
   Unknown: "未知",
   "Not started": "未启动",
   Starting: "启动中",

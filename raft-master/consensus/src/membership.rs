@@ -30,11 +30,11 @@ impl<M: Machine> Consensus<M> {
 
     /// Sets whether this member stands for election. Either way it votes, and leadership can be transferred
     /// to it.
-    pub fn stand_for_election(&self, stands: bool) {
+    pub fn stand_for_election(&self, eligible: bool) {
         // A member that is shutting down or has failed never stands for election again.
         if self.ensure_running().is_ok() {
-            self.inner.raft.runtime_config().elect(stands);
-            self.inner.evicted.store(!stands, Ordering::Relaxed);
+            self.inner.raft.runtime_config().elect(eligible);
+            self.inner.evicted.store(!eligible, Ordering::Relaxed);
         }
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_proto::{status::unconfirmed_sync_message, worker::SourceReport};
 use tokio::time::Instant;
 
-use crate::{context::LeaderContext, status::ObservedSource};
+use crate::{context::LeaderContext, leader::LinkState, status::ObservedSource};
 
 /// The minimum time that a status request waits for a source.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -17,8 +17,8 @@ const MAX_REPORT_AGE: Duration = Duration::from_millis(1500);
 
 /// The binlog end requests that were sent for one status request.
 pub struct BinlogEnds {
-    /// The request ID by source. It is `None` if the worker's version does not support the request.
-    request_ids: BTreeMap<String, Option<u64>>,
+    /// The request ID by source, or the state of the worker's session if no request could be sent.
+    request_ids: BTreeMap<String, Result<u64, LinkState>>,
 }
 
 impl BinlogEnds {
@@ -48,7 +48,7 @@ impl BinlogEnds {
                 continue;
             }
             let id = ctx.leader.workers.request_binlog_end(&observation, source);
-            request_ids.insert(source.clone(), id);
+            request_ids.insert(source.clone(), id.ok_or(observation.link));
             let silent = observation.report.as_ref().is_none_or(|(_, at)| at.elapsed() > MAX_REPORT_AGE);
             if let Some(id) = id.filter(|_| !silent) {
                 let took = Duration::from_millis(report.end.as_ref().map_or(0, |end| end.took_ms));
@@ -77,11 +77,16 @@ impl BinlogEnds {
     fn check(&self, source: &str, report: &SourceReport, age: Duration) -> Result<(), String> {
         match self.request_ids.get(source) {
             None => Err(String::new()),
-            Some(None) => Err(format!(
-                "`synced` is false because it cannot be confirmed: the worker of source {source} runs an \
-                 earlier version that cannot query the current binlog position on request"
+            Some(Err(LinkState::Down | LinkState::Gone(_))) => Err(format!(
+                "`synced` is false because it cannot be confirmed: the worker of source {source} is not \
+                 connected to the leader"
             )),
-            Some(Some(id)) => {
+            Some(Err(LinkState::Open)) => Err(format!(
+                "`synced` is false because it cannot be confirmed: the worker of source {source} is still \
+                 connecting, or runs an earlier version that cannot query the current binlog position on \
+                 request"
+            )),
+            Some(Ok(id)) => {
                 let end = report.end.as_ref();
                 match answers_request(report, *id) && end.is_some_and(|end| end.error.is_empty()) {
                     true => Ok(()),

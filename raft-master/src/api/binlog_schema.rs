@@ -53,7 +53,13 @@ async fn operate_on_source(
     let revision = ctx.state(|state| state.subtask(&request.task, source).map(|s| s.revision));
     let Some(task_revision) = revision else {
         let message = format!("task {} has no source {source}", request.task);
-        return source_failure(Error::new(Code::TaskNotFound, message).to_string(), source, "");
+        return source_failure(
+            Error::new(Code::TaskNotFound, message)
+                .with_workaround("Check the task and source names with `query-status`.")
+                .to_string(),
+            source,
+            "",
+        );
     };
     let binding = ctx.binding(source);
     let owner = binding
@@ -87,7 +93,17 @@ async fn operate_on_source(
             "dm-worker {worker} did not respond to the binlog-schema request for task {}",
             request.task
         );
-        source_failure(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
+        source_failure(
+            Error::new(Code::WorkerTimeout, message)
+                .with_workaround(
+                    "Check with `list-member --worker` that the worker is online, then retry. A \
+                     requested change may already have taken effect.",
+                )
+                .with_cause(cause)
+                .to_string(),
+            source,
+            worker,
+        )
     };
     match timeout(rpc_timeout, client.definition(worker_request)).await {
         Ok(Ok(response)) => {

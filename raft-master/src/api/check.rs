@@ -9,7 +9,10 @@ use tokio::time::timeout;
 use tonic::{Code as GrpcCode, transport::Channel};
 
 use super::forward::MAX_MESSAGE_BYTES;
-use crate::{context::LeaderContext, handler_error::HandlerError};
+use crate::{
+    context::LeaderContext,
+    handler_error::{HandlerError, RETRY_WHEN_WORKER_ONLINE},
+};
 
 /// A check could not be run, so nothing is known about the database.
 #[derive(Debug)]
@@ -25,28 +28,45 @@ pub async fn run_on_worker(
     let Some(channel) = ctx.leader.workers.get(worker).and_then(|observation| observation.channel) else {
         let message =
             format!("cannot check source {source}: dm-worker {worker} is not connected to the leader");
-        return Err(CheckNotRun(Error::new(Code::WorkerTimeout, message)));
+        return Err(CheckNotRun(
+            Error::new(Code::WorkerTimeout, message).with_workaround(RETRY_WHEN_WORKER_ONLINE),
+        ));
     };
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, worker_client(channel).check(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner().items),
-        Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => {
-            Err(CheckNotRun(Error::new(Code::CheckFailed, status.message())))
-        }
+        Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => Err(CheckNotRun(
+            Error::new(
+                Code::CheckFailed,
+                format!("cannot check source {source}: dm-worker {worker} rejected the request"),
+            )
+            .with_cause(status.message())
+            .with_workaround(
+                "Correct the task or source file. If it is valid, upgrade the worker to the \
+                 version of the masters.",
+            ),
+        )),
         Ok(Err(status)) => Err(CheckNotRun(
             Error::new(
                 Code::WorkerTimeout,
                 format!("cannot check source {source}: the request to dm-worker {worker} failed"),
             )
+            .with_workaround(RETRY_WHEN_WORKER_ONLINE)
             .with_cause(status.message()),
         )),
-        Err(_) => Err(CheckNotRun(Error::new(
-            Code::WorkerTimeout,
-            format!(
-                "cannot check source {source}: dm-worker {worker} did not respond within {} s",
-                rpc_timeout.as_secs()
+        Err(_) => Err(CheckNotRun(
+            Error::new(
+                Code::WorkerTimeout,
+                format!(
+                    "cannot check source {source}: dm-worker {worker} did not respond within {} s",
+                    rpc_timeout.as_secs()
+                ),
+            )
+            .with_workaround(
+                "Check that the worker and the databases respond, then retry. If the check needs \
+                 more time, raise `rpc-timeout` on the masters.",
             ),
-        ))),
+        )),
     }
 }
 

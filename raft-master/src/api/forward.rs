@@ -119,7 +119,10 @@ impl Forwarder {
             let (reason, maybe_applied) = match tokio::time::timeout(left, attempt).await {
                 Err(_) => {
                     let message = "the request timed out on the master; the operation may still take effect";
-                    return Err(Status::unknown(Error::new(Code::StageNotReached, message).to_string()));
+                    let error = Error::new(Code::StageNotReached, message).with_workaround(
+                        "Before you retry, check the result with `query-status` or `list-member`.",
+                    );
+                    return Err(Status::unknown(error.to_string()));
                 }
                 Ok(Attempt::Answered(response)) => {
                     *self.last_leader_response.lock() = Instant::now();

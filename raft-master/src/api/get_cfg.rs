@@ -28,14 +28,17 @@ async fn find_config(ctx: &LeaderContext, request: GetCfgRequest) -> Result<Stri
     let kind = request.r#type();
     let name = request.name;
     let (found, missing) = match kind {
-        CfgType::TaskType => (stored_config(ctx, &name), Error::new(Code::TaskNotFound, "task not found")),
+        CfgType::TaskType => {
+            (stored_config(ctx, &name), Error::new(Code::TaskNotFound, format!("task not found: {name}")))
+        }
         CfgType::TaskTemplateType => (
             ctx.state(|state| state.documents.get(TASK_TEMPLATE, &name).map(|text| text.as_str().into())),
-            Error::new(Code::DocumentNotFound, "task template not found"),
+            Error::new(Code::DocumentNotFound, format!("task template not found: {name}"))
+                .with_workaround("Check the name with `GET /api/v1/tasks/templates`."),
         ),
         CfgType::SourceType => (
             ctx.state(|state| state.sources.get(&name).map(|s| s.config.clone())),
-            Error::new(Code::SourceNotFound, "source not found"),
+            Error::new(Code::SourceNotFound, format!("source not found: {name}")),
         ),
         CfgType::MasterType => return fetch_master_config(ctx, &name).await,
         CfgType::WorkerType => return fetch_worker_config(ctx, &name).await,
@@ -64,7 +67,7 @@ pub async fn subtasks(
         files.collect()
     });
     if found.is_empty() {
-        return Err(Error::new(Code::TaskNotFound, "task not found").into());
+        return Err(Error::new(Code::TaskNotFound, format!("task not found: {}", request.name)).into());
     }
     let secrets = ctx.call.caller.require_role(Role::Admin, "seeing passwords").is_ok();
     let file = |(id, task, source): &(String, Arc<str>, Arc<str>)| {
@@ -73,6 +76,7 @@ pub async fn subtasks(
         let missing = || {
             Code::TaskSourceUnknown
                 .error(format!("the configuration of task {} does not contain source {id}", request.name))
+                .with_workaround(Code::Internal.entry().workaround)
         };
         subtask_toml(&subtask.ok_or_else(missing)?.with_source(&source), &source, secrets)
     };
@@ -94,7 +98,10 @@ async fn fetch_master_config(ctx: &LeaderContext, name: &str) -> Result<String, 
         return Ok(settings.file.clone());
     }
     let member = ctx.node.consensus.members().into_iter().find(|m| m.name == name);
-    let member = member.ok_or_else(|| Error::new(Code::InvalidOperation, "master not found"))?;
+    let member = member.ok_or_else(|| {
+        Error::new(Code::InvalidOperation, format!("master not found: {name}"))
+            .with_workaround("Check the name with `list-member --master`.")
+    })?;
     let fetch_error = |cause: String| {
         Error::new(Code::MasterOffline, format!("cannot fetch the configuration of dm-master {name}"))
             .with_cause(cause)
@@ -114,7 +121,7 @@ async fn fetch_master_config(ctx: &LeaderContext, name: &str) -> Result<String, 
 
 async fn fetch_worker_config(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     if !ctx.state(|state| state.workers.contains_key(name)) {
-        return Err(Error::new(Code::WorkerUnknown, "worker not found"));
+        return Err(Error::new(Code::WorkerUnknown, format!("worker not found: {name}")));
     }
     let fetch_error = |cause: &str| {
         Error::new(Code::WorkerOffline, format!("cannot fetch the configuration of dm-worker {name}"))

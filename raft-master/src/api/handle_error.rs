@@ -84,13 +84,15 @@ async fn operate_on_source(
             subtask.is_some_and(|s| s.operators.at(&file, pos).is_some())
         });
         if !is_pending && !ctx.call.is_retry() {
-            let message = format!(
-                "no binlog operator is pending at {file}:{pos}; list the pending operators with `dmctl \
-                 binlog list {}`",
-                shell_word(task)
-            );
+            let message =
+                format!("task {task} has no pending skip, replace or inject operation at {file}:{pos}");
             return Ok(source_failure(
-                Error::new(Code::InvalidOperation, message).to_string(),
+                Error::new(Code::InvalidOperation, message)
+                    .with_workaround(format!(
+                        "List the pending operations with `dmctl binlog list {}`.",
+                        shell_word(task)
+                    ))
+                    .to_string(),
                 source,
                 &worker,
             ));
@@ -138,7 +140,7 @@ async fn operate_on_source(
             // The next owner of the source receives the operator.
             source_result(
                 true,
-                format!("the binlog operator is stored, but no worker has received it yet: {}", response.msg),
+                format!("the command is stored, but no worker has received it yet: {}", response.msg),
                 source,
                 &worker,
             )
@@ -232,11 +234,14 @@ fn selected_sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result
     let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
     });
-    let unknown = request.sources.iter().any(|id| !all.contains(id));
-    if all.is_empty() || unknown {
+    let unknown = request.sources.iter().find(|id| !all.contains(id));
+    if all.is_empty() || unknown.is_some() {
+        let detail = unknown.map(|id| format!(" (requested source: {id})")).unwrap_or_default();
         let message =
-            format!("task {task} has no source or not exist, please check the task name and status");
-        return Err(Error::new(Code::TaskNotFound, message).into());
+            format!("task {task} has no source or not exist, please check the task name and status{detail}");
+        return Err(Error::new(Code::TaskNotFound, message)
+            .with_workaround("Check the task and source names with `query-status`.")
+            .into());
     }
     Ok(if request.sources.is_empty() { all } else { request.sources.clone() })
 }

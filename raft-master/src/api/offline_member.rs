@@ -47,9 +47,9 @@ async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
 
 async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let Some(member) = ctx.node.consensus.members().into_iter().find(|m| m.name == name) else {
-        return Err(
-            Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists")).into()
-        );
+        return Err(Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists"))
+            .with_workaround("Check the name with `list-member --master`.")
+            .into());
     };
     match ctx.node.consensus.remove_member(member.id).await {
         Ok(()) => {
@@ -58,7 +58,14 @@ async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
             Ok(())
         }
         Err(MembershipError::NotLeader { .. }) => Err(HandlerError::NotLeader),
-        Err(MembershipError::Rejected(reason)) => Err(Error::new(Code::InvalidOperation, reason).into()),
+        Err(MembershipError::Rejected(reason)) => {
+            Err(Error::new(Code::InvalidOperation, format!("cannot remove dm-master {name}: {reason}"))
+                .with_workaround(
+                    "Check the masters with `list-member --master`. At least one master must remain, \
+                     and a majority of the remaining masters must be running.",
+                )
+                .into())
+        }
         Err(MembershipError::Unknown(reason)) => Err(HandlerError::Unknown(reason)),
         Err(MembershipError::Fatal(reason)) => Err(HandlerError::Stopping(reason)),
     }

@@ -75,7 +75,9 @@ fn parse_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<
         }
         if !ids.insert(config.source_id.clone()) {
             let message = format!("source config with ID {} is given twice", config.source_id);
-            return Err(Error::new(Code::SourceExists, message));
+            return Err(Error::new(Code::SourceExists, message).with_workaround(
+                "Pass each source file once, and use a different `source-id` in each file.",
+            ));
         }
         let (id, warnings) = (config.source_id, config.warnings);
         requested.push(NewSource { id, sealed: ctx.seal(&yaml), yaml, warnings });
@@ -84,7 +86,8 @@ fn parse_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<
         return Err(Error::new(
             Code::InvalidOperation,
             "operate-source create needs at least one source file",
-        ));
+        )
+        .with_workaround("Run `operate-source create FILE`."));
     }
     Ok(requested)
 }
@@ -233,7 +236,9 @@ async fn remove_sources(
         ids.insert(SourceConfig::parse(&ctx.resolve_config(yaml)?)?.source_id);
     }
     if ids.is_empty() {
-        return Err(Error::new(Code::InvalidOperation, "operate-source stop needs a source").into());
+        return Err(Error::new(Code::InvalidOperation, "operate-source stop needs a source")
+            .with_workaround("Specify the ID or the file of a source. `operate-source show` lists the IDs.")
+            .into());
     }
     let mut rows = Vec::new();
     if ctx.call.is_retry() {
@@ -253,9 +258,9 @@ async fn remove_sources(
             (state.sources.contains_key(id), tasks)
         });
         if !known {
-            return Err(
-                Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists")).into()
-            );
+            return Err(Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
+                .with_workaround("Check the ID with `operate-source show`.")
+                .into());
         }
         if !tasks.is_empty() {
             let message = format!("source with name {id} need to operate has existing tasks {tasks:?}");

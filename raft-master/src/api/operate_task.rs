@@ -45,7 +45,9 @@ async fn operate(
     let op = TaskOp::try_from(request.op).unwrap_or(TaskOp::InvalidOp);
     if !matches!(op, TaskOp::Stop | TaskOp::Delete | TaskOp::Pause | TaskOp::Resume) {
         let message = format!("op {} not supported on task", op.as_str_name());
-        return Err(Error::new(Code::InvalidOperation, message).into());
+        return Err(Error::new(Code::InvalidOperation, message)
+            .with_workaround("Set `op` to `Pause`, `Resume`, `Stop` or `Delete`.")
+            .into());
     }
     let _lock = lock_task(ctx, task).await?;
     let stops = matches!(op, TaskOp::Stop | TaskOp::Delete);

@@ -30,7 +30,9 @@ pub async fn handle(
             "cannot register the worker: the request lacks the metadata `{INCARNATION}`, which every raft-dm \
          worker sends"
         );
-        return Err(Error::new(Code::InvalidOperation, message).into());
+        return Err(Error::new(Code::InvalidOperation, message)
+            .with_workaround("Run raft-dm's dm-worker. A worker of DM cannot join this cluster.")
+            .into());
     }
     if tonic::transport::Endpoint::from_shared(format!("http://{}", request.address)).is_err()
         || !request.address.contains(':')
@@ -39,7 +41,9 @@ pub async fn handle(
             "cannot register the worker: its advertised address `{}` is not a valid host:port",
             request.address
         );
-        return Err(Error::new(Code::WorkerAddrInvalid, message).into());
+        return Err(Error::new(Code::WorkerAddrInvalid, message)
+            .with_workaround("Set the worker's `advertise-addr` to a `host:port` that the masters can reach.")
+            .into());
     }
     let (cluster, leader) = (ctx.call.metadata_value(CLUSTER), &ctx.leader);
     if let Some(other) =

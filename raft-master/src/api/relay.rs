@@ -34,7 +34,9 @@ pub async fn start_or_stop(
         Ok(RelayOpV2::StopRelayV2) => Stage::Stopped,
         _ => {
             let message = format!("op {} is not supported for operate relay request", request.op);
-            return Err(Error::new(Code::InvalidOperation, message).into());
+            return Err(Error::new(Code::InvalidOperation, message)
+                .with_workaround("Set `op` to `StartRelayV2` or `StopRelayV2`.")
+                .into());
         }
     };
     let mut other_results = non_owner_results(&ctx, &request, stage)?;
@@ -95,7 +97,9 @@ pub async fn pause_or_resume(
         Ok(RelayOp::ResumeRelay) => Stage::Running,
         _ => {
             let message = format!("op {} not supported on relay", request.op);
-            response.msg = Error::new(Code::InvalidOperation, message).to_string();
+            response.msg = Error::new(Code::InvalidOperation, message)
+                .with_workaround("Set `op` to `PauseRelay` or `ResumeRelay`.")
+                .to_string();
             return Ok(response);
         }
     };
@@ -234,7 +238,17 @@ async fn purge_source(
         let message = format!(
             "dm-worker {worker} did not respond to the request to purge the relay log of source {source}"
         );
-        source_failure(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
+        source_failure(
+            Error::new(Code::WorkerTimeout, message)
+                .with_workaround(
+                    "Check with `list-member --worker` that the worker is online, then retry. The \
+                     files may already have been purged.",
+                )
+                .with_cause(cause)
+                .to_string(),
+            source,
+            worker,
+        )
     };
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, WorkerSessionClient::new(channel).purge_relay(order)).await {

@@ -4,7 +4,11 @@ use std::time::Duration;
 use dm_proto::error::{Code, Error};
 use tokio::time::Instant;
 
-use crate::{context::LeaderContext, handler_error::HandlerError, leader::OperationLock};
+use crate::{
+    context::LeaderContext,
+    handler_error::{HandlerError, RETRY_AFTER_OTHER_OPERATION},
+    leader::OperationLock,
+};
 
 /// How long to wait for another operation on sources to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -13,6 +17,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
     ctx.leader.operations.lock("sources", LOCK_TIMEOUT).await.ok_or_else(|| {
         Error::new(Code::InvalidOperation, "another operation on sources is running, try again later")
+            .with_workaround(RETRY_AFTER_OTHER_OPERATION)
     })
 }
 

@@ -138,6 +138,10 @@ fn prefer_task_exists_error(ctx: &LeaderContext, file: &str, error: Error) -> Er
         Some(name) => Error::new(
             Code::SubtaskExists,
             format!("task {name} already exists, and its file lacks the password"),
+        )
+        .with_workaround(
+            "To replace the task, put the password into its file and run `stop-task` first. \
+             Otherwise no action is needed.",
         ),
         None => error,
     }

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    error::{Code, Error},
+    error::{Code, Error, shell_word},
     pb::{OperateTaskRequest, StartTaskRequest, StartTaskResponse, TaskOp},
     worker::Stage,
 };
@@ -72,7 +72,8 @@ fn plan_start(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<StartPl
             "cannot restart task {task} from a new position while it is running on sources [{}]",
             sources.join(" ")
         );
-        return Err(Error::new(Code::InvalidOperation, message).with_workaround("Run `pause-task` first."));
+        return Err(Error::new(Code::InvalidOperation, message)
+            .with_workaround(format!("Run `pause-task {}` first.", shell_word(task))));
     }
     let names = |part: Vec<(String, Stage)>| part.into_iter().map(|(id, _)| id).collect();
     Ok(StartPlan { file: ctx.open_config(&config)?, start: names(begin), resume: names(resume) })

@@ -78,8 +78,11 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
         });
     }
     // The cause is omitted because it could quote a secret.
-    toml::to_string(&file)
-        .map_err(|_| Code::ConfigYaml.error("cannot convert the subtask configuration to TOML"))
+    toml::to_string(&file).map_err(|_| {
+        Code::ConfigYaml
+            .error("cannot convert the subtask configuration to TOML")
+            .with_workaround(Code::Internal.entry().workaround)
+    })
 }
 
 /// Builds the `from` or `to` section. It contains the password and the private key only if `secrets` is set.

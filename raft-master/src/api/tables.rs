@@ -13,7 +13,7 @@ use super::{
     forward::MAX_MESSAGE_BYTES,
     source_results::{source_failure, source_result},
 };
-use crate::context::LeaderContext;
+use crate::{context::LeaderContext, handler_error::RETRY_WHEN_WORKER_ONLINE};
 
 /// Lists schemas, the tables of one schema, or tables with their targets, as JSON in the result's message.
 /// Without a task, it covers the whole source.
@@ -55,7 +55,10 @@ async fn fetch_task_tables(
     if name.is_empty() || !ctx.state(|state| state.sources.contains_key(source)) {
         return fetch_tables(ctx, String::new(), source).await;
     }
-    let missing = || Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"));
+    let missing = || {
+        Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"))
+            .with_workaround("Check the task and source names with `query-status`.")
+    };
     let stored = ctx.state(|state| Some(state.subtask(name, source)?.config.clone())).ok_or_else(missing)?;
     fetch_tables(ctx, ctx.open_config(&stored)?, source).await
 }
@@ -89,7 +92,7 @@ pub async fn fetch_tables(
     let request_error = |cause: String| {
         let message =
             format!("cannot list the tables of source {source}: the request to dm-worker {worker} failed");
-        Error::new(Code::WorkerTimeout, message).with_cause(cause)
+        Error::new(Code::WorkerTimeout, message).with_workaround(RETRY_WHEN_WORKER_ONLINE).with_cause(cause)
     };
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, client.tables(request)).await {

@@ -14,7 +14,11 @@ use super::{
     check::{self, CheckNotRun},
     shared_rules,
 };
-use crate::{context::LeaderContext, handler_error::HandlerError, leader::OperationLock};
+use crate::{
+    context::LeaderContext,
+    handler_error::{HandlerError, RETRY_AFTER_OTHER_OPERATION},
+    leader::OperationLock,
+};
 
 /// The first cluster version in which a task can be stored first and started later.
 pub const STORED_TASK_MIN_VERSION: u64 = 5;
@@ -25,7 +29,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn lock_task(ctx: &LeaderContext, task: &str) -> Result<OperationLock, Error> {
     ctx.leader.operations.lock(&format!("task {task}"), LOCK_TIMEOUT).await.ok_or_else(|| {
         let message = format!("another operation on task {task} is running, try again later");
-        Error::new(Code::InvalidOperation, message)
+        Error::new(Code::InvalidOperation, message).with_workaround(RETRY_AFTER_OTHER_OPERATION)
     })
 }
 
@@ -71,7 +75,7 @@ pub fn check_sources_enabled<'a>(
             let message = format!("cannot start task {task}: source {id} is not enabled");
             return Err(Code::InvalidOperation.error(message).with_workaround(format!(
                 "Enable the source with `POST /api/v1/sources/{id}/enable`, or set `enable: true` in its \
-                 file and run `dmctl operate-source update`."
+                 file and run `dmctl operate-source update FILE`."
             )));
         }
     }

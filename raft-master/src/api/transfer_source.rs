@@ -19,7 +19,7 @@ use super::{
 use crate::{
     audit::caller_display_name,
     context::LeaderContext,
-    handler_error::HandlerError,
+    handler_error::{HandlerError, RETRY_AFTER_OTHER_OPERATION},
     history::AnnouncedMove,
     leader::{Observation, OperationLock, workers_too_old_error},
     node::now_ms,
@@ -50,6 +50,7 @@ pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<Operati
     let lock = ctx.leader.operations.lock(&format!("source {source_id}"), LOCK_TIMEOUT).await;
     lock.ok_or_else(|| {
         Error::new(Code::InvalidOperation, format!("another operation on source {source_id} is running"))
+            .with_workaround(RETRY_AFTER_OTHER_OPERATION)
     })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_proto::{
     config::{TaskConfig, is_same_config, restore_secrets},
-    error::{Code, Error},
+    error::{Code, Error, shell_word},
     pb::{UpdateTaskRequest, UpdateTaskResponse},
     raft::{StartTask, command::Body},
     worker::Stage,
@@ -50,6 +50,7 @@ async fn check_and_update(
         return Err(refused(
             "update-task applies to a whole task and does not accept a list of sources".into(),
         )
+        .with_workaround("Repeat the request without sources.")
         .into());
     }
     let file = ctx.resolve_config(&request.task)?;
@@ -68,7 +69,7 @@ async fn check_and_update(
     });
     if running {
         return Err(refused(format!("cannot update task {task} while it is running"))
-            .with_workaround("Run `pause-task` first.")
+            .with_workaround(format!("Run `pause-task {}` first.", shell_word(&task)))
             .into());
     }
     let owners = wait_for_owners(ctx, &sources).await?;

@@ -39,6 +39,7 @@ pub async fn start(
     if let Some(mode) = mode.filter(|mode| ValidationMode::parse(mode).is_none()) {
         return Err(Code::ValidatorModeInvalid
             .error(format!("validation mode `{mode}` is not `full` or `fast`"))
+            .with_workaround("Use `--mode full` or `--mode fast`.")
             .into());
     }
     let time = request.start_time.as_ref().map(|StartTime::StartTimeValue(time)| time.as_str());
@@ -58,7 +59,13 @@ pub async fn start(
                  does not replicate",
                 task.name
             );
-            return Err(Code::InvalidOperation.error(message).into());
+            return Err(Code::InvalidOperation
+                .error(message)
+                .with_workaround(
+                    "Compare the tables with a tool such as sync-diff-inspector. Validation requires \
+                     the task mode `all`, `incremental` or `load&sync`.",
+                )
+                .into());
         }
         let running: Vec<&str> =
             task.sources.iter().filter(|s| s.mode.is_some()).map(|s| s.id.as_str()).collect();
@@ -98,7 +105,13 @@ pub async fn stop(
         if let Some(source) = task.sources.iter().find(|s| !s.was_started) {
             let message =
                 format!("some target validator({} with source {}) is not enabled", task.name, source.id);
-            return Err(Code::ValidatorNotFound.error(message).into());
+            return Err(Code::ValidatorNotFound
+                .error(message)
+                .with_workaround(
+                    "Select only sources on which validation was started. There is nothing to stop on \
+                     this source.",
+                )
+                .into());
         }
     }
     for task in tasks {

@@ -44,7 +44,10 @@ pub fn select_tasks(
     if known.is_empty() || !sources.iter().all(exists) {
         let of_task = if name.is_empty() { String::new() } else { format!("task name `{name}` and ") };
         let message = format!("cannot get subtask by {of_task}sources `[{}]`", sources.join(" "));
-        return Err(Code::TaskNotFound.error(message).into());
+        return Err(Code::TaskNotFound
+            .error(message)
+            .with_workaround("Check the task and source names with `query-status`.")
+            .into());
     }
     let mut chosen = Vec::new();
     for (name, stored) in known {

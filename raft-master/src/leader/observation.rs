@@ -39,7 +39,8 @@ pub struct Observation {
     pub report: Option<(Arc<Report>, Instant)>,
     /// The channel for RPCs outside the session stream.
     pub channel: Option<Channel>,
-    /// The queue of requests for binlog end positions. `None` if the worker's version does not support them.
+    /// The queue of requests for binlog end positions. `None` if the worker has no session or its version
+    /// does not support them.
     pub end_requests: Option<Arc<BinlogEndRequests>>,
     /// Log index of the state from which its assignment was last computed.
     pub computed_index: u64,

@@ -58,7 +58,8 @@ impl UnreachableSources {
         due
     }
 
-    /// Records a search for another worker. `remark` describes the result to the operator.
+    /// Records a search for another worker. `moved` is true if the source was moved to one. `remark`
+    /// describes the result to the operator.
     pub fn record_search(&self, source_id: &str, moved: bool, remark: String, now: Instant) {
         if let Some(outage) = self.lock().get_mut(source_id) {
             outage.last_search = Some(now);

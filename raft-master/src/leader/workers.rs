@@ -96,7 +96,7 @@ impl ObservedWorkers {
     }
 
     /// Requests the current binlog end position of `source` from a worker. Returns the request ID, or `None`
-    /// if the worker's version does not support the request.
+    /// if the worker has no session or its version does not support the request.
     pub fn request_binlog_end(&self, observation: &Observation, source: &str) -> Option<u64> {
         let questions = observation.end_requests.as_ref()?;
         let id = self.last_request_id.fetch_add(1, Ordering::Relaxed) + 1;

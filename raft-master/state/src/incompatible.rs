@@ -1,4 +1,4 @@
-//! Why a replica can't apply a command.
+//! Why a replica cannot apply a command.
 use crate::versions::known_version;
 
 /// A command that this version does not support. The replica must stop: skipping the command would make its

@@ -20,7 +20,7 @@ pub mod code {
     pub const SOURCE_HAS_TASKS: i32 = 46010;
     /// The subtask exists.
     pub const SUBTASK_EXISTS: i32 = 46014;
-    /// The stage can't be set.
+    /// The stage cannot be set.
     pub const STAGE_INVALID: i32 = 46015;
     /// No such task, or not on these sources.
     pub const TASK_NOT_EXIST: i32 = 46018;
@@ -28,7 +28,7 @@ pub mod code {
     pub const OPERATION_INVALID: i32 = 38041;
     /// The cluster was initialised with another id.
     pub const FOREIGN_CLUSTER: i32 = 38038;
-    /// The worker can't read a checkpoint of the source.
+    /// The worker cannot read a checkpoint of the source.
     pub const WORKER_TOO_OLD: i32 = 51091;
 }
 

@@ -89,6 +89,8 @@ function staleBanner() {
 
 function footer({ name, role, master, version }) {
   const served = t("Served by {master}, leader {leader}", { master, leader: store.overview?.leader ?? "?" });
-  const user = name ? `${name} (${role})` : t("No TLS: anyone who can reach this port has full access");
+  const user = name
+    ? `${name} (${role})`
+    : t("No TLS: unless a join token is required, anyone who can reach this port has full access");
   return [`raft-dm ${version}`, served, user].map((text) => h("span", text));
 }

@@ -47,7 +47,7 @@ pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     Ok(())
 }
 
-/// Why the log in the store can't be used.
+/// Why the log in the store cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDamage {
     /// A key has the wrong length.

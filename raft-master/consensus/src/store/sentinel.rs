@@ -73,7 +73,7 @@ impl Sentinel {
         file.sync_all()
     }
 
-    /// Opens the file; an error of kind `InvalidData` means that it can't be trusted.
+    /// Opens the file; an error of kind `InvalidData` means that it cannot be trusted.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::from_file(OpenOptions::new().read(true).write(true).open(path)?)
     }

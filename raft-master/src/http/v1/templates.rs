@@ -108,7 +108,11 @@ async fn store_template(client: &Client, op: DocumentOp, task: &Task) -> Result<
 }
 
 fn template_or_not_found(file: Option<&String>, name: &str) -> Result<Task, ApiError> {
-    let missing = || Code::DocumentNotFound.error(format!("{TEMPLATE} {name} does not exist"));
+    let missing = || {
+        Code::DocumentNotFound
+            .error(format!("{TEMPLATE} {name} does not exist"))
+            .with_workaround("Check the name with `GET /api/v1/tasks/templates`.")
+    };
     parse_template(file.ok_or_else(missing)?)
 }
 

@@ -98,7 +98,7 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
         if !c.sources.is_empty() && !c.sources.contains(source) {
             continue;
         }
-        // A subtask that was never started can't be paused.
+        // A subtask that was never started cannot be paused.
         if stage == Stage::Paused && subtask.desired == Stage::Stopped {
             continue;
         }

@@ -25,8 +25,11 @@ use super::schema::Security;
 /// Serialises a value as YAML.
 pub fn to_yaml(value: &impl Serialize) -> Result<String, Error> {
     // The cause is omitted because it could quote a secret.
-    serde_saphyr::to_string(value)
-        .map_err(|_| Code::ConfigYaml.error("cannot convert the configuration to YAML"))
+    serde_saphyr::to_string(value).map_err(|_| {
+        Code::ConfigYaml
+            .error("cannot convert the configuration to YAML")
+            .with_workaround(Code::Internal.entry().workaround)
+    })
 }
 
 /// Inserts `value` under `key` unless it is `None`.

@@ -40,7 +40,9 @@ struct PurgeSection {
 
 fn parse_error<E>(_: E) -> Error {
     // The cause is omitted because it could quote a secret.
-    Code::ConfigYaml.error("cannot parse the stored source configuration")
+    Code::ConfigYaml
+        .error("cannot parse the stored source configuration")
+        .with_workaround(Code::Internal.entry().workaround)
 }
 
 /// Converts a source file to JSON without its secrets.

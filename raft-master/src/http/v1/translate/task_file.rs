@@ -31,7 +31,10 @@ pub(super) fn task_tree(task: &Task) -> Result<Map<String, Value>, Error> {
         let name = &rule.source.source_name;
         if !sources.contains(name.as_str()) {
             let message = format!("table_migrate_rule: source `{name}` is not in source_conf");
-            return Err(Code::TaskSourceUnknown.error(message));
+            return Err(Code::TaskSourceUnknown.error(message).with_workaround(
+                "Add the source to `source_config.source_conf`, or correct `source_name` in the \
+                 rule.",
+            ));
         }
     }
     let mut sections = RuleSections::default();
@@ -180,7 +183,10 @@ fn route_block(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>
     let is_name = !from.starts_with('~') && !from.contains(['*', '?', '[']);
     let Some(schema) = schema.or_else(|| is_name.then(|| from.clone())) else {
         let message = format!("table_migrate_rule: the target of `{from}`.`{table}` needs a `schema`");
-        return Err(Code::RouteInvalid.error(message));
+        return Err(Code::RouteInvalid.error(message).with_workaround(
+            "Set `target.schema` in the rule. It is required if the source schema is a \
+             pattern.",
+        ));
     };
     let mut route = Map::new();
     route.insert("schema-pattern".into(), from.clone().into());
@@ -197,7 +203,9 @@ fn filter_block(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &st
     let found = task.binlog_filter_rule.as_ref().and_then(|rules| rules.get(name));
     let Some(found) = found else {
         let message = format!("table_migrate_rule: `{name}` is not in binlog_filter_rule");
-        return Err(Code::FilterUnknown.error(message));
+        return Err(Code::FilterUnknown
+            .error(message)
+            .with_workaround("Define the filter in the task's `binlog_filter_rule`, or correct the name."));
     };
     let mut filter = Map::new();
     filter.insert("schema-pattern".into(), rule.source.schema.clone().into());

@@ -43,7 +43,11 @@ pub fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
     }
     let mut file = match serde_json::to_value(dm_proto::config::parse_yaml_tree(stored)?) {
         Ok(Value::Object(file)) => file,
-        _ => return Err(Code::ConfigYaml.error("cannot parse the stored task file")),
+        _ => {
+            return Err(Code::ConfigYaml
+                .error("cannot parse the stored task file")
+                .with_workaround(Code::Internal.entry().workaround));
+        }
     };
     rename_deprecated_lists(&mut file);
     let (before, after) = (task_tree(&current)?, task_tree(&desired)?);
