@@ -26,13 +26,13 @@ async fn fetch_status_table(
     context: &mut Context,
     name: &str,
     sources: &[String],
-    more: bool,
+    show_details: bool,
 ) -> Result<String, Failure> {
     let overview = overview::fetch_overview(&mut context.masters, name, sources, context.rpc_timeout).await?;
     // If the masters reject the name, fall back to `QueryStatus`, which reports the error in DM's wording.
     let overview = overview.filter(|overview| overview.result);
     if let Some(overview) = overview.as_ref().filter(|_| std::io::stdout().is_terminal()) {
-        return Ok(view::render_status(overview, more, &Screen::detect()));
+        return Ok(view::render_status(overview, show_details, &Screen::detect()));
     }
     let mut text = table::format_status(&fetch_status(context, name.to_owned(), sources.to_vec()).await?);
     if let Some(overview) = overview.filter(|overview| !overview.findings.is_empty()) {

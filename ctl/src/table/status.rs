@@ -96,8 +96,8 @@ fn describe_shard_wait(subtask: &SubTaskStatus) -> String {
     match subtask.unresolved_ddl_lock_id.as_str() {
         "" => sync.conflict_msg.clone(),
         lock => {
-            let reason = if sync.conflict_msg.is_empty() { "other shards" } else { &sync.conflict_msg };
-            format!("waits at lock {lock} with {}: {reason}", sync.blocking_dd_ls.join("; "))
+            let wait = format!("waiting for shards at lock {lock} with {}", sync.blocking_dd_ls.join("; "));
+            if sync.conflict_msg.is_empty() { wait } else { format!("{wait}: {}", sync.conflict_msg) }
         }
     }
 }
@@ -205,6 +205,9 @@ mod tests {
             status: Some(Status::Sync(sync)),
             ..Default::default()
         };
-        assert_eq!(describe_shard_wait(&subtask), "waits at lock t-`d`.`t` with ALTER: s2 has not had it");
+        assert_eq!(
+            describe_shard_wait(&subtask),
+            "waiting for shards at lock t-`d`.`t` with ALTER: s2 has not had it"
+        );
     }
 }

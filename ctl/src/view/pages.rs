@@ -19,9 +19,9 @@ pub(super) fn paragraph(tone: Tone, text: &str, screen: &Screen) -> Vec<Line> {
 }
 
 /// Renders the table of subtasks, or a hint on how to start a task if there is none.
-pub(super) fn render_tasks(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_tasks(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> Vec<Line> {
     let none = match (overview.subtasks.is_empty(), overview.sources.is_empty()) {
-        (false, _) => return subtasks::render_subtasks(overview, more, screen),
+        (false, _) => return subtasks::render_subtasks(overview, show_details, screen),
         (true, false) => "No tasks. Start one with `dmctl start-task FILE`.",
         (true, true) => "No sources and no tasks. Create a source with `dmctl operate-source create FILE`.",
     };
@@ -32,12 +32,12 @@ fn render_findings(all: &[Finding], now_ms: u64, screen: &Screen) -> Vec<Line> {
     join_blocks(all.iter().map(|finding| findings::render_finding(finding, now_ms, screen)))
 }
 
-/// Renders `query-status` for a terminal: findings, subtasks and loads. `more` adds details.
-pub fn render_status(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> String {
+/// Renders `query-status` for a terminal: findings, subtasks and loads.
+pub fn render_status(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> String {
     screen.render(&join_blocks([
         render_findings(&overview.findings, overview.now_ms, screen),
-        render_tasks(overview, more, screen),
-        loads::render_loads(overview, if more { usize::MAX } else { MAX_TABLES_PER_LOAD }, screen),
+        render_tasks(overview, show_details, screen),
+        loads::render_loads(overview, if show_details { usize::MAX } else { MAX_TABLES_PER_LOAD }, screen),
     ]))
 }
 

@@ -41,15 +41,16 @@ fn rank_and_tone(state: SubtaskState) -> (u8, Tone) {
     }
 }
 
-/// Renders one row per subtask, starting with those that need attention. `more` adds the target and the GTID
-/// set.
-pub fn render_subtasks(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> Vec<Line> {
+/// Renders one row per subtask, starting with those that need attention. `show_details` adds the target and
+/// the GTID set.
+pub fn render_subtasks(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> Vec<Line> {
     let mut subtasks: Vec<&SubtaskView> = overview.subtasks.iter().collect();
     subtasks.sort_by_key(|s| (rank_and_tone(s.state()).0, &s.task, &s.source));
-    Grid::new(COLUMNS, subtasks.into_iter().map(|s| subtask_row(s, overview.now_ms, more))).render(screen)
+    Grid::new(COLUMNS, subtasks.into_iter().map(|s| subtask_row(s, overview.now_ms, show_details)))
+        .render(screen)
 }
 
-fn subtask_row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
+fn subtask_row(subtask: &SubtaskView, now_ms: u64, show_details: bool) -> [Line; 11] {
     let (_, tone) = rank_and_tone(subtask.state());
     let is_active = matches!(subtask.state(), SubtaskState::Loading | SubtaskState::Replicating);
     let lag = match subtask.lag_seconds {
@@ -59,7 +60,7 @@ fn subtask_row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
         ),
         None => Line::default(),
     };
-    let detail = |text: &str| Line::styled(Tone::Faint, if more { text } else { "" });
+    let detail = |text: &str| Line::styled(Tone::Faint, if show_details { text } else { "" });
     [
         Line::plain(&subtask.task),
         Line::plain(&subtask.source),
