@@ -7,6 +7,15 @@ use dm_proto::{
     worker::StopPoint,
 };
 
+/// The workaround for a table whose definition on the target cannot be parsed.
+pub const UNPARSEABLE_TARGET_TABLE_WORKAROUND: &str = "Remove the unsupported clause from the table on the \
+    target and run `resume-task`, or exclude the table with `block-allow-list`. Report a bug with the output \
+    of `SHOW CREATE TABLE`. Skipping a transaction does not fix this error, and loses its changes.";
+
+/// The workaround for a GTID set that the source reported, and that the user therefore cannot correct.
+pub const UNPARSEABLE_GTIDS_WORKAROUND: &str = "Check that the source is a supported version of MySQL or \
+    MariaDB. If it is, report a bug, and include the server version and this error.";
+
 /// How the worker reacts to a failure. The code that creates the failure chooses the policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryPolicy {
@@ -187,7 +196,7 @@ pub fn format_mysql_error(error: &mysql_async::Error) -> String {
 
 /// Returns the workaround if the MySQL error number means a rejected login. The server reports a missing
 /// client certificate with the same error as a wrong password.
-fn login_workaround(code: u16) -> Option<&'static str> {
+pub fn login_workaround(code: u16) -> Option<&'static str> {
     match code {
         1045 => Some(
             "Check the user name and the password. If the server requires TLS or the account has REQUIRE \

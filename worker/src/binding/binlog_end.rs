@@ -17,7 +17,7 @@ use crate::{
     status::{BinlogEndRequests, SubtaskStatus},
 };
 
-/// The interval of polls that nobody requested. They keep the lag metric of a paused task current.
+/// The interval of background polls. They keep the lag metric of a paused task current.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the poller checks whether any subtask replicates from the source.
 const SUBTASK_CHECK_INTERVAL: Duration = Duration::from_secs(1);

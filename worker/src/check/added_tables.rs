@@ -33,12 +33,12 @@ pub async fn check_added_tables(
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
-    let (executed, former) = match read_previous_run(subtask, target).await {
+    let (executed, previous) = match read_previous_run(subtask, target).await {
         Ok(Some(found)) => found,
         Ok(None) => return,
         Err(failure) => return items.fail(ADDED_TABLES, &failure),
     };
-    let task = RuleChangeCheck { subtask, others, source, previous: &former, executed: &executed };
+    let task = RuleChangeCheck { subtask, others, source, previous: &previous, executed: &executed };
     match tokio::time::timeout(BINLOG_SCAN_TIMEOUT, task.decide(conn, target)).await {
         Ok(Ok(RuleChangeDecision::Continue)) => items.pass(ADDED_TABLES),
         Ok(Ok(RuleChangeDecision::Load(tables))) => items.warn(
@@ -95,12 +95,12 @@ async fn read_previous_run(
     let rules: Vec<u8> = query_meta_row(target, rules).await?.unwrap_or_default();
     let manifest = format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table("load"));
     let manifest: Vec<u8> = query_meta_row(target, manifest).await?.unwrap_or_default();
-    let former = PreviousRules::read(&rules_text(subtask), &rules, &manifest, &schemas, &executed)?;
+    let previous = PreviousRules::read(&rules_text(subtask), &rules, &manifest, &schemas, &executed)?;
     let executed = ExecutedSet::parse(&executed).map_err(|e| {
         Failure::new(Code::CheckpointBroken, "cannot parse the executed set in the task's checkpoint")
             .cause(e)
     })?;
-    Ok(Some((executed, former)))
+    Ok(Some((executed, previous)))
 }
 
 /// Returns the first row of a query on a meta table, or `None` if the row or the table does not exist.

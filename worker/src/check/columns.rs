@@ -58,6 +58,8 @@ pub async fn check_columns(
 
 /// Adds the items for incompatible columns, missing keys and storage engines. Fails if a definition cannot be
 /// read.
+///
+/// `resumes` is true if the task continues from a checkpoint.
 async fn compare_tables(
     subtask: &SubtaskConfig,
     resumes: bool,
@@ -316,7 +318,7 @@ impl ServerVersion {
             .iter()
             .filter(visible)
             .map(|c| {
-                format!("invisible column {} of {} may be visible at a MariaDB target", c.name, model.name)
+                format!("invisible column {} of {} may be visible on a MariaDB target", c.name, model.name)
             })
             .collect()
     }

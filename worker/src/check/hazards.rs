@@ -76,6 +76,8 @@ pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, i
 }
 
 /// Adds an item for each hazard that applies to the task's mode. Fails if a query fails.
+///
+/// `resumes` is true if the task continues from a checkpoint.
 async fn run_hazard_checks(
     subtask: &SubtaskConfig,
     rules: &Rules,

@@ -23,7 +23,8 @@ pub async fn list_source_tables(request: &TablesRequest) -> TablesResponse {
                 "cannot list the tables of source {}: timed out after {PRE_CHECK_TIMEOUT:?}",
                 request.source_id
             );
-            Err(Failure::new(Code::CheckOpenDatabase, message))
+            Err(Failure::new(Code::CheckOpenDatabase, message)
+                .workaround("Check that the source is reachable and not overloaded, then retry."))
         }
     };
     listed

@@ -53,7 +53,14 @@ pub async fn run_pre_check(request: &CheckRequest, checked_target: &ProfileCache
             "deadline",
             &Failure::new(
                 Code::CheckOpenDatabase,
-                format!("the pre-check timed out after {PRE_CHECK_TIMEOUT:?}"),
+                format!(
+                    "the pre-check timed out after {PRE_CHECK_TIMEOUT:?} for source {}",
+                    request.source_id
+                ),
+            )
+            .workaround(
+                "Check that the source and the target are reachable, and use `SHOW PROCESSLIST` on \
+                 both to find slow or blocked queries. Then retry.",
             ),
         );
     }

@@ -16,6 +16,8 @@ use crate::{
 
 /// Checks the migrated tables: their rules, storage engines on the target, sequences, collations and columns.
 /// Warns if the task selects no table.
+///
+/// `resumes` is true if the task continues from a checkpoint.
 pub async fn check_tables(
     subtask: &SubtaskConfig,
     profile: &Profile,

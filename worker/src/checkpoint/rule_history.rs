@@ -178,9 +178,9 @@ mod tests {
         let manifest = br#"{"snapshots":[],"tables":[],"rules":"[a]"}"#;
         let schemas =
             br#"{"tables":[{"schema":"d","table":"t","create":"CREATE TABLE t (a INT)","mode":0}]}"#;
-        let former = PreviousRules::read("[b]", b"", manifest, schemas, "5").unwrap();
-        assert_eq!((former.rules.as_deref(), former.from_checkpoint), (Some("[a]"), false));
-        assert!(former.tracked_tables.contains(&TableName::new("d", "t")));
+        let previous = PreviousRules::read("[b]", b"", manifest, schemas, "5").unwrap();
+        assert_eq!((previous.rules.as_deref(), previous.from_checkpoint), (Some("[a]"), false));
+        assert!(previous.tracked_tables.contains(&TableName::new("d", "t")));
         // A task that started at a position has no manifest, so its rules are unknown.
         assert_eq!(PreviousRules::read("[b]", b"", b"", schemas, "5").unwrap().rules, None);
     }

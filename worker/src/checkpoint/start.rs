@@ -48,6 +48,11 @@ pub async fn build_start_point(
                 Code::GtidUnparseable,
                 format!("cannot parse the task's start GTID set {:?}", at.gtids),
             )
+            .workaround(
+                "If the set is the `binlog-gtid` of the task file, or comes from the `metadata` file \
+                 of a dump, correct it there. Otherwise report a bug, and include the version of the \
+                 source server.",
+            )
             .cause(e)
         })?;
         ExecutedSet::from_gtid_set(set)

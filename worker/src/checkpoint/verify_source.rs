@@ -349,6 +349,8 @@ fn binlog_reset_error(expected: &SourceFingerprint, reason: &str) -> Failure {
     .reload_workaround(diverged_source_instructions())
 }
 
+/// Builds the failure for a binlog file that the source no longer has. `reset` is true if a purge cannot
+/// explain its absence.
 fn binlog_missing_error(expected: &SourceFingerprint, reset: bool) -> Failure {
     let (code, reason) = if reset {
         (Code::SourceIdentityChanged, "its binlogs were reset, or it was restored")

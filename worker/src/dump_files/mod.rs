@@ -29,7 +29,10 @@ pub async fn check_dump_format(directory: &Path) -> Result<(), Failure> {
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
         Err(e) => {
             let message = format!("cannot read dump file {}", path.display());
-            return Err(Failure::new(Code::DumpFailed, message).cause(e).retry_policy(RetryPolicy::Manual));
+            return Err(Failure::new(Code::DumpFailed, message)
+                .workaround("Make the file readable for dm-worker, then run `resume-task`.")
+                .cause(e)
+                .retry_policy(RetryPolicy::Manual));
         }
     };
     let text = String::from_utf8_lossy(&bytes);

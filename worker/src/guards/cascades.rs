@@ -165,12 +165,16 @@ pub struct TargetKeys {
     tables: HashSet<TableName>,
     keys: HashMap<TableName, Vec<ForeignKeyRules>>,
     /// Some TiDB versions list the child's database as the parent's.
-    lists_parent_schemas: bool,
+    parent_schemas_are_reliable: bool,
 }
 
 impl TargetKeys {
-    /// Lists the tables and the foreign keys of the target.
-    pub async fn read(target: &mut impl BatchQuery, lists_parent_schemas: bool) -> Result<Self, Failure> {
+    /// Lists the tables and the foreign keys of the target. `parent_schemas_are_reliable` is false for a server
+    /// that may report the wrong database for a parent table; parents are then compared by table name only.
+    pub async fn read(
+        target: &mut impl BatchQuery,
+        parent_schemas_are_reliable: bool,
+    ) -> Result<Self, Failure> {
         let failed = |e| from_mysql(&e, Scope::Downstream, "cannot read the foreign keys of the target");
         let tables = catalog::list_all_tables(target).await.map_err(failed)?;
         let mut keys: HashMap<TableName, Vec<ForeignKeyRules>> = HashMap::new();
@@ -178,7 +182,7 @@ impl TargetKeys {
             keys.entry(lower_case_name(&key.child)).or_default().push(key);
         }
         let tables = tables.iter().map(lower_case_name).collect();
-        Ok(Self { tables, keys, lists_parent_schemas })
+        Ok(Self { tables, keys, parent_schemas_are_reliable })
     }
 
     /// Discards the keys. This models a target that accepts foreign keys but does not enforce them.
@@ -205,7 +209,7 @@ impl TargetKeys {
             let present = self.keys.get(&target_child).into_iter().flatten().filter(|key| {
                 let listed = lower_case_name(&key.parent);
                 listed.table == target_parent.table
-                    && (listed.schema == target_parent.schema || !self.lists_parent_schemas)
+                    && (listed.schema == target_parent.schema || !self.parent_schemas_are_reliable)
                     && cascading_actions(key)
                         .any(|own| own == (change, action) || action == ReferentialAction::Unknown)
             });

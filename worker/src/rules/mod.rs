@@ -109,7 +109,12 @@ impl Rules {
         online: (&[String], &[String]),
         case_sensitive: bool,
     ) -> Result<Self, Failure> {
-        let invalid = |e: FilterError| Failure::from(Error::new(Code::RouteInvalid, e.to_string()));
+        let invalid = |e: FilterError| {
+            Failure::from(Error::new(Code::RouteInvalid, e.to_string())).workaround(
+                "Correct the reported rule in the task's `block-allow-list`, `routes`, \
+                 `shadow-table-rules` or `trash-table-rules`.",
+            )
+        };
         let (shadow, trash) = online;
         Ok(Self {
             allow: BlockAllowList::new(list, case_sensitive).map_err(invalid)?,
@@ -305,6 +310,7 @@ fn compile_load_selection(tables: &CopiedTables, case_sensitive: bool) -> Result
     let rules: Option<Vec<_>> = tables.rules.as_ref().map(|rules| rules.iter().map(pattern).collect());
     CopySelection::new(&tables.databases, rules.as_deref(), case_sensitive).map_err(|e| {
         Failure::from(Error::new(Code::ConfigYaml, format!("invalid table pattern in `extra-args`: {e}")))
+            .workaround("Correct the pattern in `extra-args` of the task's `mydumpers`.")
     })
 }
 

@@ -81,7 +81,10 @@ impl RowFilter {
             EventAction::Skip => Ok(true),
             EventAction::Reject(name) => Err(Failure::new(
                 Code::FilterStops,
-                format!("filter `{name}`: its action for {:?} events of {source} is Error", rows.kind),
+                format!(
+                    "event filter `{name}`: its action for {:?} row events of table {source} is Error",
+                    rows.kind
+                ),
             )),
         }
     }

@@ -14,6 +14,10 @@ use crate::{
     translation::unsupported_table_reason,
 };
 
+/// The workaround for DDL that ran on the source during a load or a dump.
+pub const CONCURRENT_DDL_WORKAROUND: &str = "Avoid DDL on the migrated tables until they are copied. If the \
+    task stays paused, run `resume-task`.";
+
 /// MySQL's `ER_TABLE_DEF_CHANGED`: the table is newer than the snapshot.
 const TABLE_DEFINITION_CHANGED: u16 = 1412;
 
@@ -77,6 +81,7 @@ impl TableDefinition {
             Code::LoadFailed,
             format!("source table {source} was altered while it was being copied"),
         )
+        .workaround(CONCURRENT_DDL_WORKAROUND)
         .scope(Scope::Upstream)
         .retry_policy(RetryPolicy::Retry))
     }
@@ -230,5 +235,8 @@ fn definition_query_error(error: &mysql_async::Error, message: &str) -> Failure 
 pub fn table_changed_error(name: &TableName) -> Failure {
     let message =
         format!("source table {name} was created, altered or dropped after the snapshot was opened");
-    Failure::new(Code::LoadFailed, message).scope(Scope::Upstream).retry_policy(RetryPolicy::Retry)
+    Failure::new(Code::LoadFailed, message)
+        .workaround(CONCURRENT_DDL_WORKAROUND)
+        .scope(Scope::Upstream)
+        .retry_policy(RetryPolicy::Retry)
 }

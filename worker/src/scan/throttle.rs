@@ -149,7 +149,12 @@ impl<'a> Throttle<'a> {
                         "the source's InnoDB history list has {length} entries, more than \
                          `max-history-length`, so the load closes its snapshot to resume from a new one"
                     );
-                    let failure = Failure::new(Code::LoadFailed, message).scope(Scope::Upstream);
+                    let failure = Failure::new(Code::LoadFailed, message)
+                        .workaround(
+                            "If this happens often, raise `max-history-length`, or load when the source \
+                             has fewer writes.",
+                        )
+                        .scope(Scope::Upstream);
                     if !self
                         .context
                         .retry_hints

@@ -121,6 +121,10 @@ impl WorkerSession for SessionService {
                     "no subtask of task {} for source {} runs on this worker",
                     request.task, request.source_id
                 ),
+            )
+            .workaround(
+                "Check with `query-status` that the task has this source and that the source has a \
+                 worker, then retry the command.",
             )),
         };
         Ok(Response::new(match answered {

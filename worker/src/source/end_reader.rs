@@ -10,7 +10,7 @@ use dm_proto::{
 use mysql_async::Conn;
 
 use super::{SourceIdentity, connect, read_binlog_status};
-use crate::failure::{Failure, from_mysql};
+use crate::failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND, from_mysql};
 
 /// The end of a source's binlog at one moment.
 #[derive(Debug, Clone)]
@@ -78,6 +78,7 @@ async fn read_source_end(conn: &mut Conn, identity: &SourceIdentity) -> Result<S
             Code::GtidUnparseable,
             format!("cannot parse the executed GTID set `{gtids}` of the source"),
         )
+        .workaround(UNPARSEABLE_GTIDS_WORKAROUND)
         .cause(e)
     })?;
     Ok(SourceEnd {

@@ -54,7 +54,9 @@ impl SourceIdentity {
         matches!(self.variable(name).to_ascii_uppercase().as_str(), "ON" | "1" | "ON_PERMISSIVE")
     }
 
-    /// Returns a string that identifies the server uniquely and does not change during its lifetime.
+    /// Returns the string by which a task detects that the source's address leads to another server:
+    /// `server_uuid` on MySQL. On MariaDB it contains `server_id` and `server_uid`, so it changes if
+    /// `server_id` is changed, and two servers without `server_uid` can share it.
     pub fn unique_id(&self) -> String {
         match self.flavor {
             Flavor::MySql => format!("mysql:{}", self.variable("server_uuid")),

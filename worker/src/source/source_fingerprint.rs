@@ -235,9 +235,9 @@ mod tests {
         }
         assert_eq!(SourceFingerprint::parse(&golden).unwrap().unwrap().to_text(), golden);
         let third = golden.replace("}}", r#"},"reached":{"created":1700000003,"file":"binlog.000003"}}"#);
-        let proof = SourceFingerprint::parse(&third).unwrap().unwrap();
-        assert_eq!(proof.reached.as_ref().unwrap().created, 1_700_000_003);
-        assert_eq!(SourceFingerprint::parse(&proof.to_text()).unwrap().unwrap(), proof);
+        let fingerprint = SourceFingerprint::parse(&third).unwrap().unwrap();
+        assert_eq!(fingerprint.reached.as_ref().unwrap().created, 1_700_000_003);
+        assert_eq!(SourceFingerprint::parse(&fingerprint.to_text()).unwrap().unwrap(), fingerprint);
         for broken in ["x", "binlog.000001 x", "{\"file\":1}"] {
             assert!(SourceFingerprint::parse(broken).is_err(), "{broken}");
         }

@@ -12,7 +12,7 @@ use dm_target::ExecutedSet;
 use super::{SourceIdentity, connect};
 use crate::{
     connection::QueryTimeout,
-    failure::{Failure, from_mysql},
+    failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND, from_mysql},
 };
 
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10));
@@ -58,23 +58,26 @@ impl SourceGtids {
         let (first, second, third) = row.ok_or_else(|| {
             Failure::internal("the source returned no row for the query of its GTID variables")
         })?;
-        let unreadable = |e: dm_binlog::GtidParseError| {
-            Failure::new(Code::GtidUnparseable, "cannot parse the GTID state of the source").cause(e)
+        let unreadable = |variable: &str, e: dm_binlog::GtidParseError| {
+            Failure::new(Code::GtidUnparseable, format!("cannot parse the value of {variable} on the source"))
+                .workaround(UNPARSEABLE_GTIDS_WORKAROUND)
+                .cause(e)
         };
         Ok(match identity.flavor {
             Flavor::MySql => Self::MySql {
-                executed: GtidSet::parse(Flavor::MySql, &first).map_err(unreadable)?,
-                purged: GtidSet::parse(Flavor::MySql, &second).map_err(unreadable)?,
+                executed: GtidSet::parse(Flavor::MySql, &first)
+                    .map_err(|e| unreadable("gtid_executed", e))?,
+                purged: GtidSet::parse(Flavor::MySql, &second).map_err(|e| unreadable("gtid_purged", e))?,
             },
             Flavor::MariaDb => Self::MariaDb {
-                end: MariaDbGtidPos::parse(&first).map_err(unreadable)?,
+                end: MariaDbGtidPos::parse(&first).map_err(|e| unreadable("gtid_binlog_pos", e))?,
                 state: second
                     .split(',')
                     .filter(|g| !g.trim().is_empty())
                     .map(|g| Gtid::parse(Flavor::MariaDb, g))
                     .collect::<Result<_, _>>()
-                    .map_err(unreadable)?,
-                replicated: MariaDbGtidPos::parse(&third).map_err(unreadable)?,
+                    .map_err(|e| unreadable("gtid_binlog_state", e))?,
+                replicated: MariaDbGtidPos::parse(&third).map_err(|e| unreadable("gtid_slave_pos", e))?,
             },
         })
     }

@@ -55,7 +55,12 @@ pub async fn check_binlog_available(
                 "the start position `{set}` is not a valid GTID set for a {} source",
                 identity.flavor
             );
-            Failure::new(Code::GtidUnparseable, message).cause(e)
+            Failure::new(Code::GtidUnparseable, message)
+                .workaround(
+                    "Correct `binlog-gtid` in the task's `meta`. If the task starts from a checkpoint of \
+                     DM, check that the source is the server that DM replicated from.",
+                )
+                .cause(e)
         })?),
         None => StartAt::at_or_before(BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4))),
     };

@@ -86,7 +86,8 @@ pub async fn resolve_start_time(
         return Err(Failure::new(
             Code::StartTimeTooLate,
             "cannot look up the start time: the source has no binlog files",
-        ));
+        )
+        .workaround("Enable binary logging on the source (`log_bin`)."));
     };
     let begins = binlog_file_create_time(source, identity, first).await?;
     if begins < moment {

@@ -24,14 +24,21 @@ impl DefinitionCall {
     /// Sends `request` to the subtask's actor and waits for the result.
     pub async fn send(actor: &mpsc::Sender<Self>, request: DefinitionRequest) -> Result<String, Failure> {
         let (reply, receiver) = oneshot::channel();
-        let busy = |what: &str| Failure::new(Code::WorkerStage, what.to_owned());
+        let task = request.task.clone();
+        let busy = |reason: &str| {
+            Failure::new(
+                Code::WorkerStage,
+                format!("cannot access the table definitions of task {task}: {reason}"),
+            )
+            .workaround("Wait until `query-status` shows that the task is paused, then retry the command.")
+        };
         actor
             .try_send(Self { request, reply })
-            .map_err(|_| busy("cannot access the table definition: the subtask is stopping or has too many pending requests"))?;
+            .map_err(|_| busy("the subtask is stopping or has too many pending requests"))?;
         match tokio::time::timeout(CALL_TIMEOUT, receiver).await {
             Ok(Ok(reply)) => reply,
-            Ok(Err(_)) => Err(busy("cannot access the table definition: the subtask has stopped")),
-            Err(_) => Err(busy("cannot access the table definition: timed out waiting for the subtask")),
+            Ok(Err(_)) => Err(busy("the subtask has stopped")),
+            Err(_) => Err(busy("timed out waiting for the subtask")),
         }
     }
 
@@ -56,7 +63,8 @@ impl DefinitionCall {
             Err(_) => Err(Failure::new(
                 Code::WorkerStage,
                 "cannot access the table definition: timed out waiting for the source or the target",
-            )),
+            )
+            .workaround("Check that the source and the target respond, then retry the command.")),
         };
         // The caller may have timed out.
         let _ = self.reply.send(done);

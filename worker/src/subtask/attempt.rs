@@ -327,7 +327,10 @@ impl Attempt {
             if !context.subtask.task_mode.syncs() {
                 let message = "cannot run a full load: DM has already loaded and replicated this source in a task with \
                  the same name";
-                return Err(Failure::new(Code::DmCheckpointUnusable, message));
+                return Err(Failure::new(Code::DmCheckpointUnusable, message).workaround(
+                    "To continue from DM's checkpoint, set `task-mode: all`. To load the tables \
+                     again, empty them on the target, then run `start-task --remove-meta`.",
+                ));
             }
             return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));
         }
@@ -438,12 +441,15 @@ impl Attempt {
 }
 
 /// Starts the guards' watch. Returns `None` in a simulation, whose servers have no catalog.
-async fn start_watch(context: &SubtaskContext, streams: bool) -> Result<Option<GuardWatch<'_>>, Failure> {
+async fn start_watch(
+    context: &SubtaskContext,
+    replicates_binlog: bool,
+) -> Result<Option<GuardWatch<'_>>, Failure> {
     #[cfg(feature = "simulation")]
     if crate::simulation::simulated_source().is_some() {
         return Ok(None);
     }
-    let mut watch = GuardWatch::new(context, streams)?;
+    let mut watch = GuardWatch::new(context, replicates_binlog)?;
     watch.start().await?;
     Ok(Some(watch))
 }

@@ -23,6 +23,12 @@ pub fn unwritable_table_error(source: &TableName, target: &TableName, error: Wri
             Failure::new(Code::ValueTruncated, message).workaround(remedy)
         }
         WriteError::Extracted { .. } => Failure::new(Code::ExtractColumn, message),
+        WriteError::NoTargetColumn { column, .. } => Failure::new(Code::ColumnCountMismatch, message)
+            .workaround(format!(
+                "Add column {column} to {target} on the target, then run `resume-task`. If the source \
+                 table did not have the column at this position, run `pause-task` and set its definition \
+                 with `binlog-schema update TASK DATABASE TABLE FILE` instead."
+            )),
         _ => Failure::new(Code::ColumnCountMismatch, message),
     };
     failure.cause(error).scope(Scope::Downstream)

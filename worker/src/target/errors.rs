@@ -7,7 +7,7 @@ use tracing::warn;
 use crate::{
     connection::NO_SUCH_TABLE,
     context::Process,
-    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED},
+    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED, login_workaround},
 };
 
 const DISK_FULL: u16 = 1021;
@@ -126,6 +126,19 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
             ));
         }
         TargetError::DdlJob { .. } => "No action is needed. The task resumes when the job has finished.",
+        TargetError::DdlStillRunning { .. } => {
+            "Wait for the statement to finish. `SHOW PROCESSLIST` on the target shows its state."
+        }
+        TargetError::NotOneServer { .. } => {
+            "Set `target-database` to an address that always leads to the same server."
+        }
+        TargetError::NoTls { .. } => {
+            "Check the `security` block of `target-database`, and that TLS is enabled on the target."
+        }
+        TargetError::Sql { code: 1044, .. } => {
+            "Grant the target account privileges on the reported database, then run `resume-task`."
+        }
+        TargetError::Sql { code: code @ (1045 | SECURE_TRANSPORT_REQUIRED), .. } => login_workaround(*code)?,
         TargetError::Unanswered { .. } => {
             "Check that the table on the target has a primary key or another index that identifies its rows. \
              If the task has paused, run `resume-task`."

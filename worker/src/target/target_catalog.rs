@@ -14,7 +14,7 @@ use crate::{
     catalog::{self, definition_from_result, show_create_table_sql},
     connection::{BatchQuery as _, QueryTimeout, SharedConnection, StatementRows, convert_rows},
     context::SubtaskContext,
-    failure::Failure,
+    failure::{Failure, UNPARSEABLE_TARGET_TABLE_WORKAROUND},
 };
 
 pub(super) const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(10));
@@ -137,6 +137,7 @@ impl TargetCatalog {
                         Code::DdlUnparseable,
                         format!("cannot parse the definition of table {name} on the target"),
                     )
+                    .workaround(UNPARSEABLE_TARGET_TABLE_WORKAROUND)
                     .scope(Scope::Downstream)
                     .cause(e)
                 })?;
@@ -147,6 +148,10 @@ impl TargetCatalog {
     pub async fn read_existing_model(&mut self, name: &TableName) -> Result<TableModel, Failure> {
         self.read_model(name).await?.ok_or_else(|| {
             Failure::new(Code::LoadFailed, format!("table {name} no longer exists on the target"))
+                .workaround(
+                    "Find out what dropped or renamed the table on the target. Restore the table with the \
+                     rows that it had and run `resume-task`, or reload the task's tables.",
+                )
                 .scope(Scope::Downstream)
         })
     }

@@ -32,6 +32,10 @@ use crate::{
     transaction::operators::find_operator,
 };
 
+/// The workaround for an event that arrives without the start of its transaction.
+const MID_TRANSACTION_WORKAROUND: &str = "Start the task at the first event of a transaction. `SHOW BINLOG \
+    EVENTS` on the source lists the positions.";
+
 /// The upper limit of `max_allowed_packet`. No event is larger.
 const MAX_EVENT_BYTES: u64 = 1 << 30;
 
@@ -325,13 +329,13 @@ impl Assembler {
                 Code::BinlogCorrupt,
                 "the source logged an incident event: changes are missing from its binlog",
             )
+            .reload_workaround(Code::LoadNotRestartable.entry().workaround)
             .cause(&incident.message)),
             // These events belong to the next statement, which is rejected if it changes migrated data.
             Event::IntVar(_) | Event::Rand(_) | Event::UserVar(_) => Ok(None),
-            other if other.carries_data() => Err(self.unsupported_event_error(
-                header,
-                &format!("an unsupported event of type {}", header.type_code),
-            )),
+            other if other.carries_data() => {
+                Err(self.unsupported_event_error(header, "an unsupported binlog event"))
+            }
             _ => Ok(None),
         }
     }
@@ -425,6 +429,7 @@ impl Assembler {
                 self.position.text()
             ),
         )
+        .workaround(MID_TRANSACTION_WORKAROUND)
     }
 
     /// Closes the open transaction at the current position and returns it.
@@ -433,7 +438,8 @@ impl Assembler {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
                 format!("the commit event at {} belongs to no transaction", self.position.text()),
-            ));
+            )
+            .workaround(MID_TRANSACTION_WORKAROUND));
         };
         if !self.has_end_position {
             return Err(Failure::new(
@@ -457,6 +463,10 @@ impl Assembler {
         Failure::new(
             Code::EventUnsupported,
             format!("cannot replicate {what} (event type {})", header.type_code),
+        )
+        .workaround(
+            "Inspect the transaction with mysqlbinlog, apply all of its changes on the target \
+             manually, then skip it.",
         )
     }
 }

@@ -76,7 +76,11 @@ impl Transaction {
                     "the transaction at {} has no GTID: gtid_mode of the source was switched off",
                     self.start.text()
                 ),
-            )),
+            )
+            .reload_workaround(format!(
+                "Set gtid_mode=ON on the source again. {}",
+                Code::LoadNotRestartable.entry().workaround
+            ))),
         }
     }
 

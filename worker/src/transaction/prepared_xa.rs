@@ -80,7 +80,9 @@ impl PreparedXa {
         let first = self.waiting.first().map(|p| p.xid.to_string()).unwrap_or_default();
         Failure::new(
             Code::XaUndecided,
-            format!("limit reached: on the source, {what}; the oldest is {first}"),
+            format!(
+                "cannot buffer another prepared XA transaction: on the source, {what}; the oldest is {first}"
+            ),
         )
         .workaround(format!(
             "Resolve the transactions on the source with `XA COMMIT {first}` or `XA ROLLBACK {first}` \

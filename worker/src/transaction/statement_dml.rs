@@ -129,6 +129,11 @@ impl SideEffectChecker {
                      source's {what}, origin SQL: [{}]",
                     abbreviate_sql(&changes.sql)
                 ),
+            )
+            .workaround(
+                "Set `binlog_format=ROW` on the source, including in sessions that are already open. \
+                 If this transaction changed migrated tables, apply those changes on the target \
+                 manually. Then skip it.",
             )),
         }
     }

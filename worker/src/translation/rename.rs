@@ -21,6 +21,10 @@ pub fn rename_definition(
 ) -> Result<String, Failure> {
     let broken = |e: String| {
         Failure::new(Code::LoadFailed, format!("cannot rename the definition of {source} to {target}: {e}"))
+            .workaround(
+                "Exclude the table with `block-allow-list`, or report a bug with the output of `SHOW \
+                 CREATE TABLE`.",
+            )
     };
     let statements =
         ddl::parse(create, SqlMode::default(), &source.schema).map_err(|e| broken(e.to_string()))?;

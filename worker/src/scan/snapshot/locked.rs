@@ -21,8 +21,8 @@ use super::{
 use crate::{
     connection::{QueryTimeout, is_missing_object},
     context::SubtaskContext,
-    failure::{Failure, RetryPolicy},
-    scan::table_changed_error,
+    failure::{Failure, RetryPolicy, format_mysql_error},
+    scan::definitions::CONCURRENT_DDL_WORKAROUND,
     source::connect,
 };
 
@@ -221,12 +221,16 @@ impl SnapshotLock {
                     .scope(Scope::Upstream)
                     .cause(format!("Error {} ({}): {}", e.code, e.state, e.message)));
                 }
-                // A table was dropped after the tables were listed.
-                Err(e) if is_missing_object(&e) => {
-                    return Err(fingerprints
-                        .names()
-                        .next()
-                        .map_or_else(|| source_error(&e, &self.failure_message()), table_changed_error));
+                // A table was dropped after the tables were listed. The server's error names it.
+                Err(e) if is_missing_object(&e) && fingerprints.names().next().is_some() => {
+                    return Err(Failure::new(
+                        Code::LoadFailed,
+                        "a source table was dropped or renamed before it could be locked for the snapshot",
+                    )
+                    .scope(Scope::Upstream)
+                    .cause(format_mysql_error(&e))
+                    .retry_policy(RetryPolicy::Retry)
+                    .workaround(CONCURRENT_DDL_WORKAROUND));
                 }
                 Err(e) => return Err(source_error(&e, &self.failure_message())),
             }

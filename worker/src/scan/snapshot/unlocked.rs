@@ -12,7 +12,7 @@ use tracing::info;
 use super::{Snapshot, begin_snapshot, mysql_position, table_fingerprints::TableFingerprints};
 use crate::{
     context::SubtaskContext,
-    failure::{Failure, RetryPolicy},
+    failure::{Failure, RetryPolicy, UNPARSEABLE_GTIDS_WORKAROUND},
     scan::QUERY_TIMEOUT,
     source::{self, summarise_binlog_range},
 };
@@ -35,7 +35,9 @@ pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, 
         };
         let (before, after) = QUERY_TIMEOUT.run("cannot open a snapshot on the source", opening).await?;
         let set = GtidSet::parse(Flavor::MySql, &before.gtids).map_err(|e| {
-            Failure::new(Code::GtidUnparseable, "cannot parse the source's gtid_executed").cause(e)
+            Failure::new(Code::GtidUnparseable, "cannot parse the source's gtid_executed")
+                .workaround(UNPARSEABLE_GTIDS_WORKAROUND)
+                .cause(e)
         })?;
         let logged = summarise_binlog_range(&context.source, &context.identity, set, &after.position).await?;
         between = logged.transactions;

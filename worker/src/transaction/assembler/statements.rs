@@ -92,7 +92,9 @@ impl Assembler {
                     "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
                     abbreviate_sql(&statement.sql)
                 ),
-            ));
+            ).workaround("Set `binlog_format=ROW` on the source, including in sessions that are already open. \
+                     This affects only later transactions, so apply all changes of this transaction on \
+                     the target manually, then skip it."));
         };
         open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
         if open.begun { Ok(None) } else { self.finish_transaction().map(Some) }

@@ -337,13 +337,13 @@ mod tests {
             ["a.t", "b.t", "b.u"].map(|n| n.split_once('.').unwrap()).map(|(s, t)| TableName::new(s, t));
         let route = r#"[["a",null,"m",null,[]]]"#;
         let (one, both) = (rules(r#"["a"]"#, "[]"), rules(r#"["a","b"]"#, route));
-        let mut former = PreviousRules::default();
-        former.tracked_tables.insert(TableName::new("b", "u"));
-        let added = TableChanges::between(&former, &one, &both, &names).unwrap();
+        let mut previous = PreviousRules::default();
+        previous.tracked_tables.insert(TableName::new("b", "u"));
+        let added = TableChanges::between(&previous, &one, &both, &names).unwrap();
         assert_eq!(added.tables, BTreeSet::from([TableName::new("b", "t")]));
         let (source, to) = (TableName::new("a", "t"), TableName::new("m", "t"));
         assert_eq!(added.rerouted, [ReroutedTable { from: source.clone(), source, to }]);
-        assert_eq!(TableChanges::between(&former, &both, &both, &names).unwrap(), TableChanges::default());
-        assert!(TableChanges::between(&former, &both, &one, &names).unwrap().tables.is_empty());
+        assert_eq!(TableChanges::between(&previous, &both, &both, &names).unwrap(), TableChanges::default());
+        assert!(TableChanges::between(&previous, &both, &one, &names).unwrap().tables.is_empty());
     }
 }

@@ -224,6 +224,10 @@ async fn remove_dump(directory: &Path) -> Result<(), Failure> {
 
 fn read_directory_error(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Code::DumpFailed, format!("cannot read directory {} for the dump", path.display()))
+        .workaround(
+            "Make the directory readable for dm-worker, or set another `dir` in the task's `loaders`. \
+             Then run `resume-task`.",
+        )
         .cause(error)
         .retry_policy(RetryPolicy::Manual)
 }

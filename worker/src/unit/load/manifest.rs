@@ -25,7 +25,7 @@ pub struct LoadManifest {
     /// The snapshots in chronological order. Each contains all transactions of the previous one.
     pub snapshots: Vec<SnapshotPoint>,
     pub tables: Vec<ManifestTable>,
-    /// The rules that selected and routed the tables, see [`crate::rules::stored::copy_rules_text`]. Earlier
+    /// The rules that selected and routed the tables, see [`crate::rules::stored::load_rules_text`]. Earlier
     /// releases did not store them.
     #[serde(default)]
     pub rules: Option<String>,

@@ -195,7 +195,8 @@ async fn verify_continuity(
     }
 }
 
-/// Returns the server id that DM uses in the names of relay log subdirectories.
+/// Returns the part of a relay log subdirectory's name that identifies the server, as in DM: `server_uuid` on
+/// MySQL, and `<gtid_domain_id>-<server_id>` on MariaDB, which has no UUID.
 fn subdirectory_uuid(identity: &SourceIdentity) -> String {
     match identity.flavor {
         Flavor::MySql => identity.variable("server_uuid").to_owned(),

@@ -38,6 +38,10 @@ impl Interruption {
             Code::RelayRead,
             "cannot resume the relay log: the source's binlog no longer contains its last event",
         )
+        .workaround(
+            "Check whether the source was replaced or its binlog was reset. The worker restarts the \
+             relay log automatically.",
+        )
         .cause(cause);
         Self { kind: InterruptionKind::Diverged, failure: failure.retry_policy(RetryPolicy::Retry) }
     }

@@ -62,8 +62,14 @@ pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Res
     let needed = needed_positions(process, source, &log)?;
     let purge = PurgePolicy::Before { subdir: order.folder.clone(), file: order.file.clone() };
     log.purge(purge, needed).await.map_err(|error| match error {
-        RelayError::FileNotFound(_) => Failure::new(Code::RelayAbsent, error.to_string()),
-        error => Failure::new(Code::RelayWrite, "cannot purge the relay log").cause(error),
+        RelayError::FileNotFound(_) => Failure::new(Code::RelayAbsent, error.to_string())
+            .workaround("Specify a binlog file that exists in the worker's relay log directory."),
+        error => Failure::new(Code::RelayWrite, "cannot purge the relay log")
+            .workaround(
+                "Check the worker's disk and the permissions of the relay log directory, then retry the \
+                 command.",
+            )
+            .cause(error),
     })
 }
 
@@ -126,8 +132,11 @@ async fn purge(
     if relay.purge_interval.is_zero() {
         return Ok(());
     }
-    let purge_failed =
-        |error: RelayError| Failure::new(Code::RelayWrite, "cannot purge the relay log").cause(error);
+    let purge_failed = |error: RelayError| {
+        Failure::new(Code::RelayWrite, "cannot purge the relay log")
+            .workaround("Check the worker's disk and the permissions of the relay log directory.")
+            .cause(error)
+    };
     let free = log.disk_space().map_err(purge_failed)?.available;
     let full = free < relay.purge_remain_bytes;
     let old = relay.purge_expires.filter(|_| expiry_due).map(PurgePolicy::OlderThan);

@@ -58,7 +58,9 @@ pub async fn choose_start_position(
         let set = GtidSet::parse(identity.flavor, &gtids).map_err(|e| {
             let message =
                 format!("`relay-binlog-gtid: {gtids}` is not a GTID set of a {} source", identity.flavor);
-            Failure::new(Code::GtidUnparseable, message).cause(e)
+            Failure::new(Code::GtidUnparseable, message)
+                .workaround("Correct or remove `relay-binlog-gtid` in the source file.")
+                .cause(e)
         })?;
         files.extend(find_start_file(source, identity, StartAt::Gtid(set)).await);
     }

@@ -246,9 +246,9 @@ async fn replicate(
     };
     checkpoint.initialise(std::mem::take(&mut start.persisted)).await;
     checkpoint.positions.set_start(start.position.clone().unwrap_or_default());
-    checkpoint
-        .fingerprint
-        .initialise(start.fingerprint.clone().filter(|proof| proof.server == context.identity.unique_id()));
+    checkpoint.fingerprint.initialise(
+        start.fingerprint.clone().filter(|fingerprint| fingerprint.server == context.identity.unique_id()),
+    );
     checkpoint.validation.set_origin(validation_origin(&start));
     if start.dm_table {
         // On the first start, nothing after the start position has been applied.

@@ -66,9 +66,12 @@ impl ConnectionPool {
             let now = SourceIdentity::read(&mut conn).await?.unique_id();
             if now != self.context.identity.unique_id() {
                 let message = format!("the source's address leads to a different server: {now}");
-                return Err(
-                    Failure::new(Code::SourceIdentityChanged, message).retry_policy(RetryPolicy::Retry)
-                );
+                return Err(Failure::new(Code::SourceIdentityChanged, message)
+                    .workaround(
+                        "No action is needed after a failover of the source. Otherwise check the \
+                         address in the source file.",
+                    )
+                    .retry_policy(RetryPolicy::Retry));
             }
         }
         Ok(conn)

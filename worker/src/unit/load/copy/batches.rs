@@ -244,12 +244,12 @@ impl<'a> BatchBuilder<'a> {
     /// Returns the failure for a row that exceeds `max_allowed_packet`. Sending the row would close the
     /// connection and cause endless retries.
     fn row_too_large_error(&self, row_bytes: usize) -> Failure {
-        let (table, packet) = (&self.table.source, self.max_packet);
+        let (table, max_packet) = (&self.table.source, self.max_packet);
         Failure::new(
             Code::LoadFailed,
             format!(
                 "a row of {table} is {row_bytes} bytes as SQL text, which does not fit into the target's \
-                 max_allowed_packet of {packet}"
+                 max_allowed_packet of {max_packet}"
             ),
         )
         .scope(Scope::Downstream)

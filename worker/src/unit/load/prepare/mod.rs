@@ -147,8 +147,11 @@ fn replication_position(resume: &ResumeState) -> Result<Option<ServerLocation>, 
     let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
     let position = match &resume.resume_point {
         ResumePoint::Position(position) => position.clone(),
-        ResumePoint::Gtid(_) => SourceFingerprint::parse(&checkpoint.source_fingerprint)?
-            .map(|proof| BinlogPosition::new(proof.reached.map_or(proof.file, |reached| reached.file), 4)),
+        ResumePoint::Gtid(_) => {
+            SourceFingerprint::parse(&checkpoint.source_fingerprint)?.map(|fingerprint| {
+                BinlogPosition::new(fingerprint.reached.map_or(fingerprint.file, |reached| reached.file), 4)
+            })
+        }
     };
     let at = position.map(|position| BinlogLocation { position, gtids: String::new() });
     Ok(at.map(|at| ServerLocation { server: checkpoint.source_identity.clone(), at }))

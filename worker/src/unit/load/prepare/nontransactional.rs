@@ -45,7 +45,7 @@ impl NontransactionalTables {
     pub async fn classify(
         context: &SubtaskContext,
         rules: &Rules,
-        replaces: bool,
+        replaces_duplicates: bool,
         interrupted: Option<(&LoadState, &LoadManifest)>,
     ) -> Result<Self, Failure> {
         let mut conn = reader(&context.source).await?;
@@ -74,7 +74,7 @@ impl NontransactionalTables {
                 }
                 None => {
                     let on_target = target_occupancy(&mut target, &to).await?;
-                    let may_overwrite = on_target != Occupancy::HasRows || replaces;
+                    let may_overwrite = on_target != Occupancy::HasRows || replaces_duplicates;
                     (writers.is_sole_writer(&name, &to) && may_overwrite, on_target == Occupancy::Missing)
                 }
             };

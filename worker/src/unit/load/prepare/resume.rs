@@ -16,7 +16,7 @@ use crate::{
     catalog::{Occupancy, TableSize},
     checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
     context::SubtaskContext,
-    failure::{Failure, RetryPolicy},
+    failure::{Failure, RetryPolicy, UNPARSEABLE_GTIDS_WORKAROUND},
     rules::{Rules, stored::load_rules_text},
     scan::{Snapshot, TableFingerprints, list_tables},
     target::TargetCatalog,
@@ -246,6 +246,7 @@ impl ResumePlanner<'_> {
         let parse = |text: &str| {
             dm_binlog::GtidSet::parse(self.context.identity.flavor, text).map_err(|e| {
                 Failure::new(Code::GtidUnparseable, format!("cannot parse the snapshot's GTID set {text:?}"))
+                    .workaround(UNPARSEABLE_GTIDS_WORKAROUND)
                     .cause(e)
             })
         };

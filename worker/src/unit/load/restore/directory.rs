@@ -254,6 +254,7 @@ async fn find_statement(path: &Path, head: &str) -> Result<String, Failure> {
         }
     }
     Err(Failure::new(Code::LoadFailed, format!("dump file {} has no {head} statement", path.display()))
+        .workaround("Copy the file again, or create the dump again.")
         .retry_policy(RetryPolicy::Manual))
 }
 

@@ -207,12 +207,12 @@ fn unsupported_statement_error(at: &str, reason: &str) -> Failure {
 
 /// Returns the failure for a statement that does not fit into `max_allowed_packet`. `at` names the file and
 /// the offset.
-fn statement_too_large_error(at: &str, bytes: usize, packet: usize) -> Failure {
+fn statement_too_large_error(at: &str, bytes: usize, max_packet: usize) -> Failure {
     Failure::new(
         Code::LoadFailed,
         format!(
             "cannot load dump file {at}: a statement of {bytes} bytes is too large for the target's \
-         max_allowed_packet of {packet}"
+         max_allowed_packet of {max_packet}"
         ),
     )
     .scope(Scope::Downstream)

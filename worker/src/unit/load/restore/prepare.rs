@@ -68,7 +68,8 @@ pub async fn plan_from_dump(
             return Err(Failure::new(
                 Code::LoadFailed,
                 format!("cannot load table {source} from the dump: {reason}"),
-            ));
+            )
+            .workaround("Exclude the table with `block-allow-list`."));
         }
         let mut chunks = Vec::new();
         for file in &table_files.data_files {

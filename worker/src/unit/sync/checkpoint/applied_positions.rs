@@ -420,7 +420,7 @@ mod tests {
 
     #[test]
     fn fingerprint_is_settled_once_all_earlier_transactions_are_applied() {
-        let proof = |file: &str, end| SourceFingerprint {
+        let fingerprint = |file: &str, end| SourceFingerprint {
             file: file.to_owned(),
             applied: Some(AppliedEvent { end, ..AppliedEvent::default() }),
             ..SourceFingerprint::default()
@@ -429,7 +429,7 @@ mod tests {
             let row = row();
             row.set_start(at(start));
             let settled = |file, end, low: &ExecutedSet| {
-                row.mark_if_contiguous(proof(file, end), low).applied.is_some_and(|a| a.settled)
+                row.mark_if_contiguous(fingerprint(file, end), low).applied.is_some_and(|a| a.settled)
             };
             ends(&row, &[10, 20, 30]);
             let low = ExecutedSet::up_to_position(1, at(9));

@@ -79,8 +79,10 @@ impl<'a> CheckpointWriter<'a> {
         // Read the set first, so that the fingerprint is never ahead of the executed set that is written with
         // it.
         let low = self.target.low_watermark();
-        let proof =
-            self.fingerprint.take_update(&low).map(|proof| self.positions.mark_if_contiguous(proof, &low));
+        let fingerprint = self
+            .fingerprint
+            .take_update(&low)
+            .map(|fingerprint| self.positions.mark_if_contiguous(fingerprint, &low));
         let (validated, count) = self.validation.take_batch();
         let mut extra_statements =
             self.positions.dm_row_statements(&self.target.low_watermark(), &self.target.executed());
@@ -88,7 +90,7 @@ impl<'a> CheckpointWriter<'a> {
         let changes = state.persisted.changes_to(state.definitions.as_ref(), self.target.max_packet());
         let mut update = CheckpointUpdate {
             source_identity: state.identity.clone(),
-            source_fingerprint: proof.map(|p| p.to_text()),
+            source_fingerprint: fingerprint.map(|p| p.to_text()),
             tables: state.tables.clone(),
             // DM's row cannot be ahead either, because the sets only grow.
             extra_statements: extra_statements,

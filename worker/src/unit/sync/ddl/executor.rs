@@ -18,7 +18,7 @@ use super::{
         routing,
     },
     rule_runner::RuleRunner,
-    session::target::with_target_sessions,
+    session::target::adapt_steps_to_target,
     shards::coordinator::{Coordination, ShardCoordinator},
 };
 use crate::{
@@ -247,7 +247,7 @@ impl<'a> DdlExecutor<'a> {
             ));
         }
         let (plan, _mismatch) =
-            self.runner.run(state, |facts| with_target_sessions(facts, plan.clone(), &statement)).await?;
+            self.runner.run(state, |facts| adapt_steps_to_target(facts, plan.clone(), &statement)).await?;
         Ok(plan.steps)
     }
 

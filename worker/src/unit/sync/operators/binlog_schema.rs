@@ -35,7 +35,8 @@ pub async fn edit_definition(
         return Err(Failure::new(
             Code::WorkerStage,
             "cannot access the stored table definitions: the task has not started to replicate the binlog",
-        ));
+        )
+        .workaround("Retry the command after the task has started to replicate the binlog."));
     };
     let (before, at_target) = PersistedDefinitions::from_checkpoint(checkpoint)?;
     let pending = before.pending.clone();
@@ -60,7 +61,8 @@ pub async fn edit_definition(
             return Err(Failure::new(
                 Code::InvalidOperation,
                 "the binlog-schema request does not specify an operation",
-            ));
+            )
+            .workaround("Use the same version of dmctl, dm-master and dm-worker, then retry the command."));
         }
     };
     let mut update = CheckpointUpdate::default();

@@ -93,7 +93,10 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             OperatorKind::OperatorInvalid => {
                 return Err(Failure::new(
                     Code::InvalidOperation,
-                    "the binlog operator is none of skip, replace and inject",
+                    "the dmctl binlog command for this event is not skip, replace or inject",
+                )
+                .workaround(
+                    "Use the same version of dmctl, dm-master and dm-worker, then retry the command.",
                 ));
             }
         }
@@ -129,7 +132,15 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             let invalid = |reason: &dyn std::fmt::Display| {
                 Failure::new(
                     Code::DdlUnparseable,
-                    format!("cannot execute the statement of the binlog operator: [{}]", abbreviate_sql(sql)),
+                    format!(
+                        "a statement given to binlog replace or binlog inject is invalid, and was not \
+                         executed: [{}]",
+                        abbreviate_sql(sql)
+                    ),
+                )
+                .workaround(
+                    "Remove the statements with `binlog revert`, then repeat the command with \
+                     corrected DDL statements that use the source's table names.",
                 )
                 .cause(reason)
             };
@@ -147,7 +158,11 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         if steps.len() > 255 {
             return Err(Failure::new(
                 Code::InvalidOperation,
-                "a binlog operator cannot execute more than 255 statements for one event",
+                "binlog replace and binlog inject cannot execute more than 255 statements for one event",
+            )
+            .workaround(
+                "Remove the statements with `binlog revert`, then repeat the command with fewer \
+                 statements.",
             ));
         }
         Ok(steps)

@@ -29,7 +29,7 @@ pub struct TableChange {
 /// The changes of one transaction, or of one part, before they are added to a batch.
 #[derive(Default)]
 pub struct TransactionChanges {
-    pub pieces: SqlFragments,
+    pub fragments: SqlFragments,
     pub encoded: Vec<TableChange>,
     pub tokens: Vec<u64>,
     /// The conflict tokens of the change that is being encoded.
@@ -179,15 +179,16 @@ impl TransactionChanges {
         if self.replay.is_idempotent_for(table) {
             return self.encode_idempotent(change, table, cascades);
         }
-        let pieces = match self.resets_omitted {
-            true => table.writer.encode_resetting_omitted(&mut self.pieces, change)?,
-            false => table.writer.encode(&mut self.pieces, change)?,
+        let encoded = match self.resets_omitted {
+            true => table.writer.encode_resetting_omitted(&mut self.fragments, change)?,
+            false => table.writer.encode(&mut self.fragments, change)?,
         };
-        self.push(table, pieces, cascades);
+        self.push(table, encoded, cascades);
         Ok(())
     }
 
     /// Encodes a row change for safe mode, so that applying it twice has the same result as applying it once.
+    /// `cascades` is true if the source may have run foreign key actions without logging them.
     fn encode_idempotent(
         &mut self,
         change: RowChange<'_, '_>,
@@ -210,13 +211,13 @@ impl TransactionChanges {
             RowChange::Update { before, after } => (Some(before), Some(after)),
         };
         if let Some(before) = deleted {
-            let pieces = table.writer.encode_replay(&mut self.pieces, RowChange::Delete { before })?;
+            let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Delete { before })?;
             // Foreign key actions must not run if a new row replaces the deleted one.
-            self.push(table, pieces, cascades && row.is_none());
+            self.push(table, encoded, cascades && row.is_none());
         }
         if let Some(after) = row {
-            let pieces = table.writer.encode_replay(&mut self.pieces, RowChange::Insert { after })?;
-            self.push(table, pieces, false);
+            let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Insert { after })?;
+            self.push(table, encoded, false);
         }
         Ok(())
     }
@@ -277,6 +278,11 @@ pub(super) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> F
                 table.source
             ),
         )
+        .workaround(
+            "Set `binlog_row_image=FULL` on the source, including in sessions that are already open. \
+             This affects only later transactions, so reload the table, or apply all changes of this \
+             transaction on the target manually and then skip it.",
+        )
         .cause(error),
         WriteError::TargetColumnOnly { .. } | WriteError::CascadingKey { .. } => Failure::new(
             Code::ReplayNotPossible,
@@ -284,6 +290,12 @@ pub(super) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> F
                 "cannot safely replay changes of table {} that may already have been applied",
                 table.source
             ),
+        )
+        .workaround(
+            "If the task file sets `safe-mode: true`, remove it and restart the task. If the task \
+             started from a checkpoint of DM, stop it here, resume it in DM, and stop it there while \
+             it is running, so that DM writes an exact checkpoint. Otherwise reload the table, or \
+             exclude it with `block-allow-list`.",
         )
         .cause(error),
         other => Failure::new(

@@ -162,8 +162,9 @@ fn ddl_between_snapshots_error(name: &TableName) -> Failure {
     Failure::new(
         Code::ReplayNotPossible,
         format!(
-            "cannot apply or skip the statement: it moved tables while {name} was being copied, and the load \
-             resumed from a later snapshot"
+            "cannot replicate a DDL statement that changed {name} and other objects during the load: the \
+             tables were copied from different snapshots, so the target may already contain part of the \
+             statement's effect"
         ),
     )
     .reload_workaround(reload_instructions())

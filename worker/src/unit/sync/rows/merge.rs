@@ -40,7 +40,7 @@ struct StatementGroup {
 /// target cannot observe the reordering.
 #[derive(Default)]
 pub struct Merger {
-    pieces: SqlFragments,
+    fragments: SqlFragments,
     /// The changes; `None` for one that was combined into a later change.
     changes: Vec<Option<EncodedChange>>,
     groups: Vec<StatementGroup>,
@@ -58,7 +58,7 @@ impl Merger {
     /// Returns an upper bound of the size of the batch as SQL, in bytes.
     pub fn sql_bytes(&self) -> usize {
         // The text of combined changes still occupies memory.
-        self.bytes.max(self.pieces.len())
+        self.bytes.max(self.fragments.len())
     }
 
     /// Returns the number of source row changes added so far, before merging.
@@ -69,7 +69,7 @@ impl Merger {
     /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the
     /// batch.
     pub fn add_changes(&mut self, changes: &mut TransactionChanges, txn: usize) {
-        let by = self.pieces.append(&mut changes.pieces);
+        let by = self.fragments.append(&mut changes.fragments);
         self.rows += changes.rows;
         let mut tokens = changes.tokens.as_slice();
         for written in changes.encoded.drain(..) {
@@ -101,7 +101,7 @@ impl Merger {
             && let Some(previous) = self.changes.get(before.change).copied().flatten()
             && let Some(group) = self.groups.get_mut(before.group)
             && Arc::ptr_eq(&group.table, table)
-            && let Some(combined) = previous.compact_with(&change, &mut self.pieces)
+            && let Some(combined) = previous.compact_with(&change, &mut self.fragments)
         {
             if combined.kind == previous.kind {
                 group.txns.1 = txn;
@@ -148,7 +148,7 @@ impl Merger {
             if conflict.is_none_or(after)
                 && !cascades
                 && !group.cascades
-                && first.is_some_and(|first| change.merges_with(&first, &self.pieces))
+                && first.is_some_and(|first| change.merges_with(&first, &self.fragments))
                 && group.changes.len() < table.writer.max_rows_per_statement(change)
                 && group.bytes + change.bytes() <= MAX_STATEMENT_BYTES
             {
@@ -197,8 +197,9 @@ impl Merger {
             // that ran on the source must run on the target.
             let is_replayed = changes.first().is_some_and(EncodedChange::is_replay);
             let wanted = group.cascades || (default_checks && !is_replayed);
-            for sql in
-                changes.iter().flat_map(|c| group.table.writer.preparations(&self.pieces, c, group.cascades))
+            for sql in changes
+                .iter()
+                .flat_map(|c| group.table.writer.preparations(&self.fragments, c, group.cascades))
             {
                 if std::mem::take(&mut checks) {
                     batch.check_foreign_keys(false);
@@ -213,7 +214,7 @@ impl Merger {
                 checks = wanted;
             }
             batch.write_statement(group.txns, |sql| {
-                let expect = group.table.writer.push_statement(sql, &self.pieces, &changes);
+                let expect = group.table.writer.push_statement(sql, &self.fragments, &changes);
                 // In a table without a key, a missing row means that the target has diverged, so the task
                 // always stops.
                 let rows = (!expect.any_row_count).then_some(expect.rows);
@@ -221,7 +222,7 @@ impl Merger {
                 let ExecutionMode { non_strict, warnings } = expect.mode;
                 Expected { rows, strict, warnings, non_strict }
             });
-            if let Some(check) = group.table.writer.generated_check(&self.pieces, &changes) {
+            if let Some(check) = group.table.writer.generated_check(&self.fragments, &changes) {
                 batch.push_check(&check.sql, check.finding, check.remedy);
             }
         }

@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering;
 use dm_proto::error::Code;
 use tracing::warn;
 
-use crate::{failure::Failure, tables::table::ReplicatedTable};
+use crate::{
+    checkpoint::reload_advice::reload_instructions, failure::Failure, tables::table::ReplicatedTable,
+};
 
 /// Whether the changes of a transaction may have been applied before.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -34,14 +36,15 @@ impl ReplayMode {
         }
         if self == Self::AfterLoad && table.shared {
             return Err(replay_failure(
+                self,
                 table,
-                "other sources of the task may have written to the same target table since",
+                "other sources of the task may have written to the same target table since it was loaded",
             ));
         }
         if table.writer.is_keyless() {
             return match self {
                 Self::Required | Self::AfterLoad => {
-                    Err(replay_failure(table, "the table has no key that identifies its rows"))
+                    Err(replay_failure(self, table, "the table has no key that identifies its rows"))
                 }
                 _ => {
                     if !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
@@ -57,12 +60,14 @@ impl ReplayMode {
 }
 
 /// Builds the failure for a table whose changes cannot be applied twice.
-fn replay_failure(table: &ReplicatedTable, reason: &str) -> Failure {
-    Failure::new(
+fn replay_failure(mode: ReplayMode, table: &ReplicatedTable, reason: &str) -> Failure {
+    let failure = Failure::new(
         Code::ReplayNotPossible,
         format!(
             "cannot safely replay changes of table {} that may already have been applied: {reason}",
             table.source
         ),
-    )
+    );
+    // The default workaround is for a task that started from an inexact checkpoint of DM.
+    if mode == ReplayMode::AfterLoad { failure.reload_workaround(reload_instructions()) } else { failure }
 }

@@ -81,7 +81,8 @@ pub async fn start_from_dm_checkpoint(
 }
 
 /// Returns a safe-mode window up to the current end of the source's binlog, beyond which nothing can be
-/// applied. DM's own exit point may be outdated, and without one DM merely guesses a minute.
+/// applied. DM's own exit point may be outdated, and without one DM merely guesses a minute. With `strict`,
+/// a change of a table without a key stops the task within the window.
 async fn window_to_binlog_end(context: &SubtaskContext, strict: bool) -> Result<SafeModeWindow, Failure> {
     let mut at = SourceCatalog::new(Arc::clone(&context.source)).binlog_end().await?;
     if !context.gtid_mode() {

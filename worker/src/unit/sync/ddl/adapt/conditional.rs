@@ -14,7 +14,7 @@ use dm_schema::{
 use dm_target::{DdlStep, Feature};
 
 use crate::{
-    failure::Failure,
+    failure::{Failure, UNPARSEABLE_TARGET_TABLE_WORKAROUND},
     unit::sync::ddl::{
         facts::{Facts, RuleError},
         plan::{Plan, PlanNote, step_table},
@@ -79,7 +79,7 @@ fn target_table_objects(facts: &Facts<'_>, name: &TableName) -> Result<Option<Ta
     let Some(create) = facts.target_create_table(name, None)? else { return Ok(None) };
     let unreadable = || {
         let message = format!("cannot parse the definition of table {name} on the target");
-        Failure::new(Code::DdlUnparseable, message).into()
+        Failure::new(Code::DdlUnparseable, message).workaround(UNPARSEABLE_TARGET_TABLE_WORKAROUND).into()
     };
     TableObjects::from_definition(create).map(Some).ok_or_else(unreadable)
 }

@@ -293,6 +293,12 @@ impl<'a> CatalogChanges<'a> {
                     abbreviate_sql(&sql)
                 ),
             )
+            .workaround(
+                "If the stored definition is wrong, run `pause-task`, set the definition that the \
+                 table had before this statement with `binlog-schema update TASK DATABASE TABLE \
+                 FILE`, then run `resume-task`. Otherwise apply the change on the target manually, \
+                 then skip the statement.",
+            )
             .cause(e)
         })?;
         table.altered.push(StoredDdl { sql, mode });

@@ -29,7 +29,7 @@ use crate::{
             },
             routing,
         },
-        session::{recomputed_columns, target::with_target_sessions},
+        session::{recomputed_columns, target::adapt_steps_to_target},
     },
 };
 
@@ -102,7 +102,7 @@ pub fn plan_event(
     row_order::check_row_order(facts, &plan.steps, &statement)?;
     conversions::check_type_conversions(facts, &plan.steps, &statement)?;
     partitions::check_partition_rows(facts, &plan.steps, &statement)?;
-    let (mut plan, mut mismatch) = with_target_sessions(facts, plan, &statement)?;
+    let (mut plan, mut mismatch) = adapt_steps_to_target(facts, plan, &statement)?;
     if let ([step], None, false) = (plan.steps.as_mut_slice(), &mismatch, plan.is_cutover) {
         mismatch = recomputed_columns::adapt_column_recomputation(facts, step, &statement)?;
     }

@@ -86,6 +86,11 @@ pub fn route_event(
                 DdlKind::CreateTableSelect => {
                     return Err(ddl_rejection(
                         "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
+                    )
+                    .workaround(
+                        "Set `binlog_format=ROW` on the source. Create the table on the target with \
+                         the rows that the statement selected, which are not in the binlog, then skip \
+                         the statement.",
                     ));
                 }
                 DdlKind::Unsupported(feature) => return Err(ddl_rejection(&feature.to_string())),
@@ -252,6 +257,11 @@ fn is_blocked(part: &DdlStatement, catalog: &SchemaTracker) -> Result<bool, Fail
              two names: {}",
                 abbreviate_sql(part.canonical())
             ),
+        )
+        .workaround(
+            "If the table leaves the task, rename or drop it on the target as needed, then skip the \
+             statement. If it enters the task, the target lacks its rows: exclude the new name with \
+             `block-allow-list`, and migrate the table in a separate task.",
         ));
     }
     Ok(out)

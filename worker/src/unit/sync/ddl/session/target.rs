@@ -23,9 +23,10 @@ use crate::{
 
 const LOCALE_FUNCTIONS: &[&str] = &["DATE_FORMAT", "DAYNAME", "MONTHNAME"];
 
-/// Returns the plan with sessions that the target accepts, and the first reason why a step would still give another
-/// result than on the source.
-pub fn with_target_sessions(
+/// Adapts the session variables of each step to the target, and rewrites its SQL where the source's result
+/// requires that. Returns the plan, and the first reason why a step would still have a different result than
+/// on the source.
+pub fn adapt_steps_to_target(
     facts: &Facts<'_>,
     mut plan: Plan,
     statement: &Statement,
