@@ -47,6 +47,7 @@ impl ForeignKeyGraph {
 }
 
 impl ForeignKeys {
+    /// Creates an empty cache. `checked` is whether the target sessions have `foreign_key_checks` on.
     pub fn new(logs_cascades: bool, checked: bool) -> Self {
         Self { graph: None, risky: None, logs_cascades, checked }
     }
@@ -56,7 +57,8 @@ impl ForeignKeys {
         (self.graph, self.risky) = (None, None);
     }
 
-    /// Returns the changes that may start a cascade which the filters keep from the target.
+    /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
+    /// of the task's filters. The result is cached, and is empty if the source logs cascades.
     pub async fn risky_changes(
         &mut self,
         context: &SubtaskContext,
@@ -126,7 +128,8 @@ impl ForeignKeys {
     }
 }
 
-/// Finds the changes that may start a cascade which the filters keep from the target.
+/// Finds the updates and deletes of parent tables whose cascading actions the target would miss because of
+/// the task's filters. `target_keys` has the child and the parent of each cascading key on the target.
 ///
 /// The source's catalog may be ahead of the stream, whereas the target's keys are those of the stream's
 /// position. The target therefore decides which tables have a cascading key, and the source supplies the
@@ -169,7 +172,7 @@ async fn find_risky_changes(
 }
 
 /// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
-/// case.
+/// case. `keys` holds `(child, parent, cascades)` triples.
 pub fn connected_tables(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
     let mut all: Vec<TableName> = targets.iter().map(lowercase_name).collect();
     let mut next = 0;

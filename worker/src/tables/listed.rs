@@ -18,6 +18,7 @@ impl ListedTables {
         (self.names, self.changed) = (Some(names), true);
     }
 
+    /// Adds a table to the list. Does nothing before [`Self::initialise`].
     pub fn add(&mut self, name: TableName) {
         self.changed |= self.names.as_mut().is_some_and(|names| names.insert(name));
     }

@@ -91,7 +91,8 @@ impl TableRegistry {
         }
     }
 
-    /// Reads the default character sets of the source's databases.
+    /// Reads the current default character sets of the source's databases, and records those that are not
+    /// tracked yet.
     pub async fn read_charsets(&mut self) -> Result<(), Failure> {
         let charsets = self.servers.source.schema_charsets().await?;
         self.tracker.add_charsets(charsets);
@@ -119,7 +120,8 @@ impl TableRegistry {
         Ok(table)
     }
 
-    /// Returns the changes that may start a cascade which the filters keep from the target.
+    /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
+    /// of the task's filters.
     pub async fn risky_changes(&mut self, context: &SubtaskContext) -> Result<&RiskyChanges, Failure> {
         self.foreign_keys.risky_changes(context, &self.tracker.rules, &mut self.servers.target).await
     }
@@ -129,8 +131,8 @@ impl TableRegistry {
         self.writers.get_by_map(map)
     }
 
-    /// Returns whether unwritten rows of a table count as filtered, as opposed to belonging to a table that
-    /// is not migrated.
+    /// Returns whether skipped rows of a table count as filtered rows in the status. Rows of a table that is
+    /// not migrated do not. `table` is the result of [`Self::resolve`].
     pub fn counts_as_filtered(&self, map: &TableMap, table: Option<&ReplicatedTable>) -> bool {
         let rules = &self.tracker.rules;
         let name = || TableName::new(map.schema_lossy(), map.table_lossy());
@@ -318,6 +320,8 @@ impl TableRegistry {
         self.tracker.take_changed().then(|| self.to_stored())
     }
 
+    /// Returns the tracked definitions, with the pending effects of any background DDL, in the checkpoint's
+    /// format.
     pub fn to_stored(&self) -> StoredTables {
         self.tracker.to_stored(self.running.as_ref().map(|running| running.pending.clone()))
     }

@@ -20,8 +20,9 @@ pub struct DefinitionResolver<'a> {
 }
 
 impl DefinitionResolver<'_> {
-    /// Returns a definition that matches the table map, and tracks it. Tries the tracked definition, the
-    /// source's current one, the target's, and finally the metadata in the event.
+    /// Returns a definition that matches the table map, and tracks it. Tries the tracked definition (or,
+    /// without one, the source's current one), the target's, and finally the metadata in the event. A tracked
+    /// definition that came from the binlog is only retried with other character sets.
     pub async fn resolve(&mut self) -> Result<TableModel, Failure> {
         let Self { map, name, target, at, .. } = *self;
         let mut misfit = None;

@@ -19,8 +19,8 @@ impl UnverifiedTables {
         Self { status, names: BTreeSet::new() }
     }
 
-    /// Adds a target table to the finding if its stored generated columns cannot be compared. Call it before
-    /// the table's first row.
+    /// Adds a target table to a warning in the subtask's status if its stored generated columns cannot be
+    /// compared with the source's. Call it before the table's first row.
     pub fn report_if_unverifiable(&mut self, name: &TableName, table: &TableModel) {
         if !has_unchecked_generated_columns(table) || !self.names.insert(name.to_string()) {
             return;

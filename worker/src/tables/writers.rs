@@ -58,7 +58,8 @@ impl WriterCache {
         self.by_name.insert(table.source.clone(), Arc::clone(table));
     }
 
-    /// Makes `writer` and all cached writers for `target` use the same kind of conflict token.
+    /// Makes `writer` and all cached writers for `target` use the same kind of conflict token. If the cached
+    /// writers have to switch, [`Self::take_token_switch`] reports it.
     pub fn unify_token_modes(&mut self, target: &TableName, writer: &mut RowWriter) {
         const REASON: TableTokenReason = TableTokenReason::Requested("another table of the same target");
         match self.modes.unify(target, writer.token_mode()) {

@@ -108,7 +108,8 @@ impl<'a> ApplyState<'a> {
         self.checkpoint.write().await
     }
 
-    /// Stages the definitions after a DDL statement for the next checkpoint, and releases the shard's turn.
+    /// Stages the definitions after a DDL statement for the next checkpoint, and reports the statement as
+    /// finished, so that other shards may run their DDL.
     pub async fn finish_ddl(&mut self) -> Result<(), Failure> {
         self.stage_changed_definitions().await;
         self.publish_shards(None)

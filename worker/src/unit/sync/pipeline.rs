@@ -373,7 +373,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a
-    /// transaction that is already in the executed set.
+    /// transaction that is already in the executed set, and holds an XA PREPARE until its commit or rollback.
     async fn apply_transaction(&mut self, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
         let operator = transaction.operator.take();
         let is_executed = self.executed_at_start.contains(&txn);
@@ -477,5 +477,5 @@ impl<'a> Pipeline<'a> {
 
 fn inject_before_xa_prepare_error() -> Failure {
     Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
-        .workaround("Inject the statements at the position of the transaction's XA COMMIT.")
+        .workaround("Run `binlog inject` at the position of the transaction's XA COMMIT.")
 }

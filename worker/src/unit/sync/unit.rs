@@ -294,8 +294,9 @@ fn validation_origin(start: &StreamStart) -> SyncOrigin {
     SyncOrigin { at: start.at.clone(), gtids }
 }
 
-/// Copies the attachment's statistics into the subtask's status and metrics. `counted` is the number of
-/// transactions that earlier calls have reported.
+/// Copies the attachment's statistics into the subtask's status and metrics, and updates the position from
+/// which the subtask still needs the binlog. `counted` is the number of transactions that earlier calls have
+/// reported.
 fn report_progress(
     context: &SubtaskContext,
     attachment: &Attachment,

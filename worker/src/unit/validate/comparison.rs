@@ -103,6 +103,7 @@ impl Validator<'_> {
         Ok(())
     }
 
+    /// Groups rows by table number, and splits each group into batches of the configured size.
     fn batch_by_table(&self, rows: Vec<VersionedRow>) -> Vec<(u32, Vec<VersionedRow>)> {
         let mut by_table: BTreeMap<u32, Vec<VersionedRow>> = BTreeMap::new();
         for row in rows {
@@ -185,8 +186,9 @@ impl Validator<'_> {
         }
     }
 
-    /// Rechecks a batch of suspect rows as the module documentation describes. Returns whether it recorded a
-    /// row error.
+    /// Compares again a batch of rows that differed, once the target has caught up, and queues an error for
+    /// each lasting difference. Returns whether it queued any. Gives up if the validator's stream lags or a
+    /// backlog builds up.
     async fn recheck_suspects(&self) -> Result<bool, Failure> {
         let sync = &self.context.status.sync;
         // While the validator's stream lags, waiting to learn which rows were unchanged would take too long.
@@ -295,7 +297,8 @@ impl Validator<'_> {
     }
 }
 
-/// Returns a bit mask of the columns that differ, or `None` if either row is unavailable.
+/// Returns a bit mask of the columns that differ, [`ROW_MISSING`] if only one server has the row, or `None`
+/// if either query was rejected. An extra row in a shared target table counts as equal.
 fn differences(comparable: &TableComparer, source: &RowLookup, target: &RowLookup) -> Option<u64> {
     let (RowLookup::Row(source), RowLookup::Row(target)) = (source, target) else { return None };
     Some(match (source, target) {
@@ -307,7 +310,8 @@ fn differences(comparable: &TableComparer, source: &RowLookup, target: &RowLooku
     })
 }
 
-/// Returns a bit mask of the columns that changed on the source between two reads.
+/// Returns a bit mask of the columns that changed on the source between two reads. All bits are set if the
+/// row appeared, disappeared or could not be read.
 fn changed_on_source(comparable: &TableComparer, first: &RowLookup, second: &RowLookup) -> u64 {
     match (first, second) {
         (RowLookup::Row(None), RowLookup::Row(None)) => 0,

@@ -146,7 +146,8 @@ impl PendingRows {
         self.marks.push(mark);
     }
 
-    /// Pins the latest watermark, for rows that are not visible yet, and returns its number.
+    /// Keeps the validated position from passing the latest watermark, as a prepared XA transaction requires.
+    /// Returns the number to pass to [`Self::unpin_watermark`].
     pub fn pin_watermark(&mut self) -> u64 {
         self.marks.pin()
     }

@@ -250,6 +250,8 @@ impl ValidatedTables {
         }
     }
 
+    /// Returns `Abandon` if a table could not be compared for [`INCOMPARABLE_TIMEOUT`], and otherwise
+    /// `RetryLater`.
     fn retry_or_abandon(&self, number: u32) -> TableReadiness {
         let since = self.states[number as usize].obstacle.as_ref().map(|(since, ..)| since.elapsed());
         if since.is_some_and(|since| since >= INCOMPARABLE_TIMEOUT) {
@@ -339,7 +341,8 @@ impl ValidatedTables {
         }
     }
 
-    /// Returns the state of the tables for the validation report, with stopped tables first.
+    /// Returns the state of up to [`MAX_REPORTED_TABLES`] tables for the validation report, with stopped
+    /// tables first. Tables that occur in `errors` include their column names.
     pub fn to_report(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
         let mut tables: Vec<ValidatedTable> =
             self.states.iter().map(|state| state.to_report(errors)).collect();

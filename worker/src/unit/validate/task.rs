@@ -259,7 +259,8 @@ fn copy_errors_to_report(report: &mut ValidationReport, errors: StoredErrors) {
     report.rows = errors.rows;
 }
 
-/// Publishes the validation report periodically, and stores the user's verdicts on row errors on the target.
+/// Publishes the validation report periodically, and applies the user's requests to ignore, resolve or clear
+/// row errors. `found` signals new row errors, and `validator` is `None` while the validation is stopped.
 async fn report_and_apply_verdicts(
     context: &SubtaskContext,
     sync_link: &SyncLink,

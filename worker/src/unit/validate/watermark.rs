@@ -46,7 +46,8 @@ impl Watermarks {
         }
     }
 
-    /// Pins the latest watermark and returns its sequence number.
+    /// Keeps [`Self::oldest_pinned`] from passing the latest watermark, and returns the number to pass to
+    /// [`Self::unpin`].
     pub fn pin(&mut self) -> u64 {
         if let Some(last) = self.marks.back_mut() {
             last.1 += 1;

@@ -90,7 +90,8 @@ impl AppliedPositions {
         self.push((!already_applied).then(|| txn.clone()), end);
     }
 
-    /// Marks a recorded transaction as a hole, which later transactions may overtake.
+    /// Marks a recorded transaction as a hole: one that may stay unapplied while later transactions are
+    /// applied, such as a concurrent DDL statement or a prepared XA transaction.
     pub fn mark_hole(&self, txn: &TxnId) {
         let mut state = self.lock();
         if let Some(end) = state.ends.iter_mut().rev().find(|end| end.txn.as_ref() == Some(txn)) {
@@ -121,8 +122,9 @@ impl AppliedPositions {
         fingerprint
     }
 
-    /// Records that the source has sent everything up to `position`. If the source `skips` transactions,
-    /// those that it omitted were already applied.
+    /// Records that the source has sent everything up to `position`. `skips` is true if the source omits
+    /// applied transactions, as in GTID mode. Does nothing once the stream has passed the `until` of
+    /// [`Self::enable_dm_row`].
     pub fn record_sent_up_to(&self, position: &BinlogPosition, skips: bool) {
         if self.lock().until.is_none() {
             return;
@@ -176,11 +178,12 @@ impl AppliedPositions {
         }
     }
 
-    /// Returns the SQL that updates DM's checkpoint row, or nothing if the row is up to date or not
-    /// maintained.
+    /// Returns the SQL that updates DM's checkpoint row, and assumes that the caller executes it. Returns
+    /// nothing if the row is up to date or not maintained, or if the position is unknown or too large for
+    /// DM's columns.
     ///
-    /// `low` holds the transactions before the first hole, where DM would resume. `applied` holds all applied
-    /// transactions, up to the last of which DM would run in safe mode.
+    /// `low` holds the transactions before the first unapplied one, where DM would resume. `applied` holds
+    /// all applied transactions, up to the last of which DM would run in safe mode.
     pub fn dm_row_statements(&self, low: &ExecutedSet, applied: &ExecutedSet) -> Vec<String> {
         let mut state = self.lock();
         state.trim(low);

@@ -62,8 +62,11 @@ impl<'a> DdlExecutor<'a> {
         Self { context, metrics, checkpoint, recent, runner: RuleRunner::new(context), executed_steps }
     }
 
-    /// Applies a parsed DDL event, and any row events of its transaction, to the target. The `injected` steps of a
-    /// binlog operator run first.
+    /// Applies a parsed DDL event, and any row events of its transaction, to the target. The `injected` steps
+    /// of a binlog operator run first.
+    ///
+    /// The DDL may still be running on return; see [`Self::execute_plan`]. If the subtask stops while the
+    /// statement waits for other shards, returns `Ok` without applying it.
     pub async fn apply_ddl(
         &mut self,
         state: &mut ApplyState<'a>,
@@ -242,8 +245,9 @@ impl<'a> DdlExecutor<'a> {
             .map_err(|error| invalid(&error))?;
         if plan.updates_online_change {
             return Err(invalid(
-                &"the statement names the shadow table of an online schema change, which does not exist on the target; \
-                  skip this event, and replace the final RENAME TABLE with the statement for the original table",
+                &"the statement names the shadow table of an online schema change, which does not exist on \
+                 the target; skip this event with `binlog skip`, and use `binlog replace` to replace the \
+                 final RENAME TABLE with the statement for the original table",
             ));
         }
         let (plan, _mismatch) =

@@ -18,10 +18,12 @@ pub struct DdlOrigins {
 }
 
 impl DdlOrigins {
-    /// Checks a transaction that announces a DDL statement, and prepares the marker of a transaction that has one.
+    /// Fails if a transaction's DDL, or the DDL that its origin marker announces, is part of a replication
+    /// loop. For a DDL transaction, also sets the origin marker that is written to the target before the
+    /// statement.
     ///
-    /// The task stops at the announcement instead of the statement. Otherwise the checkpoint would move past the marker,
-    /// and the next attempt would not recognise the statement.
+    /// The task stops at the announcement instead of the statement. Otherwise the checkpoint would move past
+    /// the marker, and the next attempt would not recognise the statement.
     pub fn check_and_mark(
         &mut self,
         state: &ApplyState<'_>,

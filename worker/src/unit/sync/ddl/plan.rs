@@ -101,8 +101,8 @@ pub fn set_event_position(pending: &mut PendingDdl, transaction: &Transaction) {
     pending.statement_pos = Some(transaction.position().pos);
 }
 
-/// Builds the step that executes `sql`, the target's form of `part`. `ordinal` identifies the step within its
-/// transaction.
+/// Builds the step that executes `sql`, the target's form of `part`, after the SET statements in `session`.
+/// `ordinal` identifies the step within its transaction.
 pub fn new_step(
     txn: &TxnId,
     ordinal: usize,

@@ -41,8 +41,9 @@ impl<'a> RuleRunner<'a> {
         &self.dialect
     }
 
-    /// Calls a rule repeatedly, fetching the missing fact each time, until the rule returns a result or
-    /// rejects the statement.
+    /// Calls a rule repeatedly, each time running the server query whose result it lacks, until the rule
+    /// returns a result or rejects the statement. A query of the target's rows first waits until all earlier
+    /// changes are applied.
     pub async fn run<T>(
         &mut self,
         state: &mut ApplyState<'_>,

@@ -17,8 +17,9 @@ fn must_not_skip(failure: &Failure) -> bool {
     [Code::SpoolFull, Code::TargetFull, Code::ReplicationLoop].iter().any(|c| failure.error.is(*c))
 }
 
-/// Adds the transaction's position to a failure, and the commands that skip or replace the transaction to its
-/// workaround. Returns other failures, such as a lost connection, unchanged.
+/// Adds the transaction's position to a failure that its event has caused. Unless [`must_not_skip`] applies,
+/// also adds the commands that skip or replace the transaction to the workaround. Returns other failures,
+/// such as a lost connection, unchanged.
 pub fn with_stop_point(
     failure: Failure,
     context: &SubtaskContext,

@@ -189,8 +189,9 @@ fn describe_event_end(end: &BinlogPosition, event: &[u8]) -> String {
     format!("in the event that ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
 }
 
-/// Returns the offset from UTC in which each row is written, or `None` for a row whose values no offset reproduces.
-/// It takes at most one round trip to the target.
+/// Returns the offset from UTC, in minutes, in which each row must be written for its generated columns to
+/// get the source's values, or `None` for a row whose values no offset reproduces. It takes at most one round
+/// trip to the target.
 async fn row_utc_offsets(
     rows: &RowsEvent<'_>,
     table: &ReplicatedTable,

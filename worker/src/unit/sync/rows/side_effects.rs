@@ -86,7 +86,7 @@ impl<'a> SideEffectGuard<'a> {
     }
 
     /// Returns a failure if the account lacks the privileges to see the triggers and functions behind a
-    /// statement-format write. Finding none would prove nothing in that case.
+    /// statement-format write. Returns `None` if the status already has this failure as a warning.
     async fn find_hidden_side_effects(
         &mut self,
         tables: &mut TableRegistry,
@@ -113,8 +113,8 @@ impl<'a> SideEffectGuard<'a> {
         Ok(hidden)
     }
 
-    /// Returns a failure if the transaction changes a parent table whose foreign key cascade the filters keep
-    /// from the target.
+    /// Returns a failure if the transaction updates or deletes rows of a parent table, and the target would
+    /// miss the cascading action because of the task's filters.
     async fn find_lost_cascade(
         &mut self,
         tables: &mut TableRegistry,

@@ -26,8 +26,8 @@ pub enum DdlRecovery {
 }
 
 /// Resolves a DDL statement whose outcome is not recorded, from the target's definitions and any binlog
-/// operator. `start` and `head` are the positions of the statement and of its transaction. Fails if the user
-/// has to decide.
+/// operator. May execute the statement, or its remainder, on the target. `start` and `head` are the positions
+/// of the statement and of its transaction. Fails if the user has to decide.
 pub async fn recover_unfinished_ddl(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -83,8 +83,10 @@ pub async fn recover_unfinished_ddl(
         let message = format!(
             "cannot inject statements before a DDL statement that is partly executed on the target: {sql}"
         );
-        return Err(Failure::new(Code::DdlUndecided, message)
-            .workaround("Replace the statement with your own statements, followed by its remaining parts."));
+        return Err(Failure::new(Code::DdlUndecided, message).workaround(
+            "Use `binlog replace` to replace the statement with your own statements, followed by its \
+             remaining parts.",
+        ));
     }
     if superseded && (run || (replaced && decision.is_none())) {
         warn!(transaction = %record.txn_text, ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator's statements replace it");
@@ -99,8 +101,9 @@ pub async fn recover_unfinished_ddl(
             ),
         )
         .workaround(
-            "Check the table on the target. If the statement was executed, or is not wanted, skip it. \
-         Otherwise replace it with the same statement, or with one that does the remaining work.",
+            "Check the table on the target. If the statement was executed, or is not wanted, skip it with \
+             `binlog skip`. Otherwise use `binlog replace` to replace it with the same statement, or with \
+             one that does the remaining work.",
         ));
     };
     info!(?decision, "decided how to recover the unfinished DDL statement");

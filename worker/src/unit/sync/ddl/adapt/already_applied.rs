@@ -179,7 +179,8 @@ fn source_table_after(facts: &Facts<'_>, target: &TableName, pending: &PendingDd
     pending.after.iter().find(|after| is_routed_here(&after.name()))?.model().ok()
 }
 
-/// Checks that the target table under a rename's new name is the renamed table. Fails if its columns differ.
+/// Returns `true` if the target table under a rename's new name has the renamed table's columns, or if they
+/// cannot be compared. Fails if the columns differ.
 fn is_already_renamed(
     facts: &Facts<'_>,
     to: &TableName,
@@ -220,7 +221,7 @@ fn definition_conflict(table: &TableName, reason: &str, expected: &str, existing
     )
     .scope(Scope::Downstream)
     .workaround(format!(
-        "If the target's definition is correct, skip the statement. Otherwise undo the conflicting change \
-         to {table} on the target, then run `resume-task`."
+        "If the target's definition is correct, skip the statement with `binlog skip`. Otherwise undo the \
+         conflicting change to {table} on the target, then run `resume-task`."
     ))
 }

@@ -27,7 +27,8 @@ struct Alteration<'a> {
     after: TableModel,
 }
 
-/// Adds the clauses that give the step the side effects of the source's statement.
+/// Adds clauses to an ALTER TABLE for what the source did implicitly: dropping a foreign key's index, and
+/// giving a TIMESTAMP column `ON UPDATE CURRENT_TIMESTAMP`. Does nothing for a table that merges shards.
 pub fn add_implicit_changes(
     facts: &Facts<'_>,
     step: &mut DdlStep,
@@ -129,7 +130,8 @@ fn promotable_timestamp<'a>(alteration: &'a Alteration<'_>) -> Option<&'a Column
     (is_bare && existed && !is_defined).then_some(first)
 }
 
-/// Returns the MODIFY clause for a column that the source has promoted.
+/// Returns the MODIFY clause that adds `ON UPDATE CURRENT_TIMESTAMP` to a column, or `None` unless the
+/// source's current table has that attribute.
 fn promote_timestamp(
     facts: &Facts<'_>,
     alteration: &Alteration<'_>,

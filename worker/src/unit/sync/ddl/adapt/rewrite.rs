@@ -79,7 +79,8 @@ fn split_create_or_replace(step: DdlStep) -> Vec<DdlStep> {
     vec![DdlStep { sql: drop.into_bytes(), ..step }, create]
 }
 
-/// Applies the part of the dialect translation that depends on the target's table or session.
+/// Applies the part of the dialect translation that depends on the target's table or session. Removes an
+/// ALTER DATABASE that has no options left, and rejects a statement that cannot be translated.
 fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, RuleError> {
     steps.retain(|step| !is_alter_database_without_options(&String::from_utf8_lossy(&step.sql)));
     let (dialect, mut altered) = (facts.dialect, HashSet::new());
@@ -113,7 +114,9 @@ fn reject_untranslatable(sql: &str, reason: Option<String>) -> Result<(), Failur
         format!("cannot translate [{}] for the target: {reason}", abbreviate_sql(sql)),
     )
     .scope(Scope::Downstream)
-    .workaround("Replace the statement with one that has the same result on the target."))
+    .workaround(
+        "Use `binlog replace` to replace the statement with one that has the same result on the target.",
+    ))
 }
 
 /// Returns whether the translation has removed the only option of an ALTER DATABASE. No server accepts what

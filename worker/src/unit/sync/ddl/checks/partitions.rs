@@ -53,8 +53,9 @@ pub fn check_partition_rows(
     let reason =
         format!("the partitions of {target} hold different rows on the target than on the source: {cause}");
     let advice = format!(
-        "Delete from {target} on the target the rows that the partition held on the source, then skip the statement. \
-         For DROP PARTITION, replace it with a REORGANIZE PARTITION that merges the partition into the next one."
+        "Delete from {target} on the target the rows that the partition held on the source, then skip the \
+         statement with `binlog skip`. For DROP PARTITION, use `binlog replace` to replace it with a \
+         REORGANIZE PARTITION that merges the partition into the next one."
     );
     Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
 }
@@ -86,7 +87,8 @@ pub fn adapt_drop_partition(
     Ok(keeps_rows.then(|| ResultMismatch {
         reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
             .to_owned(),
-        advice: "Replace the statement with a REORGANIZE PARTITION that merges the partition into the next one.".to_owned(),
+        advice: "Use `binlog replace` to replace the statement with a REORGANIZE PARTITION that merges the \
+         partition into the next one.".to_owned(),
     }))
 }
 
@@ -171,7 +173,9 @@ fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Resul
     Ok(on_source.map_or(facts.dialect.is_same_family(), |own| own == effective_collation(column)))
 }
 
-/// Returns whether the values of a string column have the same order on both servers.
+/// Returns whether the values of a string column have the same order on both servers. With different
+/// collations, scans the target table for values that may sort differently. Returns `true` if the source no
+/// longer has the column.
 pub fn sorts_alike(
     facts: &Facts<'_>,
     source: &TableName,

@@ -47,7 +47,8 @@ pub fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> 
     Ok(())
 }
 
-/// Returns the database whose character set is meant; `None` if it is the server's.
+/// Returns the database whose character set `CHARACTER SET DEFAULT` means, or `None` if it means the
+/// server's. `converts` is true after `CONVERT TO`, and `current` is the session's default database.
 fn default_database<'a>(
     facts: &Facts<'_>,
     part: &'a DdlStatement,

@@ -88,8 +88,9 @@ impl<'a> CatalogChanges<'a> {
         }
     }
 
-    /// Applies one statement of an online schema change to the tracked state. `session` is stored with a
-    /// recorded statement for its replay at the cutover.
+    /// Applies one statement of an online schema change to the tracked state. The SET statements in `session`
+    /// are stored with a recorded statement for its replay at the cutover. For `included`, see
+    /// [`Self::apply_statement`].
     pub fn apply_online_action(
         &mut self,
         part: &DdlStatement,
@@ -294,10 +295,10 @@ impl<'a> CatalogChanges<'a> {
                 ),
             )
             .workaround(
-                "If the stored definition is wrong, run `pause-task`, set the definition that the \
-                 table had before this statement with `binlog-schema update TASK DATABASE TABLE \
-                 FILE`, then run `resume-task`. Otherwise apply the change on the target manually, \
-                 then skip the statement.",
+                "If the stored definition is wrong, run `pause-task`, set the definition that the table \
+                 had before this statement with `binlog-schema update TASK DATABASE TABLE FILE`, then run \
+                 `resume-task`. Otherwise apply the change on the target manually, then skip the \
+                 statement with `binlog skip`.",
             )
             .cause(e)
         })?;

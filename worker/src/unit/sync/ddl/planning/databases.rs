@@ -42,7 +42,8 @@ pub fn route_database_ddl(
     Ok(steps.collect())
 }
 
-/// Removes the `READ ONLY` option from an ALTER DATABASE. It controls access to one server, as a grant does, and would
+/// Removes the `READ ONLY` option from an ALTER DATABASE, and skips the statement if it has no other option.
+/// Returns a warning if the option was present. It controls access to one server, as a grant does, and would
 /// block every write to that database of the target.
 pub fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
     let part = statement.statements.iter_mut().find(|part| part.kind == DdlKind::AlterDatabase)?;
@@ -215,7 +216,7 @@ fn create_skip_reason(
     );
     Err(Failure::new(Code::DatabaseExecute, reason).workaround(format!(
         "Use ALTER DATABASE to give {target} on the target the source's character set and collation, then \
-         run `resume-task`. To leave {target} unchanged, skip the statement."
+         run `resume-task`. To leave {target} unchanged, skip the statement with `binlog skip`."
     )))
 }
 
@@ -249,9 +250,12 @@ fn drop_skip_reason(
     }
     let tables = migrated.iter().map(TableName::quoted).collect::<Vec<_>>().join(", ");
     let rest = match migrated.is_empty() {
-        true => "To keep the database, skip the statement.".to_owned(),
+        true => "To keep the database, skip the statement with `binlog skip`.".to_owned(),
         false => {
-            format!("To drop only the migrated tables, replace the statement with [DROP TABLE {tables}].")
+            format!(
+                "To drop only the migrated tables, use `binlog replace` to replace the statement with [DROP \
+             TABLE {tables}]."
+            )
         }
     };
     let reason = format!(
@@ -260,7 +264,9 @@ fn drop_skip_reason(
         abbreviate_sql(&other_objects.join(", "))
     );
     Err(ddl_rejection(&reason)
-        .workaround(format!("{rest} To drop everything, replace the statement with itself."))
+        .workaround(format!(
+            "{rest} To drop everything, use `binlog replace` to replace the statement with itself."
+        ))
         .into())
 }
 

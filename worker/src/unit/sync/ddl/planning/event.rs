@@ -141,7 +141,8 @@ fn reject_if_failed_on_source(statement: &Statement) -> Result<(), RuleError> {
         "the statement failed on the source with error {}, and may have taken effect only in part",
         statement.error_code
     );
-    let advice = "Check its tables on the source. Replace the statement with the part that took effect, or skip it if no part did.";
+    let advice = "Check the statement's tables on the source. Use `binlog replace` to replace the statement with the \
+     part that took effect, or skip it with `binlog skip` if no part did.";
     Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
 }
 
@@ -162,7 +163,7 @@ fn check_shadow_has_original(facts: &Facts<'_>, part: &DdlStatement) -> Result<(
     Err(ddl_rejection(&reason)
         .workaround(
             "To replicate it as an ordinary table, narrow `shadow-table-rules` or set `online-ddl: false` \
-             in the task file. To exclude it, skip the statement.",
+             in the task file. To exclude it, skip the statement with `binlog skip`.",
         )
         .into())
 }
@@ -188,8 +189,9 @@ fn check_cutover_is_tracked(
     );
     Err(ddl_rejection(&reason)
         .workaround(format!(
-            "Replace the statement with the ALTER TABLE of {real} that was passed to gh-ost or \
-             pt-online-schema-change. If the target table needs no change, skip the statement."
+            "Use `binlog replace` to replace the statement with the ALTER TABLE of {real} that was passed \
+             to gh-ost or pt-online-schema-change. If the target table needs no change, skip the \
+             statement with `binlog skip`."
         ))
         .into())
 }

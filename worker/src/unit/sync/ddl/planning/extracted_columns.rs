@@ -55,8 +55,8 @@ pub fn extracted_values_conflict(
     )))
 }
 
-/// Checks that the target already has a new table to which a route adds columns. The CREATE TABLE itself is
-/// not executed.
+/// For the CREATE TABLE of a table to which a route adds columns, fails unless the target table already
+/// exists, and notes that the statement is skipped. Ignores other statements.
 pub fn check_extract_target_exists(
     facts: &Facts<'_>,
     part: &DdlStatement,

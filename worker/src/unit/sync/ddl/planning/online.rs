@@ -140,8 +140,8 @@ fn reject_drop(subject: &TableName, change: &StoredOnlineDdl) -> OnlineAction {
         change.shadow_table()
     );
     let workaround = format!(
-        "If the shadow table replaces the table next, skip this statement and replace the rename that \
-         follows. {}",
+        "If the shadow table replaces the table next, skip this statement with `binlog skip` and use \
+         `binlog replace` to replace the rename that follows. {}",
         describe_recorded_statements(std::slice::from_ref(change), &change.shadow_table())
     );
     OnlineAction::Reject(reason, workaround)
@@ -195,7 +195,7 @@ pub fn cutover_steps(
              change and the rows may differ",
             change.shadow_table()
         ))
-        .workaround("If both tables have the same rows, skip the statement."));
+        .workaround("If both tables have the same rows, skip the statement with `binlog skip`."));
     }
     let statements = statements_for_original(change)?;
     // Compare only definitions built from the binlog. One that was read from the source may date from after
@@ -217,7 +217,10 @@ pub fn cutover_steps(
                  altered separately",
                 change.shadow_table()
             ))
-            .workaround("Replace the statement with an ALTER TABLE that gives the table its new columns."));
+            .workaround(
+                "Use `binlog replace` to replace the statement with an ALTER TABLE that gives the table its \
+             new columns.",
+            ));
         }
     }
     let mut steps = Vec::new();

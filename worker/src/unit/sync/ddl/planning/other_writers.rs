@@ -171,12 +171,16 @@ impl std::fmt::Display for OtherWriter {
 
 /// Builds the failure for a statement that would remove or move the rows of another writer.
 pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
-    const DELETE_MANUALLY: &str = "Delete this table's rows on the target manually, then skip the statement.";
+    const DELETE_MANUALLY: &str =
+        "Delete this table's rows on the target manually, then skip the statement with `binlog skip`.";
     let (other_rows, workaround) = match other {
         OtherWriter::Table(_) => (format!("holds rows of {other}"), DELETE_MANUALLY.to_owned()),
         OtherWriter::Sources(_) => (
             format!("holds rows of {other}"),
-            format!("{DELETE_MANUALLY} To remove the other rows too, replace the statement with itself."),
+            format!(
+                "{DELETE_MANUALLY} To remove the other rows too, use `binlog replace` to replace the \
+             statement with itself."
+            ),
         ),
         OtherWriter::NotStarted(ids) => (
             format!(
@@ -185,9 +189,9 @@ pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
             ),
             format!(
                 "Run `resume-task` once those sources are running and have reported their tables. If none \
-                 of them has or is about to create such a table, replace the statement with itself to \
-                 execute it. Otherwise delete this table's rows on the target manually, then skip the \
-                 statement."
+                 of them has or is about to create such a table, use `binlog replace` to replace the \
+                 statement with itself to execute it. Otherwise delete this table's rows on the target \
+                 manually, then skip the statement with `binlog skip`."
             ),
         ),
     };

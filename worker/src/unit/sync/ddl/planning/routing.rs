@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// The workaround for a statement that needs sequences on a target without them.
-const NO_SEQUENCES_ADVICE: &str = "Exclude the sequence with `ignore-tables` in the block-allow-list, or skip the statement. If a column \
- default uses the sequence, replace the statement with one without that default: replicated rows carry \
- their own values.";
+const NO_SEQUENCES_ADVICE: &str = "Exclude the sequence with `ignore-tables` in the block-allow-list, or skip the statement with `binlog \
+ skip`. If a column default uses the sequence, use `binlog replace` to replace the statement with one \
+ without that default: replicated rows carry their own values.";
 
 /// Filters, routes and translates each part of a DDL event, and returns the resulting plan. `included`
 /// returns whether a stored definition already includes the event's change.
@@ -88,9 +88,9 @@ pub fn route_event(
                         "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
                     )
                     .workaround(
-                        "Set `binlog_format=ROW` on the source. Create the table on the target with \
-                         the rows that the statement selected, which are not in the binlog, then skip \
-                         the statement.",
+                        "Set `binlog_format=ROW` on the source. Create the table on the target with the \
+                         rows that the statement selected, which are not in the binlog, then skip the \
+                         statement with `binlog skip`.",
                     ));
                 }
                 DdlKind::Unsupported(feature) => return Err(ddl_rejection(&feature.to_string())),
@@ -260,8 +260,8 @@ fn is_blocked(part: &DdlStatement, catalog: &SchemaTracker) -> Result<bool, Fail
         )
         .workaround(
             "If the table leaves the task, rename or drop it on the target as needed, then skip the \
-             statement. If it enters the task, the target lacks its rows: exclude the new name with \
-             `block-allow-list`, and migrate the table in a separate task.",
+             statement with `binlog skip`. If it enters the task, the target lacks its rows: exclude the \
+             new name with `block-allow-list`, and migrate the table in a separate task.",
         ));
     }
     Ok(out)

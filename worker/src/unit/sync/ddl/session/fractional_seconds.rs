@@ -43,7 +43,9 @@ pub fn adapt_fraction_rounding(
         );
         if default_rounds_up(new) {
             let advice =
-                "Replace the statement with one whose default has no excess fractional digits.".to_owned();
+                "Use `binlog replace` to replace the statement with one whose default has no excess \
+                 fractional digits."
+                    .to_owned();
             return Ok(Some(ResultMismatch { reason, advice }));
         }
         let Some(previous) = &defined.previous else { continue };
@@ -54,8 +56,9 @@ pub fn adapt_fraction_rounding(
         let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
         if !facts.target_scan(query)?.is_empty() {
             let advice = format!(
-                "On the target, give the rows of {table} that match [{condition}] the {on_source} value, then run \
-                 `resume-task`. If the values may differ, replace the statement with itself."
+                "On the target, give the rows of {table} that match [{condition}] the {on_source} value, \
+                 then run `resume-task`. If the values may differ, use `binlog replace` to replace the \
+                 statement with itself."
             );
             return Ok(Some(ResultMismatch { reason, advice }));
         }

@@ -78,8 +78,8 @@ pub fn adapt_column_recomputation(
              binlog does not tell whether the source has computed them again",
             quote_identifier(&first.name)
         ),
-        advice: "Compare the column on both servers. If the values are equal, replace the statement with itself and \
-                 ALGORITHM=INPLACE; otherwise with itself and ALGORITHM=COPY."
+        advice: "Compare the column on both servers. If the values are equal, use `binlog replace` to replace the \
+         statement with itself and ALGORITHM=INPLACE; otherwise with itself and ALGORITHM=COPY."
             .to_owned(),
     }))
 }

@@ -1,4 +1,4 @@
-//! The source session of a statement, as SET statements. [`crate::unit::sync::ddl::target_session`] adapts them to the target.
+//! The source session of a statement, as SET statements. [`super::target`] adapts them to the target.
 //!
 //! | the event carries | how it reaches the target |
 //! |---|---|
@@ -51,12 +51,13 @@ impl SessionVariable {
         format!("SET {} = {value}", self.name())
     }
 
-    /// Returns the statement of a session that sets the variable.
+    /// Returns the first of the SET statements in `session` that assigns this variable.
     pub fn find_statement(self, session: &[String]) -> Option<&str> {
         session.iter().map(String::as_str).find(|statement| self.assigned_value(statement).is_some())
     }
 
-    /// Removes the statement that sets the variable from a session, and returns the value without quotes.
+    /// Removes the first of the SET statements in `session` that assigns this variable, and returns the value
+    /// without quotes.
     pub fn take_value(self, session: &mut Vec<String>) -> Option<String> {
         let index = session.iter().position(|statement| self.assigned_value(statement).is_some())?;
         self.assigned_value(&session.remove(index)).map(str::to_owned)

@@ -114,7 +114,8 @@ fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> 
     (locale != "0" && computes_rows && calls_any_function(tokens, LOCALE_FUNCTIONS)).then(|| ResultMismatch {
         reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
             .to_owned(),
-        advice: "If English names of months and days are acceptable, replace the statement with itself."
+        advice: "If English names of months and days are acceptable, use `binlog replace` to replace the \
+         statement with itself."
             .to_owned(),
     })
 }

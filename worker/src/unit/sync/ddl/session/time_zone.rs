@@ -26,10 +26,12 @@ struct ConvertedTimes {
     literals: Vec<(Range<usize>, i64)>,
 }
 
-/// Replaces the source's time zone in the step's session by one of the target. If none gives the same result, the
-/// session gets the offset at `timestamp`, and the mismatch is returned.
+/// Replaces the step's `SET time_zone` by a zone of the target, and may shift the step's time literals to
+/// match. If no zone gives the source's result, sets the source's offset at `timestamp` and returns the
+/// mismatch.
 ///
-/// `is_online` marks a statement of an online schema change, whose tool has converted the rows in its own sessions.
+/// `is_online` marks a statement of an online schema change, whose tool has converted the rows in its own
+/// sessions.
 pub fn adapt_time_zone(
     facts: &Facts<'_>,
     step: &mut DdlStep,
@@ -220,8 +222,9 @@ fn missing_zone_mismatch(zone: &str, table: Option<&TableName>) -> ResultMismatc
              same offsets at the times that the statement converts"
         ),
         advice: format!(
-            "Load the time zone tables on the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`), {next_step}. \
-             If the values may differ by the change of the offset, replace the statement with itself."
+            "Load the time zone tables on the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql \
+             mysql`), {next_step}. If the values may differ by the change of the offset, use `binlog \
+             replace` to replace the statement with itself."
         ),
     }
 }

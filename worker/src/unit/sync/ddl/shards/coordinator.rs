@@ -96,8 +96,9 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         Self { context, state, runner, operators }
     }
 
-    /// Waits for the statement's turn, and reduces the plan to what the merged target table needs. Returns at
-    /// once if the statement changes no merged table.
+    /// Waits until the leader lets this shard change the merged target table, and reduces the plan to what
+    /// that table needs. Does not wait if the statement changes no merged table. In a task that merges
+    /// shards, also adds IF NOT EXISTS to CREATE DATABASE.
     pub async fn coordinate_shard_ddl(
         &mut self,
         plan: &mut Plan,
@@ -128,8 +129,8 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         outcome
     }
 
-    /// Builds the request for a turn. Returns `None` unless the plan creates or alters exactly one merged
-    /// table.
+    /// Builds the request for the leader's permission to run a shard's DDL. Returns `None` unless the plan
+    /// creates or alters exactly one merged table.
     async fn build_request(
         &mut self,
         plan: &Plan,
@@ -196,8 +197,9 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         Ok(Some(ShardDdlRequest { shard, target, after, set_time_zone: zone.map(str::to_owned), report }))
     }
 
-    /// Requests turns from the leader until the statement can run or the subtask stops. Fails with a
-    /// retryable error if a binlog operator is set for the statement in the meantime.
+    /// Requests turns (exclusive access to the merged table's definition) from the leader until the statement
+    /// can run or the subtask stops, and updates `plan` with the SQL to run. Fails with a retryable error if
+    /// a binlog operator is set for the statement in the meantime.
     async fn wait_for_turn(
         &mut self,
         request: &mut ShardDdlRequest,
@@ -249,7 +251,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         }
     }
 
-    /// Asks the leader for another turn for a blocked statement.
+    /// Asks the leader again for permission to run a shard's blocked DDL statement.
     fn request_new_turn(&mut self, request: &mut ShardDdlRequest) -> Result<(), Failure> {
         let report = &mut request.report;
         (report.round, report.waits) = (report.round + 1, false);
@@ -271,7 +273,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
 
     /// Decides the statement during its turn, in which no other source changes the target table or the shard
     /// definitions. Returns `true` after updating the plan, or `false` if the statement must wait for other
-    /// shards.
+    /// shards. In strict optimistic mode, fails instead of waiting.
     async fn take_turn(
         &mut self,
         request: &mut ShardDdlRequest,

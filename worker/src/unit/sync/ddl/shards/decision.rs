@@ -46,8 +46,9 @@ pub struct ShardDecision {
     renames: Vec<(String, String)>,
 }
 
-/// Decides whether a shard's DDL can run, and in which form, from the other shards and the operator's
-/// verdict. The caller must hold the turn, so that no shard changes.
+/// Decides whether a shard's DDL can run, and in which form, from the other shards and any request of the
+/// operator to skip or force it. The leader must have granted `turn`, so that no other shard changes
+/// meanwhile.
 pub fn decide_shard_ddl(
     facts: &Facts<'_>,
     request: &ShardDdlRequest,
