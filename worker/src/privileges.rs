@@ -150,7 +150,8 @@ impl Grants {
             })
     }
 
-    /// Returns whether the account can read all columns of a table that a filter names.
+    /// Returns whether the account can read all columns of `table`. Unless `case_sensitive` is set, a
+    /// table-level grant in another letter case counts too.
     pub fn can_select(&self, table: &TableName, case_sensitive: bool) -> bool {
         let lower = |name: &TableName| name.quoted().to_lowercase();
         let spellings = self
@@ -161,7 +162,8 @@ impl Grants {
         spellings.chain([table]).any(|name| self.has_on_table(name, &["SELECT"]))
     }
 
-    /// Returns whether `information_schema.TRIGGERS` lists the triggers of a table, or of every table of a database.
+    /// Returns whether the account's privileges let it see the triggers of a table, or of every table of a
+    /// database. Always true on TiDB, which has no triggers.
     pub fn sees_triggers(&self, object: &TableName) -> bool {
         let names: &[&str] = match self.version.contains("MariaDB") {
             true => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
@@ -170,12 +172,13 @@ impl Grants {
         self.is_tidb() || self.has_on_table(object, names)
     }
 
-    /// Returns whether `information_schema.EVENTS` lists the events of a database.
+    /// Returns whether the account's privileges let it see the events of a database. Always true on TiDB.
     pub fn sees_events(&self, schema: &str) -> bool {
         self.is_tidb() || self.has_on_schema(schema, &["EVENT"])
     }
 
-    /// Returns whether `information_schema.ROUTINES` lists the stored routines of a database.
+    /// Returns whether the account's privileges let it see the stored routines of a database. Always true on
+    /// TiDB.
     pub fn sees_routines(&self, schema: &str) -> bool {
         self.is_tidb()
             || self.has_global(&["SELECT", "SHOW_ROUTINE"])
@@ -202,7 +205,8 @@ impl Grants {
         a == b || (self.folds_names && a.to_lowercase() == b.to_lowercase())
     }
 
-    /// Returns the length of the pattern before its first wildcard, or `None` if the pattern does not match.
+    /// Ranks how closely a grant's database pattern matches `schema`: returns the length before the first
+    /// wildcard, or `usize::MAX` without a wildcard. Returns `None` if the pattern does not match.
     fn specificity(&self, pattern: &str, schema: &str) -> Option<usize> {
         if self.literal_names {
             return self.names_equal(pattern, schema).then_some(usize::MAX);
@@ -236,6 +240,7 @@ impl Grants {
     }
 }
 
+/// Returns whether `privileges` contains one of `names` or ALL PRIVILEGES.
 fn includes_any(privileges: &Privileges, names: &[&str]) -> bool {
     privileges.contains("ALL PRIVILEGES") || names.iter().any(|name| privileges.contains(*name))
 }

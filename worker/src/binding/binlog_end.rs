@@ -150,8 +150,8 @@ async fn wait_for_catch_up(subtasks: &[Arc<SubtaskStatus>]) {
     }
 }
 
-/// Waits for the guard checks that were requested at `requested_at`. If the binlog has not grown since an
-/// earlier check, a slow target delays the response only by the slack.
+/// Waits briefly for the guard checks that were requested at `requested_at`: up to [`GUARD_SLACK`], plus
+/// `guard_time` for a subtask that needs the check in order to report `synced`.
 async fn wait_for_guard_checks(subtasks: &[&SubtaskStatus], requested_at: Instant, guard_time: Duration) {
     let is_pending = |s: &&SubtaskStatus| {
         let limit = if s.sync.awaits_guard_check() { GUARD_SLACK + guard_time } else { GUARD_SLACK };

@@ -59,8 +59,8 @@ impl SourceManager {
         self.masters_lost = lost;
     }
 
-    /// Starts, updates and stops sources to match the assignment. Stops all of them while the masters are
-    /// lost.
+    /// Starts, updates and stops sources to match the assignment. Stops all sources once no master has been
+    /// in contact for `master-loss-grace`.
     fn reconcile(&mut self) {
         let Some(wanted) = self.assignment.borrow_and_update().clone() else { return };
         let sources: &[_] = if self.masters_lost { &[] } else { &wanted.sources };

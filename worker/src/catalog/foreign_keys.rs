@@ -53,7 +53,8 @@ impl ReferentialAction {
         }
     }
 
-    /// Reads the action that follows `ON DELETE` or `ON UPDATE` in a key's definition.
+    /// Reads the action that follows `ON <change>` in a foreign key's definition, where `change` is `DELETE`
+    /// or `UPDATE`. Returns `Restrict` without that clause, and `Unknown` if `text` cannot be tokenised.
     fn from_definition(text: &str, change: &str) -> Self {
         let Ok(tokens) = tokenize(text, SqlMode::default()) else { return Self::Unknown };
         let clause = tokens.windows(2).position(|pair| pair[0].is_word("ON") && pair[1].is_word(change));

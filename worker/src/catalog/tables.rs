@@ -45,7 +45,8 @@ pub async fn list_all_tables(server: &mut impl BatchQuery) -> Result<Vec<TableNa
     query_table_names(server, format!("SELECT {NAMES} FROM information_schema.TABLES")).await
 }
 
-/// Runs a query that lists tables. A "no such table" error must not pass for a server without tables.
+/// Runs a query that returns (database, table) rows. Fails if `information_schema.TABLES` itself is missing,
+/// because an empty list would suggest a server without tables.
 async fn query_table_names(server: &mut impl BatchQuery, sql: String) -> Result<Vec<TableName>> {
     let unreadable = || mysql_async::Error::Other("information_schema.TABLES is not available".into());
     let rows = server.query_batch(&[sql]).await?.pop().flatten().ok_or_else(unreadable)?;

@@ -13,6 +13,7 @@ use crate::{
 const ITEM: &str = "binlog_db";
 
 /// Checks that `binlog-do-db` and `binlog-ignore-db` on the source exclude none of the migrated databases.
+/// Adds no item if binary logging is disabled.
 pub async fn check_binlog_filters(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut CheckItems) {
     let end = match read_binlog_status(source).await {
         Ok(Some(end)) => end,

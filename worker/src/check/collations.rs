@@ -42,8 +42,9 @@ pub async fn check_collations(
     }
 }
 
-/// Maps each collation that these tables use and the target lacks to its replacement. Omits replacements with
-/// the same comparison rules.
+/// Maps each collation that these tables or their databases use and the target lacks to its replacement.
+/// Omits replacements with the same comparison rules, and skips column collations above
+/// [`MAX_TABLES_FOR_COLUMN_SCAN`] tables.
 async fn collation_replacements(
     tables: &[&TableName],
     source: &mut Conn,

@@ -56,10 +56,11 @@ pub async fn check_columns(
     }
 }
 
-/// Adds the items for incompatible columns, missing keys and storage engines. Fails if a definition cannot be
-/// read.
+/// Compares each (source, target) pair of tables, and adds pre-check items for incompatible columns, missing
+/// keys and storage engines. Stops with a warning at [`MAX_COMPARED_TABLES`] or [`COMPARE_TIMEOUT`]. Fails if
+/// a definition cannot be read.
 ///
-/// `resumes` is true if the task continues from a checkpoint.
+/// If the task `resumes` from a checkpoint, an incompatible table is only a warning.
 async fn compare_tables(
     subtask: &SubtaskConfig,
     resumes: bool,

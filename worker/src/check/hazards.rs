@@ -136,7 +136,8 @@ async fn run_hazard_checks(
     Ok(())
 }
 
-/// Checks whether the source is a replica that does not log its updates. A stopped replica is only a warning.
+/// Reports a hazard if the source is a replica or a Galera node that does not write replicated changes to its
+/// binlog. A stopped replica or a failed query is only a warning.
 async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut HazardReport<'_>) {
     let hazard = Hazard::UnloggedReplica;
     let finding = match ReplicaState::read(source, identity).await {

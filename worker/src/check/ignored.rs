@@ -31,8 +31,8 @@ const ITEM_ALIASES: [(&str, &str); 6] = [
     ("dump_privilege", "dump_lock"),
 ];
 
-/// Removes the warnings of ignored items, and downgrades their failures to warnings. The operator thus still
-/// sees what may stop the task later.
+/// Removes the warnings of ignored items, and downgrades their failures to warnings, so that the operator
+/// still sees what may stop the task later. `MANDATORY_ITEMS` stay unchanged, even with `all`.
 pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
     let all = ignored.contains("all");
     let covers = |item: &str| {

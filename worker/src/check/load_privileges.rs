@@ -19,8 +19,8 @@ use crate::{
 
 const ITEM: &str = "dump_privilege";
 
-/// Checks that the source account has PROCESS if `max-history-length` needs it, and LOCK TABLES for
-/// non-transactional tables.
+/// Reports a failure if `max-history-length` needs PROCESS and the source account lacks it. Warns if the
+/// account lacks LOCK TABLES for non-transactional tables that the load copies.
 pub async fn check_load_privileges(
     subtask: &SubtaskConfig,
     rules: &Rules,

@@ -121,7 +121,9 @@ async fn migrated_tables(
     Ok(tables)
 }
 
-/// Returns the links after `own` over which a change of `table` returns to that table.
+/// Follows a change of `table` over this task's link `own` and then over `others`. Returns the further links
+/// that lead back to that table, or `None` if there is no loop. An empty path means that the task writes the
+/// table into itself.
 fn find_return_path<'a>(
     table: &TableName,
     own: &'a ReplicationLink,
@@ -162,7 +164,8 @@ fn loop_error(table: &TableName, path: &[&ReplicationLink]) -> Failure {
     })
 }
 
-/// Finds the running subtasks that write to `source`, those that write to their sources, and so on.
+/// Finds the running subtasks that write to `source`, those that write to their sources, and so on. Skips
+/// unreachable servers, and returns nothing if no subtask may write to a name in `tables`.
 async fn links_into(
     source: &ServerIdentity,
     tables: &[TableName],
@@ -192,7 +195,8 @@ async fn links_into(
     links
 }
 
-/// Returns the configuration of a subtask that follows the binlog. A subtask with an invalid file cannot run.
+/// Parses the configuration and the rules of a running subtask. Returns `None` if they are invalid or the
+/// subtask does not replicate the binlog.
 fn parse_syncing_subtask(running: &RunningSubtask) -> Option<(SourceConfig, SubtaskConfig, Rules)> {
     let source = SourceConfig::parse(&running.source_config).ok()?;
     let subtask =
@@ -242,7 +246,8 @@ impl IdentityVariables {
     }
 }
 
-/// Returns whether the source is applying all changes of the target as a replica.
+/// Returns whether the source is applying all changes of the target as a replica. Returns false if the
+/// account may not read the replica status.
 async fn is_replica_of(source: &mut Conn, target: &IdentityVariables) -> mysql_async::Result<bool> {
     for sql in ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"] {
         match source.query::<Row, _>(sql).await {

@@ -80,6 +80,7 @@ async fn try_session_settings(
 }
 
 /// Warns if a variable that affects generated columns and defaults differs between the source and the target.
+/// An empty `on_source` means unknown, and causes no warning.
 fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut CheckItems) {
     if on_source.is_empty() || on_source == on_target {
         return;

@@ -110,7 +110,8 @@ fn check_version_and_server_id(identity: &SourceIdentity, items: &mut CheckItems
     });
 }
 
-/// Checks that the source writes binlog files in row format, with a usable row image.
+/// Checks that the source writes binlog files in row format, with a usable row image. Without a `subtask`, a
+/// wrong `binlog_format` is only a warning.
 fn check_binlog_settings(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     let on = identity.is_on("log_bin");
     items.require("binlog_enable", on, || {

@@ -15,8 +15,9 @@ const ITEM: &str = "meta_position";
 /// This item cannot be ignored, because every later start would fail on the same invalid start time.
 pub const START_TIME_ITEM: &str = "start_time";
 
-/// Checks that the source still has its binlog from the task's start time or start position. The position is
-/// not checked if the task begins with a load or resumes from a checkpoint.
+/// Checks that the source still has its binlog from the task's start time or start position, and warns if a
+/// new incremental task has neither. The position is not checked if the task begins with a load or resumes
+/// from a checkpoint.
 pub async fn check_start_position(
     request: &CheckRequest,
     source: &SourceConfig,

@@ -218,8 +218,8 @@ fn unused_list_entries(
     warnings
 }
 
-/// Reports a failure for source tables or target tables whose names differ only in letter case. Both maps
-/// group the tables by lower-case name.
+/// Reports a failure for target tables whose names differ only in letter case, and for such source tables
+/// (`names`) unless the task is `case-sensitive`. Both maps group the tables by lower-case name.
 fn check_case_collisions(
     subtask: &SubtaskConfig,
     names: &BTreeMap<(String, String), BTreeSet<TableName>>,

@@ -40,8 +40,8 @@ const DDL_PRIVILEGES: [&str; 3] = ["ALTER", "DROP", "INDEX"];
 /// MySQL and TiDB require this privilege on the parent table of a foreign key. MariaDB never checks it.
 const FOREIGN_KEY_PRIVILEGES: [&str; 1] = ["REFERENCES"];
 
-/// Reports a failure if the target account cannot write rows, and a warning if it only lacks privileges for
-/// DDL.
+/// Reports a failure if the target account lacks any of [`REQUIRED_PRIVILEGES`]. Only warns if it lacks just
+/// privileges for DDL, or has roles that may grant the missing ones.
 fn check_target_privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut CheckItems) {
     let lacks = |names: &[&'static str]| {
         names.iter().copied().filter(|p| !grants.has_anywhere(&[*p])).collect::<Vec<_>>()

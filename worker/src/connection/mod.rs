@@ -23,7 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The settings that these connections need in addition to the variables that [`dm_dial::open`] pins.
 const SESSION_SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
 
-/// Opens a connection without a default database. The caller must apply a timeout.
+/// Opens a connection in UTC, with an empty `sql_mode` and no default database. The caller must apply a
+/// timeout.
 pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
     Ok(open_session(server).await?.conn)
 }

@@ -61,7 +61,8 @@ impl LeaderContact {
         }
     }
 
-    /// Returns whether the last message from a leader is older than the grace period.
+    /// Returns whether the last message from a leader is older than `master-loss-grace`. Always false if that
+    /// period is 0.
     pub fn is_lost(&self) -> bool {
         let state = *self.state.borrow();
         !state.grace.is_zero() && state.last.elapsed() > state.grace

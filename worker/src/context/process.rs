@@ -46,7 +46,7 @@ pub struct Process {
     pub shutdown: CancellationToken,
     /// Cancelled at the end of the shutdown, to close the sessions and the server.
     pub closed: CancellationToken,
-    /// The number of open sessions.
+    /// The number of open gRPC sessions with leaders.
     pub sessions: watch::Sender<usize>,
     assignment: watch::Sender<Option<Arc<Assignment>>>,
     /// Makes admitting and applying an assignment atomic.
@@ -111,8 +111,9 @@ impl Process {
         (seen.cluster_id, seen.former_clusters)
     }
 
-    /// Checks the authority of a leader's message and records the contact. The caller must end the session on
-    /// an error.
+    /// Accepts a leader's message unless its authority (cluster id, term and revision) is missing, stale or
+    /// from another cluster. Stores a newer authority on disk, and records the contact. On an error, the
+    /// caller must close the leader's session.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
         self.authority.admit(authority)?;
         self.contact.record_message();

@@ -53,8 +53,8 @@ impl RetryHints {
         usual >> (2 * self.smaller_batches.load(Ordering::Acquire))
     }
 
-    /// Records that the target did not execute the unfinished DDL statement, which its intent record cannot
-    /// show.
+    /// Remembers for the next attempt in `epoch` that the target rejected the pending DDL statement without
+    /// executing any of it. The DDL intent record on the target cannot show this.
     pub fn record_rejected_ddl(&self, epoch: u64) {
         self.rejected_ddl_epoch.store(epoch, Ordering::Relaxed);
     }

@@ -28,7 +28,8 @@ pub fn lane_count(configured: u32) -> u32 {
     configured.clamp(1, 64)
 }
 
-/// Returns the takeover parameters for the subtask's main stream.
+/// Returns the parameters with which the subtask takes over the target for binlog replication (the main
+/// stream).
 pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
     let mode = match (context.gtid_mode(), context.identity.flavor) {
         (false, _) => TxnIdMode::Position,

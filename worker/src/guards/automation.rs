@@ -82,7 +82,9 @@ pub struct Offenders {
 }
 
 impl TriggersAndEvents {
-    /// Lists the triggers and enabled events of the target in one round trip.
+    /// Lists the target's triggers outside the system databases and its enabled events. Also reads its
+    /// statement counters, and whether a release without these checks first started the task. Lists no events
+    /// if the server was started with the event scheduler disabled.
     pub async fn read(target: &mut impl BatchQuery, subtask: &SubtaskConfig) -> Result<Self, Failure> {
         let lane_table = TableName::new(&subtask.meta_schema, format!("{}_lane", subtask.task));
         let comment = catalog::table_comment_sql(&lane_table);
@@ -124,7 +126,8 @@ impl TriggersAndEvents {
         self.triggers.is_empty() && self.events.is_empty()
     }
 
-    /// Returns the triggers and events that affect the target tables of `migrated`.
+    /// Returns the triggers on the target tables of `migrated`, and the events that belong to or mention the
+    /// databases of those tables.
     pub fn affecting_tables(&self, migrated: &MigratedTables) -> Offenders {
         let fold = |name: &TableName| match self.folds_names {
             true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),

@@ -100,8 +100,8 @@ fn cascading_actions(key: &ForeignKeyRules) -> impl Iterator<Item = (ParentChang
         .filter(|(_, action)| *action != ReferentialAction::Restrict)
 }
 
-/// Returns the actions whose effect belongs on the target. A task that filters the child's own deletes or updates
-/// does not want the cascaded ones either.
+/// Returns the cascading actions of `key` whose effect belongs on the target: none if the child table is not
+/// migrated. An action is omitted if the task filters the same kind of change on the child table.
 fn wanted_actions<'a>(
     key: &'a ForeignKeyRules,
     rules: &'a Rules,
@@ -254,7 +254,8 @@ impl RiskyChanges {
         self.0.is_empty()
     }
 
-    /// Describes the cascade that a change of a source table may lose.
+    /// Describes the foreign key cascade that this change of a source table may start and the target would
+    /// miss. Returns `None` if the change is safe.
     pub fn cascade_of(&self, table: &TableName, change: ParentChange) -> Option<&String> {
         self.0.get(&(lower_case_name(table), change))
     }

@@ -20,8 +20,8 @@ struct DamageRecord {
     message: String,
 }
 
-/// Records in the status and on the target that rows may be wrong. Returns `hazard` with advice to repair the
-/// rows.
+/// Records in the status and on the target that rows may be wrong, which keeps `synced` false. A failed write
+/// to the target is only logged. Returns `hazard` with advice to repair the rows.
 pub async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure {
     let record = DamageRecord { code: hazard.error.code, message: hazard.error.message.clone() };
     let json = serde_json::json!(record).to_string();
@@ -33,8 +33,8 @@ pub async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure
     hazard.workaround(remedy)
 }
 
-/// Reports the damage record that a takeover has read from the target. An unreadable record also withholds
-/// `synced`.
+/// Reports the stored finding that rows may be wrong, which a takeover has read from the target, and keeps
+/// `synced` false. If `json` does not parse, its text becomes the message.
 pub fn restore_damage(status: &SubtaskStatus, json: &[u8]) {
     let as_text = |_| DamageRecord { code: 0, message: String::from_utf8_lossy(json).into_owned() };
     report_damage(status, serde_json::from_slice(json).unwrap_or_else(as_text));

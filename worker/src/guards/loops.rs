@@ -56,8 +56,8 @@ impl OriginMarker {
         [HEADER.to_vec(), serde_json::to_vec(self).unwrap_or_default()].concat()
     }
 
-    /// Adds the markers that a row event writes. Any other row, such as one of a user's table with a similar name, is
-    /// not a marker.
+    /// Merges into `self` the origin markers that `event` writes to a raft-dm checkpoint table. Ignores all
+    /// other rows.
     pub fn add_from_event(&mut self, event: &RowsEvent<'_>) {
         if !event.table.table.ends_with(TABLE_SUFFIX) {
             return;

@@ -66,7 +66,8 @@ impl ReplicaState {
         })
     }
 
-    /// Describes what applies unlogged changes now. The list is empty if nothing does.
+    /// Returns the reason why changes are bypassing the source's binlog, as a list for a hazard's message.
+    /// The list is empty unless the source is a running replica or a Galera node.
     pub fn offenders(self) -> Vec<String> {
         match self {
             Self::Applying => vec!["the source is a running replica".to_owned()],

@@ -56,7 +56,7 @@ pub fn visibility_finding(
     Some(Failure::new(Code::CatalogNotVisible, message).scope(scope).workaround(remedy))
 }
 
-/// Reports the migrated databases of the target in which triggers and events would go unnoticed.
+/// Returns findings for the migrated databases in which the target account cannot see triggers or events.
 pub fn hidden_triggers_and_events(grants: &Grants, migrated: &MigratedTables) -> Vec<Failure> {
     let lacking = |sees: &dyn Fn(&TableName) -> bool| -> Vec<TableName> {
         migrated.target_schemas().into_iter().map(TableName::schema_only).filter(|name| !sees(name)).collect()
@@ -71,7 +71,8 @@ pub fn hidden_triggers_and_events(grants: &Grants, migrated: &MigratedTables) ->
         .collect()
 }
 
-/// Reports the databases and tables that the task selects and the source account cannot read completely.
+/// Returns a finding that names the databases and tables that the task selects and the source account cannot
+/// read completely, or `None` if there are none.
 ///
 /// `schemas` are the databases that the account can see.
 pub fn hidden_tables(
@@ -118,7 +119,7 @@ pub fn hidden_tables(
     Some(failure.workaround(remedy))
 }
 
-/// Reports that the task's patterns may select databases which the source account cannot see at all.
+/// Returns a finding if the task's patterns may select databases that the source account cannot see at all.
 pub fn hidden_databases(grants: &Grants, subtask: &SubtaskConfig) -> Option<Failure> {
     let list = &subtask.block_allow;
     let mut patterns: Vec<&str> = list.do_dbs.iter().map(String::as_str).collect();

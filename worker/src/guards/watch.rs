@@ -119,7 +119,9 @@ impl<'a> GuardWatch<'a> {
         })
     }
 
-    /// Checks the target before the unit writes its first row.
+    /// Checks the target for triggers and events before the unit writes its first row, and makes `synced`
+    /// depend on guard checks. Fails on a hazard or an unreachable server; other query errors become
+    /// findings.
     pub async fn start(&mut self) -> Result<(), Failure> {
         let status = &self.context.status;
         status.sync.require_guard_checks(true);
@@ -148,7 +150,8 @@ impl<'a> GuardWatch<'a> {
         }
     }
 
-    /// Checks once more after the unit has written its last row.
+    /// Runs the guards once more after the unit has written its last row, and fails on a hazard. If all
+    /// guards could be evaluated, `synced` needs no further checks.
     pub async fn finish(&mut self) -> Result<(), Failure> {
         self.next_survey = Instant::now();
         if self.check().await? {
@@ -157,7 +160,8 @@ impl<'a> GuardWatch<'a> {
         Ok(())
     }
 
-    /// Runs the guards once, and returns whether all of them could be evaluated. Fails on a hazard.
+    /// Runs the guards once, and returns whether all of them could be evaluated. If so, the task may report
+    /// `synced` for the binlog end that it had reached before the check. Fails on a hazard.
     async fn check(&mut self) -> Result<bool, Failure> {
         let (status, began) = (&self.context.status, Instant::now());
         let (reached_end, idle_at_rows) = (status.sync.reached_end(), status.sync.rows_read_if_idle());
@@ -177,10 +181,11 @@ impl<'a> GuardWatch<'a> {
         Ok(complete)
     }
 
-    /// Records the outcome of a guard, and returns whether the guard counts as evaluated. Fails on a hazard.
+    /// Records the outcome of a guard, and fails on a hazard. Returns false only if the guard could not reach
+    /// its server.
     ///
-    /// A query that the server keeps rejecting becomes a finding, because it must neither stop the task nor
-    /// withhold `synced` forever.
+    /// Any other query error becomes a finding under the name `step`, because it must neither stop the task
+    /// nor withhold `synced` forever.
     fn record_outcome(&self, step: &'static str, outcome: Result<(), GuardError>) -> Result<bool, Failure> {
         let finding = match outcome {
             Ok(()) => None,
@@ -235,7 +240,8 @@ impl<'a> GuardWatch<'a> {
         }
     }
 
-    /// Lists the target's triggers and events, and fails if any of them affects the task.
+    /// Lists the target's triggers and events, and fails if any of them affects the task, unless
+    /// [`Self::enforce_hazard`] tolerates it.
     async fn scan_target(&mut self) -> Result<(), GuardError> {
         let context = self.context;
         let ddl = context.status.guards.ddl_counts();
@@ -371,9 +377,9 @@ impl<'a> GuardWatch<'a> {
         self.started && self.clean_at_rows != Some(self.context.status.sync.rows_read())
     }
 
-    /// Stops the task because of `objects`, unless the hazard is ignored. Objects that a task from a release
-    /// without these checks already had are only a finding. With `may_have_harmed`, also records that rows
-    /// may be wrong.
+    /// Returns an error that stops the task, unless `objects` is empty or the hazard is ignored. Objects that
+    /// a task from a release without these checks already had are only a finding. With `may_have_harmed`, the
+    /// error also leaves a record on the target that rows may be wrong.
     async fn enforce_hazard(
         &self,
         hazard: Hazard,

@@ -138,6 +138,7 @@ impl RelayMetrics {
         self.space.reset();
     }
 
+    /// Counts an error that stopped a relay log, labelled by whether it is retried automatically.
     pub fn count_exit(&self, failure: &Failure) {
         let resumable = if failure.error.retryable() { "true" } else { "false" };
         self.exits.with_label_values(&[resumable]).inc();

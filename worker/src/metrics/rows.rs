@@ -73,7 +73,8 @@ impl RowMetrics {
         count.fresh += rows;
     }
 
-    /// Counts the rows that the low watermark `low` covers as applied.
+    /// Adds rows to the applied counters once the executed set `low` contains their transactions. Rows are
+    /// counted in groups, so the counters can lag behind `low`.
     pub fn count_applied(&self, low: &ExecutedSet) {
         let state = &mut *self.lock();
         state.pass_mark(low);

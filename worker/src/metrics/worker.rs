@@ -151,6 +151,7 @@ impl Metrics {
         self.fence_rejections.with_label_values(&labels);
     }
 
+    /// Counts an error that stopped the dump, load or sync unit. Errors outside these units are not counted.
     pub fn count_unit_error(&self, task: &str, source: &str, unit: Option<UnitKind>, failure: &Failure) {
         let resumable = if failure.error.retryable() { "true" } else { "false" };
         if let Some((_, counter)) = self.exits.iter().find(|(kind, _)| Some(*kind) == unit) {

@@ -45,7 +45,8 @@ pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationR
     }
 }
 
-/// Tries all `join` addresses in turn until one master accepts; returns early when the process stops.
+/// Cycles through the `join` addresses until a master accepts this worker or the process shuts down. Fails
+/// only on a permanent rejection.
 async fn register(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
     let mut failures: u32 = 0;
     loop {

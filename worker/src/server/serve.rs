@@ -40,7 +40,7 @@ fn required_role(path: &str) -> Role {
     if path.starts_with("/raftdm.worker.") { Role::Node } else { Role::Viewer }
 }
 
-/// Waits up to `time_limit` for all sessions to send their final report and close.
+/// Waits up to `time_limit` for all gRPC sessions with leaders to send their final report and close.
 pub async fn wait_for_sessions_to_close(process: &Process, time_limit: Duration) {
     let mut sessions = process.sessions.subscribe();
     // After a timeout, the leader sees a closed stream and a refused connection instead.

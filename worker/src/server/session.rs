@@ -105,6 +105,8 @@ impl WorkerSession for SessionService {
         }))
     }
 
+    /// Shows or changes a stored table definition of a paused subtask. Errors of the subtask are returned
+    /// inside the response.
     async fn definition(
         &self,
         request: Request<DefinitionRequest>,
@@ -229,7 +231,8 @@ fn handle_message(
     }
 }
 
-/// Sends the current report. Returns true if it announced that the process is exiting.
+/// Queues the worker's status report for the leader, and acknowledges the `requests` whose binlog polls have
+/// completed. Returns true if the report announces that the process is exiting.
 fn send_report(process: &Process, requests: &mut EndRequests, out: &Outbox) -> Result<bool, Status> {
     // Collect the completed requests first, so that the subtasks' statuses are at least as recent as the
     // polls.

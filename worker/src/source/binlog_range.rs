@@ -27,8 +27,8 @@ pub struct BinlogRangeSummary {
     pub may_contain_ddl: bool,
 }
 
-/// Reads the binlog from the GTID set `after` up to `end`. Returns the transactions in that range, and
-/// whether they may include DDL.
+/// Reads a MySQL source's binlog from the GTID set `after` up to `end`. Returns the transactions in that
+/// range, and whether they may include DDL. If `end` is beyond 4 GiB, reads nothing and assumes DDL.
 pub async fn summarise_binlog_range(
     source: &SourceConfig,
     identity: &SourceIdentity,

@@ -112,7 +112,8 @@ fn column_suspect_literals(column: &Column, item: &[Token<'_>]) -> Vec<SuspectLi
 }
 
 /// Queries the exact value of each suspect literal, and returns the values as SQL literals. Returns `None` if
-/// any value cannot be read.
+/// any string value cannot be read. For a FLOAT default that is unreadable or already exact, the list is
+/// empty.
 async fn read_exact_literals(
     conn: &mut Conn,
     table: &TableName,
@@ -220,7 +221,8 @@ impl ColumnReader {
         }
     }
 
-    /// Returns the members that the table's first rows use.
+    /// Returns the ENUM or SET members that the table's first [`MAX_SAMPLED_ROWS`] rows use, by their number
+    /// from 1.
     async fn members_in_rows(&self, conn: &mut Conn) -> Result<BTreeMap<u32, Vec<u8>>> {
         let Self { table, column, value, .. } = self;
         let sql = format!(

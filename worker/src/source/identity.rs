@@ -65,7 +65,7 @@ impl SourceIdentity {
         }
     }
 
-    /// Returns the identity by which a task recognises this server as its target.
+    /// Returns the identity that the replication loop checks compare with the identities of targets.
     pub fn server(&self) -> ServerIdentity {
         ServerIdentity::from_variables(|name| self.variable(name))
     }
@@ -110,7 +110,8 @@ impl SourceIdentity {
     }
 
     /// Returns `explicit_defaults_for_timestamp` for the session that ran a statement. `logged` is the value
-    /// in the statement's binlog event, if there is one.
+    /// in the statement's binlog event. Without it, the result is false on MariaDB 10.10 and later, and
+    /// otherwise the global value.
     pub fn explicit_timestamps(&self, logged: Option<bool>) -> bool {
         // Since 10.10, MariaDB logs the value for every session that has it enabled.
         let absent_means_off = self.flavor == Flavor::MariaDb && self.version_at_least([10, 10]);

@@ -82,6 +82,8 @@ impl SourceCatalog {
         QUERY_TIMEOUT.run(&message, self.read_stable_definition(name, &message)).await
     }
 
+    /// Implements [`Self::read_definition`] without a timeout. Retries while the definition changes, and
+    /// fails after [`MAX_READ_ATTEMPTS`].
     async fn read_stable_definition(
         &mut self,
         name: &TableName,
@@ -144,7 +146,7 @@ impl SourceCatalog {
     }
 
     /// Returns the offset of a time zone from UTC at the Unix time `timestamp`. `None` selects the source's
-    /// global time zone.
+    /// global time zone. The last result is cached by time only, so all calls must pass the same `zone`.
     pub async fn utc_offset_seconds(&mut self, zone: Option<&str>, timestamp: u32) -> Result<i64, Failure> {
         /// Time zone offsets change only at multiples of a quarter of an hour.
         const STEP: u32 = 900;

@@ -42,7 +42,8 @@ pub fn check_start_time_allowed(mode: TaskMode, start_time: &str) -> Result<(), 
         .workaround("Set `task-mode: incremental`, or start the task without `--start-time`."))
 }
 
-/// Returns the binlog position of the first transaction at or after the time in `text`.
+/// Returns the binlog position of the first transaction at or after the time in `text`, or the end of the
+/// binlog if there is none yet. Fails if the time is in the future or precedes the oldest binlog file.
 pub async fn position_at_start_time(
     source: &SourceConfig,
     identity: &SourceIdentity,

@@ -1,4 +1,4 @@
-//! Notifies sessions of status changes.
+//! Notifies the gRPC sessions with leaders of status changes, so that they send a report.
 use std::sync::Arc;
 
 use tokio::sync::watch;

@@ -35,7 +35,7 @@ pub struct GuardState {
 
 impl GuardState {
     /// Returns whether the task was first started by a release without guards. An upgrade must not stop such
-    /// a task.
+    /// a task. The result is also true until the target has been checked.
     pub fn is_legacy(&self) -> bool {
         !self.lock().guarded_task
     }
@@ -44,7 +44,9 @@ impl GuardState {
         self.lock().guarded_task = !legacy_task;
     }
 
-    /// Splits offending objects into those that a legacy task already had and those that stop the task.
+    /// Splits a hazard's offending objects into (tolerated, stopping the task). Only a task first started by
+    /// a release without guards tolerates any: the objects of the first call for `item`, which are
+    /// remembered.
     pub fn partition(&self, item: &'static str, objects: &[String]) -> (Vec<String>, Vec<String>) {
         let mut state = self.lock();
         let legacy_task = !state.guarded_task;
@@ -55,6 +57,7 @@ impl GuardState {
         objects.iter().cloned().partition(|object| tolerated.contains(object))
     }
 
+    /// Counts a DDL statement read from the binlog. `has_references` means that it may add a foreign key.
     pub fn count_ddl(&self, has_references: bool) {
         let ddl = &mut self.lock().ddl;
         ddl.all += 1;

@@ -20,7 +20,8 @@ pub enum NeededBinlog {
 }
 
 impl NeededBinlog {
-    /// Returns the need for all transactions of `server` that are not in `executed`.
+    /// Returns where the binlog of `server` must be kept from, to resume after `executed`. Returns `Unknown`
+    /// if a position-based set has no position yet.
     pub fn after(executed: &ExecutedSet, server: &str) -> Self {
         let at = match executed.resume_point() {
             ResumePoint::Gtid(set) => StartAt::Gtid(set),

@@ -13,7 +13,8 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Returns the counter's increase per second in the last completed window.
+    /// Returns the counter's increase per second in the last completed window, or 0 before the first. Starts
+    /// a new window if the current one has lasted at least `WINDOW`.
     pub fn per_second(&mut self, now: Instant, counter: u64) -> u64 {
         let (since, before) = *self.since.get_or_insert((now, counter));
         let elapsed = now.duration_since(since);

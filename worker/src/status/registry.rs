@@ -42,7 +42,7 @@ struct Inner {
     sources: BTreeMap<String, SourceEntry>,
 }
 
-/// The statuses of this process. Every change wakes the sessions.
+/// The statuses of this process. Every change triggers a report to the leader.
 #[derive(Default)]
 pub struct StatusRegistry {
     inner: Mutex<Inner>,
@@ -60,7 +60,7 @@ impl StatusRegistry {
         self.changes.clone()
     }
 
-    /// Wakes the sessions so that they send a report.
+    /// Triggers a status report to the leader.
     pub fn notify(&self) {
         self.changes.notify();
     }

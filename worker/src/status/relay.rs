@@ -46,7 +46,7 @@ impl RelayStatus {
         self.lock().log = log;
     }
 
-    /// Sets the stage and the last error, and wakes the sessions if anything changed.
+    /// Sets the stage and the last error, and triggers a report to the leader if anything changed.
     pub fn set_stage(&self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
         let errors: Vec<ProcessError> = failure.iter().map(|f| (&f.error).into()).collect();
         let mut state = self.lock();

@@ -48,7 +48,7 @@ struct State {
     validation: Option<ValidationReport>,
 }
 
-/// Shared between the subtask's actor, its unit and the reports. Every change wakes the sessions.
+/// Shared between the subtask's actor, its unit and the reports. Most changes trigger a report to the leader.
 pub struct SubtaskStatus {
     task: String,
     state: Mutex<State>,
@@ -118,7 +118,8 @@ impl SubtaskStatus {
         s.unit.is_some_and(UnitKind::copies_tables) && s.stage == Stage::Running
     }
 
-    /// Records the desired state that later reports acknowledge.
+    /// Records the desired state that later reports acknowledge. Forgets the binlog operators that the leader
+    /// has deleted and, after a resume, the position of the last error.
     pub fn set_desired(&self, desired: &DesiredSubtask) {
         self.update_and_notify(|s| {
             if s.resume_serial != desired.resume_serial {
@@ -151,7 +152,8 @@ impl SubtaskStatus {
         });
     }
 
-    /// Replaces the findings of one check. They outlive the attempt, and an empty list removes them.
+    /// Replaces the findings of one check, and logs the new ones. They outlive the attempt, and an empty list
+    /// removes them.
     pub fn set_findings(&self, check: &'static str, findings: &[Failure]) {
         let shown: Vec<ProcessError> =
             findings.iter().map(|finding| self.to_process_error(&finding.error)).collect();
@@ -173,7 +175,8 @@ impl SubtaskStatus {
         ProcessError { workaround: with_task(&error.workaround, &self.task), ..error.into() }
     }
 
-    /// Marks the subtask as released in `stage`, with no retry pending. Its errors stay visible.
+    /// Sets `stage`, and reports that the subtask has stopped writing to the target and has no retry pending.
+    /// Its errors stay visible.
     pub fn set_idle(&self, stage: Stage) {
         self.update_and_notify(|s| {
             s.stage = stage;
@@ -200,13 +203,14 @@ impl SubtaskStatus {
         self.lock().operators_done.contains(&id)
     }
 
-    /// Asks the leader to commit a meta stage. `MetaNone` withdraws the request.
+    /// Asks the leader, in the next report, to record that the meta tables are being created or have been
+    /// created. `MetaNone` withdraws the request.
     pub fn set_meta_wanted(&self, wanted: MetaStage) {
         self.update_and_notify(|s| s.meta_wanted = wanted);
     }
 
-    /// Records the other cluster that owns the target's meta rows. It is reported with the request for the
-    /// first meta stage.
+    /// Records the id of another cluster whose rows for this task are in the target's meta tables. The id is
+    /// reported with the request to create those tables.
     pub fn set_meta_owner(&self, cluster: Option<String>) {
         self.lock().meta_owner = cluster.unwrap_or_default();
     }
@@ -238,8 +242,9 @@ impl SubtaskStatus {
         self.lock().shards.as_ref().and_then(|shards| shards.ddl.clone())
     }
 
-    /// Marks the subtask's shard DDL as waiting because of `reason`, so that other shards can go first until
-    /// the operator intervenes.
+    /// Reports the subtask's current shard DDL as waiting because of `reason`, so that other shards can run
+    /// their DDL first until the operator intervenes. Does nothing if there is no such DDL or it is already
+    /// waiting.
     pub fn yield_shard_ddl_turn(&self, reason: &str) {
         self.update_and_notify(|s| {
             let ddl = s.shards.as_mut().and_then(|shards| shards.ddl.as_mut());
@@ -249,15 +254,15 @@ impl SubtaskStatus {
         });
     }
 
-    /// Replaces the validation report and wakes the sessions if it changed. `None` means that validation is
-    /// disabled.
+    /// Replaces the validation report, and triggers a report to the leader if it changed. `None` means that
+    /// validation is disabled.
     pub fn set_validation(&self, report: Option<ValidationReport>) {
         if self.lock().validation != report {
             self.update_and_notify(|s| s.validation = report);
         }
     }
 
-    /// Replaces the validation report without waking the sessions.
+    /// Replaces the validation report without triggering a report to the leader.
     pub fn update_validation_counters(&self, report: &ValidationReport) {
         self.lock().validation = Some(report.clone());
     }

@@ -33,7 +33,7 @@ struct InFlight {
 struct State {
     source: BinlogPosition,
     applied: BinlogPosition,
-    /// The applied transactions before the first hole, if known.
+    /// The transactions that precede the first unapplied one, if known.
     low: Option<ExecutedSet>,
     /// The identity of the server that the positions belong to.
     server: String,
@@ -167,7 +167,8 @@ impl SyncStats {
         self.lock().current_timestamp = None;
     }
 
-    /// Removes the in-flight entries that `executed` contains, and stores the attachment's counters.
+    /// Counts the pending batches and DDL statements that `executed` contains as applied. `transactions` and
+    /// `rows_missed` are totals that replace the stored ones.
     pub fn record_acknowledged(&self, executed: &ExecutedSet, transactions: u64, rows_missed: u64) {
         let mut s = self.lock();
         let mut rows = 0;
@@ -199,7 +200,7 @@ impl SyncStats {
         self.lock().rows_filtered
     }
 
-    /// Records the applied transactions before the first hole.
+    /// Records the low watermark: the transactions that precede the first unapplied one.
     pub fn set_low(&self, low: ExecutedSet) {
         self.lock().low = Some(low);
     }
@@ -238,14 +239,16 @@ impl SyncStats {
         self.lock().needs_guard_check = required;
     }
 
-    /// Records a guard check that found nothing. `end` was reached before the check began.
+    /// Records that the guards found no hazard after the binlog was applied up to `end`, which permits
+    /// `synced` at that position. `None` changes nothing.
     pub fn set_guarded_end(&self, end: Option<Arc<SourceEnd>>) {
         if end.is_some() {
             self.lock().guarded_end = end;
         }
     }
 
-    /// Returns whether only a pending guard check keeps the task from being `synced`.
+    /// Returns whether the last polled end of the binlog is applied but still lacks the guard check that
+    /// `synced` requires.
     pub fn awaits_guard_check(&self) -> bool {
         let s = self.lock();
         s.has_reached_end() && !s.is_end_guarded()
@@ -438,7 +441,7 @@ impl State {
 fn format_gtids(low: &ExecutedSet) -> String {
     match low {
         ExecutedSet::MySql(set) => set.to_string(),
-        // Exclude the transactions after a hole.
+        // Exclude the transactions that follow an unapplied one.
         ExecutedSet::MariaDb(set) => set.low().to_string(),
         ExecutedSet::Position(_) => String::new(),
     }

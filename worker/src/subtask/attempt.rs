@@ -94,8 +94,8 @@ impl Attempt {
         self.run_unit(&context, SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume).await
     }
 
-    /// Runs a dump-only task and has the masters record its completion, so that a later owner does not repeat
-    /// it.
+    /// Runs a dump-only task and has the masters record its completion. Skips the dump if they have already
+    /// recorded it, for example for a previous worker.
     async fn dump(&self, context: &SubtaskContext) -> Result<UnitEnd, Failure> {
         self.status.set_unit(Some(UnitKind::Dump));
         if self.desired.meta == MetaStage::MetaNone {
@@ -111,9 +111,9 @@ impl Attempt {
 
     /// Takes over the target only to fence earlier writers, then closes the connections.
     ///
-    /// A paused subtask runs no unit that would do so. A previous owner that is partitioned from the masters
-    /// could keep writing while the task is reported as paused. So could a commit of this worker that was in
-    /// flight when its connection was lost.
+    /// A paused subtask runs no unit that would do so. The source's previous worker, if partitioned from the
+    /// masters, could keep writing while the task is reported as paused. So could a commit of this worker
+    /// that was in flight when its connection was lost.
     pub async fn fence(self) -> Result<UnitEnd, Failure> {
         let Some(attachment) = self.until_drained(self.take_over_again()).await? else {
             return Ok(UnitEnd::Drained);
@@ -126,8 +126,8 @@ impl Attempt {
         Ok(UnitEnd::Drained)
     }
 
-    /// Takes over the target for fencing. Reuses the parameters of an unsettled takeover in this epoch, so
-    /// that the source need not be reachable.
+    /// Takes over the target for fencing. If the last takeover was in this epoch and its connections did not
+    /// close gracefully, reuses its parameters, so that the source need not be reachable.
     async fn take_over_again(&self) -> Result<Attachment, Failure> {
         let known = self.takeovers.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
         let taken = match known {
@@ -180,7 +180,8 @@ impl Attempt {
         })
     }
 
-    /// Probes the target's features. A first start reuses the result of its pre-check.
+    /// Probes the target's features and publishes them in the status. A first start reuses the result of a
+    /// recent pre-check, and a dump-only task gets the default profile.
     async fn target_profile(&self, subtask: &SubtaskConfig) -> Result<Arc<Profile>, Failure> {
         if subtask.task_mode == TaskMode::Dump {
             // The target of a dump-only task may not exist.
@@ -208,8 +209,9 @@ impl Attempt {
         Ok(identity)
     }
 
-    /// Creates the meta tables unless the leader has recorded them as created. Returns true if the main
-    /// stream is known not to have started.
+    /// Creates the meta tables unless the leader has recorded them as created, and waits for that record.
+    /// With `--remove-meta` or `--start-time`, creation also deletes the previous run's progress. Returns
+    /// true if binlog replication is known not to have started.
     ///
     /// Nothing is written before the leader commits stage CREATING. After stage CREATED, a missing row means
     /// data loss rather than a first start.
@@ -253,7 +255,8 @@ impl Attempt {
         Ok(profile)
     }
 
-    /// Asks the leader to commit meta `stage`, and waits until the desired state has reached it.
+    /// Asks the leader to record that the creation of the meta tables has reached `stage`, and waits until an
+    /// assignment confirms it.
     async fn wait_for_meta(&self, stage: MetaStage) -> Result<(), Failure> {
         self.status.set_meta_wanted(stage);
         let mut desired = self.changes.clone();
@@ -342,6 +345,7 @@ impl Attempt {
         Ok(Some((SelectedUnit::load(LoadUnit { added }), attachment, resume)))
     }
 
+    /// Takes over the target for the full load, with `pool-size` lanes and without foreign key checks.
     async fn take_over_load_stream(
         &self,
         context: &SubtaskContext,
@@ -354,7 +358,8 @@ impl Attempt {
         self.take_over(spec).await
     }
 
-    /// Takes over the main stream and publishes the part of the binlog that it still needs.
+    /// Takes over the target for binlog replication. If there is a checkpoint, records in the status which
+    /// part of the binlog the subtask still needs.
     async fn take_over_main_stream(
         &self,
         context: &SubtaskContext,
@@ -367,7 +372,8 @@ impl Attempt {
         Ok(taken)
     }
 
-    /// Takes over the target, records the takeover and reports any stored damage record.
+    /// Takes over the target and records the takeover. If the target has a record that rows may be wrong,
+    /// reports it and keeps `synced` false.
     async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, ResumeState), Failure> {
         // The permission applies once, so it is not part of the `spec` that is kept for later takeovers.
         let mut allowed = spec.clone();
@@ -386,7 +392,7 @@ impl Attempt {
         self.takeovers.reclaimable_cluster(serial)
     }
 
-    /// Shows or changes a stored table definition. No unit may be running.
+    /// Takes over the target to show or change a stored table definition. No unit may be running.
     pub async fn handle_definition_request(self, request: DefinitionRequest) -> Result<String, Failure> {
         let unit = self.status.unit();
         let context = self.build_context().await;
@@ -440,7 +446,8 @@ impl Attempt {
     }
 }
 
-/// Starts the guards' watch. Returns `None` in a simulation, whose servers have no catalog.
+/// Checks the target for triggers and events, and returns the watch that repeats the guards while the unit
+/// runs. Returns `None` in a simulation, whose servers have no catalog.
 async fn start_watch(
     context: &SubtaskContext,
     replicates_binlog: bool,
@@ -454,7 +461,8 @@ async fn start_watch(
     Ok(Some(watch))
 }
 
-/// Runs a unit until it ends or a guard finds a hazard.
+/// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
+/// unit and returns the hazard as the error.
 async fn run_with_guards(
     context: &SubtaskContext,
     mut watch: GuardWatch<'_>,

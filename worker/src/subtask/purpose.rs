@@ -7,7 +7,7 @@ use crate::{desired::DesiredSubtask, failure::RetryPolicy};
 pub enum Purpose {
     /// Run the load and sync units.
     Units,
-    /// Only take over the target, so that no previous owner can write.
+    /// Only take over the target, so that no previous worker or attempt can write.
     Fence,
 }
 

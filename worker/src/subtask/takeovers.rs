@@ -27,7 +27,8 @@ struct LastTakeover {
 pub struct TakeoverHistory(Mutex<State>);
 
 impl TakeoverHistory {
-    /// Records a successful takeover, which has fenced all previous owners and attempts.
+    /// Records a successful takeover, which has fenced all previous workers and attempts. Clears any record
+    /// that another cluster had taken over.
     pub fn add(&self, spec: TargetSpec, attachment: &Attachment) {
         let mut state = self.lock();
         state.epoch = state.epoch.max(spec.epoch);
@@ -54,7 +55,8 @@ impl TakeoverHistory {
         self.lock().last = None;
     }
 
-    /// Records that another cluster has taken over the target.
+    /// Records that another cluster has taken over the target, so this worker has nothing left to fence. Only
+    /// a resume after `resume_serial` permits taking the target back.
     pub fn record_lost_to(&self, cluster: &str, resume_serial: u64) {
         let mut state = self.lock();
         state.lost_to = Some((cluster.to_owned(), resume_serial));

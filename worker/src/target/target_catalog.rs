@@ -88,6 +88,7 @@ impl TargetCatalog {
     }
 
     /// Returns the `CREATE TABLE` statement of a table on the target, or `None` if the table does not exist.
+    /// Consumes a prefetched definition instead of querying if it is younger than `MAX_PREFETCH_AGE`.
     pub async fn read_definition(&mut self, name: &TableName) -> Result<Option<String>, Failure> {
         match self.prefetched.remove(name) {
             Some((at, create)) if at.elapsed() < MAX_PREFETCH_AGE => Ok(Some(create)),
@@ -116,8 +117,8 @@ impl TargetCatalog {
         Ok(results.into_iter().nth(usize::from(set_time_zone.is_some())).and_then(definition_from_result))
     }
 
-    /// Runs the queries on the target and returns all their rows in one list. A failure gets `message` as its
-    /// text.
+    /// Runs the queries on the target and returns all their rows in one list. A query on a missing table
+    /// yields no rows. A failure gets `message` as its text.
     pub async fn query_all<T: FromRow>(&self, message: &str, queries: &[String]) -> Result<Vec<T>, Failure> {
         let work = async {
             let results = self.connection.clone().query_batch(queries).await?;
@@ -177,8 +178,9 @@ impl TargetCatalog {
         Ok(keys)
     }
 
-    /// Returns the tables that referential actions reach from `table`, if the target's actions set
-    /// `ON UPDATE CURRENT_TIMESTAMP` columns. Call [`Self::foreign_keys`] first.
+    /// Returns the tables that foreign key cascades reach from `table`, directly or indirectly. The result is
+    /// empty unless the target is TiDB, whose cascades set `ON UPDATE CURRENT_TIMESTAMP` columns. Call
+    /// [`Self::foreign_keys`] first.
     pub async fn cascade_descendants(&mut self, table: &TableName) -> Result<Vec<TableModel>, Failure> {
         if self.profile.ddl != DdlTracking::Jobs {
             return Ok(Vec::new());

@@ -66,7 +66,8 @@ struct TrialReport {
     error: Option<Failure>,
 }
 
-/// Checks that the target accepts the definitions of the tables that the load will create.
+/// Checks that the target accepts the definitions of the tables that the load will create, by creating and
+/// dropping scratch tables there. Runs only in the task modes `all` and `full`, and warns if time runs out.
 ///
 /// If the task `resumes` from a checkpoint, a rejection is only a warning, because a statement in the unread
 /// binlog may still create the table.
@@ -243,7 +244,9 @@ fn is_exempt(create: &str, name: &TableName) -> bool {
 }
 
 impl TrialReport {
-    /// Returns the statement that the load would send, or `None` if there is nothing to try.
+    /// Returns the CREATE TABLE that the load would send for `group`, and records the clauses that it omits.
+    /// Returns `None` if the table is exempt from the test, or if the target is known to reject it, which is
+    /// recorded too.
     fn translate(
         &mut self,
         group: &DefinitionGroup,

@@ -143,7 +143,8 @@ impl Trial {
         Ok(())
     }
 
-    /// Sets up the load's session. Returns whether the meta schema was missing, and had to be created.
+    /// Applies the load's session settings to `conn` and drops a leftover scratch table. If the meta schema
+    /// is missing, creates it and returns true.
     async fn prepare(&self, conn: &mut Conn, drop_table: &str) -> Result<bool, Error> {
         let schema = quote_identifier(&self.scratch.schema);
         let statements =

@@ -40,8 +40,9 @@ impl Findings {
         self.list.push(Finding::with_advice(severity, kind, format!("{} {predicate}", self.object), advice));
     }
 
-    /// Converts the warnings and failures of pre-checks into findings. A failure is critical for a task:
-    /// whatever prevents a start also stops a running task, at the latest when it reconnects.
+    /// Converts the warnings and failures of pre-checks into findings. With a `subtask`, its
+    /// `ignore-checking-items` apply and a failure is critical, because whatever prevents a start also stops
+    /// a running task when it reconnects. Without a subtask, all findings are warnings.
     pub fn add_items(&mut self, mut items: CheckItems, subtask: Option<&SubtaskConfig>) {
         if let Some(subtask) = subtask {
             ignored::apply_ignored_items(&subtask.ignore_checks, &mut items);

@@ -21,8 +21,8 @@ const SERVER_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const RETENTION_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_CONCURRENT_TARGETS: usize = 4;
 
-/// Runs the `doctor` checks for a source and its tasks. If the request names no source, returns only the
-/// facts about this process.
+/// Runs the `doctor` checks for a source and its tasks. If the request names no source, checks no database
+/// and only describes this worker process.
 pub async fn run_doctor(process: &Process, request: &ExamineRequest) -> ExamineResponse {
     let facts = process_facts(&process.security, &process.settings.worker_addr);
     let mut response = ExamineResponse { process: Some(facts), ..Default::default() };
