@@ -44,8 +44,9 @@ pub fn compares_bytewise(charset: &str, collation: &str) -> bool {
     collation.ends_with("_bin") && BYTE_ORDERED_CHARSETS.contains(&charset)
 }
 
-/// Returns the collation that `SHOW CREATE TABLE` implies when it prints only a character set. Servers with a
-/// different default for utf8mb4 always print the collation.
+/// Returns the collation that `SHOW CREATE TABLE` implies when it prints only a character set, or `None` for
+/// character sets other than UTF-8, latin1, ascii and gbk. Servers with a different default for utf8mb4
+/// always print the collation.
 pub fn default_collation(charset: &str) -> Option<&'static str> {
     Some(match charset {
         "utf8mb4" => "utf8mb4_general_ci",
@@ -63,7 +64,7 @@ pub fn is_wide_charset(charset: &str) -> bool {
     matches!(charset, "ucs2" | "utf16" | "utf16le" | "utf32")
 }
 
-/// Returns the maximum number of bytes per character.
+/// Returns the maximum number of bytes per character, or 1 for an unknown character set.
 pub(crate) fn max_char_bytes(charset: &str) -> u64 {
     match charset {
         "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => 4,

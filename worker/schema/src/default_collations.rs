@@ -98,7 +98,8 @@ fn with_insertions(sql: &str, insertions: Vec<(usize, String)>) -> Cow<'_, str> 
 }
 
 /// Replaces a COLLATE option that precedes the CHARACTER SET option of a table or database with the default
-/// collation, as MySQL 5.7 does. Returns `None` if the statement has no such options.
+/// collation, as MySQL 5.7 does. Returns `None` if the statement has no such options, uses CONVERT TO, or the
+/// default is unknown.
 pub fn reset_early_collation(sql: &str, mode: SqlMode) -> Option<String> {
     let tokens = tokenize(sql, mode).ok()?;
     let creates = tokens.first()?.is_word("CREATE");

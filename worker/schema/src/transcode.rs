@@ -23,7 +23,8 @@ pub enum Transcoder {
 }
 
 impl Transcoder {
-    /// Returns the transcoder for a MySQL character set.
+    /// Returns the transcoder for a MySQL character set. For a character set without an exact mapping, such
+    /// as big5 or sjis, the transcoder rejects all non-ASCII text, and for swe7 all text.
     pub fn for_charset(charset: &str) -> Self {
         Self::Table(match normalise_charset(charset).as_str() {
             "utf8mb4" | "utf8mb3" => return Self::Utf8,
@@ -48,7 +49,8 @@ impl Transcoder {
         })
     }
 
-    /// Converts stored bytes to UTF-8. Returns `None` if they cannot be converted exactly.
+    /// Converts stored bytes to UTF-8. Returns `None` if they are invalid or no exact mapping is known, which
+    /// for some character sets applies to all non-ASCII text. UTF-8 input is returned without validation.
     pub fn to_utf8(self, stored: &[u8]) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Utf8 => Some(stored.into()),

@@ -80,7 +80,7 @@ impl KnownCollations {
     }
 
     /// Returns the server's spelling of a character set, or utf8mb4 if the server lacks it. Returns `None` if
-    /// `name` is not a character set.
+    /// `name` is not a character set or the server's collations are unknown.
     pub fn supported_charset(&self, name: &str) -> Option<&str> {
         let own =
             self.server_spelling(&format!("{name}_bin")).or_else(|| self.server_spelling("utf8mb4_bin"));

@@ -18,7 +18,8 @@ pub struct DefinedColumn {
     pub span: Range<usize>,
 }
 
-/// Returns the column definitions of a canonical statement.
+/// Returns the column definitions of a canonical CREATE TABLE or ALTER TABLE. Definitions that cannot be
+/// parsed are skipped.
 pub fn defined_columns(sql: &str) -> Vec<DefinedColumn> {
     let mode = SqlMode::default();
     let tokens = tokenize(sql, mode).unwrap_or_default();

@@ -36,8 +36,8 @@ struct TableReference {
     alias: Option<String>,
 }
 
-/// Returns the tables that the DML statement at the cursor modifies, or an empty list if they cannot be
-/// determined.
+/// Returns the tables that the DML statement at the cursor may modify, or an empty list if they cannot be
+/// determined. Changes made by triggers and stored functions are not detected.
 pub(super) fn modified_tables(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Vec<TableName> {
     parse_modified_tables(source, c).unwrap_or_default()
 }

@@ -244,7 +244,8 @@ impl DdlStatement {
     }
 
     /// Returns the text with qualified table names in backticks. The text is valid without ANSI_QUOTES and
-    /// NO_BACKSLASH_ESCAPES, whatever the event's `sql_mode` was.
+    /// NO_BACKSLASH_ESCAPES, whatever the event's `sql_mode` was. DML, transaction control and statements
+    /// that the parser skips keep their original text.
     pub fn canonical(&self) -> &str {
         &self.text
     }

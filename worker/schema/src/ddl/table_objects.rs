@@ -85,8 +85,9 @@ impl TableObjects {
         }
     }
 
-    /// Evaluates the `IF [NOT] EXISTS` clauses of an ALTER TABLE as MariaDB does: against the table as it was before the
-    /// statement. So `DROP a, ADD IF NOT EXISTS a INT` only drops the column.
+    /// Removes `IF [NOT] EXISTS` from the clauses of an ALTER TABLE, and drops the clauses whose condition is
+    /// false. As in MariaDB, conditions refer to the table before the statement, so `DROP a, ADD IF NOT
+    /// EXISTS a INT` only drops the column.
     pub fn resolve_conditions(&self, sql: &str) -> Rewritten {
         let mut earlier = Vec::new();
         rewrite_specifications(sql, |text| {
@@ -105,7 +106,8 @@ impl TableObjects {
         })
     }
 
-    /// Returns whether the condition of a specification holds. `earlier` are the statement's previous specifications.
+    /// Returns whether the `IF [NOT] EXISTS` of a clause holds, or `true` if the clause is not recognised.
+    /// `earlier` lists the changes of the previous clauses, and this clause's change is appended to it.
     fn condition_holds(&self, text: &str, earlier: &mut Vec<ObjectChange>) -> bool {
         let Some((action, kind, name)) = parse_object_change(text) else { return true };
         let repeated = earlier.iter().any(|(a, k, n)| (*a, *k) == (action, kind) && same_name(n, &name));
@@ -161,7 +163,7 @@ pub fn without_condition(text: &str) -> Option<String> {
     None
 }
 
-/// Reads `DROP CHECK name` (true) or `DROP CONSTRAINT name` (false).
+/// Parses `DROP CHECK name` or `DROP CONSTRAINT name`. Returns whether the keyword is CHECK, and the name.
 fn dropped_constraint(text: &str) -> Option<(bool, String)> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let [drop, what, name] = tokens.as_slice() else { return None };

@@ -217,7 +217,7 @@ fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
     }
 }
 
-/// Returns whether MariaDB has generated this name.
+/// Returns whether a name has the form `CONSTRAINT_<number>`, which MariaDB generates.
 pub(super) fn is_mariadb_generated_name(name: &str) -> bool {
     name.strip_prefix("CONSTRAINT_").is_some_and(|number| number.parse::<u32>().is_ok())
 }

@@ -97,10 +97,12 @@ pub struct Servers {
 }
 
 impl Servers {
+    /// Returns whether the source is MySQL and the target is MariaDB.
     pub(super) fn is_to_mariadb(&self) -> bool {
         (self.source.flavor(), self.target.flavor()) == (Flavor::MySql, Flavor::MariaDb)
     }
 
+    /// Returns whether the source is MariaDB and the target is MySQL or TiDB.
     pub(super) fn is_to_mysql(&self) -> bool {
         (self.source.flavor(), self.target.flavor()) == (Flavor::MariaDb, Flavor::MySql)
     }

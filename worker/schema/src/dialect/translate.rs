@@ -156,8 +156,9 @@ impl Dialect {
         )
     }
 
-    /// Returns the statement, if any, that must follow the session's `SET sql_mode`. NO_ZERO_DATE would
-    /// reject the zero default that [`Self::adapt_column`] adds to TIMESTAMP columns, also in every later ALTER
+    /// Returns a statement that removes NO_ZERO_DATE from the session's `sql_mode`, if the target has
+    /// `explicit_defaults_for_timestamp=OFF`. It must follow the session's `SET sql_mode`. NO_ZERO_DATE would
+    /// reject the zero default that [`Self::adapt`] adds to TIMESTAMP columns, also in every later ALTER
     /// TABLE.
     pub fn session_setting(&self) -> Option<&'static str> {
         self.servers

@@ -267,8 +267,9 @@ impl Binder<'_> {
         self.bind_node(of)
     }
 
-    /// Makes a `NOW()` node use UTC if it is compared with a TIMESTAMP, and local time otherwise. Other nodes
-    /// are returned unchanged.
+    /// Makes a `NOW()` node use UTC if it is compared with a TIMESTAMP. Otherwise the node uses local time
+    /// and is recorded in `local_time_calls`. Other nodes are returned unchanged. Fails for `CURDATE()` with
+    /// a TIMESTAMP.
     fn choose_now_time_zone(&self, node: Node, with_timestamp: bool) -> Result<Node, String> {
         let Node::Now { now, clock, .. } = node else { return Ok(node) };
         if with_timestamp && now.date_only {

@@ -110,8 +110,9 @@ impl BlockAllowList {
         })
     }
 
-    /// Returns whether `do-dbs` and `ignore-dbs` allow a database. Use [`BlockAllowList::allows_table`] for
-    /// its tables, and [`super::target_databases`] for statements on the database itself.
+    /// Returns whether `do-dbs` and `ignore-dbs` allow a database. A non-empty `do-dbs` overrides
+    /// `ignore-dbs`, and system databases are never allowed. Use [`BlockAllowList::allows_table`] for tables,
+    /// and [`super::target_databases`] for statements on the database itself.
     pub fn allows_schema(&self, schema: &str) -> bool {
         if is_system_schema(schema) {
             return false;

@@ -10,7 +10,8 @@ use super::router::Router;
 const ARBITRARY_TABLE_NAMES: [&str; 4] = ["orders", "T1", "_x9_y", "zz-top"];
 
 /// Returns the target databases to which the rules route the tables of a source database. A statement on the
-/// source database applies to these. The result is empty if none of its tables is migrated.
+/// source database applies to these. The rules are tested with sample table names, not with the existing
+/// tables. The result is empty if they exclude all of these names.
 pub fn target_databases(
     allow: &BlockAllowList,
     router: &Router,
@@ -33,7 +34,8 @@ pub fn target_databases(
     }
 }
 
-/// Returns whether a `table-pattern` matches every table, as `*` does.
+/// Returns whether a `table-pattern` appears to match every table, as `*` does, judging by a few sample
+/// names.
 pub(super) fn matches_every_table(pattern: &Pattern) -> bool {
     ARBITRARY_TABLE_NAMES.iter().all(|name| pattern.matches(name))
 }

@@ -123,7 +123,8 @@ impl EventFilter {
     }
 
     /// Decides whether a CREATE, ALTER or DROP DATABASE is replicated. A rule with a `table-pattern` also
-    /// applies if it matches every table or mentions database statements.
+    /// applies if it matches every table or mentions database statements. A `Do` rule for CREATE TABLE also
+    /// allows CREATE DATABASE, and an `Ignore` or `Error` rule for DROP TABLE also covers DROP DATABASE.
     pub fn decide_schema(&self, schema: &str, kind: DdlKind, texts: &[&str]) -> FilterDecision<'_> {
         let event = |name| EventTypes::ddl(&[name]);
         let (event, table_event) = match kind {

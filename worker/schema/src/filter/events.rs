@@ -153,8 +153,8 @@ impl EventTypes {
         }
     }
 
-    /// Returns whether an entry of `events` includes or excludes this change, or `None` if the entry does not
-    /// apply to it.
+    /// Returns `Some(true)` if an entry of `events` includes this change, `Some(false)` if it excludes the
+    /// change, as `none` does, and `None` if it does not apply.
     pub(super) fn covered_by(&self, entry: &str) -> Option<bool> {
         match entry {
             "all" => Some(true),
@@ -320,7 +320,8 @@ fn classify_clause(
     }
 }
 
-/// Adds `drop unique key` to `event` if the dropped index was unique.
+/// Adds `drop unique key` to `event` if the dropped index was unique. Sets `definitions_unknown` if that
+/// cannot be determined.
 fn classify_dropped_key(
     event: &mut EventTypes,
     name: Option<&str>,
@@ -376,7 +377,8 @@ fn classify_column_change(
     facts.into_iter().filter(|(holds, _)| *holds).for_each(|(_, name)| event.add(name));
 }
 
-/// Returns whether the type of column `a` allows a value that the type of column `b` cannot hold.
+/// Returns whether changing column `a` to `b` counts as `value range decrease`. This includes any change of
+/// signedness of an integer or DECIMAL, and most changes to another kind of type, even if no value is lost.
 fn value_range_decreases(a: &Column, b: &Column) -> bool {
     use TypeKind::*;
     let rank = |kind| match kind {

@@ -82,7 +82,8 @@ impl Router {
         })
     }
 
-    /// Returns the index of the rule that routes a table, or `None` if no rule matches.
+    /// Returns the index of the rule that routes a table, or `None` if no rule matches. Table rules take
+    /// precedence over database rules. Fails if two rules of the deciding level match.
     pub fn matching_rule_index(&self, schema: &str, table: &str) -> Result<Option<usize>, FilterError> {
         let mut best: Option<(usize, &RouteRule)> = None;
         for level_has_table in [true, false] {

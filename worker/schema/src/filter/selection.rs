@@ -13,8 +13,8 @@ pub struct CopySelection {
 impl CopySelection {
     /// Compiles a selection that is limited to `databases`, unless that list is empty.
     ///
-    /// `rules` replace the block-allow list. The last matching rule decides whether a table is copied, and a
-    /// table without a matching rule is excluded.
+    /// `rules` replace the block-allow list. Each includes (`true`) or excludes (`false`) its tables. The
+    /// last matching rule decides, and a table without a matching rule is excluded.
     pub fn new(
         databases: &[String],
         rules: Option<&[(bool, TablePattern)]>,

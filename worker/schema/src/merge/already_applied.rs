@@ -191,7 +191,7 @@ impl ClauseChecker<'_> {
     }
 
     /// Returns whether the target has a foreign key that the source lacks after the statement. It may be the
-    /// dropped key under a different name.
+    /// dropped key under a different name. If the source's definition is unknown, every foreign key counts.
     fn has_extra_foreign_key(&self) -> bool {
         let same = |a: &ForeignKey, b: &ForeignKey| {
             a.columns.iter().map(|c| c.to_lowercase()).eq(b.columns.iter().map(|c| c.to_lowercase()))

@@ -57,7 +57,7 @@ impl AlterClauses {
         .then_some(self)
     }
 
-    /// Replaces the ALGORITHM and LOCK clauses.
+    /// Sets the ALGORITHM clause and removes any LOCK clause.
     pub fn set_algorithm(&mut self, algorithm: &str) {
         self.0.clauses.retain(|part| part.kind != ClauseKind::AlgorithmOrLock);
         self.prepend(format!("ALGORITHM={algorithm}"));

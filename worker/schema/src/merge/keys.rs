@@ -9,8 +9,9 @@ use super::{
 use crate::{model::Key, sql_mode::SqlMode};
 
 impl ShardMerge {
-    /// Returns the ADD INDEX clause if it should run now. A non-unique index is added with the first shard. A
-    /// unique key is added with the last shard, because the others may have duplicates until then.
+    /// Returns the ADD INDEX clause if it should run now, and applies it to the model of the target. A
+    /// non-unique index is added with the first shard. A unique key is added with the last shard, because the
+    /// others may have duplicates until then, and never if the operator has defined the target's keys.
     pub(super) fn add_key(&mut self, alter: &AlterStatement, text: &str) -> Result<Option<String>, String> {
         let Some(new) = self.added_key(alter, text)? else { return Ok(None) };
         let keeps_target_keys = new.unique
@@ -31,8 +32,10 @@ impl ShardMerge {
         Ok(bare.keys.pop())
     }
 
-    /// Returns the DROP INDEX clause if it should run now. A non-unique index is kept while another shard has
-    /// it. A unique key is dropped with the first shard, whose rows it could otherwise reject.
+    /// Returns the DROP INDEX clause if it should run now, and applies it to the model of the target. A
+    /// non-unique index is kept while another shard has it. A unique key is dropped with the first shard,
+    /// whose rows it could otherwise reject, unless the operator has defined the target's keys. The error is
+    /// the reason to wait.
     pub(super) fn drop_key(
         &mut self,
         alter: &AlterStatement,

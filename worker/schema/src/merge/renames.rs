@@ -228,7 +228,8 @@ impl ShardMergeState {
 }
 
 impl TableModel {
-    /// Returns a copy with renamed columns. `renamed` maps lower-case source names to target names.
+    /// Returns a copy with renamed columns. `renamed` maps lower-case source names to target names. An entry
+    /// is ignored if the column is missing or the new name is in use.
     #[must_use]
     pub fn with_renamed_columns(&self, renamed: &BTreeMap<String, String>) -> Self {
         let mut table = self.clone();

@@ -70,8 +70,8 @@ impl ShardMerge {
         Self { target, create, others, extracted_columns, state, turn, renames: Vec::new() }
     }
 
-    /// Sets the logical clock. Forgets the dropped columns that were since recreated on the target, because
-    /// their old values are gone.
+    /// Sets the sequence numbers that order this shard's DDL among that of the other shards. Forgets the
+    /// dropped columns that were since recreated on the target, because their old values are gone.
     #[must_use]
     pub fn with_turn(mut self, turn: MergeTurn) -> Self {
         self.state
@@ -86,8 +86,8 @@ impl ShardMerge {
         self.state
     }
 
-    /// Checks that the target table accepts the rows of a newly created shard. The error describes the first
-    /// incompatibility.
+    /// Checks that the target table's columns accept the rows of a newly created shard. Unique keys are not
+    /// compared. The error describes the first incompatibility.
     pub fn check_new_shard(&self, shard: &TableModel) -> Result<(), String> {
         let target = self.target.without_columns(self.extracted_columns.iter().map(String::as_str));
         // The target's unique keys existed before the shard, so they do not count.
@@ -98,8 +98,9 @@ impl ShardMerge {
             .map_or(Ok(()), |problem| Err(format!("the new shard does not fit the merged table: {problem}")))
     }
 
-    /// Returns the part of a routed statement to run on the target now, if any. An error is the reason why
-    /// the statement must wait, and leaves the state unchanged.
+    /// Returns the part of a routed statement to run on the target now, if any, and updates the shard state
+    /// and the model of the target as if it had run. An error is the reason why the statement must wait, and
+    /// leaves both unchanged.
     pub fn merge_alter(&mut self, sql: &str) -> Result<Option<String>, String> {
         let before = self.clone();
         self.merge_clauses(sql).inspect_err(|_| *self = before)
@@ -468,8 +469,8 @@ impl ShardMerge {
         self.target.identity_key().is_none()
     }
 
-    /// Returns whether the operator has defined the target's unique keys, so that shards must not change
-    /// them.
+    /// Returns whether a route fills extracted columns, which implies that the operator has defined the
+    /// target's unique keys. Shards must not change these keys.
     pub(super) fn has_operator_defined_keys(&self) -> bool {
         !self.extracted_columns.is_empty()
     }

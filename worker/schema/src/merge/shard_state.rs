@@ -34,7 +34,8 @@ pub struct MergeTurn {
 }
 
 impl ShardMergeState {
-    /// Records that a statement of the shard was skipped, which left the target table unchanged.
+    /// Records that a statement of the shard was skipped: the columns that it drops keep their old values on
+    /// the target, and those that it adds or changes are no longer used to match rows.
     pub fn record_skipped(&mut self, sql: &str, turn: &MergeTurn) {
         let (mut added, mut dropped) = (Vec::new(), Vec::new());
         for change in clause_kinds(sql) {

@@ -312,7 +312,8 @@ impl AlterState {
         self.foreign_keys.extend(definition.foreign.take());
     }
 
-    /// Moves the queued indexes into the model, or the queued foreign keys if `foreign` is set.
+    /// Moves the queued indexes into the model, or the queued foreign keys if `foreign` is set. Also moves a
+    /// generated invisible primary key column back to the first position.
     pub fn add_queued_keys(&mut self, model: &mut TableModel, foreign: bool) -> Result<(), ModelError> {
         if let Some(at) = model.column_index(INVISIBLE_KEY_COLUMN).filter(|_| self.invisible_key) {
             model.columns[..=at].rotate_right(1);

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use crate::lex::tokenize;
 use crate::sql_mode::SqlMode;
 
-/// Turns the result of `SHOW CREATE TABLE` into a statement that creates the same table.
+/// Turns the result of `SHOW CREATE TABLE` into a statement that creates the same table: literals that are
+/// not UTF-8 become hexadecimal, and a nullable AUTO_INCREMENT column gets an explicit NULL.
 pub fn repair_show_create<T: AsRef<[u8]> + ?Sized>(create: &T) -> Cow<'_, str> {
     match std::str::from_utf8(create.as_ref()) {
         Ok(create) => with_nullable_auto_increment(create),

@@ -108,7 +108,8 @@ impl TableModel {
         })
     }
 
-    /// Returns a copy of the table with a different name.
+    /// Returns a copy of the table with a different name. Generated foreign key names (`t_ibfk_1`) change
+    /// with it.
     pub fn renamed(&self, name: TableName) -> TableModel {
         let mut model = self.clone();
         model.rename(name);
@@ -137,8 +138,9 @@ impl TableModel {
             .ok_or_else(|| ModelError::NoColumn { table: self.quoted_name(), column: name.to_owned() })
     }
 
-    /// Adds an index, generating a missing name as the server does. If an existing index has the name and may
-    /// be an implicit foreign key index, replaces it and returns the name.
+    /// Adds an index, generating a missing name as the server does. Implicit foreign key indexes that it
+    /// covers are removed, and the columns of a primary key become NOT NULL. If another index has the name
+    /// and may be implicit, replaces it and returns the name. Any other duplicate name is an error.
     pub(super) fn add_key(&mut self, mut key: Key) -> Result<Option<String>, ModelError> {
         self.keys.retain(|old| !(old.implicit && key.covers(old)));
         if key.primary {

@@ -126,8 +126,9 @@ impl Cascades {
         links.iter().any(|link| link.update_matters).then_some(Self { links })
     }
 
-    /// Returns the statements to run before the row with `condition` gets `assignments`, or is deleted. Returns `None`
-    /// if there would be too many.
+    /// Returns the UPDATE statements for child tables that must run before the row matching `condition` gets
+    /// `assignments`, or is deleted if that is `None`. Returns `None` if the cascades have more than
+    /// [`MAX_PATHS`] paths.
     pub fn statements(
         &self,
         table: &str,

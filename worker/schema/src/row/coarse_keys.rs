@@ -81,8 +81,8 @@ impl CoarseKeyPart {
 }
 
 impl CoarseKeys {
-    /// Returns the target's unique keys if one of them is coarser than on the source. `columns` are the plans
-    /// of a row's values.
+    /// Returns the target's unique keys if the collation of a key column may treat values as equal that
+    /// differ on the source. `columns` are the plans of a row's values.
     pub fn detect(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
         let comparison =
             |name: &str| SourceComparison::if_coarser(source.column(name)?, target.column(name)?);

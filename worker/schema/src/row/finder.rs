@@ -89,7 +89,7 @@ impl RowFinder {
     /// the before image of an UPDATE.
     ///
     /// # Errors
-    /// Fails if neither image has a key column.
+    /// Fails if a key column is missing from both images.
     pub fn push_condition(
         &self,
         out: &mut Vec<u8>,

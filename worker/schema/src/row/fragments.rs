@@ -167,7 +167,8 @@ impl EncodedChange {
         fragments.get(self.included) == fragments.get(other.included)
     }
 
-    /// Combines this change and the `next` change of the same row into one, if possible. The caller must
+    /// Combines this change and the `next` change of the same row into one: INSERT and UPDATE, two UPDATEs,
+    /// or UPDATE and DELETE. Returns `None` if they cannot be combined, as in safe mode. The caller must
     /// ensure that no change between them touches a key of the row.
     #[must_use]
     pub fn compact_with(&self, next: &Self, fragments: &mut SqlFragments) -> Option<Self> {

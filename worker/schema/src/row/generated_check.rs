@@ -85,7 +85,8 @@ impl GeneratedCheck {
         Some(Self { head, key, stored, finding: finding.into(), remedy: remedy.into() })
     }
 
-    /// Returns the conditions for a row of the binlog, or `None` if its images lack the key or all verified columns.
+    /// Returns the conditions on the key and the stored generated columns of a binlog row, or `None` if its
+    /// images lack the key. Generated columns that `after` omits are not compared.
     pub fn logged_row(
         &self,
         plans: &[ColumnPlan],
@@ -105,7 +106,9 @@ impl GeneratedCheck {
         Ok(Some(row))
     }
 
-    /// Returns the check for the keys and comparisons of the rows of one statement. A key may occur more than once, as in a REPLACE.
+    /// Returns a statement that matches the written rows whose generated values differ from the source's.
+    /// Each item of `rows` is a key condition and a condition on the values. A key may occur more than once,
+    /// as in a REPLACE.
     pub fn statement<'r>(&self, rows: impl Iterator<Item = (&'r [u8], &'r [u8])> + Clone) -> CheckStatement {
         let mut out = self.head.clone();
         for (n, (key, _)) in rows.clone().enumerate() {

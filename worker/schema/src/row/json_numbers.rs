@@ -116,7 +116,7 @@ pub(super) fn parse_for_comparison(document: &[u8]) -> Option<Json> {
     serde_json::from_slice(&text).ok()
 }
 
-/// Yields the strings, numbers, words and brackets of a document.
+/// Yields the byte ranges of the strings, numbers, keywords and brackets of a document.
 fn json_tokens(document: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let is_separator = |byte: u8| byte.is_ascii_whitespace() || matches!(byte, b',' | b':');
     let is_bracket = |byte: u8| matches!(byte, b'[' | b']' | b'{' | b'}');

@@ -135,7 +135,7 @@ fn target_set_mask(fit: &ColumnFit, mask: u64) -> u64 {
     bits.fold(0, |out, (_, to)| out | 1_u64.checked_shl(u32::from(*to)).unwrap_or(u64::MAX))
 }
 
-/// Appends the literal of stored bytes.
+/// Appends the literal of stored bytes, or `NULL` if they need a conversion to UTF-8 that fails.
 pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
     match &plan.encoding {
         StringEncoding::Same => push_quoted_bytes(out, bytes),

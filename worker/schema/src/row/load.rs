@@ -191,7 +191,9 @@ impl LoadWriter {
         stored.chain(offset).flat_map(|item| [",".to_owned(), item]).collect()
     }
 
-    /// Removes the values of the stored generated columns from a row, and returns what [`Self::generated_check`] needs.
+    /// Removes the values of the stored generated columns from a row, and returns the row's conditions for
+    /// [`Self::generated_check`]. `offset` is the writing session's UTC offset in minutes. Returns `None` if
+    /// the table is not checked or a key value is NULL.
     pub fn take_checked_row<B: AsRef<[u8]>>(
         &self,
         values: &mut Vec<Option<B>>,
@@ -214,13 +216,16 @@ impl LoadWriter {
         Ok(Some(row))
     }
 
-    /// Returns the statement that has to follow the INSERT of these rows if the table has stored generated columns.
+    /// Returns the statement that verifies the stored generated columns of these rows, if there are any. It
+    /// must follow their INSERT and match no row.
     pub fn generated_check(&self, rows: &[CheckedRow]) -> Option<CheckStatement> {
         let check = &self.generated_check.as_ref().filter(|_| !rows.is_empty())?.check;
         Some(check.statement(rows.iter().map(|row| (row.key.as_slice(), row.values.as_slice()))))
     }
 
-    /// Removes the last of the [`Self::generated_items`] from a row, and returns the offset from UTC in which the row is written.
+    /// Removes the last value from a row and returns it as the UTC offset, in minutes, in which the row must
+    /// be written. Fails if no offset reproduces the row's generated columns. Returns 0, and removes nothing,
+    /// if these do not depend on the time zone.
     pub fn take_offset<B: AsRef<[u8]>>(&self, values: &mut Vec<Option<B>>) -> Result<i16, WriteError> {
         let Some(search) = &self.zone_search else { return Ok(0) };
         let minutes =
@@ -267,7 +272,8 @@ impl LoadWriter {
         out.extend_from_slice(&self.insert);
     }
 
-    /// Appends the parenthesised values of a row, after a comma unless it is the statement's first row.
+    /// Appends the parenthesised values of a row, after a comma unless it is the statement's first row. Fails
+    /// if a value does not fit its target column.
     pub fn push_row<B: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,

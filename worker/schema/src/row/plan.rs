@@ -83,7 +83,8 @@ pub(super) fn plan_columns(source: &TableModel, target: &TableModel) -> Result<V
     source.columns.iter().map(|column| plan_column(source, column, target)).collect()
 }
 
-/// Returns an error for each source column that is missing or incompatible on the target.
+/// Returns an error for each source column that is missing or incompatible on the target. Columns that are
+/// merely narrower there are not included: see [`narrower_columns`].
 pub fn incompatible_columns(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
     source.columns.iter().filter_map(|column| plan_column(source, column, target).err()).collect()
 }

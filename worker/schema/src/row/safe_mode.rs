@@ -9,8 +9,9 @@ use super::{
 };
 
 impl RowWriter {
-    /// Encodes a change that may already have been applied. An INSERT becomes a REPLACE, which needs a full
-    /// row image and removes any row with an equal unique key. A DELETE may match no row.
+    /// Encodes a change that may already have been applied. An INSERT becomes a REPLACE, which removes any
+    /// row with an equal unique key. It is rejected if the row image is not full or the target has additional
+    /// columns. An UPDATE or DELETE may match no row.
     pub fn encode_replay(
         &self,
         out: &mut SqlFragments,

@@ -76,8 +76,8 @@ impl RowWriter {
         expect
     }
 
-    /// Returns the statement that must follow [`Self::push_statement`] if the table has stored generated
-    /// columns.
+    /// Returns the statement that verifies the stored generated columns of the changed rows, if there are
+    /// values to verify. It must follow the statement of [`Self::push_statement`] and match no row.
     pub fn generated_check(
         &self,
         fragments: &SqlFragments,
@@ -91,8 +91,10 @@ impl RowWriter {
         rows.clone().any(|(_, values)| !values.is_empty()).then(|| check.statement(rows))
     }
 
-    /// Returns the statements that have to run before a change, with foreign key checks off. They may match any number
-    /// of rows. `cascades` says whether the source has performed foreign key actions with the change.
+    /// Returns the statements that must run before a change, with foreign key checks off: updates of child
+    /// rows, or deletions of the rows that a replayed INSERT replaces. They may match any number of rows. The
+    /// child updates are omitted unless `cascades` is set, which means that the source has performed foreign
+    /// key actions.
     pub fn preparations<'p>(
         &self,
         fragments: &'p SqlFragments,

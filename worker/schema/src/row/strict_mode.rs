@@ -87,7 +87,8 @@ impl StrictModePolicy {
         self.holds_verified_values && (self.has_matching_generated_columns || !self.warnings_are_reliable)
     }
 
-    /// Returns the strict mode needs of a binlog value.
+    /// Returns whether a binlog value requires strict mode to be off (ENUM index 0) or might be altered
+    /// without it.
     pub fn needs_of_value(self, plan: &ColumnPlan, value: &Value<'_>) -> StrictModeNeeds {
         let unverified = self.verifies_values()
             && match value {
@@ -99,7 +100,8 @@ impl StrictModePolicy {
         StrictModeNeeds { enum_zeros: u64::from(matches!(value, Value::Enum(0))), unverified }
     }
 
-    /// Returns the strict mode needs of a value that SELECT returned.
+    /// Returns whether a value from SELECT requires strict mode to be off (ENUM index 0) or might be altered
+    /// without it.
     pub fn needs_of_selected(self, plan: &ColumnPlan, text: &[u8]) -> StrictModeNeeds {
         let unverified = self.verifies_values()
             && match plan.source_kind {

@@ -86,8 +86,9 @@ impl ValueCheck {
         Some((fit, Self { not_null, rule, misfit }))
     }
 
-    /// Accepts only ASCII if the target's character set is smaller, and returns whether it is. This is needed
-    /// if the source does not log character sets, so that a row's may differ from the definition's.
+    /// Makes this check reject all non-ASCII text if the target's character set lacks characters of the
+    /// source's. Returns whether the restriction applies. It is needed if the source does not log character
+    /// sets, because a row's may then differ from the definition's.
     pub fn distrust_charset(&mut self) -> bool {
         let ValueRule::Text { from_charset, charset, charset_uncertain, .. } = &mut self.rule else {
             return false;

@@ -48,7 +48,8 @@ impl ValueComparison {
         }
     }
 
-    /// Returns whether the source text `a` and the target text `b` represent the same value.
+    /// Returns whether the source text `a` and the target text `b` represent the same value. A JSON document
+    /// that was too long to read counts as equal to any other.
     pub fn are_equal(self, a: &[u8], b: &[u8]) -> bool {
         if a == b {
             return true;
@@ -80,7 +81,8 @@ fn parse_double(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Splits a decimal number into its sign, integer digits and fractional digits, without insignificant zeros.
+/// Returns whether a decimal number is negative, and its integer and fractional digits without insignificant
+/// zeros.
 fn normalise_decimal(text: &[u8]) -> (bool, &[u8], &[u8]) {
     let (negative, text) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
     let point = text.iter().position(|b| *b == b'.').unwrap_or(text.len());

@@ -246,7 +246,8 @@ impl RowWriter {
         self.tokens.inject_fault(broken);
     }
 
-    /// Appends the statement for one change and returns its expected result.
+    /// Appends the statement for one change and returns its expected result. The statements of
+    /// [`Self::preparations`] and [`Self::generated_check`] are not included.
     pub fn write(&self, out: &mut Vec<u8>, change: RowChange<'_, '_>) -> Result<ExpectedResult, WriteError> {
         let mut fragments = SqlFragments::default();
         let change = self.encode(&mut fragments, change)?;

@@ -28,7 +28,8 @@ pub(super) enum WriteMode {
 }
 
 impl RowWriter {
-    /// Appends the SQL fragments of a change to `out` and returns their indexes.
+    /// Appends the SQL fragments of a change to `out` and returns their indexes. Fails, leaving `out`
+    /// unchanged, if a value does not fit the target or an image lacks a required column.
     pub fn encode(
         &self,
         out: &mut SqlFragments,
@@ -271,7 +272,8 @@ impl RowWriter {
     }
 
     /// Appends exact conditions on the columns that the key does not determine, if the writer matches full
-    /// rows.
+    /// rows. Generated and unreliable columns are skipped. For a table without a key, the text may end with
+    /// ORDER BY.
     fn push_full_row_condition(&self, out: &mut Vec<u8>, before: RowImage<'_, '_>) -> Result<(), WriteError> {
         if !self.matches_full_row {
             return Ok(());

@@ -91,7 +91,8 @@ impl<'m> ConditionBuilder<'m> {
         self.read.push(column);
     }
 
-    /// Appends the expression of a generated column, converted as the column stores it.
+    /// Appends the expression of a generated column, converted as the column stores it. Returns `None`,
+    /// leaving the builder incomplete, if the expression or its type is not supported.
     fn push_expression(&mut self, column: &Column, nesting: usize) -> Option<()> {
         let (before, after) = cast_to_column_type(column).filter(|_| nesting < MAX_NESTING)?;
         let (text, mut copied) = (&column.expression.0, 0);
@@ -192,8 +193,8 @@ impl SimpleGeneratedColumn {
 }
 
 impl ZoneSearch {
-    /// Prepares the search, or returns `None` if no stored generated column depends on the time zone.
-    /// `printed` is `source` or `target`, whichever evaluates the SQL.
+    /// Prepares the search, or returns `None` if no stored generated column has a supported expression that
+    /// depends on the time zone. `printed` is `source` or `target`, whichever evaluates the SQL.
     pub fn for_table(
         source: &TableModel,
         target: &TableModel,
@@ -261,7 +262,8 @@ impl ZoneSearch {
         WriteError::DoesNotFit(Box::new(self.misfit.clone()))
     }
 
-    /// Returns an SQL expression for a session in UTC. Its value is the offset of a row, or NULL.
+    /// Returns an SQL expression for a session in UTC. It yields the first UTC offset, in minutes, that
+    /// reproduces a row's stored generated columns, or NULL if none does.
     pub fn offset_expression(&self) -> String {
         let case = |offset: i16| {
             let text = |fragment: &ConditionPart| match fragment {
@@ -276,7 +278,8 @@ impl ZoneSearch {
         format!("CASE{} END", OFFSETS.map(case).concat())
     }
 
-    /// Returns the offset of a row if no server is needed for it. A row image that lacks an input is written in UTC.
+    /// Returns the UTC offset, in minutes, that reproduces a row's generated columns, or `None` if finding it
+    /// needs a query. Returns 0 if the row image lacks a column that the search reads.
     pub fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
         if self.inputs.iter().any(|input| row.get(input.index).is_none_or(Option::is_none)) {
             return Some(0);
