@@ -43,7 +43,7 @@ pub struct PayloadReader<'a> {
 
 impl<'a> PayloadEvent<'a> {
     /// Creates a reader of the events in the payload. `outer` is the header of the payload event. The reader
-    /// rejects an event larger than `limit` bytes before decompressing it.
+    /// rejects an event larger than `max_event_bytes` before decompressing it.
     ///
     /// # Errors
     /// Fails if the compression algorithm is unknown or the zstd frame header is invalid.

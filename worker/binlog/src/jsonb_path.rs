@@ -16,8 +16,8 @@ pub(crate) enum PathLeg<'a> {
 }
 
 impl PathLeg<'_> {
-    /// Returns the index that this leg selects in an array of length `len`, or `None` for an object member or
-    /// a cell before the start.
+    /// Returns the index that this path step selects in an array of length `len`, or `None` for an object
+    /// member or a cell before the start. The index may be beyond the end.
     pub(crate) fn index(&self, len: usize) -> Option<usize> {
         match *self {
             Self::Member(_) => None,

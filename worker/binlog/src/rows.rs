@@ -145,8 +145,8 @@ impl<'a> RowsEvent<'a> {
         self.flags & STMT_END != 0
     }
 
-    /// Returns a cursor over the rows that reuses its buffers. `hints` supplies, by column, facts from the
-    /// table definition that the event may lack. It may be empty or shorter than the table.
+    /// Returns a cursor over the rows that reuses its buffers. `hints` supplies the column attributes that
+    /// the event may lack, such as UNSIGNED, in column order. It may be empty or shorter than the table.
     pub fn cursor<'r>(&'r self, hints: &[ColumnHint]) -> RowCursor<'r> {
         let (reader, error) = match &self.decompressed {
             None => (Reader::with_base(self.data, self.data_offset), None),

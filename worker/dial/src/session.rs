@@ -135,11 +135,14 @@ pub struct Session {
     pub unpinned: Vec<UnpinnedVariable>,
 }
 
-/// Connects, pins the session variables, and then runs `statements`, which can override them. The statements must be
-/// safe to repeat: they share the first request, and run again if a variable had to change.
+/// Connects, corrects the session variables whose inherited values could change results, and then runs
+/// `statements`, which can override them. The statements must be safe to repeat: they share the first
+/// request, and run again if a variable had to change. A variable that the server refuses to change is
+/// reported in [`Session::unpinned`], and is not an error.
 ///
 /// # Errors
-/// Returns the driver's error, or the server's error for one of `statements`. The caller must apply a timeout.
+/// Returns the driver's error, or the server's error for one of `statements`. The caller must apply a
+/// timeout.
 pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String]) -> Result<Session, Error> {
     let mut conn = connect(opts, tls).await?;
     let names: Vec<String> = PINNED_VARIABLES.iter().map(|(name, _)| format!("'{name}'")).collect();

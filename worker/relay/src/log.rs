@@ -157,7 +157,7 @@ impl RelayLog {
     }
 
     /// Returns the file in which a stream that resumes after `set` must start: the newest file whose
-    /// preceding transactions are all in `set`.
+    /// preceding transactions are all in `set`. Returns `None` if no stored file qualifies.
     pub(crate) fn start_file_for_gtids(
         &self,
         head: &RelayHead,

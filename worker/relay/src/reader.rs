@@ -59,7 +59,8 @@ impl RelayLog {
     }
 
     /// Opens a reader that continues after `event`, which the caller has just read directly from the source
-    /// and which ends at `end`. Returns `None` unless the relay log has the identical event at that position.
+    /// and which ends at `end`. Returns `None` unless the relay is streaming from `server` and has the
+    /// identical event at that position, in a file smaller than 4 GiB.
     ///
     /// # Errors
     /// Fails on an I/O error.

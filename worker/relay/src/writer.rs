@@ -62,8 +62,9 @@ pub struct RelayWriter {
 }
 
 impl RelayWriter {
-    /// Opens the writer and recovers the stored binlog of `server`, if there is one. `uuid` is the prefix of
-    /// new subdirectory names. Blocks while it scans the newest file.
+    /// Opens the writer. If the newest subdirectory holds the binlog of `server`, continues it after
+    /// truncating any incomplete or corrupt end. `uuid` is the prefix of new subdirectory names. Blocks while
+    /// it scans the newest file.
     ///
     /// # Errors
     /// Fails on an I/O error.
@@ -114,7 +115,8 @@ impl RelayWriter {
         Some(StartAt::at_or_before(BinlogPosition::new(&tail.file, tail.start)))
     }
 
-    /// Stops appending to the stored binlog, so that the next file starts a new subdirectory.
+    /// Stops appending to the stored binlog, so that the next file starts a new subdirectory. Discards
+    /// unflushed events and clears an earlier failure.
     pub fn restart_in_new_subdir(&mut self) {
         self.subdir.clear();
         self.tail = None;
@@ -135,8 +137,8 @@ impl RelayWriter {
         &self.gtids.set
     }
 
-    /// Buffers the next event of the source's stream. Blocks only at the start of a file, to flush the
-    /// previous file.
+    /// Buffers the next event of the source's stream, unless it is a heartbeat, is artificial or is already
+    /// stored. Blocks only at the start of a file, to flush the previous file.
     ///
     /// # Errors
     /// Fails on an I/O error, a corrupt event or a diverged binlog. The writer is unusable afterwards.
@@ -286,10 +288,11 @@ impl RelayWriter {
         self.log.dir.path().join(&self.subdir)
     }
 
-    /// Makes the appended events durable and visible to readers. Blocks on disk I/O.
+    /// Makes the appended events durable and visible to readers. Once the stream is verified, also marks the
+    /// relay log as streaming. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Fails on an I/O error. The writer is unusable afterwards.
+    /// Fails on an I/O error or a nearly full disk. The writer is unusable afterwards.
     pub fn flush(&mut self) -> Result<(), RelayError> {
         if self.failed {
             return Err(RelayError::Unavailable("an earlier write has failed"));

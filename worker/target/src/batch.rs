@@ -212,7 +212,8 @@ impl Batch {
         self.iter_statements().map(|(text, _)| text)
     }
 
-    /// Returns whether the batch has nothing to execute or record on the target.
+    /// Returns whether the batch needs no request: it has no statements, and belongs to neither a load chunk
+    /// nor a split transaction, whose progress must be stored.
     pub fn has_no_statements(&self) -> bool {
         self.statements.is_empty() && self.chunk.is_none() && self.part.is_none()
     }

@@ -45,7 +45,7 @@ impl ConflictDetector {
         }
     }
 
-    /// Returns each lane's last open batch that changes one of `tables`, as (lane, batch number).
+    /// Returns each lane's last unacknowledged batch that changes one of `tables`, as (lane, batch number).
     pub(crate) fn open_batches_for_tables(&self, tables: &[u64]) -> Vec<(u32, u64)> {
         last_batch_per_lane(&self.tables, tables)
     }
@@ -115,7 +115,7 @@ impl ConflictDetector {
     }
 }
 
-/// Returns each lane's last open batch that holds one of `keys`.
+/// Returns each lane's last unacknowledged batch that holds one of `keys`, as (lane, batch number).
 fn last_batch_per_lane(open: &OpenBatches, keys: &[u64]) -> Vec<(u32, u64)> {
     let mut last_on: Vec<(u32, u64)> = Vec::new();
     for &(lane, number) in keys.iter().filter_map(|key| open.get(key)).flatten() {

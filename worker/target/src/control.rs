@@ -150,7 +150,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Sets the number of lane rows of `stream` in the roster, which the next control request stores.
+    /// Sets how many lane rows `stream` must have, so that a takeover can detect a deleted row. The next
+    /// control request stores the number.
     pub(crate) fn set_roster(&self, stream: u32, lanes: u32) {
         let mut state = self.state();
         let roster = &mut state.control_done.roster;

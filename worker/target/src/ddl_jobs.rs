@@ -43,7 +43,7 @@ impl DdlJobs {
         Self { marker: format!("raft-dm:{:032x}", rand::random::<u128>()), parts, ..Self::default() }
     }
 
-    /// Records `link` as the only connection that may send the parts.
+    /// Records `link` as the only connection that may send this DDL statement or its parts.
     pub(crate) async fn bind_to_connection(
         self,
         link: &mut Link,
@@ -124,8 +124,8 @@ pub(crate) async fn read_job_progress(
     Ok(jobs.progress_from_rows(link.rows(&sql, spec.limits.statement).await?))
 }
 
-/// Returns whether the connection that may send the parts is still open, or `None` if a server of the cluster
-/// did not respond.
+/// Returns whether the connection that may send the DDL of `jobs` is still open. Returns `None` if it was not
+/// found but a server of the cluster did not respond.
 pub(crate) async fn is_sender_connected(
     link: &mut Link,
     spec: &TargetSpec,

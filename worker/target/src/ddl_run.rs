@@ -103,7 +103,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Commits the `intent` INSERT and the marker of its `origins` on the control lane.
+    /// Commits `intent`, the INSERT that announces a DDL statement, on the control lane. The same transaction
+    /// writes `origins` (see [`crate::Batch::origins`]) to the target's binlog.
     async fn store_intent(&self, intent: &[u8], origins: &[u8]) -> Result<(), TargetError> {
         if self.spec.breaks_intent() {
             return Ok(());
@@ -199,6 +200,7 @@ impl Shared {
         self.restore_session(link, &record).await
     }
 
+    /// Runs the `SET` and `USE` statements that the DDL of `record` needs.
     async fn set_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
         if !record.session.is_empty() {
             link.execute(record.session.join(";").as_bytes(), self.spec.limits.statement).await?;
@@ -206,6 +208,7 @@ impl Shared {
         Ok(())
     }
 
+    /// Restores the usual session variables after [`Self::set_session`].
     async fn restore_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
         if !record.session.is_empty() {
             let settings = session::after_ddl(&self.spec, &record.session).join(";");

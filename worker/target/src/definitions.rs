@@ -33,7 +33,8 @@ pub fn definitions_have_moved(schemas: &[u8]) -> bool {
     schemas.starts_with(br#"{"tables":""#)
 }
 
-/// Adds statements that replace all definition rows of the source with `schemas` and `windows`.
+/// Adds statements that replace all definition rows of the source with `schemas` (all table definitions) and
+/// `windows` (the binlog ranges whose changes may already be on the target).
 pub(crate) fn write_all(
     request: &mut Request,
     spec: &TargetSpec,

@@ -56,7 +56,8 @@ impl Shared {
         outcome
     }
 
-    /// Runs `work` with exclusive access to the control lane.
+    /// Runs `work` with exclusive access to the control lane. An error or cancellation of `work` fails the
+    /// attachment.
     pub(crate) async fn with_control_lane<T>(
         &self,
         work: impl AsyncFnOnce(&Self, &mut ControlLane) -> Result<T, TargetError>,
@@ -64,7 +65,8 @@ impl Shared {
         self.run_exclusively(&self.control, work).await
     }
 
-    /// Runs `work` with exclusive access to the DDL connection. The control lane stays free for checkpoints.
+    /// Runs `work` with exclusive access to the DDL connection, while the control lane stays free for
+    /// checkpoints. An error or cancellation of `work` fails the attachment.
     pub(crate) async fn with_ddl_link<T>(
         &self,
         work: impl AsyncFnOnce(&Self, &mut Link) -> Result<T, TargetError>,

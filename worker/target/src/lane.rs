@@ -153,8 +153,9 @@ impl Lane {
         self.acknowledge(shared, work, done, missed, warnings)
     }
 
-    /// Returns the `low` and `done` values to commit with `batch`. Writes a checkpoint first if `done` would
-    /// exceed its size limit.
+    /// Returns the lane row's values to commit with `batch`: the low watermark (`low`) and the lane's
+    /// transactions since the checkpoint (`done`). Writes a checkpoint first if `done` would exceed its size
+    /// limit.
     async fn progress_after(
         &self,
         shared: &Shared,

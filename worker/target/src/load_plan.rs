@@ -43,8 +43,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Inserts the `added` chunks, which the old manifest ignores. Then replaces the manifest and deletes the
-    /// `removed` chunks in one transaction.
+    /// Inserts the `added` chunks, which the old manifest ignores. Then, in one transaction, replaces the
+    /// manifest, deletes the `removed` chunks and resets the row counts of interrupted chunks.
     pub(crate) async fn change_plan(
         &self,
         control: &mut ControlLane,

@@ -22,10 +22,12 @@ const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE
 pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";
 
 /// Creates the meta schema, its tables and an unowned control row (epoch 0) if they are missing. Requires
-/// `may_create` and is idempotent. Returns whether the main stream has already started.
+/// `may_create` and is idempotent. Returns whether the main stream has already started. For a task that has
+/// run before, it also deletes the description that [`crate::record_damage`] stored.
 ///
-/// With `adopt` or `adopt_from`, it claims the rows of another cluster. Only this function adopts rows, so
-/// that cluster can adopt them back later, but two clusters never keep taking them from each other.
+/// Rows of another cluster are an error, unless `adopt` or `adopt_from` allows claiming them. Only this
+/// function adopts rows, so that cluster can adopt them back later, but two clusters never keep taking them
+/// from each other.
 pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     if !spec.may_create {
         return Err(TargetError::Misuse {

@@ -251,8 +251,9 @@ pub(crate) fn extra_row_sql(spec: &TargetSpec, names: &MetaNames, number: u32, t
     sql
 }
 
-/// Returns the statement that writes the marker of a transaction's origins into the target's binlog, if one is needed.
-/// Nothing reads the stored row.
+/// Returns a statement that writes `origins` (where a transaction's changes came from) into the target's
+/// binlog, by storing a row that nothing reads. Returns `None` if `origins` is empty or the target has no
+/// binlog.
 pub(crate) fn origins_marker_sql(
     spec: &TargetSpec,
     names: &MetaNames,
@@ -313,6 +314,7 @@ pub(crate) fn session_text(record: &DdlRecord) -> String {
     .to_string()
 }
 
+/// Parses the output of [`session_text`] into a DDL record's `SET` and `USE` statements and its jobs.
 fn parse_session(text: &str) -> Option<(Vec<String>, Option<DdlJobs>)> {
     serde_json::from_str(text).map(|session| (session, None)).or_else(|_| serde_json::from_str(text)).ok()
 }

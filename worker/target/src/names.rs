@@ -45,8 +45,9 @@ pub(crate) fn stream_of(spec: &TargetSpec, lane: i32) -> u32 {
     if lane == CONTROL_LANE { MAIN_STREAM } else { spec.stream }
 }
 
-/// Returns the name of the user lock that a lane's connection holds, by which a later owner finds the
-/// connection to kill. The name fits the servers' limit of 64 characters.
+/// Returns the `GET_LOCK` name that identifies a lane's connection. `attempt` is the random id of the
+/// takeover that opened the connection. The next takeover computes the same name from the lane row, to find
+/// and kill that connection. The name fits the servers' limit of 64 characters.
 pub(crate) fn lock_name(spec: &TargetSpec, stream: u32, lane: i32, attempt: u64) -> String {
     hashed_lock_name(spec, &format!("{stream}\0{lane}\0{attempt}"))
 }

@@ -34,7 +34,8 @@ const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_a
 /// Without this setting a `TIMESTAMP NOT NULL` column gains a default and `ON UPDATE`. MySQL 5.7 can require SUPER for it.
 const EXPLICIT_TIMESTAMPS: &str = "SET SESSION explicit_defaults_for_timestamp = 1";
 
-/// Detects the features of the target. Fails if writing to it would not be safe.
+/// Detects the features of the target. Fails if writing to it would not be safe. If the task's meta tables
+/// exist, it also runs the tests of [`probe_rows`], which write temporary rows to them.
 pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Profile, TargetError> {
     #[cfg(feature = "simulation")]
     if crate::simulation::is_installed() {
@@ -282,7 +283,8 @@ impl Probe {
         Ok(lacks)
     }
 
-    /// Returns whether the `other` connection can be found and killed in the way that a takeover does it.
+    /// Tries to find and kill `other`, whose connection id is `id`, as a takeover would, and returns whether
+    /// that worked. Fails if the target does not support the tracking method `ddl`.
     async fn can_kill(&mut self, ddl: DdlTracking, other: &mut Link, id: u64) -> Result<bool, TargetError> {
         let found = match ddl {
             DdlTracking::UserLock => self.finds_by_lock(other, id).await?,

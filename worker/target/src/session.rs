@@ -50,7 +50,8 @@ const SET_BY_DDL: [&str; 10] = [
     "old_mode",
 ];
 
-/// Returns the statements that undo the `settings` of a DDL statement.
+/// Returns the statements that restore the usual session variables after `settings`, the `SET` statements
+/// that preceded a DDL statement.
 pub(crate) fn after_ddl(spec: &TargetSpec, settings: &[String]) -> Vec<String> {
     // A variable that the statement did not set can be missing on this server, or need a privilege.
     let plain = |setting: &&String| !setting.contains("/*");

@@ -18,8 +18,8 @@ use crate::{
 };
 
 impl Shared {
-    /// Stores `start` as the checkpoint of a new generation and clears the progress of all lanes, in one
-    /// transaction. With `finish`, it also finishes the load. Returns the generation.
+    /// Stores `start` as the checkpoint of a new generation, clears the progress of all lanes and deletes all
+    /// DDL records, in one transaction. With `finish`, it also finishes the load. Returns the generation.
     pub(crate) async fn start_main_stream(
         &self,
         control: &mut ControlLane,
@@ -132,7 +132,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Adds the statements that mark the load as finished and delete its lane rows.
+    /// Adds the statements that mark the load as finished and delete its lane rows. They abort the request
+    /// unless every chunk is done.
     fn end_load(&self, request: &mut Request) {
         let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
         // This guard aborts the request unless every chunk is recorded as done.

@@ -35,7 +35,7 @@ impl AckTracker {
         Self { front: 0, window: VecDeque::new(), low: executed.without_explicit(), acked: executed }
     }
 
-    /// Replaces the executed set. No batch may be open.
+    /// Replaces the executed set. All batches must be acknowledged.
     pub(crate) fn restart(&mut self, executed: ExecutedSet) {
         debug_assert!(self.window.is_empty());
         self.low = executed.without_explicit();
@@ -90,8 +90,8 @@ impl AckTracker {
         self.acked.insert(txn)
     }
 
-    /// Marks a prepared XA transaction or a concurrent DDL as a hole. Must be called before any later batch
-    /// is pushed.
+    /// Keeps a prepared XA transaction or a concurrent DDL out of the executed set until it is acknowledged
+    /// itself. Must be called before any later batch is pushed.
     pub(crate) fn mark_hole(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.low.mark_hole(txn, start)?;
         self.acked.mark_hole(txn, start)
@@ -106,6 +106,7 @@ impl AckTracker {
         self.window.is_empty()
     }
 
+    /// Returns the transactions before the first unacknowledged batch.
     pub(crate) fn low(&self) -> &ExecutedSet {
         &self.low
     }

@@ -15,8 +15,9 @@ impl Attachment {
         self.shared.drain_tables(tables).await
     }
 
-    /// Drains the tables of `ddl`, then starts its statements in the background while batches of other tables
-    /// continue. Each statement runs between its intent record and its done record.
+    /// Waits for any earlier concurrent DDL and for the batches that change the tables of `ddl`, then starts
+    /// its statements in the background while batches of other tables continue. Each statement runs between
+    /// its intent record and its done record.
     ///
     /// Batches for the DDL's tables are rejected until [`Attachment::wait_for_ddl`] returns. A failed
     /// statement fails the attachment, and [`Attachment::rejected_transactions`] then returns its

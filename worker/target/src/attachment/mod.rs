@@ -165,8 +165,9 @@ impl Attachment {
         }
     }
 
-    /// Keeps a prepared XA transaction, which begins at `start` in the binlog, as a hole in the executed set.
-    /// The batch of its commit or rollback fills the hole. Must be called in source order.
+    /// Keeps a prepared XA transaction, which begins at `start` in the binlog, out of the executed set while
+    /// later transactions are added. The batch of its commit or rollback fills this hole. Must be called in
+    /// source order.
     pub fn mark_hole(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.shared.check_alive()?;
         self.shared.state().tracker.mark_hole(txn, start)
@@ -220,8 +221,9 @@ impl Attachment {
             .await
     }
 
-    /// Determines whether an unfinished DDL has run, from its jobs or by comparing `SHOW CREATE` with the
-    /// recorded definitions. Returns `None` if the operator must decide.
+    /// Decides whether a DDL statement with an unknown outcome must run again, from the server's DDL jobs,
+    /// its [`DdlClass`], or a comparison of `SHOW CREATE` with the recorded definitions. Returns `None` if
+    /// the operator must decide.
     pub async fn decide_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         self.shared.decide_ddl(record).await
     }
@@ -362,13 +364,13 @@ impl Attachment {
     }
 
     /// Stores the executed set together with `update`. Meant to be called every second; sends nothing if
-    /// nothing has changed.
+    /// nothing has changed. During a load or before [`Self::begin`], it stores nothing and discards `update`.
     pub async fn checkpoint(&self, update: CheckpointUpdate) -> Result<(), TargetError> {
         self.shared.checkpoint(update).await
     }
 
-    /// Returns all acknowledged transactions, including those above holes. After a drain, a lost source
-    /// connection can resume from this set.
+    /// Returns all acknowledged transactions, including those that follow a pending transaction. After a
+    /// drain, a lost source connection can resume from this set.
     pub fn executed(&self) -> ExecutedSet {
         self.shared.state().tracker.acked().clone()
     }

@@ -1,4 +1,5 @@
-//! Finds and kills the connections of the source's previous owners.
+//! Finds and kills the target connections of previous owners: the workers, including this one, that took over
+//! this source earlier.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use crate::{
     spec::TargetSpec,
 };
 
-/// Kills the connection that last owned each lane row, identified by its user lock. Does not wait for it to
-/// exit.
+/// Kills the connection that last owned each lane row, identified by its user lock, without waiting for it to
+/// exit. Does nothing on TiDB or if the account cannot kill connections.
 pub(super) async fn kill_previous_lanes(
     link: &mut Link,
     spec: &TargetSpec,
@@ -46,7 +47,8 @@ pub(super) async fn kill_previous_lanes(
 }
 
 /// Takes the user lock that permits DDL on `link`. Kills the previous holder and waits for it to exit, so no
-/// earlier DDL is running when this function succeeds.
+/// earlier DDL is running when this function succeeds. Fails after `limits.previous_ddl`, or if another
+/// takeover supersedes this one during the wait.
 pub(super) async fn acquire_ddl_lock(
     link: &mut Link,
     spec: &TargetSpec,
@@ -88,8 +90,9 @@ pub(super) async fn acquire_ddl_lock(
     }
 }
 
-/// Waits until an unfinished DDL has no running job and cannot start another one. A running job is left
-/// alone, because killing its connection could cancel hours of work.
+/// Waits up to `limits.previous_ddl` until an unfinished DDL has no running job and cannot start another one,
+/// and updates `jobs.executed`. Kills the connection that sent the DDL, but not while a job is running,
+/// because that could cancel hours of work.
 pub(super) async fn wait_for_ddl_jobs(
     link: &mut Link,
     spec: &TargetSpec,
@@ -141,8 +144,8 @@ fn lock_holder_query(name: &str) -> String {
     format!("SELECT IS_USED_LOCK({})", text_literal(name))
 }
 
-/// Kills the connections `ids`, ignoring those that are already closed. Uses a separate connection, because
-/// an error would close a regular one.
+/// Kills the connections `ids`, skipping those that are already closed or that the account may not kill. Uses
+/// a separate connection, because an error would close a regular one.
 async fn kill_connections(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetError> {
     if !spec.profile.can_kill || ids.is_empty() {
         return Ok(());

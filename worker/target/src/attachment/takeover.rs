@@ -256,7 +256,8 @@ fn min_lanes_for_parts(spec: &TargetSpec, found: &[LaneRow]) -> Result<u32, Targ
     Ok(if marks > 0 { lanes.max(marks + 1) } else { lanes })
 }
 
-/// Claims the lane rows (step 2), retrying after lock conflicts. Returns the rows as they were before.
+/// Writes this worker's epoch and `attempt` to the source's lane rows (step 2), and returns the rows as they
+/// were before. After a lock conflict, kills the connections of the `previous` rows and retries.
 async fn claim_lane_rows(
     link: &mut Link,
     spec: &TargetSpec,
@@ -315,7 +316,7 @@ async fn try_claim_lane_rows(
     Ok(rows)
 }
 
-/// Fails if a lane row that the control lane's roster lists is missing.
+/// Fails if `found` lacks a lane row that must exist according to the lane counts stored in `control`.
 fn check_roster(control: &LaneProgress, found: &[LaneRow]) -> Result<(), TargetError> {
     for &(stream, count) in &control.roster {
         for lane in 0..count {

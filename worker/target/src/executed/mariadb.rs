@@ -36,8 +36,8 @@ impl MariaDbExecuted {
         &self.low
     }
 
-    /// Returns the GTID at each domain's watermark and at the end of each run. These include each server's
-    /// last known member.
+    /// Returns the GTID at each domain's watermark and at the end of each range of consecutive GTIDs above
+    /// it. These include each server's last known member.
     pub fn last(&self) -> impl Iterator<Item = Gtid> + '_ {
         let runs = self.done.iter().flat_map(|(&domain, runs)| {
             runs.values().map(move |r| Gtid::MariaDb { domain, server: r.server, seq: r.last })
@@ -102,7 +102,8 @@ impl MariaDbExecuted {
         self.holes.insert((domain, seq));
     }
 
-    /// Adds a transaction and moves the domain's watermark to it, unless a hole precedes it.
+    /// Adds a transaction. Also moves the domain's watermark to it, unless an earlier transaction of the
+    /// domain is marked as pending.
     pub(super) fn advance(&mut self, domain: u32, server: u32, seq: u64) {
         if self.low.contains(domain, seq) {
             return;
@@ -151,7 +152,7 @@ impl MariaDbExecuted {
         }
     }
 
-    /// Drops explicit members that `covered` contains.
+    /// Removes the GTIDs above the watermarks that `covered` contains.
     pub(super) fn prune(&mut self, covered: &Self) {
         let mut kept = Self::up_to(self.low.clone());
         for (&domain, runs) in &self.done {

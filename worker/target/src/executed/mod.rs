@@ -28,7 +28,7 @@ pub enum ExecutedSet {
     Position(PositionExecuted),
 }
 
-/// Where to start reading the source: before the first hole of the set.
+/// Where to start reading the source: before the first transaction that is not applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResumePoint {
     /// Request every transaction that is not in this set.
@@ -112,8 +112,8 @@ impl ExecutedSet {
         Ok(())
     }
 
-    /// Adds `txn` and moves the watermark to it, which keeps the explicit list short. All earlier
-    /// transactions, except holes, must be applied.
+    /// Adds `txn` and moves the watermark to it, which keeps the set small. All earlier transactions must be
+    /// applied or marked as pending with [`Self::mark_hole`].
     pub fn advance(&mut self, txn: &TxnId) -> Result<(), TargetError> {
         match (self, txn) {
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, server, seq })) => {
@@ -127,16 +127,16 @@ impl ExecutedSet {
         Ok(())
     }
 
-    /// Moves the watermark to `position`. All earlier transactions, except holes, must be applied. Does
-    /// nothing for GTID sets.
+    /// Moves the watermark forward to `position`. All earlier transactions must be applied or marked as
+    /// pending with [`Self::mark_hole`]. Does nothing for GTID sets.
     pub fn advance_position(&mut self, position: &BinlogPosition) {
         if let Self::Position(set) = self {
             set.advance_position(position);
         }
     }
 
-    /// Marks a prepared XA transaction or a concurrent DDL, which begins at `start`, as a hole. The watermark
-    /// does not cover a hole until its transaction is added.
+    /// Marks a prepared XA transaction or a concurrent DDL, which begins at `start`, as a hole: a pending
+    /// transaction that stays outside the set until it is added, even if later transactions are applied.
     pub fn mark_hole(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         match (self, txn) {
             // A MySQL set has no watermark that could cover the hole.
@@ -172,7 +172,8 @@ impl ExecutedSet {
         Ok(())
     }
 
-    /// Drops the explicit members that `covered` contains.
+    /// Removes the transactions above the watermark that `covered` contains. A MySQL set has no watermark, so
+    /// all of `covered` is removed from it.
     pub fn prune(&mut self, covered: &Self) {
         match (self, covered) {
             (Self::MySql(a), Self::MySql(b)) => a.subtract(b),

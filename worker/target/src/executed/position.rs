@@ -35,12 +35,14 @@ impl PositionExecuted {
         self.generation
     }
 
-    /// Returns the position up to which all transactions are applied, except holes.
+    /// Returns the low watermark, or `None` if none is set. Every transaction up to this position is applied,
+    /// except those marked as pending (prepared XA transactions and running DDL).
     pub fn low(&self) -> Option<&BinlogPosition> {
         self.low.as_ref()
     }
 
-    /// Returns the position before which no transaction is missing.
+    /// Returns the position at which reading must resume: the watermark, or the start of a pending
+    /// transaction if that is earlier.
     pub(super) fn first_missing(&self) -> Option<&BinlogPosition> {
         self.holes.values().chain(&self.low).min()
     }
@@ -63,6 +65,7 @@ impl PositionExecuted {
         self.low.is_none() && self.done.is_empty()
     }
 
+    /// Returns whether `end` is at or before the watermark.
     fn below_low(&self, end: &BinlogPosition) -> bool {
         self.low.as_ref().is_some_and(|low| end <= low)
     }
@@ -89,7 +92,8 @@ impl PositionExecuted {
         self.advance_position(end);
     }
 
-    /// Moves the watermark to `position`. Holes remain, including one that ends exactly there.
+    /// Moves the watermark to `position`, but never backwards. Pending transactions stay pending, including
+    /// one that ends exactly there.
     pub(super) fn advance_position(&mut self, position: &BinlogPosition) {
         if !self.below_low(position) {
             self.low = Some(position.clone());
@@ -104,6 +108,7 @@ impl PositionExecuted {
         }
     }
 
+    /// Adds all members of `other`. If the generations differ, only the newer set is kept.
     pub(super) fn merge(&mut self, other: &Self) {
         match self.generation.cmp(&other.generation) {
             Ordering::Less => *self = other.clone(),
@@ -122,7 +127,8 @@ impl PositionExecuted {
         }
     }
 
-    /// Drops the explicit members that `covered` contains.
+    /// Removes the transactions above the watermark that `covered` contains, if both sets have the same
+    /// generation.
     pub(super) fn prune(&mut self, covered: &Self) {
         if covered.generation == self.generation {
             self.done.retain(|end| !covered.contains(end));
