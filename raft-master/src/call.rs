@@ -40,7 +40,7 @@ impl Call {
         self.metadata_value(REQUEST_ID).unwrap_or_default()
     }
 
-    /// Returns the value of a metadata key.
+    /// Returns the value of a metadata key. Only the keys in `FORWARDED_KEYS` are available.
     pub fn metadata_value(&self, key: &str) -> Option<&str> {
         self.metadata.get(key).map(String::as_str)
     }

@@ -126,7 +126,8 @@ impl LeaderContext {
         self.state(|state| state.binding(source_id).filter(|b| state.binding_is_current(b)).cloned())
     }
 
-    /// Returns the observation of the worker process in `binding`.
+    /// Returns the connection and last report of the worker process in `binding`, or `None` if that process
+    /// is no longer registered.
     pub fn owner(&self, binding: &Binding) -> Option<Observation> {
         let observation = self.leader.workers.get(&binding.worker);
         observation.filter(|observation| observation.incarnation == binding.incarnation)

@@ -80,7 +80,7 @@ impl Node {
     }
 
     /// Records a change in the audit log that `who` made without a replicated command. A failure is only
-    /// logged.
+    /// logged. Does nothing until all masters support the audit log.
     pub async fn record_audit(&self, who: &str, what: &str) {
         if !self.supports_audit() {
             return;

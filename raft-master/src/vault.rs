@@ -56,8 +56,8 @@ impl Vault {
         }
     }
 
-    /// Decrypts a stored configuration. Fails if the key is missing or wrong, or if the format is newer than
-    /// this version.
+    /// Decrypts a stored configuration, or returns it unchanged if it is not encrypted. Fails if the key is
+    /// missing or wrong, or if the format is newer than this version.
     pub fn open<'a>(&self, config: &'a str) -> Result<Cow<'a, str>, Error> {
         if let Some(format) = later_format(config) {
             return Err(Code::SealedByLaterVersion.error(format!(
@@ -80,7 +80,8 @@ impl Vault {
         })
     }
 
-    /// Checks that this master has the key of the configurations in the state. A master with another key must not lead.
+    /// Checks this master's key against one encrypted configuration in the state, if there is any. Also fails
+    /// if a configuration has a later format. A master that fails this check must not lead.
     pub fn check_key(&self, state: &State) -> Result<(), Error> {
         let subtasks = state.tasks.values().flat_map(|t| t.subtasks.values()).map(|s| &s.config);
         let mut configs = state.sources.values().map(|s| &s.config).chain(subtasks);

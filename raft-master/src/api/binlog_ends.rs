@@ -22,7 +22,9 @@ pub struct BinlogEnds {
 }
 
 impl BinlogEnds {
-    /// Sets [`ObservedSource::end_confirmed`]. Returns the reason if the worker's report lacks a current end position.
+    /// Sets [`ObservedSource::end_confirmed`] if the worker has reported the end position that was requested.
+    /// Otherwise returns the reason, which is empty if no position was needed. Without any report, does
+    /// nothing and returns `None`.
     pub fn confirm(&self, source: &mut ObservedSource<'_>) -> Option<String> {
         let checked = self.check(source.id, source.report()?, source.report_age.unwrap_or_default());
         source.end_confirmed = checked.is_ok();

@@ -56,8 +56,8 @@ pub async fn query_worker(ctx: &LeaderContext, name: &str) -> Result<MemberRespo
     Ok(MemberResponse { name: name.to_owned(), is_master: false, facts, request_span_ms: (before, now_ms()) })
 }
 
-/// Has a worker check a source and the targets of its tasks. Prefers the source's own worker, because network
-/// access and accounts can differ by host.
+/// Has a worker check a source and the targets of its tasks. Uses the source's own worker, because network
+/// access and accounts can differ by host, or any online worker if the source has none.
 pub async fn check_source(
     ctx: &LeaderContext,
     overview: &GetOverviewResponse,

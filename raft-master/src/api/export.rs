@@ -32,7 +32,7 @@ pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResp
 }
 
 /// Returns the source file with `enable-relay` set as the last `start-relay` or `stop-relay` left it, as in
-/// DM.
+/// DM. If no relay command was run, the file is unchanged.
 pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> String {
     match ctx.state(|state| state.sources.get(source).and_then(|s| s.relay)) {
         Some(relay) => with_relay(config, relay.desired() != Stage::Stopped),
@@ -40,8 +40,8 @@ pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> Stri
     }
 }
 
-/// Prepares stored files for export. Passwords are encrypted or masked unless the caller passed
-/// `--with-passwords`.
+/// Prepares stored files for export. Passwords are encrypted if the masters have a secret key. Otherwise they
+/// are masked, unless the caller passed `--with-passwords`.
 fn export_files(
     ctx: &LeaderContext,
     configs: impl Iterator<Item = (String, Arc<str>)>,

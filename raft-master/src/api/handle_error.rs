@@ -56,8 +56,9 @@ async fn operate(
     join_all(all).await.into_iter().collect()
 }
 
-/// Sets a binlog operator on one source and waits until the worker has received it. Reverts the operator if
-/// `kind` is `None`. `position` defaults to the event at which the subtask has stopped.
+/// Sets a binlog operator on one source and waits for the worker to receive it. The result is a success once
+/// the operator is stored, even if the wait times out. If `kind` is `None`, reverts the operator without
+/// waiting. `position` defaults to the event at which the subtask has stopped.
 async fn operate_on_source(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
@@ -150,8 +151,9 @@ async fn operate_on_source(
     })
 }
 
-/// Returns the event at which the subtask has stopped. Waits for a report from after the last resume, because
-/// an older report may name an event that has since been applied.
+/// Returns the binlog event at which an error has stopped the subtask, or `None` if none is reported. Waits
+/// up to one lease for a report from after the last resume, because an older report may name an event that
+/// has since been applied.
 async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<StopPoint> {
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut observed = ctx.leader.workers.changes();

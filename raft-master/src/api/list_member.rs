@@ -72,7 +72,7 @@ fn master_info(member: Member, scheme: &str, responsive: &BTreeSet<u64>) -> Mast
     }
 }
 
-/// Waits after an election until every worker has reported or counts as dead.
+/// Waits up to [`FIRST_CONTACT_TIMEOUT`] until every worker has reported to this leader or counts as dead.
 async fn wait_for_workers(ctx: &LeaderContext) {
     let deadline = tokio::time::Instant::now() + FIRST_CONTACT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
@@ -86,7 +86,8 @@ async fn wait_for_workers(ctx: &LeaderContext) {
     }
 }
 
-/// Builds the `list-member` entries of the selected workers, one for each bound source.
+/// Builds the `list-member` entries of the selected workers: one for each bound source, or a single entry for
+/// a worker without sources.
 fn worker_section(
     ctx: &LeaderContext,
     selected: impl Fn(&str) -> bool,

@@ -29,6 +29,7 @@ pub async fn handle(
     Ok(OfflineMemberResponse { result: true, msg: String::new() })
 }
 
+/// Removes a worker from the cluster. Fails if the worker is unknown or may still be online.
 async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let Some(worker) = ctx.state(|state| state.workers.get(name).cloned()) else {
         return Err(Error::new(Code::WorkerUnknown, format!("dm-worker with name {name} not exists")).into());

@@ -96,8 +96,8 @@ fn source_exists_error(id: &str) -> Error {
     Error::new(Code::SourceExists, format!("source config with ID {id} already exists"))
 }
 
-/// Checks and stores new sources, then waits until they are bound. A retry of a successful request succeeds
-/// again.
+/// Checks and stores new sources, then waits until they are bound. If no worker is online, the check is
+/// skipped with a warning. Fails if a source exists, unless the request is a retry of its creation.
 async fn create_sources(
     ctx: &LeaderContext,
     request: &OperateSourceRequest,
@@ -189,7 +189,8 @@ fn retry_key(source_id: &str) -> String {
     format!("source {source_id}")
 }
 
-/// Waits up to one lease for a worker to report on a new source, and returns the result for the source.
+/// Waits up to one lease for a worker to report on a new source. The result is a failure only if the worker
+/// reports an error, not if the wait times out.
 async fn wait_until_bound(
     ctx: &LeaderContext,
     source_id: &str,
@@ -282,7 +283,8 @@ async fn remove_sources(
     Ok(rows)
 }
 
-/// Waits up to one lease for `worker` to confirm the removal of the source at log index `index`.
+/// Waits up to one lease for `worker` to confirm the removal of the source at Raft log index `index`. The
+/// result is always a success, with a notice if the wait timed out.
 async fn wait_until_released(
     ctx: &LeaderContext,
     source_id: &str,

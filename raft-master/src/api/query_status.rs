@@ -96,7 +96,8 @@ fn selected_sources(
     })
 }
 
-/// Waits briefly until the live worker of each source has sent this leader a report.
+/// Waits briefly until the live worker of each source has sent this leader a report. A timeout is not an
+/// error.
 pub(super) async fn wait_for_first_reports(
     ctx: &LeaderContext,
     sources: &BTreeSet<String>,

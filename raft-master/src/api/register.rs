@@ -17,8 +17,8 @@ use crate::{context::LeaderContext, handler_error::HandlerError};
 const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Registers a worker process, to which the leader then connects. Rejects a worker of another cluster and a
-/// name that is in use.
+/// Registers a worker process, to which the leader then connects. Rejects a worker of another cluster, and a
+/// name that a process at another address may still be using.
 pub async fn handle(
     ctx: LeaderContext,
     request: RegisterWorkerRequest,

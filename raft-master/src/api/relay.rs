@@ -140,7 +140,8 @@ fn source_not_found(source: &str) -> Error {
     Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
 }
 
-/// Commits the desired stage of a relay log and waits until the worker reports it.
+/// Commits the desired stage of a relay log and waits until the worker reports it. Succeeds without waiting
+/// if the source has no live worker.
 async fn set_relay_stage(
     ctx: &LeaderContext,
     source: &str,

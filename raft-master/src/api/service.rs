@@ -98,7 +98,7 @@ rpcs! {
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
-        // These return complete files. Passwords are encrypted or masked, except with `--with-passwords`.
+        // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;
         list_source_configs(()) -> ListSourceConfigsResponse, admin("config export"), export::sources;
 

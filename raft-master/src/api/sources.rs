@@ -25,7 +25,8 @@ pub async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
 pub const UNCHECKED_WARNING: &str = "no dm-worker is online, so the source is not checked yet";
 
 /// Returns a live worker to check a source: the worker `name`, or any worker if `name` is empty. Returns
-/// `None` if there is none. Waits up to one lease, because sessions are still being opened after an election.
+/// `None` if there is none within one lease, which gives a new leader time to connect. Fails if `name` is not
+/// registered.
 pub async fn find_worker_for_check(ctx: &LeaderContext, name: &str) -> Result<Option<String>, HandlerError> {
     let mut changes = ctx.leader.workers.changes();
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;

@@ -43,14 +43,15 @@ pub async fn start_from_file(
 
 /// The result of a start that was not rejected with an error.
 struct StartOutcome {
+    /// False if the pre-check failed or a requested source is not in the task file.
     result: bool,
     rows: Vec<CommonWorkerResponse>,
     /// Warnings about the file, such as settings without effect.
     warnings: Vec<String>,
 }
 
-/// Parses the task file, runs the pre-check, commits the task and waits until it runs. Writes the pre-check
-/// report to `check_text`.
+/// Parses the task file, runs the pre-check, commits the task and waits until it runs. With
+/// `request.stopped`, stores the task without running it. Writes the pre-check report to `check_text`.
 async fn check_and_start(
     ctx: &LeaderContext,
     request: &StartTaskRequest,
@@ -173,8 +174,9 @@ fn check_unchanged(ctx: &LeaderContext, task: &str, file: &str) -> Result<(), Er
     Err(Error::new(Code::InvalidOperation, message).with_workaround("Start the task again."))
 }
 
-/// Returns true if an earlier attempt of this start has already created the task. Fails if the task exists
-/// for another reason.
+/// Returns true if an earlier attempt of this start has already created the subtasks, and false if they still
+/// have to be created. Fails if any exists for another reason. A real start ignores subtasks whose stage
+/// satisfies `is_recreated`.
 fn is_retried_start(
     ctx: &LeaderContext,
     command: &StartTask,

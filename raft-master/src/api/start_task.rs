@@ -14,7 +14,8 @@ use super::{
 };
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
-/// Starts a task. For a stored task, it starts the subtasks that have never run and resumes the paused ones.
+/// Starts a task. For a stored task, starts the subtasks that have never run and resumes the paused ones.
+/// With `remove_meta` or a start time, paused subtasks start over instead.
 pub async fn handle(
     ctx: LeaderContext,
     request: StartTaskRequest,

@@ -152,8 +152,8 @@ fn running_subtasks(ctx: &LeaderContext, task: &str) -> Vec<RunningSubtask> {
         .collect()
 }
 
-/// Runs the pre-check of the task file `task` on the worker of each source concurrently, and merges the
-/// results.
+/// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and
+/// merges the results. Failed checks are returned as items; an error means that a worker could not run them.
 pub async fn pre_check(
     ctx: &LeaderContext,
     name: &str,

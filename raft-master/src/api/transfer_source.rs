@@ -32,8 +32,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the subtasks to run on the new worker. The source has already moved by then.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Transfers a source. The previous worker applies what it has read, stores its checkpoint and releases the
-/// source before the new worker starts.
+/// Transfers a source. The previous worker gets [`DRAIN_TIMEOUT`] to apply what it has read, store its
+/// checkpoint and release the source before the new worker starts.
 pub async fn handle(
     ctx: LeaderContext,
     request: TransferSourceRequest,
@@ -75,8 +75,9 @@ pub async fn check_destination_worker(
     Ok(incarnation)
 }
 
-/// Drains the source's current worker and binds the source to `worker`. Returns warnings for the operator.
-/// The caller must hold the source's lock.
+/// Drains the source's current worker, binds the source to `worker` even if the drain timed out, and waits
+/// for its subtasks to run. Returns warnings for the operator. Does nothing if `worker` already has the
+/// source. The caller must hold the source's lock.
 pub async fn move_source(
     ctx: &LeaderContext,
     source_id: &str,
@@ -119,8 +120,9 @@ pub async fn move_source(
     Ok(notes.join("; "))
 }
 
-/// Returns the incarnation of `worker` once it is live. Waits up to one lease, because sessions are still
-/// being opened after an election.
+/// Returns the incarnation of `worker` once it is live, after committing its checkpoint format. Fails if the
+/// worker is unknown or offline. Waits up to one lease only for a worker that has not reported to this leader
+/// yet.
 pub(super) async fn wait_until_online(ctx: &LeaderContext, worker: &str) -> Result<u64, HandlerError> {
     let mut observed = ctx.leader.workers.changes();
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
@@ -158,7 +160,7 @@ async fn record_format(ctx: &LeaderContext, worker: &str, incarnation: u64) -> R
 }
 
 /// Unbinds the source and waits for its worker to drain. Returns true if the worker has released the source
-/// or its process has exited.
+/// or its process is no longer registered. Returns false if the worker counts as dead or the wait times out.
 async fn unbind_and_drain(
     ctx: &LeaderContext,
     source_id: &str,

@@ -30,8 +30,8 @@ pub async fn handle(
     Ok(UnlockDdlLockResponse { result: true, msg: unlock(&ctx, &request).await? })
 }
 
-/// Commits the operator's decision and waits until the workers have applied it. Returns a notice if some have
-/// not.
+/// Commits whether each selected shard executes or skips the DDL statement, and waits for the workers to do
+/// so. Returns a notice if the wait times out, otherwise an empty string. With `force_remove`, does not wait.
 async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<String, HandlerError> {
     ctx.require_cluster_version(SHARDS_SINCE)?;
     let locks = ctx.state(|state| shard_locks(state, ""));
@@ -102,8 +102,10 @@ async fn mark_unlocked(ctx: &LeaderContext, id: &str) {
     }
 }
 
-/// Decides for each waiting source whether it executes or skips the statement. In pessimistic mode without
-/// named shards, the owner executes it and the others skip it. Otherwise, the requested action applies.
+/// Returns one decision ([`ShardWord`]) per selected waiting shard: execute or skip the DDL statement. In
+/// pessimistic mode without named shards, the source that owns the lock (or `replace_owner`) executes it and
+/// the others skip it. Otherwise, the requested action applies. Fails if no selected shard is waiting, or the
+/// source that must execute is not.
 fn shard_decisions(
     lock: &ShardLock,
     request: &UnlockDdlLockRequest,

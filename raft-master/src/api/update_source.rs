@@ -17,7 +17,8 @@ use crate::{context::LeaderContext, handler_error::HandlerError};
 /// The first cluster version that supports the command.
 const MIN_CLUSTER_VERSION: u64 = 5;
 
-/// Checks and stores new source configurations. The tasks on each changed source reconnect immediately and
+/// Checks and stores new source configurations one by one, so a failure leaves the earlier ones updated.
+/// Skips the check if no worker is available. The tasks on each changed source reconnect immediately and
 /// continue.
 pub async fn update(
     ctx: &LeaderContext,

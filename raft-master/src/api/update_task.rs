@@ -38,7 +38,9 @@ pub async fn handle(
     Ok(response)
 }
 
-/// Checks and stores the new task file. Returns the task's sources, or `None` if the pre-check failed.
+/// Checks and stores the new task file, and writes the pre-check report to `check_text`. Returns the task's
+/// sources, or `None` if the pre-check failed. Rejects a running task. If the file has changed, a paused task
+/// becomes stopped.
 async fn check_and_update(
     ctx: &LeaderContext,
     request: &UpdateTaskRequest,

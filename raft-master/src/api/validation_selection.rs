@@ -75,7 +75,8 @@ fn configured_validation(
     Ok(task.subtask(source).map_or((false, None), |s| (s.task_mode.syncs(), s.validator.mode)))
 }
 
-/// Returns the validation mode in effect. `validation start` and `validation stop` override the task file.
+/// Returns the validation mode in effect, or `None` if validation is off. `validation start` and `validation
+/// stop` override the task file.
 fn effective_mode(commanded: Option<&Validation>, file: Option<ValidationMode>) -> Option<String> {
     let file = file.map(|mode| mode.as_str().to_owned());
     match commanded.map(Validation::stage) {

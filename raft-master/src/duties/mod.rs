@@ -51,7 +51,8 @@ async fn wait_for_term_end(term: u64, leadership: &mut watch::Receiver<Leadershi
     let _ = leadership.wait_for(|l| !l.is_leader || l.term != term).await;
 }
 
-/// Starts the duties for `term`. Stops them when the term ends, a duty fails or the process shuts down.
+/// Starts the leader's background tasks for `term`. Stops them when the term ends, one of them fails or the
+/// process shuts down. Steps down instead if this master lacks the cluster's secret key.
 async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leadership>) {
     let cluster_id = tokio::select! {
         () = node.stopping.cancelled() => return,

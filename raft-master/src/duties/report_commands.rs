@@ -87,6 +87,7 @@ fn drop_stored_verdicts(stored: &Subtask, source: &SourceReport, subtask: &Subta
 }
 
 /// Returns the command that stores changed shard definitions or a DDL statement that a shard has reached.
+/// Returns `None` if the report is unchanged, incomplete or too large for `max_command`.
 fn store_changed_shards(
     state: &State,
     stored: &Subtask,

@@ -91,7 +91,9 @@ impl Session {
         }
     }
 
-    /// Connects to the worker and runs one stream. Returns true if the worker sent a report on it.
+    /// Connects to the worker, runs one stream and records the worker as disconnected or exited when it
+    /// fails. Returns true if the worker sent a report. `failures` counts the failed attempts and only limits
+    /// logging.
     async fn connect_and_run(&self, failures: usize) -> bool {
         let (workers, worker) = (&self.leader.workers, &self.worker);
         let settings = &self.node.settings;
@@ -225,8 +227,8 @@ impl Session {
         }
     }
 
-    /// Records a message of the worker and renews its lease as of `now`. Returns the reason if the stream
-    /// must be closed.
+    /// Records a message of the worker and, unless it is a hello, renews the lease as of `now`. Sets
+    /// `reported` for a report. Returns the reason if the stream must be closed.
     fn handle_message(&self, message: Up, now: Instant, reported: &mut bool) -> Option<StreamEnd> {
         if message.incarnation != self.incarnation {
             return Some(StreamEnd::Replaced(message.incarnation));
@@ -270,7 +272,9 @@ impl Session {
         None
     }
 
-    /// Sends the worker's assignment if it has changed. If the queue is full, the next tick retries.
+    /// Sends the worker's assignment if it has changed and this leader has a quorum. If the queue is full,
+    /// the next tick retries. An assignment that is too large or cannot be decrypted only causes an error in
+    /// the log.
     fn send_assignment(&self, down: &mpsc::Sender<Down>, sent: &mut StreamState) {
         if !self.node.consensus.quorum_fresh() {
             return;

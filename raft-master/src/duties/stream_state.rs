@@ -42,7 +42,8 @@ impl StreamState {
         self.pending_ping.get_or_insert((self.pings, now));
     }
 
-    /// Records that the worker has acknowledged ping `id`.
+    /// Records that the worker has acknowledged ping `id`. Clears the pending ping unless that was sent
+    /// later.
     pub fn record_pong(&mut self, id: u64) {
         if self.pending_ping.is_some_and(|(open, _)| id >= open) {
             // A later ping may be in flight. The timer then restarts with the next ping.

@@ -26,8 +26,8 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// Appends a sample. Drops samples that are not older, which exist if a clock was set back or another
-    /// leader recorded that period.
+    /// Appends a sample, and downsamples or expires old ones. First drops the samples with the same or a
+    /// later time, which exist if a clock was set back or another leader recorded that period.
     pub fn push(&mut self, sample: Sample) {
         for samples in [&mut self.minutes, &mut self.fine] {
             samples.truncate(samples.partition_point(|known| known.at_ms < sample.at_ms));

@@ -41,7 +41,8 @@ impl History {
         self.0.lock()
     }
 
-    /// Records one sample for each of `subtasks`, and drops the series of all other subtasks.
+    /// Records one sample for each of `subtasks`, up to `MAX_SERIES`, and drops the series of all other
+    /// subtasks.
     pub fn record_samples(&self, subtasks: &[SubtaskView], at_ms: u64) {
         let samples = subtasks.iter().map(|subtask| {
             let lag_seconds = subtask.lag_seconds.map_or(-1, |lag| lag.try_into().unwrap_or(i32::MAX));
@@ -77,7 +78,8 @@ impl History {
         keys.iter().map(|key| *data.first_seen.entry(key.clone()).or_insert(now_ms)).collect()
     }
 
-    /// Returns the samples and events that a client or a follower requests.
+    /// Returns the samples that `request` selects, and all events. A request for samples without
+    /// downsampling, as a follower sends it, also gets the first-seen times.
     pub fn read(&self, request: &GetHistoryRequest, now_ms: u64) -> GetHistoryResponse {
         let data = self.lock();
         let series = data.series.iter().filter(|((task, source), _)| {
@@ -107,7 +109,8 @@ impl History {
         }
     }
 
-    /// Merges the leader's history into this follower's copy.
+    /// Merges the leader's samples and events into this follower's copy. Drops the series that the leader
+    /// lacks, and replaces the first-seen times.
     pub fn merge_from_leader(&self, response: GetHistoryResponse) {
         let mut data = self.lock();
         data.extend(response.series.into_iter().map(|series| {

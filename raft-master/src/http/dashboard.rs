@@ -64,8 +64,8 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         .layer(from_fn_with_state(node, reject_cross_origin))
 }
 
-/// Rejects requests from pages of other origins. A browser would give any page the user's client certificate
-/// and network access.
+/// Rejects requests from pages of other origins, requests that are not JSON and, without TLS, requests for an
+/// untrusted host name. A browser would give any page the user's client certificate and network access.
 async fn reject_cross_origin(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let settings = &node.settings;
@@ -85,7 +85,7 @@ async fn reject_cross_origin(State(node): State<Arc<Node>>, request: Request, ne
     next.run(Request::from_parts(parts, body)).await
 }
 
-/// Returns the caller's name and role, and this master's name and version.
+/// Returns the caller's name (empty without TLS) and role, and this master's name and version.
 async fn get_session(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let tls = node.settings.security.scheme() == "https";
     Json(json!({

@@ -30,7 +30,8 @@ impl BodyError {
     }
 }
 
-/// Returns the complete body. The port closes a connection whose body stalls.
+/// Returns the complete body, unless it is too large or too deeply nested. There is no timeout here, because
+/// the HTTP server closes a connection whose body stalls.
 pub async fn read(body: Body) -> Result<Bytes, BodyError> {
     let (mut chunks, mut text) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = chunks.next().await {

@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 /// The pending binlog end requests of one session. They are merged into one message.
 #[derive(Debug, Default)]
 pub struct BinlogEndRequests {
+    /// The highest request ID so far, and the IDs of the sources with a pending request.
     pending: Mutex<(u64, BTreeSet<String>)>,
     added: Notify,
 }
@@ -34,10 +35,10 @@ impl BinlogEndRequests {
         (!question.sources.is_empty()).then_some(question)
     }
 
-    /// Clears the pending requests after `question` has been sent.
+    /// Records that `question`, a result of [`Self::pending_message`], was sent. Clears the pending requests,
+    /// unless one with a higher ID was queued meanwhile: then all of them stay pending.
     pub fn mark_sent(&self, question: &Question) {
         let mut pending = self.lock();
-        // If a request was added in the meantime, keep all sources for the next message.
         if pending.0 == question.id {
             pending.1.clear();
         }

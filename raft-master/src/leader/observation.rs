@@ -98,8 +98,8 @@ impl Observation {
         self.source(source_id, epoch)?.subtasks.iter().find(|s| s.task == task)
     }
 
-    /// Returns true if the process has accepted an assignment that was computed from log index `index` or
-    /// later.
+    /// Returns true if the process has accepted the latest assignment from the leader of `term`, and that
+    /// assignment reflects log index `index` or a later one.
     pub fn has_assignment(&self, term: u64, index: u64) -> bool {
         let obeyed = self.report.as_ref().and_then(|(report, _)| report.obeyed.as_ref());
         self.computed_index >= index

@@ -20,7 +20,8 @@ pub fn oversized_shards_message(report: &ShardReport, max_command: usize) -> Opt
     })
 }
 
-/// Returns the shard DDL locks of `task`, or of all tasks if it is empty. Omits those that the operator has unlocked.
+/// Returns the shard DDL locks of `task`, or of all tasks if it is empty. Omits a lock that the operator has
+/// unlocked, unless its statements have changed or a shard is waiting at it.
 pub fn listed_locks(state: &State, task: &str) -> Vec<ShardLock> {
     let mut locks = shard_locks(state, task);
     locks.retain(|lock| {

@@ -68,7 +68,8 @@ impl UnreachableSources {
         }
     }
 
-    /// Returns the sources that were recently unreachable.
+    /// Returns the sources that are unreachable now, or were relocated and have not yet been reachable for
+    /// `SETTLE_TIME`.
     pub fn sources(&self) -> Vec<String> {
         self.lock().keys().cloned().collect()
     }

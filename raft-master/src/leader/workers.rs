@@ -64,7 +64,8 @@ impl ObservedWorkers {
         }
     }
 
-    /// Changes the observation of a process, if it still is the registered one.
+    /// Changes the observation of a process, if it still is the registered one. Notifies the receivers of
+    /// [`Self::changes`] either way.
     pub fn observe(&self, worker: &str, incarnation: u64, change: impl FnOnce(&mut Observation)) {
         if let Some(observation) = self.lock().get_mut(worker).filter(|s| s.incarnation == incarnation) {
             change(observation);

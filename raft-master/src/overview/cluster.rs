@@ -21,7 +21,8 @@ use crate::{
     status::ObservedSource,
 };
 
-/// Builds the overview from the replicated state and the workers' last reports.
+/// Builds the overview from the replicated state and the workers' last reports. Also records in the history
+/// when each subtask state and finding first appeared.
 pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     let masters = members::master_views(ctx).await;
     let files = ctx.state(|state| ctx.leader.config_summaries.stored_files(state));

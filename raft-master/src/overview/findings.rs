@@ -40,7 +40,8 @@ fn with_advice(finding: Finding, advice: impl Into<String>) -> Finding {
     Finding { advice: advice.into(), ..finding }
 }
 
-/// Raises a transient finding to critical if it has blocked replication for too long.
+/// Raises a finding about a retrying task, a shard DDL lock or missing worker reports to critical once it has
+/// lasted [`ESCALATION_DELAY_MS`].
 pub fn escalate(finding: &mut Finding, now_ms: u64) {
     let stops_rows = matches!(
         finding.kind(),

@@ -195,6 +195,8 @@ async fn tasks_on(client: &Client, source: &str, started_only: bool) -> Result<V
     Ok(selected.map(|status| status.name).collect())
 }
 
+/// Removes a source. Fails if it has tasks, unless `force` is set, which first removes its subtasks but keeps
+/// their checkpoints.
 async fn delete_source(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
     let name = parameters.path_value("source-name").to_owned();
     client.require_role(Role::Admin, "operate-source stop")?;
@@ -269,6 +271,8 @@ async fn operate_relay(
     check_response(response.result, &response.msg, &response.sources).map(|()| Done)
 }
 
+/// Starts the relay log. A start position or directory in the request is first stored in the source's
+/// configuration.
 async fn enable_relay(
     client: Client,
     parameters: Parameters,

@@ -79,6 +79,7 @@ pub fn register(operations: &mut Operations) {
     operations.add(Method::POST, path, info_for("stopTask", "Pauses a task.", &[], &[404, 409]), pause_task);
 }
 
+/// Checks and stores a task without starting it.
 async fn create_task(
     client: Client,
     _: Parameters,
@@ -177,6 +178,8 @@ async fn get_task_status(
     Ok(Found(found.into()))
 }
 
+/// Removes a task. A running task requires `force`. Unless `keep_meta` is set, the next start of a task with
+/// this name deletes the checkpoint.
 async fn delete_task(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
     let name = parameters.path_value("task-name");
     let rows = client.status(name, Vec::new()).await?;

@@ -49,6 +49,7 @@ fn relay_status(s: &pb::RelayStatus) -> RelayStatus {
     }
 }
 
+/// Returns the source ID and the worker name, which is empty if the source has no live worker.
 fn source_and_worker(row: &QueryStatusResponse) -> (String, String) {
     let status = row.source_status.clone().unwrap_or_default();
     // The entry of an unbound source has a message in its worker field.
