@@ -186,6 +186,8 @@ async fn connect_to_any(
     Err(error.with_cause(format!("context deadline exceeded ({})", causes.join("; "))).into())
 }
 
+/// Connects to and probes one master, and returns its address with the channel. The error has the address and
+/// the cause.
 async fn dial_with_timeout(security: Security, address: String) -> Result<(String, Channel), String> {
     match tokio::time::timeout(CONNECT_TIMEOUT, dial(&security, &address)).await {
         Ok(DialOutcome::Connected(channel)) => Ok((address, channel)),

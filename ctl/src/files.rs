@@ -3,8 +3,8 @@
 use crate::failure::Failure;
 use dm_proto::config::{TaskConfig, with_tls_files};
 
-/// Returns the task name from the file if `word` is the path of a valid task file, and `word` itself
-/// otherwise.
+/// Returns the task name from the file if the argument `word` ends in `.yaml` or `.yml` and is the path of a
+/// valid task file. Otherwise returns `word` itself.
 pub fn resolve_task_name(word: String) -> String {
     if !word.ends_with(".yaml") && !word.ends_with(".yml") {
         return word;

@@ -25,6 +25,8 @@ const FORMAT_VERSION: u64 = 1;
 const PASSWORD_PLACEHOLDER: &str = "******";
 
 /// Writes the configuration of every source and task below `dir`, and returns the messages to print.
+/// Overwrites an earlier export, and renames its obsolete files to `*.yaml.old`. `with_passwords` allows
+/// plaintext passwords if the masters have no secret key.
 pub(super) async fn export_configs(
     context: &mut Context,
     dir: &Path,
@@ -113,14 +115,15 @@ fn write_config_files(dir: &Path, files: &BTreeMap<String, String>) -> Result<Ve
     Ok(messages)
 }
 
-/// Writes a file that only its owner can read, because configurations contain hosts and accounts.
+/// Creates a file with mode 0600, because configurations contain hosts and accounts. An existing file is
+/// overwritten and keeps its permissions.
 pub(super) fn write_private_file(file: &Path, text: &str) -> std::io::Result<()> {
     let mut open = std::fs::OpenOptions::new();
     open.write(true).create(true).truncate(true).mode(0o600).open(file)?.write_all(text.as_bytes())
 }
 
-/// Creates the sources of an export, then starts its tasks. Skips those that exist, and continues after a
-/// failure.
+/// Creates the sources of an export, then starts its tasks and the relay logs that a DM export lists. Skips
+/// existing sources and tasks. Continues after a failed request, and returns an error at the end.
 pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<String, Failure> {
     check_export_format(dir)?;
     let (sources, tasks) =
@@ -182,8 +185,8 @@ pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<
     Ok(messages.join("\n"))
 }
 
-/// Interprets the response to the import of one file. Even if `result` is true, the command may have failed
-/// for a source.
+/// Returns the message to print for the import of one file. An existing source or task counts as success.
+/// Fails if any of `rows` failed, even if `result` is true.
 fn import_outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) -> Result<String, Failure> {
     let failed: Vec<String> =
         rows.iter().filter(|r| !r.result).map(|r| format!("{}: {}", r.source, r.msg)).collect();

@@ -54,6 +54,8 @@ fn should_print_unescaped(text: &str) -> bool {
     text.contains(CHECK_FAILED_MARKER) || (text.contains('\n') && std::io::stdout().is_terminal())
 }
 
+/// Formats the response of `check-task` as a table or as JSON, in which the pre-check report may be
+/// unescaped.
 fn format_check_response(context: &Context, mut response: CheckTaskResponse) -> Result<String, Failure> {
     if context.prints_tables() {
         return Ok(table::format_pre_check(&response.msg));
@@ -65,6 +67,7 @@ fn format_check_response(context: &Context, mut response: CheckTaskResponse) -> 
     Ok(insert_unescaped(&jsonpb::format_message(&response, "CheckTaskResponse")?, "msg", &text))
 }
 
+/// Formats the response of `start-task` as tables or as JSON, in which the pre-check report may be unescaped.
 fn format_start_response(context: &Context, mut response: StartTaskResponse) -> Result<String, Failure> {
     if context.prints_tables() {
         let text = std::mem::take(&mut response.check_result);

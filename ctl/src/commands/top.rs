@@ -53,7 +53,8 @@ pub(super) async fn run_top(context: &Context, args: Top, sources: Vec<String>) 
 }
 
 impl OverviewPoller {
-    /// Fetches the overview and the cluster events, and stores them in `live`.
+    /// Fetches the overview and the cluster events, and stores them in `live`. Also adds the other masters'
+    /// addresses to the client.
     async fn refresh(&mut self, live: &RefCell<LiveView>) -> Result<(), Failure> {
         let response =
             overview::fetch_overview(&mut self.masters, &self.task, &self.sources, REQUEST_TIMEOUT).await?;

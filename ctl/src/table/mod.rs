@@ -102,6 +102,8 @@ fn objects_to_table(objects: &[&Map<String, Value>]) -> String {
     table.render()
 }
 
+/// Formats a JSON value as a table cell. Array items are joined by commas; objects and null give an empty
+/// cell.
 fn format_cell(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null | Value::Object(_)) => String::new(),

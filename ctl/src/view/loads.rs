@@ -19,7 +19,8 @@ pub fn render_loads(overview: &GetOverviewResponse, max_tables: usize, screen: &
         .render(screen)
 }
 
-/// Returns the table rows for one load: its total, then up to `max_tables` unfinished tables.
+/// Returns the display rows for one full load: its total, then up to `max_tables` unfinished tables. Returns
+/// no rows if no table is unfinished.
 fn load_rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen: &Screen) -> Vec<[Line; 5]> {
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
     let row = |name: Line, percent: f64, (done, total): (i64, i64), left: i64| {

@@ -56,8 +56,8 @@ enum Progress {
 }
 
 impl<M: Machine> Bootstrap<M> {
-    /// Makes this member a voter with its current addresses, and raises a fatal error if it is removed from
-    /// the cluster.
+    /// Makes this member a voter with its current addresses, then keeps checking its membership. Returns only
+    /// after raising a fatal error, for example because the member was rejected or removed.
     pub async fn run(self) {
         let mut logged: Option<std::time::Instant> = None;
         let mut removal = RemovalDetector {
@@ -155,8 +155,8 @@ impl<M: Machine> Bootstrap<M> {
         self.initial_cluster.iter().map(|(_, addr)| addr).chain(&self.join)
     }
 
-    /// Probes the configured addresses for members whose address differs from the one in the membership. When
-    /// all addresses change at once, there is no leader that could update the membership.
+    /// Probes the configured addresses, and redirects Raft requests to the address at which each member
+    /// responds. When all addresses change at once, there is no leader that could update the membership.
     async fn discover_moved_members(&self, membership: &Membership) {
         for addr in self.configured_addresses() {
             let Ok(hello) = hello(&self.identity, &self.channels, addr, self.timeout).await else { continue };
@@ -168,7 +168,8 @@ impl<M: Machine> Bootstrap<M> {
     }
 
     /// Checks that all initial members agree on `initial-cluster`, then initialises the Raft group if this
-    /// member is the founder.
+    /// member is the first by name. If the cluster already exists, requests to join it, or fails if it does
+    /// not know this data directory. Returns `Retry` even on success.
     async fn found_cluster(&self) -> Result<Progress, FatalError> {
         let founder = self.initial_cluster.first().is_some_and(|(name, _)| *name == self.identity.node.name);
         let mut nodes = BTreeMap::from([(self.identity.node_id, self.identity.node.clone())]);
@@ -252,7 +253,8 @@ impl<M: Machine> Bootstrap<M> {
         Ok(Progress::Retry("waiting for the first election".into()))
     }
 
-    /// Sends a join request to each of `addrs` in turn, following redirects to the leader.
+    /// Sends a join request to `addrs` one by one, following redirects to the leader. Returns `Retry` even
+    /// after admission, because the new membership has yet to arrive. A permanent rejection is a fatal error.
     async fn request_join(&self, mut addrs: Vec<String>) -> Result<Progress, FatalError> {
         let mut reason = "no other member is configured".to_owned();
         let mut next = 0;

@@ -98,8 +98,8 @@ impl ConsensusConfig {
         (self.election_max / 2).min(self.election_min * 3 / 4)
     }
 
-    /// Returns how long a leader without a majority stays silent before it retries for the same time. The
-    /// silence lets the followers' leases expire and gives them time for an election.
+    /// Returns how long a leader without a majority stops sending, so that the followers' leases expire and
+    /// they can hold an election. It then sends for an equally long time, and so on.
     pub(crate) fn quiet_period(&self) -> Duration {
         self.election_max * 2
     }
@@ -120,7 +120,8 @@ impl ConsensusConfig {
         Ok(members)
     }
 
-    /// Validates the settings and normalises the addresses to `host:port`.
+    /// Validates the settings, normalises the addresses to `host:port` and sorts `initial_cluster`. If that
+    /// list and `join` are both empty, this member becomes the only initial member.
     pub(crate) fn validated(mut self) -> Result<Self, StartError> {
         if self.name.is_empty() {
             return Err(StartError::Config("the master has no name".into()));

@@ -1,4 +1,4 @@
-//! A member's data directory: its lock, and `member.json`, which identifies its owner.
+//! A member's data directory: its lock, and `member.json`, which identifies the member.
 use std::{
     fs::{self, File},
     io,
@@ -181,6 +181,7 @@ impl DataDir {
         self.update(MemberFile { was_voter: true, ..self.member.clone() })
     }
 
+    /// Durably replaces `member.json`. Fails if the directory's lock has been released.
     fn update(&mut self, member: MemberFile) -> io::Result<()> {
         if self.lock.is_none() {
             return Err(io::Error::other("the data directory is no longer locked by this process"));

@@ -28,6 +28,8 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Creates this master's identity as a Raft member: the node id from `dir`, and the name and addresses in
+    /// `node`. It keeps `dir` locked, and publishes the cluster id on `cluster` when it joins a cluster.
     pub fn new(
         dir: DataDir,
         node: PeerNode,

@@ -13,9 +13,9 @@ use crate::{
     types::{LogId, TypeConfig},
 };
 
-/// Leaves a joint membership if this member is the leader and sees it applied in two checks, `interval`
-/// apart. The delay lets a live requester write the second entry itself; it would be rejected if it came
-/// second. Runs until it is dropped.
+/// Completes an interrupted change of the voters if this member is the leader and sees the same joint
+/// membership applied in two checks, `interval` apart. The delay lets a live requester complete the change
+/// itself; it would be rejected if it came second. Runs until it is dropped.
 pub async fn complete_interrupted_changes<M: Machine>(
     raft: Raft<TypeConfig, AppliedState<M>>,
     interval: Duration,

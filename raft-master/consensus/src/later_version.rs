@@ -19,7 +19,8 @@ impl LaterVersion {
         error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
 
-    /// Checks the field `format` of a JSON object before the others are read: a later format may have other fields.
+    /// Fails only if `text` is a JSON object whose `format` is greater than `known`; invalid JSON passes.
+    /// Call it before parsing the other fields, which a later format may have changed.
     pub fn check_json(what: &str, text: &[u8], known: u32) -> Result<(), Self> {
         #[derive(serde::Deserialize)]
         struct Versioned {

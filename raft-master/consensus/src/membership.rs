@@ -91,8 +91,8 @@ impl<M: Machine> Consensus<M> {
         voters.first().copied()
     }
 
-    /// Adds a running member as a learner, and promotes it to a voter once it has caught up. A member started
-    /// with `join` requests this itself.
+    /// Adds a running member as a learner and waits until it has caught up, then promotes it if
+    /// `member.voter` is set. A member started with `join` requests this itself.
     pub async fn add_member(&self, member: Member) -> Result<(), MembershipError> {
         let node =
             PeerNode { name: member.name, peer_addr: member.peer_addr, client_addr: member.client_addr };
@@ -107,11 +107,11 @@ impl<M: Machine> Consensus<M> {
         self.run_membership_change(ADMISSION_TIMEOUT, adding).await
     }
 
-    /// Removes a member permanently; its data directory cannot rejoin. A leader transfers leadership before
-    /// it is removed.
+    /// Removes a member permanently; its data directory cannot rejoin. This member must be the leader. It
+    /// does not transfer leadership before removing itself.
     ///
-    /// The removal is rejected unless a majority of the remaining voters is reachable. Otherwise neither this
-    /// change nor any later entry could be committed.
+    /// The removal of a voter is rejected unless a majority of both the current and the remaining voters is
+    /// reachable. Otherwise neither this change nor any later entry could be committed.
     pub async fn remove_member(&self, id: u64) -> Result<(), MembershipError> {
         self.ensure_running().map_err(MembershipError::Fatal)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -175,8 +175,8 @@ impl<M: Machine> Consensus<M> {
         tokio::time::timeout(self.unreachable_timeout(), heard).await.unwrap_or(Ok(false))
     }
 
-    /// Returns the members that acknowledge this leader's heartbeats, or an empty set on a follower. Waits up
-    /// to `timeout` for members that have not acknowledged any yet.
+    /// Returns the ids of this leader and of the members that have recently acknowledged its heartbeats, or
+    /// an empty set on a follower. Waits up to `timeout` for members that have not acknowledged any yet.
     pub async fn reachable_members(&self, timeout: Duration) -> BTreeSet<u64> {
         let own = self.inner.identity.node_id;
         let watch = self.inner.raft.metrics();

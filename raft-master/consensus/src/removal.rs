@@ -33,8 +33,9 @@ pub struct RemovalDetector {
 }
 
 impl RemovalDetector {
-    /// Polls the other members while no leader contacts this member. Returns a fatal error once its removal
-    /// is certain.
+    /// Returns a fatal error once a leader has reported twice that it does not know this member. Polls the
+    /// other members at most once a second, and only if this member has been a voter and has no contact with
+    /// a leader.
     pub async fn check(&mut self, metrics: &RaftMetrics<TypeConfig>) -> Option<FatalError> {
         let identity = &self.identity;
         let in_contact =

@@ -161,6 +161,7 @@ impl<M: Machine> AppliedState<M> {
         disk::blocking(work).await?
     }
 
+    /// Writes a snapshot file durably. A failure also raises a fatal error.
     async fn write_snapshot(&self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let cluster_id = self.shared.cluster_id.borrow().clone().unwrap_or_default();
         let written =

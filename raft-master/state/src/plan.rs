@@ -127,6 +127,8 @@ fn schedule_source(
     Some(bind_command(state, source_id, &worker, expected_epoch, floor))
 }
 
+/// Returns the command that binds a source to the worker's registered process, with an epoch above
+/// `epoch_floor`. `expected_epoch` is the epoch of the current binding, or 0 if there is none.
 fn bind_command(state: &State, source_id: &str, worker: &str, expected_epoch: u64, epoch_floor: u64) -> Body {
     Body::Bind(Bind {
         source_id: source_id.to_owned(),

@@ -7,10 +7,12 @@ use crate::State;
 /// does not contain.
 const RECOVERY_EPOCH_GAP: u64 = 1 << 32;
 
-/// Returns the state of a new cluster that inherits the workers and targets of the lost cluster.
+/// Returns the state of a new cluster that inherits the workers and targets of the lost cluster. Pending
+/// requests to discard a checkpoint (`--remove-meta`, `--start-time`) are cancelled, and their subtasks are
+/// paused.
 ///
-/// Every source is then rebound with an epoch above any that a target can hold. That fences a worker that
-/// still follows the lost cluster.
+/// Every source is unbound, and is later rebound with an epoch above any that a target can hold. That fences
+/// a worker that still follows the lost cluster.
 pub fn recovered(mut state: State, cluster_id: &str) -> State {
     let previous = std::mem::replace(&mut state.cluster_id, cluster_id.to_owned());
     // The cluster may have been lost before its first command.

@@ -10,7 +10,7 @@ const MAX_REQUEST_IDS: usize = 1000;
 pub struct Requests(VecDeque<Vec<u8>>);
 
 impl Requests {
-    /// Returns whether the request with this id has already been executed.
+    /// Returns whether this id is among those of the most recently executed requests.
     pub fn contains(&self, request: &[u8]) -> bool {
         // Search backwards, because a retried request is recent.
         self.0.iter().rev().any(|kept| kept == request)

@@ -24,7 +24,8 @@ pub struct Shard {
 pub struct ShardAtDdl {
     /// The shard.
     pub shard: Shard,
-    /// Whether the shard has the turn, so that its worker is checking or executing the DDL.
+    /// Whether the shard has the turn (the exclusive right to alter the target table), so that its worker is
+    /// checking or executing the DDL.
     pub granted: bool,
     /// Why the shard waits for other shards or for the operator. It is empty if the shard only waits for its
     /// turn.
@@ -144,8 +145,9 @@ fn task_locks(name: &str, task: &Task) -> Vec<ShardLock> {
         .collect()
 }
 
-/// Returns the lock of one target table, or `None` if its shards are in step. `unreported` lists the sources
-/// that have not reported their tables.
+/// Returns the shard DDL lock of one target table, or `None` if no reported shard is blocked at a DDL or
+/// behind the others. `executing_source` is the source that the operator has told to execute its DDL.
+/// `unreported` lists the sources that have not reported their tables.
 fn table_lock(
     task: &str,
     schema: &str,

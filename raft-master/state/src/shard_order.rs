@@ -1,5 +1,5 @@
-//! Builds the shard instructions for a worker: whether it has the turn, and the table definitions of the
-//! other shards.
+//! Builds the shard instructions for a worker: whether it may alter the target table, and the table
+//! definitions of the other shards.
 use std::collections::BTreeMap;
 
 use dm_proto::worker::{ShardGroup, ShardOrder, ShardTable, ShardTurn, ShardVerdict, Stage};

@@ -21,13 +21,15 @@ pub struct Shards {
     pub(crate) serial: u64,
 }
 
-/// The DDL at which a subtask is blocked until it has the turn.
+/// The DDL at which a subtask is blocked until it may alter the target table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingDdl {
     pub request: ShardDdl,
     /// Increases with every DDL that any subtask reaches.
     pub serial: u64,
+    /// Whether this source has the exclusive right to alter the target table.
     pub granted: bool,
+    /// The operator's decision to execute or skip the DDL, or `ShardOpen` if there is none.
     pub verdict: ShardVerdict,
 }
 
@@ -41,6 +43,7 @@ impl PendingDdl {
         target_key(&self.request.target_schema, &self.request.target_table)
     }
 
+    /// Returns whether the DDL is on the source table `table`.
     pub fn applies_to(&self, table: &ShardTable) -> bool {
         self.request.schema == table.schema && self.request.table == table.table
     }

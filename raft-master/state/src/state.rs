@@ -30,7 +30,8 @@ pub struct State {
     pub cluster_version: u64,
     /// The last epoch assigned to a binding. It never decreases.
     pub epoch_counter: u64,
-    /// The last task revision assigned. It never decreases.
+    /// The last number assigned as a task or validation revision, binlog operator or verdict id, or shard DDL
+    /// serial. It never decreases.
     pub revision_counter: u64,
     /// By worker name.
     pub workers: BTreeMap<String, Worker>,

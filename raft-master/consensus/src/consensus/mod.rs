@@ -105,7 +105,8 @@ impl<M: Machine> Consensus<M> {
         self.inner.identity.cluster_id()
     }
 
-    /// Proposes a command and waits until it is committed and applied here.
+    /// Proposes a command and waits until it is committed and applied on this member, which must be the
+    /// leader. After `Unknown`, as on a timeout, the command may still be committed.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Proposed, ProposeError> {
         let (size, max) = (command.len(), self.inner.config.max_command);
         if size > max {
@@ -192,8 +193,8 @@ impl<M: Machine> Consensus<M> {
         leadership::members(&self.inner.raft.metrics().borrow_watched())
     }
 
-    /// Returns the lowest command version among the voters, and the name of a voter that has it. The error
-    /// names a voter that did not respond.
+    /// Queries each voter for the newest command version that it supports, and returns the lowest with that
+    /// voter's name. Fails if any voter does not respond.
     pub async fn min_voter_version(&self) -> Result<(u64, String), String> {
         let inner = &self.inner;
         let mut least = (inner.version, inner.identity.node.name.clone());

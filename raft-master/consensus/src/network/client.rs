@@ -82,6 +82,8 @@ fn malformed(error: Malformed) -> RPCError<TypeConfig> {
 }
 
 impl Client {
+    /// Returns the header for a request to the peer, always as `Some`. Fails until this member belongs to a
+    /// cluster.
     fn header(&self) -> Rpc<Option<pb::Header>> {
         match self.factory.identity.header(self.target) {
             Some(header) => Ok(Some(header)),

@@ -102,8 +102,10 @@ fn malformed(error: Malformed) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
+/// Returns the `Unavailable` status for a peer request that failed because this master's Raft engine has
+/// stopped.
 fn stopped_status(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("this member has stopped: {error}"))
+    Status::unavailable(format!("the Raft engine of this master has stopped: {error}"))
 }
 
 fn vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
@@ -123,7 +125,8 @@ fn vote_response(response: VoteResponse<TypeConfig>) -> Response<pb::VoteRespons
 }
 
 impl<M: Machine> PeerService<M> {
-    /// Returns whether this member is the leader and a majority has acknowledged it recently.
+    /// Returns whether this member is the leader, and either is the only voter or was acknowledged by a
+    /// majority within `self.timeout`.
     fn is_confirmed_leader(&self) -> bool {
         let Ok(leader) = self.raft.as_leader() else { return false };
         let alone = self.raft.voter_ids().all(|id| id == self.identity.node_id);

@@ -51,7 +51,8 @@ struct Shared {
 }
 
 impl LogStore {
-    /// Opens and checks the store of a data directory.
+    /// Opens and verifies the Raft log of a data directory, completes an interrupted purge or truncation, and
+    /// starts the flush thread.
     pub fn open(dir: &DataDir, fatal_flag: FatalFlag) -> Result<Self, StartError> {
         let (trees, mut sentinel, file, found) = open::open(dir)?;
         let io = |error| StartError::io("cannot sync the Raft log to disk", error);
@@ -127,6 +128,7 @@ impl LogStore {
         self.shared.write_timers[1].time(write)
     }
 
+    /// Stores `message` under `key` in the metadata tree, without a flush.
     fn put_metadata<T: Message>(&self, key: &[u8], message: &T) -> io::Result<()> {
         let value = envelope::seal(key, &message.encode_to_vec());
         self.timed(|| self.shared.trees.meta.insert(key, value).map_err(io::Error::other).map(drop))

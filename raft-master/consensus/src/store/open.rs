@@ -25,7 +25,9 @@ fn unreadable(path: &Path, error: io::Error) -> StartError {
     }
 }
 
-/// Opens the store of a data directory and compares it with the sentinel file.
+/// Opens the Raft log, and rejects it if it is corrupt or lacks entries that the sentinel file records as
+/// durable. The returned `File` is sled's data file, for syncing. The summary has the newer of the log's and
+/// the sentinel's votes.
 pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, LogSummary), StartError> {
     let path = dir.path().join("log");
     let refused =

@@ -144,7 +144,8 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Durably raises the tail to `tail`, the last entry found in the log at start-up.
+    /// Durably records `tail` as the last durable log entry, unless the same or a later entry is already
+    /// recorded.
     pub fn raise_tail_durably(&mut self, tail: LogId) -> io::Result<()> {
         if self.tail() < Some(tail) {
             self.write_tail(Some(tail))?;
@@ -153,7 +154,8 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Durably lowers the tail to `tail`. Call it before removing the entries after `tail`.
+    /// Durably records `tail` as the last durable log entry if a later entry is recorded. Call it before
+    /// removing the entries after `tail`.
     pub fn lower_tail(&mut self, tail: Option<LogId>) -> io::Result<()> {
         if self.tail() > tail {
             self.write_tail(tail)?;
@@ -162,12 +164,15 @@ impl Sentinel {
         Ok(())
     }
 
+    /// Records `tail` as the last durable log entry, without syncing the sentinel file.
     fn write_tail(&mut self, tail: Option<LogId>) -> io::Result<()> {
         self.tail.tail = tail.map(|id| (id.leader_id.term, id.index));
         self.tail.seq += 1;
         write_slot(&self.file, 2 + self.tail_slot, &self.tail)
     }
 
+    /// Syncs the sentinel file and switches to the other tail slot, so that the next write cannot tear the
+    /// synced record.
     fn sync_tail(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         self.tail_slot ^= 1;

@@ -1,4 +1,4 @@
-//! Commands for merged shards, and the choice of the source whose turn it is to alter a target table.
+//! Commands for merged shards. A source's turn is its exclusive right to alter a target table.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
@@ -14,8 +14,9 @@ use crate::{
     state::{State, Task},
 };
 
-/// Stores a worker's report of its shards and pending DDL, then grants any free turns. Rejects a report from
-/// an outdated epoch or task revision.
+/// Stores a worker's report of its shards and pending DDL, then chooses the sources that may alter a target
+/// table next. Rejects a report from an outdated epoch or task revision, and a partial report whose digest
+/// differs from the stored one.
 pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     let epoch = state.sources.get(&c.source_id).and_then(|s| s.binding.as_ref()).map_or(0, |b| b.epoch);
     if epoch != c.epoch || epoch == 0 {
@@ -60,9 +61,10 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     done(true, 0)
 }
 
-/// Grants the turn to alter each target table to the source that reached a DDL first, unless another source
-/// holds it. A source that must skip its DDL gets the turn only after another source has executed the DDL,
-/// because the following rows need the altered table.
+/// Grants each target table's turn, the exclusive right to alter it, to the source that reached a DDL first,
+/// unless another source holds it. A source that waits for other shards or for the operator is not eligible.
+/// Neither is a source told to skip its DDL while another has yet to execute it, because the following rows
+/// need the altered table.
 pub fn grant_turns(task: &mut Task) {
     let executing = executing_sources(task);
     let mut taken = BTreeSet::new();
@@ -89,8 +91,9 @@ pub fn grant_turns(task: &mut Task) {
     }
 }
 
-/// Records the operator's decision to execute or skip each source's pending DDL. With `release`, revokes
-/// those sources' turns instead.
+/// Records the operator's decision to execute or skip each listed source's pending DDL on one target table.
+/// With `release`, instead revokes those sources' right to alter the table and any earlier decision. Sources
+/// without such a DDL are ignored.
 pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcome, Incompatible> {
     let wanted = target_key(&c.target_schema, &c.target_table);
     let Some(task) = state.tasks.get_mut(&c.task) else {

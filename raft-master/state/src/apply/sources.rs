@@ -10,7 +10,8 @@ use crate::{
     state::{Binding, Source, State},
 };
 
-/// Creates a source, or replaces its configuration if the command sets `replaces`.
+/// Creates a source. A different configuration for an existing source is rejected unless the command sets
+/// `replaces`, which also discards the relay log state set by commands.
 pub fn put_source(state: &mut State, c: &raft::PutSource, proposed_at_ms: u64) -> Outcome {
     match state.sources.get_mut(&c.source_id) {
         Some(source) if *source.config == c.config => done(false, 0),

@@ -14,8 +14,9 @@ use crate::{
     state::{State, Subtask},
 };
 
-/// Creates a subtask on each of the command's sources, under a new revision. Existing subtasks are replaced
-/// only if the command sets `replaces`.
+/// Creates a subtask on each of the command's sources, under a new revision, unless all exist already as
+/// requested. Existing subtasks cause a rejection unless the command sets `replaces`. With both `replaces`
+/// and `stopped`, the task is also removed from all other sources.
 pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -> Outcome {
     if c.task.is_empty() || c.sources.is_empty() {
         return refused(code::TASK_NOT_EXIST, "a task needs a name and at least one source");
@@ -148,7 +149,8 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     done(changed, 0)
 }
 
-/// Advances a subtask's meta stage by one step. Rejects a command from an outdated epoch or task revision.
+/// Records the next step in creating a subtask's meta rows on the target: none, creating, created. Ignores a
+/// step already reached. Rejects a skipped step, and a command from an outdated epoch or task revision.
 pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "meta", value: c.meta };
     let meta = MetaStage::try_from(c.meta).map_err(|_| unknown)?;

@@ -53,7 +53,8 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
     Ok(done(changed, 0))
 }
 
-/// Queues the operator's verdict on a range of validation errors, for the workers to write to the target.
+/// Queues the operator's verdict (ignore, resolve or clear) on a range of validation errors, for the workers
+/// of the listed sources to write to the target. An empty list selects no source.
 pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcome, Incompatible> {
     let verdict = c.verdict.unwrap_or_default();
     let kind = RowVerdictKind::try_from(verdict.kind)

@@ -30,7 +30,8 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
     done(true, 0)
 }
 
-/// Records the checkpoint format that a worker process supports.
+/// Raises the recorded checkpoint format of a worker process, and of its subtasks that have meta rows.
+/// Ignores a lower format, and a process that is no longer registered.
 pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcome {
     let process =
         state.workers.get_mut(&c.name).filter(|w| w.incarnation == c.incarnation && c.incarnation != 0);
@@ -61,7 +62,8 @@ pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
     done(true, 0)
 }
 
-/// Unregisters an offline worker and unbinds its sources.
+/// Unregisters a worker and unbinds its sources. The proposer must check that it is offline; the command is
+/// rejected only if it names a process and another has registered since.
 pub fn remove_worker(state: &mut State, c: &raft::RemoveWorker) -> Outcome {
     let Some(worker) = state.workers.get(&c.name) else { return done(false, 0) };
     // A worker that has left since the command was proposed is still offline. A restarted worker is not.
