@@ -42,7 +42,8 @@ impl StopPoint {
         Self { file, pos, gtid, commands: String::new() }
     }
 
-    /// Returns `workaround` followed by the commands that skip or replace the transaction, and stores their text.
+    /// Returns `workaround` followed by the `dmctl binlog skip` and `dmctl binlog replace` commands for this
+    /// position. Stores the added text for [`Self::strip_commands`].
     pub fn append_commands(&mut self, workaround: &str, task: &str, source: &str) -> String {
         let (task, source) = (shell_word(task), shell_word(source));
         let arguments = format!("{task} --binlog-pos {}:{} -s {source}", self.file, self.pos);
@@ -54,8 +55,9 @@ impl StopPoint {
         format!("{workaround}{separator}{}", self.commands)
     }
 
-    /// Returns `workaround` without the commands that [`Self::append_commands`] added. Advice that was added
-    /// before or after them is kept.
+    /// Returns `workaround` without the commands that [`Self::append_commands`] added. Advice before them is
+    /// kept. So is advice after them, unless the stop point comes from an earlier release that did not store
+    /// the commands.
     pub fn strip_commands(&self, workaround: &str) -> String {
         if !self.commands.is_empty() {
             return workaround.replace(&format!(" {}", self.commands), "");

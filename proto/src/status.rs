@@ -60,7 +60,8 @@ impl ObservedSubtask<'_> {
         self.end_confirmed && self.report.sync.as_ref().is_some_and(|sync| sync.reached_end)
     }
 
-    /// Returns the replication lag, or `None` if it is unknown.
+    /// Returns the replication lag, or `None` if the report is stale, has no replication progress, or shows
+    /// that the source is unreachable.
     pub fn lag_seconds(&self) -> Option<u64> {
         let report = self.report;
         // An unreachable source may have written events that the worker has not seen.
@@ -74,7 +75,8 @@ impl ObservedSubtask<'_> {
         self.report.sync.as_ref().filter(|_| self.is_fresh).map_or(0, recent_rps)
     }
 
-    /// Returns the state of a subtask that is meant to run. `waits_for_shards` is true if it is blocked at a shard DDL lock.
+    /// Returns the user-visible state of a subtask whose desired stage is running. `waits_for_shards` is true
+    /// if it is blocked at a shard DDL lock.
     pub fn state(&self, waits_for_shards: bool) -> SubtaskState {
         let report = self.report;
         let has_error = !report.errors.is_empty();
@@ -94,7 +96,9 @@ impl ObservedSubtask<'_> {
     }
 }
 
-/// Converts a report that the worker has just built to DM's status message. See [`ObservedSubtask::end_confirmed`].
+/// Converts a report that the worker has just built to DM's status message. `synced` can only be true with
+/// `end_confirmed`, which means that the source's binlog end position was read after the status was
+/// requested.
 pub fn subtask_status(source: &str, report: &SubtaskReport, end_confirmed: bool) -> SubTaskStatus {
     ObservedSubtask { source, report, is_fresh: true, end_confirmed }.into()
 }
@@ -164,8 +168,8 @@ fn to_dm_stage(stage: Stage) -> PbStage {
     PbStage::try_from(stage as i32).unwrap_or(PbStage::InvalidStage)
 }
 
-/// Builds DM's `result` field. It is `None` while running without errors, and has `isCanceled` after a pause
-/// or stop without errors.
+/// Builds DM's `result` field from `errors`. Without errors, it has `isCanceled` if the stage is paused or
+/// stopped, and is `None` in any other stage.
 fn process_result(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
     let paused = matches!(stage, Stage::Paused | Stage::Stopped);
     if errors.is_empty() && !paused {

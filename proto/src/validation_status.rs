@@ -50,8 +50,8 @@ pub fn validated_tables(source: &str, report: &ValidationReport) -> Vec<Validati
     report.tables.iter().map(to_status).collect()
 }
 
-/// Returns the report as it will be once the worker has stored the operator's pending decisions to ignore,
-/// resolve or clear errors.
+/// Returns the report with the operator's decisions to ignore, resolve or clear errors applied, except those
+/// that the worker has already stored. The error counts change only for rows that the report lists.
 pub fn apply_pending_verdicts(report: &ValidationReport, verdicts: &[RowVerdict]) -> ValidationReport {
     let mut report = report.clone();
     for verdict in verdicts.iter().filter(|v| !report.verdicts_done.contains(&v.id)) {

@@ -38,8 +38,9 @@ pub struct Authentication {
 }
 
 impl Authentication {
-    /// Authenticates and authorises a request, then passes it to `next`. Use it with
-    /// `axum::middleware::from_fn_with_state`.
+    /// Authenticates and authorises a request, then passes it to `next`. Also rejects browser requests for a
+    /// disallowed path or host name, and exempts the connections of masters and workers from the idle
+    /// timeout. Use it with `axum::middleware::from_fn_with_state`.
     pub async fn check(
         State(authentication): State<Self>,
         Extension(peer): Extension<Peer>,

@@ -70,7 +70,7 @@ impl Caller {
     }
 
     /// Determines the caller's name and role from its connection. Fails if the TLS settings do not allow the
-    /// peer.
+    /// peer. Without TLS, every peer gets [`Role::Node`]; the join token is checked separately.
     pub fn from_peer(peer: &Peer, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let address = &peer.address;
         let rejected = |reason: String| Err(Code::CallerNotLetIn.error(reason));
@@ -113,8 +113,8 @@ impl Caller {
             .error(format!("`{}` has the role {has}, but {operation} requires {needs}", self.name)))
     }
 
-    /// Returns the original caller if a master has forwarded the request. Only nodes may act for another
-    /// caller.
+    /// Returns the original caller named in `headers` if `self` is a master or worker that forwarded the
+    /// request. Otherwise returns `self`.
     #[must_use]
     pub fn on_behalf_of(self, headers: &HeaderMap) -> Self {
         let text = |key: &str| headers.get(key).and_then(|value| value.to_str().ok());

@@ -46,7 +46,8 @@ impl Credentials {
         self.stale.load(Ordering::Relaxed)
     }
 
-    /// Polls the certificate files forever and reloads them for new connections. Invalid files are ignored.
+    /// Polls the certificate files forever and reloads them for new connections. While the files are invalid,
+    /// the previous certificates remain in use and [`Self::is_stale`] is true.
     pub async fn watch_files(self: &Arc<Self>) -> std::convert::Infallible {
         let mut last = Ok(self.loaded.clone());
         loop {

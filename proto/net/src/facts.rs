@@ -5,7 +5,8 @@ use dm_proto::pb::ProcessFacts;
 
 use crate::Security;
 
-/// Returns the version, clock, listen address and certificate status of this process.
+/// Returns the version, clock, listen address and certificate status of this process. `has_secret_key` is
+/// left false for a master to set.
 pub fn process_facts(security: &Security, listen: &str) -> ProcessFacts {
     let ms = |since_1970: Duration| u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
     let health = security.certificate_status();

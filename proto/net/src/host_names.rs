@@ -20,8 +20,8 @@ pub struct HostNames {
 }
 
 impl HostNames {
-    /// Returns whether the request's host name is trusted: an own address, a name without a dot, or an
-    /// allowed origin.
+    /// Returns whether the request's host is trusted: any IP address, the advertised host, a name without a
+    /// dot, or the host of an allowed origin. Ports are ignored.
     pub fn is_trusted(&self, parts: &Parts) -> bool {
         let host = request_host(parts);
         let name = host_without_port(host);

@@ -23,8 +23,9 @@ impl JoinToken {
         Ok(Self { tokens: config.read()?, optional: config.optional })
     }
 
-    /// Downgrades a caller without a required token to a viewer, so that health probes and Prometheus need
-    /// none. A forwarded request without the token is rejected.
+    /// Returns `caller` unchanged if it has a valid token or the token is optional. Otherwise downgrades it
+    /// to a viewer, so that health probes and Prometheus need no token, or fails if the request was
+    /// forwarded.
     pub fn authorize(&self, caller: Caller, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
         if self.optional || peer.identity == PeerIdentity::JoinToken {
             return Ok(caller);

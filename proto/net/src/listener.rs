@@ -100,7 +100,8 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-/// Accepts a TCP connection, retrying after every error.
+/// Accepts a TCP connection, retrying after every error. Unless the error is a disconnect or timeout, evicts
+/// an inactive connection first to free a file descriptor.
 async fn accept_with_retry(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
     loop {
         match tcp.accept().await {

@@ -98,8 +98,9 @@ impl Security {
         }
     }
 
-    /// Rejects every peer that is not a master or worker. Use it only on an HTTP/2 port with pings, because
-    /// an accepted connection has no idle timeout.
+    /// Rejects every peer that is not a master or worker. With neither TLS nor a required join token, every
+    /// peer counts as one. Use it only on an HTTP/2 port with pings, because it exempts the connection from
+    /// the idle timeout.
     pub fn require_node(&self, peer: Option<&Peer>) -> Result<(), Status> {
         let Some(peer) = peer else {
             let unknown = || Status::unauthenticated("the connection has no known peer");

@@ -31,8 +31,9 @@ pub const MAGIC: [u8; 8] = *b"\0dmjoin1";
 
 type Nonce = [u8; 16];
 
-/// Performs the client side of the handshake. Returns `false` if the server does not support it and the token
-/// is optional; the caller must then reconnect without the handshake.
+/// Performs the client side of the handshake. Returns `true` if `stream` is ready for HTTP, and `false` if
+/// the server does not support the handshake and the token is optional; the caller must then reconnect
+/// without it. Fails if the server has a different token or lacks a required one.
 pub async fn client_handshake(stream: &mut TcpStream, own: &JoinToken, server: &str) -> io::Result<bool> {
     let ours: Nonce = rand::random();
     stream.write_all(&[&MAGIC[..], &ours].concat()).await?;

@@ -17,7 +17,7 @@ pub struct CopiedTables {
 /// One rule of `-T` or `-f`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyRule {
-    /// Whether matching tables are included or excluded.
+    /// `true` if matching tables are copied, `false` if they are excluded.
     pub copies: bool,
     pub tables: TablePattern,
 }
@@ -48,7 +48,8 @@ const FLAGS_WITH_VALUE: [(&str, &str); 13] = [
 ];
 
 impl DumpArguments {
-    /// Parses `extra-args`. Unknown arguments only add a warning, because earlier releases accept them.
+    /// Parses `extra-args` and rejects `--snapshot`. Unknown arguments only add a warning, because earlier
+    /// releases accept them.
     pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Self, Error> {
         let words =
             split_words(text).map_err(|reason| extra_args_error(format!("`extra-args`: {reason}")))?;

@@ -56,8 +56,9 @@ pub(crate) struct DatabaseYaml {
 }
 
 impl DatabaseYaml {
-    /// Validates the block and returns the endpoint and the session variables, with lower-case names. `block`
-    /// is the key to name in messages.
+    /// Validates the block and returns the endpoint and the session variables, with lower-case names.
+    /// Decrypts a password that was encrypted with the built-in key of DM before version 8. `block` is the
+    /// YAML key to name in messages.
     pub(crate) fn validate(
         self,
         block: &str,

@@ -21,8 +21,8 @@ pub(super) fn parse_redacted(file: &str) -> Result<YamlNode, Error> {
     Ok(node)
 }
 
-/// Returns `file` with the embedded certificates and keys of `stored` for which both have the same path. This
-/// is for paths that cannot be read on this machine.
+/// Returns the YAML `file` with its missing certificate and key contents copied from the `stored`
+/// configuration, wherever both name the same file path. Use it if the paths cannot be read on this machine.
 pub fn with_stored_tls(file: &str, stored: &str) -> Result<String, Error> {
     let mut node = parse_normalized(file)?;
     node.restore_embedded_tls(&parse_normalized(stored)?);

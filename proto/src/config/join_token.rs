@@ -17,7 +17,8 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub struct JoinTokenConfig {
     /// File with the tokens.
     pub path: PathBuf,
-    /// Whether peers without a token are accepted. A wrong token is always rejected.
+    /// Whether peers without a token are accepted. A wrong token still fails the handshake, but a token in an
+    /// HTTP header is then not checked.
     pub optional: bool,
 }
 

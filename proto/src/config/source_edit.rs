@@ -1,7 +1,8 @@
 //! Sets individual keys of a source file and preserves its comments and formatting.
 use super::{Flavor, SourceConfig};
 
-/// Returns the source file with `enable-relay` set to `enable`.
+/// Returns the source file with `enable-relay` set to `enable`. A file that is invalid or in flow style
+/// (`{…}`) is returned unchanged.
 pub fn with_relay(yaml: &str, enable: bool) -> String {
     match SourceConfig::parse(yaml).is_ok_and(|source| source.relay.enable == enable) {
         true => yaml.to_owned(),
@@ -9,7 +10,8 @@ pub fn with_relay(yaml: &str, enable: bool) -> String {
     }
 }
 
-/// Returns the source file with `flavor` set.
+/// Returns the source file with `flavor` set. A file that is invalid or in flow style (`{…}`) is returned
+/// unchanged.
 pub fn with_flavor(yaml: &str, flavor: Flavor) -> String {
     match SourceConfig::parse(yaml).is_ok_and(|source| source.flavor == Some(flavor)) {
         true => yaml.to_owned(),
@@ -17,8 +19,8 @@ pub fn with_flavor(yaml: &str, flavor: Flavor) -> String {
     }
 }
 
-/// Replaces the line that starts with `key`, which includes the colon. Returns `yaml` unchanged if the result
-/// would be invalid.
+/// Removes any line that starts with `key`, which includes the colon, and appends a line with `key` and
+/// `value`. Returns `yaml` unchanged if the result would be invalid.
 fn with_top_level_key(yaml: &str, key: &str, value: &str) -> String {
     let mut text: String =
         yaml.split_inclusive('\n').filter(|line| !line.starts_with(key)).map(str::to_owned).collect();

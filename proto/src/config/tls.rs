@@ -165,6 +165,7 @@ impl TlsConfig {
     }
 
     /// Returns the role of a verified certificate with this common name, or `None` if it has no access.
+    /// Without `cert-allowed-cn`, every name gets [`Role::Node`].
     pub fn role(&self, common_name: &str) -> Option<Role> {
         if self.nodes.is_empty() || self.nodes.iter().any(|n| n == common_name) {
             return Some(Role::Node);

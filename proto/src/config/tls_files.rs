@@ -140,7 +140,8 @@ fn tls_file_path<'a>(entries: &'a [(String, YamlNode)], key: &str) -> Option<&'a
     }
 }
 
-/// Converts the byte list or the file of `key` to `<key>-base64`. Returns whether `entries` changed.
+/// Converts the byte list or the file of `key` to `<key>-base64`. The file is only read if `read` is set and
+/// no contents are embedded yet. Returns whether `entries` changed.
 fn embed_tls_entry(
     entries: &mut Vec<(String, YamlNode)>,
     key: &str,

@@ -43,6 +43,7 @@ pub(super) const CHECK_ITEMS: [&str; 31] = [
     "target_definitions",
 ];
 
+/// Returns the task name. Fails if it is missing, empty, too long or contains control characters.
 pub(super) fn validate_task_name(name: Option<String>) -> Result<String, Error> {
     let name =
         non_empty(name).ok_or_else(|| Code::TaskNameMissing.error("task: `name` is missing or empty"))?;
@@ -126,8 +127,8 @@ pub(super) fn validate_timezone(zone: Option<String>) -> Result<Option<String>, 
     if named { Ok(Some(zone)) } else { fail() }
 }
 
-/// Checks that a shadow or trash table rule has exactly one capture group, and returns it anchored at both
-/// ends.
+/// Checks that a shadow or trash table rule is a regular expression with exactly one capture group, and
+/// returns it with a leading `^` and a trailing `$`.
 pub(super) fn validate_online_ddl_rule(rule: &str) -> Result<String, Error> {
     match regex::Regex::new(rule).map(|r| r.captures_len()) {
         Ok(2) => {

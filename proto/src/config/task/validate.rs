@@ -102,7 +102,8 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     Ok(TaskConfig { name, mode, ignore_checks: common.ignore_checks, subtasks, warnings })
 }
 
-/// Validates the online DDL settings. Returns `None` if `online-ddl` is disabled.
+/// Validates the online DDL settings. Returns `None` if `online-ddl` is false and `online-ddl-scheme` is
+/// unset.
 fn validate_online_ddl(
     task: &TaskYaml,
     warnings: &mut Vec<String>,
