@@ -157,8 +157,11 @@ fn embed_tls_entry(
         Some(YamlNode::List(items)) => items.iter().map(as_byte).collect(),
         Some(_) => None,
     };
-    let bytes =
-        bytes.ok_or_else(|| Code::TlsInvalid.error(format!("`{bytes_key}` is not a list of bytes")))?;
+    let bytes = bytes.ok_or_else(|| {
+        Code::TlsInvalid
+            .error(format!("`{bytes_key}` is not a list of bytes"))
+            .with_workaround(format!("Remove `{bytes_key}`, and set `{key}` to the path of a PEM file."))
+    })?;
     let kind = if key == "ssl-key" { "PRIVATE KEY" } else { "CERTIFICATE" };
     let (found, material) = match (text(key), read) {
         _ if !bytes.is_empty() => (pem_sections(&bytes, kind), bytes),

@@ -53,7 +53,7 @@ impl State {
 
     /// Raises the checkpoint format of the source's subtasks that have meta rows to that of the bound worker,
     /// which may write it from then on.
-    pub(crate) fn record_owners_format(&mut self, source_id: &str) {
+    pub(crate) fn record_bound_worker_format(&mut self, source_id: &str) {
         let binding = self.binding(source_id).filter(|b| self.binding_is_current(b));
         let Some(format) = binding.and_then(|b| self.workers.get(&b.worker)).map(|w| w.checkpoint_format)
         else {

@@ -245,6 +245,9 @@ fn check_case_collisions(
         format!("source {}: tables differ only in letter case: {}", subtask.source_id, conflicts.join("; ")),
     )
     .scope(Scope::Upstream)
-    .workaround("Exclude one of them with block-allow-list, or set `case-sensitive: true` and give them different names with routes.");
+    .workaround(
+        "Exclude one of them with block-allow-list, or route them to names that differ in more than case. Rules \
+         can distinguish such source tables only with `case-sensitive: true`.",
+    );
     items.fail(RULES_ITEM, &failure);
 }

@@ -23,7 +23,7 @@ pub async fn connect(source: &SourceConfig) -> Result<Conn, Failure> {
 
 /// Opens a connection for table scans. Results are the stored bytes, without character set conversion and with times
 /// in UTC. String literals in statements are UTF-8.
-pub async fn reader(source: &SourceConfig) -> Result<Conn, Failure> {
+pub async fn connect_for_scan(source: &SourceConfig) -> Result<Conn, Failure> {
     let settings = [
         // An invalid date can be the bound of a chunk. A session that has read its last chunk stays idle until the
         // other sessions finish, and must keep its metadata locks until then.

@@ -207,7 +207,10 @@ pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut ResultSets) -> Resu
     let mut exists = |table: &str| match engines.first::<Option<String>>()? {
         Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => Ok(true),
         Some(engine) => Err(TargetError::FenceNotHeld {
-            what: format!("meta table {table} has engine {engine:?}, but must use InnoDB"),
+            what: format!(
+                "meta table {table} has engine {}, but must use InnoDB",
+                engine.as_deref().unwrap_or("NULL")
+            ),
         }),
         None => Ok(false),
     };

@@ -88,7 +88,7 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     };
     state.epoch_counter = epoch;
     source.binding = Some(Binding { worker: c.worker.clone(), incarnation: c.incarnation, epoch });
-    state.record_owners_format(&c.source_id);
+    state.record_bound_worker_format(&c.source_id);
     done(true, epoch)
 }
 

@@ -179,6 +179,6 @@ pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompa
         // The previous meta rows have been removed by this stage.
         state.meta_to_remove.remove(&(c.task.clone(), c.source_id.clone()));
     }
-    state.record_owners_format(&c.source_id);
+    state.record_bound_worker_format(&c.source_id);
     Ok(done(true, 0))
 }

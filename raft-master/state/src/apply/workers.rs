@@ -42,7 +42,7 @@ pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcom
     // The worker may already have sources that were bound before the cluster recorded formats.
     let sources: Vec<String> = state.sources_of(&c.name).map(|(id, _)| id.clone()).collect();
     for source_id in &sources {
-        state.record_owners_format(source_id);
+        state.record_bound_worker_format(source_id);
     }
     done(true, 0)
 }

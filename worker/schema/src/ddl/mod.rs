@@ -37,5 +37,5 @@ pub use statement::{
     DdlClass, DdlKind, DdlStatement, NewName, SequenceUse, SkipReason, StoredObject, UnsupportedFeature,
     XaVerb,
 };
-pub use table_objects::{TableObjects, drop_checks_as_constraints, without_condition};
+pub use table_objects::{TableObjects, drop_checks_as_constraints, without_if_exists};
 pub use unknown::UnknownDecision;

@@ -91,7 +91,7 @@ impl TableObjects {
     pub fn resolve_conditions(&self, sql: &str) -> Rewritten {
         let mut earlier = Vec::new();
         rewrite_specifications(sql, |text| {
-            let Some(plain) = without_condition(text) else {
+            let Some(plain) = without_if_exists(text) else {
                 earlier.extend(parse_object_change(text));
                 return Some(text.to_owned());
             };
@@ -150,7 +150,7 @@ pub fn drop_checks_as_constraints(sql: &str) -> Rewritten {
 }
 
 /// Returns the text without its first `IF [NOT] EXISTS`, or `None` if it has none.
-pub fn without_condition(text: &str) -> Option<String> {
+pub fn without_if_exists(text: &str) -> Option<String> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
     while !c.at_end() {

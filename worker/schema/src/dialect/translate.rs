@@ -168,7 +168,7 @@ impl Dialect {
 
     /// Returns the names of a source table's constraints that must be unique per database on the target, but
     /// only per table on the source.
-    pub fn database_wide_names(&self, create: &str) -> Vec<String> {
+    pub fn database_wide_check_names(&self, create: &str) -> Vec<String> {
         let Servers { source, target, .. } = self.servers;
         let differ =
             self.servers.is_to_mysql() && source.supports(Syntax::Checks) && target.supports(Syntax::Checks);

@@ -86,7 +86,7 @@ fn binary_literal_to_decimal(token: &Token<'_>) -> Option<String> {
 
 /// Returns an SQL condition that is true if the column has its default value, or `None` if the default is not
 /// a constant.
-pub(crate) fn has_default_condition(column: &Column) -> Option<String> {
+pub(crate) fn equals_default_condition(column: &Column) -> Option<String> {
     let name = quote_identifier(&column.name);
     let start = if column.is_generated() { InitialValue::Unknown } else { InitialValue::for_column(column) };
     Some(match (start, column.default.as_deref()) {

@@ -21,7 +21,7 @@ mod tests;
 
 pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_mismatch, remaining_ddl};
 pub use clauses::AlterClauses;
-pub(crate) use initial_value::has_default_condition;
+pub(crate) use initial_value::equals_default_condition;
 pub use renames::column_renames;
 pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
 pub use shard_state::{MergeTurn, ShardMergeState};

@@ -185,7 +185,7 @@ impl LoadWriter {
 
     /// Returns further items for the select list of a table with stored generated columns, each after a comma. Their values
     /// are for [`Self::take_offset`] and then [`Self::take_checked_row`].
-    pub fn generated_items(&self) -> String {
+    pub fn extra_select_items(&self) -> String {
         let stored = self.generated_check.iter().flat_map(|check| &check.stored).map(select_expression);
         let offset = self.zone_search.as_ref().map(ZoneSearch::offset_expression);
         stored.chain(offset).flat_map(|item| [",".to_owned(), item]).collect()

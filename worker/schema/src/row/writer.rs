@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     filter::ExtractedColumn,
-    merge::has_default_condition,
+    merge::equals_default_condition,
     model::{Column, TableModel},
     name::TableName,
     quote::quote_identifier,
@@ -176,7 +176,7 @@ impl RowWriter {
                 || dropped.iter().any(|name| c.is_named(name))
         };
         self.default_conditions =
-            target.columns.iter().filter(|c| !known(c)).filter_map(has_default_condition).collect();
+            target.columns.iter().filter(|c| !known(c)).filter_map(equals_default_condition).collect();
     }
 
     /// Also orders changes by the unique keys that only the source has so far, because another shard's worker

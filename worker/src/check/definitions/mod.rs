@@ -220,7 +220,7 @@ async fn read_definitions(
                 report.decided += 1;
                 continue;
             };
-            for name in dialect.database_wide_names(&create) {
+            for name in dialect.database_wide_check_names(&create) {
                 if let Some(other) = constraints.insert((&to.schema, name.to_lowercase()), to) {
                     report.rejected.push(format!(
                         "{to}: {other} also has a CHECK constraint {}, and on the target the name must be unique in the database",

@@ -3,7 +3,7 @@ use dm_schema::{SqlMode, TableDefaults, TableName};
 use dm_tests::{Database, DatabaseOptions};
 
 use super::*;
-use crate::{connection::test_source_config, scan::show_create, source::reader};
+use crate::{connection::test_source_config, scan::show_create, source::connect_for_scan};
 
 /// Column definitions with a key, and the values of row `i` of 300. Rows 0 and 301 are inserted after the
 /// table is split.
@@ -51,7 +51,7 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
     let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
     let mut writer = source.conn().await.unwrap();
     writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
-    let mut conn = reader(&test_source_config(&source)).await.unwrap();
+    let mut conn = connect_for_scan(&test_source_config(&source)).await.unwrap();
     for (table_index, (columns, values)) in SPLITTABLE_TABLES.iter().chain(UNSPLITTABLE_TABLES).enumerate() {
         let name = TableName::new("d", format!("t{table_index}"));
         let table = name.quoted();

@@ -19,7 +19,7 @@ use super::{QUERY_TIMEOUT, definitions::lock_definition};
 use crate::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy, from_mysql},
-    source::{connect, read_binlog_status, reader},
+    source::{connect, connect_for_scan, read_binlog_status},
 };
 
 /// An open snapshot: every read on its connections sees the source as it was at one moment.
@@ -52,8 +52,8 @@ impl Snapshot {
     ) -> Result<Self, Failure> {
         let mut fingerprints = TableFingerprints::read(context, readers, wanted).await?;
         let source = &context.source;
-        let conn = reader(source).await?;
-        let extra_conns = try_join_all((1..readers).map(|_| reader(source))).await?;
+        let conn = connect_for_scan(source).await?;
+        let extra_conns = try_join_all((1..readers).map(|_| connect_for_scan(source))).await?;
         let opened = match context.identity.flavor {
             Flavor::MariaDb => {
                 lock.acquire(source).await?;

@@ -19,7 +19,7 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy, from_mysql},
     scan::{QUERY_TIMEOUT, SCAN_TIMEOUT},
-    source::reader,
+    source::connect_for_scan,
 };
 
 /// How long to wait for the lock. Other sessions queue behind the request during this time.
@@ -54,7 +54,7 @@ impl ReadLock {
         if self.tables.is_empty() {
             return Ok(());
         }
-        let mut conn = reader(source).await?;
+        let mut conn = connect_for_scan(source).await?;
         let list: Vec<String> = self.tables.iter().map(|name| format!("{name} READ")).collect();
         let locking = async {
             let wait = format!(
@@ -142,7 +142,7 @@ pub async fn read_lock_for_dump(
     context: &SubtaskContext,
     wanted: impl Fn(&TableName) -> Result<bool, Failure>,
 ) -> Result<ReadLock, Failure> {
-    let mut conn = reader(&context.source).await?;
+    let mut conn = connect_for_scan(&context.source).await?;
     let found = list_nontransactional_tables(&mut conn, wanted).await?;
     // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);

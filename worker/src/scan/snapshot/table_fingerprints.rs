@@ -17,7 +17,7 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy},
     scan::definitions::{list_tables, show_create, table_changed_error},
-    source::reader,
+    source::connect_for_scan,
 };
 
 /// The hashes of the table definitions from before the snapshot.
@@ -38,8 +38,8 @@ impl TableFingerprints {
     ) -> Result<Self, Failure> {
         // Use the same session settings as the snapshot, because they affect how definitions are printed.
         let source = &context.source;
-        let mut conn = reader(source).await?;
-        let mut hash_conns = try_join_all((0..readers.max(1)).map(|_| reader(source))).await?;
+        let mut conn = connect_for_scan(source).await?;
+        let mut hash_conns = try_join_all((0..readers.max(1)).map(|_| connect_for_scan(source))).await?;
         let mut tables: BTreeMap<TableName, u64> = BTreeMap::new();
         // Reading many definitions takes time. The second pass finds the tables that were created or dropped
         // during the first.
@@ -134,7 +134,7 @@ mod tests {
         for flavor in [Flavor::MariaDb, Flavor::MySql] {
             let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
             source.run(&["CREATE DATABASE d", "CREATE TABLE d.early (id INT PRIMARY KEY)"]).await.unwrap();
-            let mut conn = reader(&test_source_config(&source)).await.unwrap();
+            let mut conn = connect_for_scan(&test_source_config(&source)).await.unwrap();
             begin_snapshot(&mut conn).await.unwrap();
             source.run(&["CREATE TABLE d.late (id INT PRIMARY KEY)"]).await.unwrap();
             for (table, existed) in [("early", true), ("late", false), ("gone", false)] {

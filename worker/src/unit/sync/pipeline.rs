@@ -369,6 +369,10 @@ impl<'a> Pipeline<'a> {
                 read_position.text()
             ),
         )
+        .workaround(
+            "The task retries, and checks that the source still has the applied transactions. Find out whether \
+             the binlog was reset or the server was replaced.",
+        )
         .retry_policy(RetryPolicy::Retry))
     }
 

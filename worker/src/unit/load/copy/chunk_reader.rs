@@ -68,7 +68,7 @@ impl ChunkReader {
         let query = RowQuery {
             flavor: self.flavor,
             table: source,
-            select_list: format!("{}{}", writer.select_list(), writer.generated_items()),
+            select_list: format!("{}{}", writer.select_list(), writer.extra_select_items()),
             range: &chunk.condition,
             filters: &copy.conditions,
             timeout_code: Code::LoadFailed,

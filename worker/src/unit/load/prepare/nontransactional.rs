@@ -18,7 +18,7 @@ use crate::{
         ReadLock, list_nontransactional_tables, list_tables, parse_definition, show_create,
         table_changed_error,
     },
-    source::reader,
+    source::connect_for_scan,
     target::{self, TargetCatalog},
     unit::load::{
         manifest::{LoadManifest, logs_full_row_images},
@@ -48,7 +48,7 @@ impl NontransactionalTables {
         replaces_duplicates: bool,
         interrupted: Option<(&LoadState, &LoadManifest)>,
     ) -> Result<Self, Failure> {
-        let mut conn = reader(&context.source).await?;
+        let mut conn = connect_for_scan(&context.source).await?;
         let wanted = |name: &TableName| rules.load_target_of(name).map(|target| target.is_some());
         let found = list_nontransactional_tables(&mut conn, wanted).await?;
         if found.is_empty() {

@@ -7,7 +7,7 @@ use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
     ddl::{
-        DdlKind, DdlStatement, Rewritten, TableObjects, drop_checks_as_constraints, parse, without_condition,
+        DdlKind, DdlStatement, Rewritten, TableObjects, drop_checks_as_constraints, parse, without_if_exists,
     },
     lex::{Cursor, tokenize},
 };
@@ -113,14 +113,14 @@ fn resolve_statement(
         (DdlKind::AlterTable | DdlKind::RenameTable, None) if part.if_exists => None,
         (DdlKind::AlterTable | DdlKind::RenameTable, Some(table)) => {
             if part.if_exists {
-                sql = without_condition(&sql).unwrap_or(sql);
+                sql = without_if_exists(&sql).unwrap_or(sql);
             }
             let sql = after(table.resolve_conditions(&sql), sql)?;
             let keeps_checks = !facts.target_is_mysql_57() && !facts.target.lacks.contains(&Feature::Checks);
             after(table.name_dropped_constraints(&sql, keeps_checks), sql)
         }
         (DdlKind::CreateIndex | DdlKind::DropIndex, Some(table)) => {
-            let plain = without_condition(&sql).unwrap_or(sql);
+            let plain = without_if_exists(&sql).unwrap_or(sql);
             let Some((name, replacement)) = parse_index_statement(&plain, table) else { return Some(plain) };
             let is_void = if table.has_index(&name) { part.if_not_exists } else { part.if_exists };
             (!is_void).then(|| replacement.unwrap_or(plain))

@@ -45,7 +45,7 @@ pub fn adapt_steps_to_target(
         translate_collation(facts, step);
         set_unlogged_variables(facts, step, &tokens)?;
         mismatch = mismatch
-            .or(check_locale(facts, step, &tokens))
+            .or(remove_locale_for_tidb(facts, step, &tokens))
             .or(partitions::adapt_drop_partition(facts, step, &tokens)?)
             .or(fractional_seconds::adapt_fraction_rounding(facts, step)?)
             .or(time_zone::adapt_time_zone(facts, step, statement.timestamp, plan.is_cutover)?);
@@ -105,7 +105,11 @@ fn set_unlogged_variables(
 
 /// Removes `lc_time_names` from the session for TiDB, which has only English names of months and days.
 /// Returns a mismatch if existing rows would be affected.
-fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Option<ResultMismatch> {
+fn remove_locale_for_tidb(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    tokens: &[Token<'_>],
+) -> Option<ResultMismatch> {
     if !facts.target_is_tidb() {
         return None;
     }
