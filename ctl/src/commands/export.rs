@@ -11,7 +11,7 @@ use dm_proto::pb::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const SOURCES_DIR: &str = "sources";
@@ -115,11 +115,15 @@ fn write_config_files(dir: &Path, files: &BTreeMap<String, String>) -> Result<Ve
     Ok(messages)
 }
 
-/// Creates a file with mode 0600, because configurations contain hosts and accounts. An existing file is
-/// overwritten and keeps its permissions.
+/// Creates or overwrites a file with mode 0600, because configurations can contain passwords.
 pub(super) fn write_private_file(file: &Path, text: &str) -> std::io::Result<()> {
     let mut open = std::fs::OpenOptions::new();
-    open.write(true).create(true).truncate(true).mode(0o600).open(file)?.write_all(text.as_bytes())
+    let mut opened = open.write(true).create(true).truncate(true).mode(0o600).open(file)?;
+    // The mode above applies only to a new file.
+    if let Err(error) = opened.set_permissions(std::fs::Permissions::from_mode(0o600)) {
+        eprintln!("[warn] cannot restrict access to `{}`: {error}", file.display());
+    }
+    opened.write_all(text.as_bytes())
 }
 
 /// Creates the sources of an export, then starts its tasks and the relay logs that a DM export lists. Skips

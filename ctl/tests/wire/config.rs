@@ -36,10 +36,11 @@ async fn configurations_are_exported_and_imported() {
         "{}",
         run.out
     );
+    let file = export_dir.join("sources/s1.yaml");
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
     let run = dmctl_with(&["config", "export", "-p", path, "--with-passwords"], Some(&address), "").await;
     assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
     *master.without_key.lock() = false;
-    let file = export_dir.join("sources/s1.yaml");
     let mode = |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&file), mode(&export_dir.join("sources"))), (0o600, 0o700));
     // A task that was removed after an earlier export must not be imported.
