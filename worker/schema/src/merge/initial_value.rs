@@ -62,6 +62,12 @@ impl InitialValue {
                 value.trim_end_matches('0').trim_end_matches('.').to_owned()
             }
             kind if kind.has_charset() || kind.is_binary() => value,
+            // An `f64` would make BIGINT and DECIMAL values equal that differ only in their last digits.
+            kind if !matches!(kind, TypeKind::Float | TypeKind::Double)
+                && without_trailing_zeros(&value).len() > f64::DIGITS as usize =>
+            {
+                without_trailing_zeros(&value).to_owned()
+            }
             // `1.50` is `1.5`.
             _ => value.parse::<f64>().map_or(value, |number| number.to_string()),
         })
@@ -70,6 +76,16 @@ impl InitialValue {
     /// Returns whether both values are known and equal.
     pub fn is_known_equal(&self, other: &Self) -> bool {
         self == other && *self != InitialValue::Unknown
+    }
+}
+
+/// Removes the zeros at the end of a decimal fraction. Returns any other text unchanged.
+fn without_trailing_zeros(number: &str) -> &str {
+    match number.split_once('.') {
+        Some((_, fraction)) if fraction.bytes().all(|byte| byte.is_ascii_digit()) => {
+            number.trim_end_matches('0').trim_end_matches('.')
+        }
+        _ => number,
     }
 }
 
@@ -121,5 +137,26 @@ pub(super) fn placeholder_default(column: &Column) -> Option<String> {
         TypeKind::Date => Some("'1970-01-02'".to_owned()),
         TypeKind::DateTime | TypeKind::Timestamp => Some("'1970-01-02 00:00:00'".to_owned()),
         _ => implicit_default(column),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TableModel;
+
+    #[test]
+    fn numeric_defaults_are_compared_exactly() {
+        for (column_type, a, b, equal) in [
+            ("BIGINT", "9223372036854775807", "9223372036854775806", false),
+            ("DECIMAL(30,20)", "1.00000000000000000001", "1", false),
+            ("DECIMAL(30,20)", "1.50000000000000000000", "'1.5'", true),
+            ("DECIMAL(30,2)", "12345678901234567890.00", "12345678901234567890", true),
+        ] {
+            let sql = format!("CREATE TABLE t (a {column_type} DEFAULT {a}, b {column_type} DEFAULT {b})");
+            let table = TableModel::parse_create(&sql, SqlMode::default(), "d", &Default::default()).unwrap();
+            let [first, second] = [0, 1].map(|index| InitialValue::for_column(&table.columns[index]));
+            assert_eq!(first.is_known_equal(&second), equal, "{sql}");
+        }
     }
 }
