@@ -56,7 +56,7 @@ impl DmTables {
     }
 
     /// Returns the SQL that resets the update time of DM's checkpoint row, so that the next write by DM can
-    /// be detected.
+    /// be detected. The list is empty if DM has no checkpoint for this source.
     pub fn mark_as_seen_sql(&self, context: &SubtaskContext) -> Vec<String> {
         if self.checkpoint.is_none() {
             return Vec::new();

@@ -177,8 +177,9 @@ impl StoredTables {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Clears the shard sequence numbers if another cluster assigned them. Each cluster counts from the
-    /// start, so an old number would look recent.
+    /// Assigns the definitions to `cluster`. If they came from another cluster, clears the sequence numbers
+    /// that order the shards' column changes: each cluster counts from the start, so an old number would look
+    /// recent.
     pub fn for_cluster(mut self, cluster: &str) -> Self {
         if self.cluster != cluster {
             let numbered = |t: &Arc<StoredTable>| !(t.merge.left_when.is_empty() && t.merge.made.is_empty());

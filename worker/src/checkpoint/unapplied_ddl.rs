@@ -14,7 +14,8 @@ use crate::{
     },
 };
 
-/// Calls `visit` for each statement that is not in `executed`, up to `until` or the end of the binlog.
+/// Reads the source's binlog up to `until` or its end, and calls `visit` for each statement that is not in
+/// `executed`. Reads nothing if `executed` has no position to start from.
 ///
 /// The second argument of `visit` is the statement's timestamp if the event does not show that it had an
 /// effect. Statements that cannot be parsed are skipped, because the sync unit reports them when it gets

@@ -62,8 +62,11 @@ pub async fn verify_source_fingerprint(
     verify_on_other_server(context, applied).await.map(|()| SourceVerification::PositionUnconfirmed)
 }
 
-/// Fails unless the source still has its binlog from the snapshot at `since` on, where the stream will start.
+/// Fails if the source no longer has its binlog from the snapshot at `since` on, where the stream will start.
 /// `expected` is the serialised fingerprint that was taken with the snapshot.
+///
+/// Without a fingerprint of the current server, the check uses the GTIDs of `since`, and passes if there are
+/// none. It also passes for a task that has no fingerprint and does not replicate.
 pub async fn check_binlog_retained(
     context: &SubtaskContext,
     since: &ServerLocation,
@@ -82,8 +85,11 @@ pub async fn check_binlog_retained(
         return Ok(());
     }
     let gtids = GtidSet::parse(context.identity.flavor, &since.at.gtids).map_err(|e| {
-        Failure::new(Code::CheckpointBroken, "cannot parse the GTID set of a snapshot in the load manifest")
-            .cause(e)
+        Failure::new(
+            Code::CheckpointBroken,
+            "cannot parse the snapshot GTID set from which replication starts after the load",
+        )
+        .cause(e)
     })?;
     let response = read_stream_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
     let message = "cannot read the source's binlog from the start of the load";
@@ -273,8 +279,9 @@ async fn verify_on_other_server(context: &SubtaskContext, applied: &AppliedEvent
     }
 }
 
-/// Reads the binlog from `start` and returns the commit time of `wanted`, or `None` if another transaction of
-/// its MariaDB domain comes first.
+/// Reads the binlog from `start` and returns the commit time of `wanted` (microseconds on MySQL, seconds on
+/// MariaDB), or `None` if another transaction of its MariaDB domain comes first. The inner error is that of
+/// the binlog connection, and the outer error is a corrupt event.
 async fn find_commit_time(
     context: &SubtaskContext,
     start: StartAt,
@@ -318,7 +325,7 @@ fn parse_stored_gtid(context: &SubtaskContext, text: &str) -> Result<Option<Gtid
     Gtid::parse(context.identity.flavor, text).map(Some).map_err(|e| {
         Failure::new(
             Code::CheckpointBroken,
-            "cannot parse a GTID of the source fingerprint in the checkpoint",
+            "cannot parse the GTID of an applied transaction that is stored in the checkpoint",
         )
         .cause(e)
     })

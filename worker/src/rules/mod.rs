@@ -143,7 +143,8 @@ impl Rules {
         !matches!(self.target_of(source), Ok(None))
     }
 
-    /// Returns the source and target name of each of `tables` that this load or an earlier load copies.
+    /// Returns the source and target name of each of `tables` that the load copies. During a load of added
+    /// tables, the result has all migrated tables instead.
     pub fn routed_tables<'n>(
         &self,
         tables: impl Iterator<Item = &'n TableName>,
@@ -221,8 +222,9 @@ impl Rules {
         self.route(source)
     }
 
-    /// Routes a table, unless it would replace one of this task's meta tables. The source has tables of these names if it
-    /// is also the target, or the target of another task with the same name.
+    /// Returns a table's name on the target, or `None` if that is the name of one of this task's meta tables.
+    /// The source has tables of these names if it is also the target, or the target of another task with the
+    /// same name.
     fn route(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
         let target = self.router.route_name(source).map_err(|e| ambiguous_route_error(source, &e))?;
         let suffix = target.table.strip_prefix(&self.task).filter(|_| target.schema == self.meta_schema);
@@ -258,7 +260,8 @@ impl Rules {
     }
 
     /// Returns the databases that the load creates on the target for a source database, even if it has no
-    /// tables.
+    /// tables. Returns none if an event filter excludes `CREATE DATABASE`, or if the task migrated the
+    /// database before tables were added.
     pub fn databases_to_create(&self, schema: &str) -> Result<Vec<String>, Failure> {
         let source = TableName::schema_only(schema);
         let statement = format!("CREATE DATABASE {source}");
@@ -297,8 +300,11 @@ impl Rules {
 }
 
 fn ambiguous_route_error(source: &TableName, error: &FilterError) -> Failure {
-    Failure::from(Error::new(Code::RouteAmbiguous, format!("cannot route {source}: {error}")))
-        .workaround("Make the task's routes unambiguous, then start the task again.")
+    Failure::from(Error::new(
+        Code::RouteAmbiguous,
+        format!("cannot determine the target name of source table or database {source}: {error}"),
+    ))
+    .workaround("Make the task's routes unambiguous, then start the task again.")
 }
 
 /// Compiles the table selection of the mydumper block's `extra-args`.

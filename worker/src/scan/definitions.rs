@@ -39,10 +39,11 @@ impl TableDefinition {
         Ok(Self { create, model, printed: None, unreadable: Vec::new() })
     }
 
-    /// Reads a table's definition on a snapshot connection, and holds its metadata lock until the snapshot closes.
+    /// Reads a table's definition on a snapshot connection, and holds its metadata lock until the snapshot
+    /// closes. Fails if the table has changed since `fingerprints` were taken, or cannot be migrated.
     ///
-    /// Without the lock, MariaDB would read a table after an instant `ALTER TABLE` without an error, and return rows
-    /// that do not match the definition.
+    /// Without the lock, MariaDB would read a table after an instant `ALTER TABLE` without an error, and
+    /// return rows that do not match the definition.
     pub async fn read(
         conn: &mut Conn,
         fingerprints: &TableFingerprints,
@@ -86,7 +87,9 @@ impl TableDefinition {
         .retry_policy(RetryPolicy::Retry))
     }
 
-    /// Fails if a table that is created from [`Self::create`] might have other members or defaults than the source's.
+    /// Fails if the source printed `?` for a character of an ENUM or SET member or of a default, and the real
+    /// character is unknown. A table that is created from [`Self::create`] might then differ from the
+    /// source's.
     pub fn check_creatable(&self, source: &TableName, target: &TableName) -> Result<(), Failure> {
         if self.unreadable.is_empty() {
             return Ok(());
@@ -98,7 +101,7 @@ impl TableDefinition {
         );
         Err(Failure::new(Code::ValueNotRepresentable, message).scope(Scope::Upstream).workaround(format!(
             "Create {target} on the target with the real members in the source's order, or store each \
-             member in one row on the source. Then resume the task."
+             member in one row on the source. Then run `resume-task`."
         )))
     }
 }

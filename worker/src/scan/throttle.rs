@@ -125,7 +125,8 @@ impl<'a> Throttle<'a> {
     /// Probes both servers, and blocks the readers while the target responds slowly.
     ///
     /// Returns a failure if the source's history list exceeds its limit, because only closing the snapshot
-    /// lets the source purge it. Never returns if the task sets neither limit.
+    /// lets the source purge it. Also returns the failure of a probe, unless the server is merely
+    /// unreachable. Never returns if the task sets neither limit.
     pub async fn monitor(&self) -> Failure {
         let settings = &self.context.subtask.loader;
         if settings.max_target_latency.is_none() && settings.max_history_length == 0 {
@@ -190,8 +191,8 @@ impl<'a> Throttle<'a> {
         Ok(matches!(response, Ok(Ok(()))))
     }
 
-    /// Waits until the source's history list is at most half of `max-history-length`, or until
-    /// [`PURGE_TIMEOUT`] has passed.
+    /// Waits until the source's InnoDB history list is at most half of `max-history-length`, if that is set.
+    /// Stops waiting without an error after [`PURGE_TIMEOUT`].
     pub async fn wait_for_purge(&self) -> Result<(), Failure> {
         let maximum = self.context.subtask.loader.max_history_length;
         if maximum == 0 {

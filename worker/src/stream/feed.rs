@@ -120,7 +120,8 @@ impl FeedInput {
 }
 
 impl RelaySwitch {
-    /// Records `event` as the switch point if it has a position in a binlog file.
+    /// Tracks the last event, after which the feed can switch to the relay log. A new file, or a logged event
+    /// without a position, prevents a switch until the next event that has a position.
     fn record_event(&mut self, event: &Bytes) {
         let Ok(header) = EventHeader::parse(event) else { return };
         let kind = header.type_code;

@@ -22,7 +22,8 @@ const MAX_PREAMBLE_EVENTS: usize = 8;
 pub struct LastEvent(Option<(u64, Bytes)>);
 
 impl LastEvent {
-    /// Records an event. The caller must pass every event that it reads.
+    /// Remembers `event` as the point after which to resume. Heartbeats are ignored, and a ROTATE or an event
+    /// without a position clears the point. The caller must pass every event that it reads.
     pub fn record_event(&mut self, event: &Bytes) {
         let header = EventHeader::parse(event).ok();
         if header.is_some_and(|h| matches!(h.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2)) {

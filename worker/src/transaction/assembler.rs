@@ -465,8 +465,8 @@ impl Assembler {
             format!("cannot replicate {what} (event type {})", header.type_code),
         )
         .workaround(
-            "Inspect the transaction with mysqlbinlog, apply all of its changes on the target \
-             manually, then skip it.",
+            "Inspect the transaction with mysqlbinlog, apply all of its changes on the target manually, \
+             then skip it with `binlog skip`.",
         )
     }
 }

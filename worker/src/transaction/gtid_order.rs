@@ -46,8 +46,9 @@ impl GtidOrder {
         }
     }
 
-    /// Fails if `gtid` is not higher than the previous GTID of its domain. The caller must pass every
-    /// transaction, applied or not, in binlog order.
+    /// Records `gtid`, and fails if it is not higher than the previous GTID of its domain. MySQL GTIDs are
+    /// ignored. The caller must pass every transaction, applied or not, in binlog order. `start` is the
+    /// transaction's position, for the error.
     pub fn check(&mut self, gtid: &Gtid, start: &BinlogPosition) -> Result<(), Failure> {
         let Gtid::MariaDb { domain, seq, .. } = gtid else { return Ok(()) };
         if self.before_start.contains(domain)

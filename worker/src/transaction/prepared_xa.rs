@@ -90,10 +90,11 @@ impl PreparedXa {
         ))
     }
 
-    /// Resolves a prepared transaction and returns its id, which joins the executed set together with
-    /// `transaction`. A commit moves the prepared rows into `transaction`.
+    /// Removes the prepared transaction that `xa` commits or rolls back, and returns its id, which joins the
+    /// executed set together with `transaction`. A commit moves the prepared rows into `transaction`.
     ///
-    /// Committing an unknown XID fails, unless a binlog operator has `replaced` the commit.
+    /// For an unknown XID, a rollback returns `None`. A commit fails, unless a binlog operator has `replaced`
+    /// it.
     pub fn resolve(
         &mut self,
         xa: &XaStep,
@@ -118,7 +119,7 @@ impl PreparedXa {
                 ),
             )
             .workaround("Reload the tables that the transaction changed, or write its rows to the target manually and \
-             skip the commit.")),
+             skip the commit with `binlog skip`.")),
         }
     }
 

@@ -36,6 +36,7 @@ impl RecentTransactions {
         recent.push_back((txn.clone(), start.clone(), end));
     }
 
+    /// Records `ddl` as the latest background DDL, replacing the previous one.
     pub fn begin_ddl(&self, ddl: OpenDdl) {
         *self.1.lock() = Some(ddl);
     }

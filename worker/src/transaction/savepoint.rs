@@ -26,8 +26,9 @@ enum SavepointAction {
 pub struct Savepoints(Vec<Savepoint>);
 
 impl Savepoints {
-    /// Applies SAVEPOINT, ROLLBACK TO or RELEASE SAVEPOINT to `events`. Returns `false` if the savepoint is
-    /// unknown or ambiguous.
+    /// Records a SAVEPOINT, or discards the later `events` for a ROLLBACK TO. RELEASE SAVEPOINT has no
+    /// effect. Returns `false` if the statement cannot be parsed, or rolls back to an unknown or ambiguous
+    /// savepoint.
     ///
     /// Servers normally remove rolled-back rows from the binlog. If the transaction has created a temporary
     /// table, they log all rows, followed by `ROLLBACK TO`.

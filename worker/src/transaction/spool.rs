@@ -127,7 +127,7 @@ impl Spool {
         *self = Self::default();
     }
 
-    /// Appends an event.
+    /// Appends an event, and moves all events to a file if they exceed the memory limit.
     ///
     /// # Errors
     /// Fails if the disk is full or the worker's spool limit is reached.

@@ -35,7 +35,8 @@ impl StatementDml {
         self.tables.is_empty()
     }
 
-    /// Adds a statement that changes these tables. `schema` is its default database.
+    /// Records the tables that a statement changes and the functions that it calls, unless all its tables are
+    /// in system schemas. `schema` is its default database.
     pub fn add(&mut self, tables: &[TableName], schema: &str, sql: &str, mode: SqlMode) {
         // Servers allow no triggers on their own tables.
         if !tables.iter().all(|t| is_system_schema(&t.schema)) {
@@ -46,7 +47,8 @@ impl StatementDml {
         }
     }
 
-    /// Returns an error if the account could not see a trigger or a stored function that the statements ran.
+    /// Returns an error if the source account lacks the privileges to list the triggers or stored functions
+    /// that the statements may have run.
     pub fn visibility_failure(&self, grants: &Grants) -> Option<Failure> {
         let tables: Vec<TableName> =
             self.tables.iter().filter(|table| !grants.sees_triggers(table)).cloned().collect();
@@ -70,7 +72,8 @@ impl StatementDml {
     }
 }
 
-/// Returns the databases in which the server resolves the names that a statement follows with a parenthesis.
+/// Returns the databases, other than system schemas, whose stored functions a statement may call. Any name
+/// before a parenthesis counts as a call, except for `tables`. An unqualified name belongs to `default`.
 fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMode) -> Vec<String> {
     let tokens = tokenize(sql, mode).unwrap_or_default();
     let mut schemas = Vec::new();
@@ -131,9 +134,9 @@ impl SideEffectChecker {
                 ),
             )
             .workaround(
-                "Set `binlog_format=ROW` on the source, including in sessions that are already open. \
-                 If this transaction changed migrated tables, apply those changes on the target \
-                 manually. Then skip it.",
+                "Set `binlog_format=ROW` on the source, including in sessions that are already open. If \
+                 this transaction changed migrated tables, apply those changes on the target manually. \
+                 Then skip it with `binlog skip`.",
             )),
         }
     }

@@ -143,5 +143,5 @@ fn no_binlog_position_error() -> Failure {
     Failure::new(Code::DumpFailed, "the source reports no binlog position for a snapshot")
         .scope(Scope::Upstream)
         .retry_policy(RetryPolicy::Manual)
-        .workaround("Enable the binlog on the source (`log_bin`), then resume the task.")
+        .workaround("Enable the binlog on the source (`log_bin`), then run `resume-task`.")
 }

@@ -171,7 +171,7 @@ fn classify_lock_error(error: &mysql_async::Error, message: &str) -> Failure {
             .retry_policy(RetryPolicy::Manual)
             .workaround(
                 "Grant LOCK TABLES to the source account, or convert the tables with `ALTER TABLE ... \
-                 ENGINE=InnoDB` on the source. Then resume the task.",
+                 ENGINE=InnoDB` on the source. Then run `resume-task`.",
             ),
         code if code == 1205 || is_missing_object_code(code) => {
             from_mysql(error, Scope::Upstream, message).retry_policy(RetryPolicy::Retry)

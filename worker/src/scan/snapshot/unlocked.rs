@@ -22,8 +22,8 @@ const MAX_ATTEMPTS: usize = 20;
 pub const GRANT_LOCK_WORKAROUND: &str =
     "Grant LOCK TABLES or RELOAD to the source account, then run `resume-task`.";
 
-/// Opens a snapshot on `conn` without a lock. If transactions commit during every attempt, the snapshot's
-/// position is a range, which never contains DDL.
+/// Opens a snapshot on `conn` without a lock. If transactions keep committing, the snapshot's position is a
+/// range. Fails if no attempt yields a range without DDL.
 pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, Failure> {
     let mut position_conn = source::connect(&context.source).await?;
     let mut between = 0;

@@ -21,8 +21,9 @@ impl Annotation {
         self.0.extend_from_slice(&statement[..statement.len().min(MAX_HEAD_BYTES)]);
     }
 
-    /// Returns whether the columns that the event's after images omit have been reset. The last event of a statement ends the
-    /// annotation, because the next statement may have none.
+    /// Returns whether `rows` is an UPDATE event of a REPLACE, which has reset the columns that the after
+    /// images omit to their defaults. Clears the annotation at the statement's last event, because the next
+    /// statement may have none.
     pub fn resets_omitted(&mut self, rows: &RowsEvent<'_>) -> bool {
         let is_partial =
             rows.kind == RowsKind::Update && rows.columns_after.as_ref().is_some_and(|set| !set.is_full());

@@ -33,8 +33,8 @@ impl Assembler {
         self.skip_event(header, event).map_err(|failure| self.first_failure(failure))
     }
 
-    /// Returns the deferred failure of the open transaction, which is the root cause, or else `failure` with
-    /// its location.
+    /// Removes and returns the deferred failure of the open transaction, which is the root cause. Without
+    /// one, returns `failure` with its binlog location.
     pub(super) fn first_failure(&mut self, failure: Failure) -> Failure {
         match self.open.as_mut().and_then(|open| open.deferred_failure.take()) {
             Some(first) => *first,

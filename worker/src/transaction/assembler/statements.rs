@@ -79,7 +79,8 @@ impl Assembler {
         ))
     }
 
-    /// Skips statement-format DML if none of its tables is migrated, and fails otherwise.
+    /// Skips statement-format DML if the rules exclude all its tables, and fails otherwise. Records the
+    /// statement for a later check of its side effects, and returns the transaction if the statement ends it.
     fn handle_statement_dml(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
         let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
         let decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
@@ -92,9 +93,9 @@ impl Assembler {
                     "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
                     abbreviate_sql(&statement.sql)
                 ),
-            ).workaround("Set `binlog_format=ROW` on the source, including in sessions that are already open. \
-                     This affects only later transactions, so apply all changes of this transaction on \
-                     the target manually, then skip it."));
+            ).workaround("Set `binlog_format=ROW` on the source, including in sessions that are already open. This \
+             affects only later transactions, so apply all changes of this transaction on the target \
+             manually, then skip it with `binlog skip`."));
         };
         open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
         if open.begun { Ok(None) } else { self.finish_transaction().map(Some) }

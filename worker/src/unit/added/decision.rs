@@ -150,8 +150,8 @@ impl RuleChangeCheck<'_> {
         Ok(self.missing_rows_error(&missing, obstacle, &rerouted).map_or(load, RuleChangeDecision::Reject))
     }
 
-    /// Scans the DDL in the unread part of the binlog. Removes the tables that it creates from `added`, and
-    /// returns the first statement that prevents a load.
+    /// Scans the DDL in the unread part of the binlog, and returns the first obstacle to a load. Removes the
+    /// tables that the DDL creates from `added`, and records there the added tables that it drops or renames.
     async fn scan_unread_ddl(
         &self,
         source: &mut Conn,

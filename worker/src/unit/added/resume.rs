@@ -35,8 +35,11 @@ fn read_previous_rules(current_rules: &str, resume: &ResumeState) -> Result<Prev
     PreviousRules::read(current_rules, &resume.rules, manifest, schemas, &applied_state_text(resume))
 }
 
-/// Returns the state of replication if changed rules add tables that must be loaded first, or `None` if no
-/// load is needed. Fails if the new rules would leave rows missing on the target.
+/// Returns the previous rules and the executed set if changed rules add tables that must be loaded first, or
+/// `None` if no load is needed or DM ran the task last.
+///
+/// Fails if the new rules would leave rows missing on the target. That is only a warning if the operator has
+/// disabled the check, or if an earlier release wrote the checkpoint without rules.
 pub async fn check_added_tables(
     context: &SubtaskContext,
     resume: &ResumeState,

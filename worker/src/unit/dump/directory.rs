@@ -213,7 +213,7 @@ async fn remove_dump(directory: &Path) -> Result<(), Failure> {
         )
         .retry_policy(RetryPolicy::Manual)
         .workaround(
-            "Move the file away, or set another `dir` in the task's `loaders`. Then resume the task.",
+            "Move the file away, or set another `dir` in the task's `loaders`. Then run `resume-task`.",
         ));
     }
     match fs::remove_dir_all(directory).await {
@@ -243,7 +243,7 @@ fn write_error(path: &Path, error: &io::Error) -> Failure {
         .cause(error)
         .retry_policy(RetryPolicy::Manual)
         .workaround(
-            "Free disk space on the worker, or set another `dir` in the task's `loaders`. Then resume the \
-             task.",
+            "Free disk space on the worker, or set another `dir` in the task's `loaders`. Then run \
+             `resume-task`.",
         )
 }

@@ -89,7 +89,7 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
     for table in &plan.tables {
         table.definition.check_creatable(&table.source, &table.source).map_err(|failure| {
             failure.workaround(
-                "Store each member in one row on the source, or exclude the table. Then resume the task.",
+                "Store each member in one row on the source, or exclude the table. Then run `resume-task`.",
             )
         })?;
     }

@@ -29,7 +29,8 @@ pub struct BinlogHold {
 }
 
 impl BinlogHold {
-    /// Holds the binlog from `since` onwards. An error is only logged: if the binlog is then purged, the load
+    /// Keeps the source from purging its binlog from `since` onwards, unless `since` belongs to another
+    /// server or the task does not replicate. An error is only logged: if the binlog is then purged, the load
     /// detects that and stops.
     pub async fn open(context: &SubtaskContext, since: &ServerLocation) -> Self {
         let mut hold = Self { stream: None, expires: None };
@@ -90,7 +91,7 @@ async fn read_start_file_and_retention(
 }
 
 /// Returns the latest file that starts at least [`SOCKET_BUFFER_BYTES`] before the file `since`, or else the
-/// oldest file.
+/// oldest file. `files` holds names and sizes. Returns `since` if it is not listed.
 fn choose_start_file<'f>(files: &'f [(String, u64)], since: &'f str) -> &'f str {
     let before = files.iter().position(|(name, _)| name == since).unwrap_or(0);
     let mut bytes = 0;

@@ -28,8 +28,8 @@ use crate::{
 
 /// For a smaller table, the `ALTER TABLE` costs more than it saves.
 const MIN_ROWS_TO_DEFER: u64 = 2000;
-/// Tables that are ready share one DDL record and its round trips, up to this many rows. Beyond that, the
-/// index build takes longer than the round trips.
+/// Tables whose rows are committed share one DDL record and its round trips, up to this many rows. Beyond
+/// that, the index build takes longer than the round trips.
 const MAX_BATCH_ROWS: u64 = 500_000;
 const MAX_BATCH_TABLES: usize = 20;
 

@@ -125,8 +125,9 @@ impl LoadPlan {
     }
 }
 
-/// Reads the definitions of the tables in `copied`, distributed round-robin over the snapshot's connections.
-/// The results keep the order of `copied`.
+/// Reads the definitions of the tables in `copied` (each with its target name), distributed round-robin over
+/// the snapshot's connections. The results keep the order of `copied`. Consumes the snapshot's table
+/// fingerprints.
 async fn read_tables(
     snapshot: &mut Snapshot,
     rules: &Rules,

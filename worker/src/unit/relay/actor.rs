@@ -128,12 +128,15 @@ impl RelayActor {
         {
             warn!(error = %interruption.failure, "cannot update relay.meta");
         }
-        // A write that was in progress has switched the flow on again, and readers would wait for more events forever.
+        // A write that was in progress has marked the log as growing again, and readers would wait for more
+        // events forever.
         stop_readers();
         self.status.set_stage(stage, resume_serial, failure);
     }
 
-    /// Reports an interruption and returns the retry delay, or `None` if the operator must intervene.
+    /// Reports an interruption and pauses the relay log, unless the writer is open and the source is merely
+    /// unreachable. Returns the retry delay (`pause`, or a fixed delay on a full disk), or `None` if the
+    /// operator must intervene.
     async fn handle_failure(
         &mut self,
         desired: &DesiredRelay,

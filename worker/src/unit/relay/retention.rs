@@ -73,7 +73,8 @@ pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Res
     })
 }
 
-/// Periodically deletes expired relay log files, and more if the disk is low on space. Never returns.
+/// Periodically deletes relay log files that no subtask needs, if they have expired or the disk is low on
+/// space. Also deletes the expired logs of sources that have left this worker. Never returns.
 pub async fn purge_periodically(
     process: &Process,
     source_id: &str,

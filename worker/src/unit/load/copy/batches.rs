@@ -254,7 +254,7 @@ impl<'a> BatchBuilder<'a> {
         )
         .scope(Scope::Downstream)
         .retry_policy(RetryPolicy::Manual)
-        .workaround("Set max_allowed_packet to 1G on the target, then resume the task.")
+        .workaround("Set `max_allowed_packet` to 1G on the target, then run `resume-task`.")
     }
 
     /// Returns the batch that completes the chunk. Even a chunk without rows has such a batch.

@@ -59,8 +59,8 @@ pub struct ChunkReader {
 }
 
 impl ChunkReader {
-    /// Reads the chunk and sends its batches. Returns the connection and the last batch, which completes the
-    /// chunk.
+    /// Reads the chunk and sends all its batches except the last. Returns the connection and the last batch,
+    /// which the caller submits to complete the chunk.
     pub async fn run(self, mut conn: Conn) -> Result<(Conn, ChunkBatch), Failure> {
         let (copy, table) = (&self.table, self.table.table());
         let (source, chunk) = (&table.source, &table.chunks[self.chunk]);

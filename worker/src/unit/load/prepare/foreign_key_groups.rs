@@ -17,9 +17,10 @@ use crate::{
 };
 
 /// Marks every table that foreign keys connect to a partially copied table to be copied again from scratch.
+/// Fails if such a table was created during the load. Does nothing if the source logs cascading actions and
+/// the task's foreign key checks are off.
 ///
-/// The source does not log the effects of cascading actions. The target can reproduce them only if parent and
-/// child rows are from the same position.
+/// The target can reproduce cascading actions only if parent and child rows are from the same position.
 pub async fn restart_foreign_key_groups(
     context: &SubtaskContext,
     partial: &mut Vec<PartialTable>,

@@ -54,7 +54,8 @@ pub struct Preparer<'a> {
 }
 
 impl Preparer<'_> {
-    /// Opens a snapshot and plans what to read from it. The plan is stored on the target before this returns.
+    /// Opens a snapshot, plans what to read from it, and stores the plan on the target. When a load resumes,
+    /// also empties or drops the target tables that must be copied again.
     pub async fn run(&self, resume: &ResumeState) -> Result<PreparedLoad, Failure> {
         let Self { context, attachment, rules, progress, throttle, replaces, added } = *self;
         let interrupted = match resume.load.as_ref().filter(|state| self.can_resume(state)) {

@@ -161,8 +161,8 @@ impl ResumePlanner<'_> {
         Ok((manifest, plan))
     }
 
-    /// Returns the tables that are not completely copied. Adds the complete tables to `plan`, and the chunks of
-    /// tables that the source has dropped to `removed`.
+    /// Returns the tables that are not completely copied, and adds the complete tables to `plan`. A partial
+    /// table that the source has dropped is marked in `manifest`, and its chunk IDs are added to `removed`.
     async fn find_partial_tables(
         &self,
         manifest: &mut LoadManifest,
@@ -264,8 +264,8 @@ impl ResumePlanner<'_> {
         .retry_policy(RetryPolicy::Retry))
     }
 
-    /// Revokes the permission to empty or overwrite each target table that has gained another writer since
-    /// the load started.
+    /// Revokes the permission to empty or overwrite each target table that another source table may write to.
+    /// If a source has left the task since the load started, revokes it for all tables.
     async fn protect_shared_tables(
         &self,
         manifest: &mut LoadManifest,
@@ -380,8 +380,9 @@ impl CurrentTables<'_> {
         self.rules.routed_tables(self.listed.iter().map(|listed| &listed.name))
     }
 
-    /// Reads a table's current definitions, and decides whether its copy can continue or must restart.
-    /// Returns `None` if the source no longer has the table.
+    /// Reads a table's current definitions on the source and the target, and decides whether its copy can
+    /// continue or must restart. Returns `None` if the source no longer has the table, or if the rules no
+    /// longer load it into the same target table.
     pub async fn inspect_table(
         &mut self,
         context: &SubtaskContext,

@@ -217,5 +217,5 @@ fn statement_too_large_error(at: &str, bytes: usize, max_packet: usize) -> Failu
     )
     .scope(Scope::Downstream)
     .retry_policy(RetryPolicy::Manual)
-    .workaround("Set max_allowed_packet to 1G on the target, then resume the task.")
+    .workaround("Set `max_allowed_packet` to 1G on the target, then run `resume-task`.")
 }

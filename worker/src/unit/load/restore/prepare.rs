@@ -122,7 +122,8 @@ pub async fn mark_replacing_tables(
     Ok(())
 }
 
-/// Stores the plan and the manifest of a new load on the target, and returns the manifest.
+/// Stores the plan and the manifest of a new load on the target, and returns the manifest. Fails if a table
+/// without a key already has rows there, or if replication could not start at the dump's position.
 pub async fn store_plan(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -215,8 +216,8 @@ async fn check_keyless_tables_empty(context: &SubtaskContext, plan: &LoadPlan) -
     filled.map_or(Ok(()), |(target, _)| Err(keyless_table_not_empty_error(target)))
 }
 
-/// Resolves the dump's position on the source, and returns it with the source fingerprint. Both are empty for
-/// a task without replication.
+/// Resolves the dump's position on the source, and returns it with the source fingerprint. The fingerprint is
+/// empty in GTID mode, and both are empty for a task without replication.
 async fn resolve_start_position(
     context: &SubtaskContext,
     directory: &DumpDirectory,
