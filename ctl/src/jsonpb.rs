@@ -118,6 +118,7 @@ fn write_value(out: &mut String, kind: &Kind, value: &Value, indent: &str) {
     };
 }
 
+/// Formats the key of a protobuf map as a JSON object key.
 fn format_map_key(key: &MapKey) -> String {
     match key {
         MapKey::Bool(v) => v.to_string(),

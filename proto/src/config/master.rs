@@ -328,9 +328,9 @@ impl MasterFile {
         let heartbeat_interval =
             duration("heartbeat-interval", self.heartbeat_interval, DEFAULT_HEARTBEAT_INTERVAL)?;
         if !HEARTBEAT_INTERVAL_RANGE.contains(&heartbeat_interval) {
-            return Err(
-                Code::MasterDurationInvalid.error("`heartbeat-interval` is not between 20ms and 300ms")
-            );
+            return Err(Code::MasterDurationInvalid
+                .error("`heartbeat-interval` is not between 20ms and 300ms")
+                .with_workaround("Set a value in that range, or remove the key to use the default."));
         }
         let openapi = self.openapi.or(self.experimental.and_then(|e| e.openapi));
         Ok(MasterConfig {

@@ -41,7 +41,8 @@ pub enum Condition {
 }
 
 impl Liveness {
-    /// Returns the condition of a worker process, or `Unknown` if that incarnation has not been observed.
+    /// Returns the liveness or shutdown state of a worker process, or `Unknown` unless `incarnation` is the
+    /// process that is currently tracked.
     pub fn condition(&self, worker: &str, incarnation: u64) -> Condition {
         match self.workers.get(worker) {
             Some(w) if w.incarnation == incarnation => w.condition,

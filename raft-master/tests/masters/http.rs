@@ -344,7 +344,7 @@ async fn templates_and_members_over_http() {
         worker.kill();
         cluster.wait_stage("w1", "offline").await;
         let left = client.get("/tasks/t1/status").await;
-        assert!(left["data"][0]["error_msg"].as_str().unwrap().contains("no dm-worker"), "{left}");
+        assert!(left["data"][0]["error_msg"].as_str().unwrap().contains("no online dm-worker"), "{left}");
         client.expect_status(204, "DELETE", "/cluster/workers/w1", Value::Null).await;
     }
     // Without a majority, the remaining master responds with an error.

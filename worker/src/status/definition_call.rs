@@ -62,7 +62,7 @@ impl DefinitionCall {
             Ok(done) => done,
             Err(_) => Err(Failure::new(
                 Code::WorkerStage,
-                "cannot access the table definition: timed out waiting for the source or the target",
+                format!("cannot access the definition of `{}`.`{}`: timed out waiting for the source or the target", request.schema, request.table),
             )
             .workaround("Check that the source and the target respond, then retry the command.")),
         };

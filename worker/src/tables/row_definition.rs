@@ -141,15 +141,15 @@ impl DefinitionResolver<'_> {
         Err(Failure::new(
             Code::ColumnCountMismatch,
             format!(
-                "cannot tell which definition of {} applies: its columns differ in names, order or \
-                 ENUM/SET members from {target} on the target, and the rows at {} fit both",
+                "cannot tell which definition of {} applies: the source's columns differ in names, order \
+                 or ENUM/SET members from {target} on the target, and the rows at {} fit both tables",
                 model.name,
                 at.text()
             ),
         )
         .workaround(
-            "Give the target table the columns that the source table had at this position, or reload the \
-             table.",
+            "Give the target table the columns that the source table had at this position and run \
+             `resume-task`, or reload the table.",
         ))
     }
 

@@ -221,7 +221,8 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         names
     }
 
-    /// Records the names in the attributes that follow a column name or key parts, up to the next definition.
+    /// Consumes the attributes of a column or key, and records their unquoted identifiers and REFERENCES
+    /// clauses.
     pub(super) fn walk_attributes(&mut self) {
         while let Some(token) = self.cursor.peek() {
             if token.is_punct(',') || token.is_punct(')') || self.cursor.is_words(&["PARTITION", "BY"]) {

@@ -40,6 +40,7 @@ impl SafeModeKeys {
         self.partial
     }
 
+    /// Returns false: only builds for negative controls replay partial row images.
     #[cfg(not(feature = "broken"))]
     #[allow(clippy::unused_self)] // the test-only variant reads it
     pub fn allows_partial_images(&self) -> bool {

@@ -70,9 +70,9 @@ impl<'a> LoadCandidates<'a> {
         Ok(Self { rules, targets })
     }
 
-    /// Returns an obstacle if an unreplicated DDL statement affects both an added and a previously migrated
-    /// table, directly or through a shared target table. Replication would execute it on rows that were
-    /// copied after it ran on the source.
+    /// Returns why the added tables cannot be loaded yet, if a DDL statement that is still to be replicated
+    /// affects both an added and a previously migrated table, directly or through a shared target table.
+    /// Replication would execute it on rows that were copied after it ran on the source.
     pub fn statement_obstacle(&self, statement: &[DdlStatement]) -> Option<Obstacle> {
         let merged_with = |name: &TableName| {
             let target = self.rules.previous.target_of(name).ok()??;

@@ -36,7 +36,7 @@ impl Interruption {
     pub fn diverged(cause: impl std::fmt::Display) -> Self {
         let failure = Failure::new(
             Code::RelayRead,
-            "cannot resume the relay log: the source's binlog no longer contains its last event",
+            "cannot resume the relay log: the source's binlog no longer contains the relay log's last event",
         )
         .workaround(
             "Check whether the source was replaced or its binlog was reset. The worker restarts the \

@@ -64,7 +64,7 @@ pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Res
     log.purge(purge, needed).await.map_err(|error| match error {
         RelayError::FileNotFound(_) => Failure::new(Code::RelayAbsent, error.to_string())
             .workaround("Specify a binlog file that exists in the worker's relay log directory."),
-        error => Failure::new(Code::RelayWrite, "cannot purge the relay log")
+        error => Failure::new(Code::RelayWrite, format!("cannot purge the relay log of source {source}"))
             .workaround(
                 "Check the worker's disk and the permissions of the relay log directory, then retry the \
                  command.",
@@ -134,7 +134,7 @@ async fn purge(
         return Ok(());
     }
     let purge_failed = |error: RelayError| {
-        Failure::new(Code::RelayWrite, "cannot purge the relay log")
+        Failure::new(Code::RelayWrite, format!("cannot purge the relay log of source {source_id}"))
             .workaround("Check the worker's disk and the permissions of the relay log directory.")
             .cause(error)
     };

@@ -154,7 +154,7 @@ impl DdlBatcher<'_> {
         Ok(())
     }
 
-    /// Executes the queued statements, and reports how many tables exist.
+    /// Executes the queued statements, then passes the number of handled tables to the progress callback.
     async fn flush(&mut self) -> Result<(), Failure> {
         let (names, statements): (Vec<TableName>, Vec<String>) = self.queued.drain(..).unzip();
         let Some((first, more)) = statements.split_first() else { return Ok(()) };

@@ -300,7 +300,7 @@ pub(super) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> F
         .cause(error),
         other => Failure::new(
             Code::ColumnCountMismatch,
-            format!("cannot write a row of table {} to the target", table.source),
+            format!("a row event does not match the source or target definition of table {}", table.source),
         )
         .cause(other),
     }

@@ -53,7 +53,7 @@ pub fn add_implicit_changes(
     let alteration = Alteration { sql: &sql, source_name, target_name, before, after };
     let mut added = drop_implicit_indexes(facts, &alteration)?;
     if let Some(column) = promotable_timestamp(&alteration)
-        && let Some(modify) = promote_timestamp(facts, &alteration, column)?
+        && let Some(modify) = implicit_timestamp_clause(facts, &alteration, column)?
     {
         clauses.remove_alter_column(&column.name);
         added.push(modify);
@@ -130,9 +130,10 @@ fn promotable_timestamp<'a>(alteration: &'a Alteration<'_>) -> Option<&'a Column
     (is_bare && existed && !is_defined).then_some(first)
 }
 
-/// Returns the MODIFY clause that adds `ON UPDATE CURRENT_TIMESTAMP` to a column, or `None` unless the
-/// source's current table has that attribute.
-fn promote_timestamp(
+/// Returns the MODIFY clause that gives a TIMESTAMP column the attributes that the source added implicitly:
+/// NOT NULL, `ON UPDATE CURRENT_TIMESTAMP` and possibly that default. Returns `None` unless the source's
+/// current column has that type with ON UPDATE, and the target has the column.
+fn implicit_timestamp_clause(
     facts: &Facts<'_>,
     alteration: &Alteration<'_>,
     column: &Column,

@@ -116,7 +116,7 @@ fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableNam
     Ok(())
 }
 
-/// Returns the strings and numbers of a column definition. The sign of a number is a token of its own.
+/// Returns the string and number tokens in `span`, without the numbers' signs.
 fn column_literals<'a>(tokens: &[Token<'a>], span: &Range<usize>) -> Vec<Token<'a>> {
     let is_literal = |token: &&Token<'_>| matches!(token.kind, TokenKind::Str { .. } | TokenKind::Number);
     tokens.iter().filter(|token| span.contains(&token.start)).filter(is_literal).copied().collect()
