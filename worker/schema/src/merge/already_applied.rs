@@ -6,11 +6,10 @@ use std::fmt;
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind, without_position},
     compatibility::equivalent_keys,
-    initial_value::InitialValue,
 };
 use crate::{
     lex::tokenize,
-    model::{Column, Difference, ForeignKey, Key, TableModel, same_name},
+    model::{Column, Difference, ForeignKey, Key, TableModel, initial_value::InitialValue, same_name},
     quote::quote_identifier,
     row::ColumnFit,
     sql_mode::SqlMode,

@@ -9,7 +9,6 @@ mod already_applied;
 mod alter_statement;
 mod clauses;
 mod compatibility;
-mod initial_value;
 mod keys;
 mod renames;
 mod shape;
@@ -21,7 +20,6 @@ mod tests;
 
 pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_mismatch, remaining_ddl};
 pub use clauses::AlterClauses;
-pub(crate) use initial_value::equals_default_condition;
 pub use renames::column_renames;
 pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
 pub use shard_state::{MergeTurn, ShardMergeState};

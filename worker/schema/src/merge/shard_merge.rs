@@ -3,11 +3,13 @@
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind, add_as_modify, with_default, without_position},
     compatibility::{Incompatibility, can_be_omitted, incompatibilities, writer_conflict},
-    initial_value::{InitialValue, implicit_default, placeholder_default},
     shard_state::{MergeTurn, ShardMergeState},
 };
 use crate::{
-    model::{Column, TableModel},
+    model::{
+        Column, TableModel,
+        initial_value::{InitialValue, implicit_default, placeholder_default},
+    },
     quote::quote_identifier,
     row::ColumnFit,
     sql_mode::SqlMode,

@@ -12,6 +12,7 @@ mod diff;
 mod error;
 mod foreign_keys;
 mod from_table_map;
+pub(crate) mod initial_value;
 mod key;
 mod key_parser;
 mod parse_helpers;

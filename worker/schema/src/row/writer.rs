@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     filter::ExtractedColumn,
-    merge::equals_default_condition,
+    model::initial_value::equals_default_condition,
     model::{Column, TableModel},
     name::TableName,
     quote::quote_identifier,

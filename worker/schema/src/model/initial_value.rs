@@ -6,7 +6,7 @@ use crate::quote::{quote_identifier, quote_string};
 use crate::sql_mode::SqlMode;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum InitialValue {
+pub(crate) enum InitialValue {
     Null,
     Value(String),
     /// The time of the statement.
@@ -116,7 +116,7 @@ pub(crate) fn equals_default_condition(column: &Column) -> Option<String> {
 
 /// Returns the implicit default of a NOT NULL column as a literal that is valid in every sql_mode, or `None`
 /// if there is no such literal.
-pub(super) fn implicit_default(column: &Column) -> Option<String> {
+pub(crate) fn implicit_default(column: &Column) -> Option<String> {
     use TypeKind::*;
     Some(match column.ty.kind {
         TinyInt | SmallInt | MediumInt | Int | BigInt | Decimal | Float | Double | Year => "0".to_owned(),
@@ -132,7 +132,7 @@ pub(super) fn implicit_default(column: &Column) -> Option<String> {
 }
 
 /// Returns an arbitrary valid default for a target column that a shard has dropped.
-pub(super) fn placeholder_default(column: &Column) -> Option<String> {
+pub(crate) fn placeholder_default(column: &Column) -> Option<String> {
     match column.ty.kind {
         TypeKind::Date => Some("'1970-01-02'".to_owned()),
         TypeKind::DateTime | TypeKind::Timestamp => Some("'1970-01-02 00:00:00'".to_owned()),
