@@ -43,7 +43,7 @@ pub struct Failure {
     pub error: Error,
     pub retry_policy: RetryPolicy,
     /// The binlog position of the transaction that caused the failure, if there is one.
-    pub stop_point: Option<StopPoint>,
+    pub stop_point: Option<Box<StopPoint>>,
     /// The id of the other cluster, if that cluster owns the task on the target.
     pub owner_cluster: Option<String>,
     /// Whether the workaround tells the operator to empty the target tables and copy them again.
@@ -105,7 +105,7 @@ impl Failure {
     /// Sets the binlog position of the transaction that caused the failure.
     #[must_use]
     pub fn at(mut self, at: StopPoint) -> Self {
-        self.stop_point = Some(at);
+        self.stop_point = Some(Box::new(at));
         self
     }
 

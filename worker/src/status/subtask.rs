@@ -139,7 +139,7 @@ impl SubtaskStatus {
     /// Sets or clears the reported error, along with its stop position and the flags derived from it.
     pub fn set_failure(&self, failure: Option<&Failure>) {
         self.update_and_notify(|s| {
-            s.stopped_at = failure.and_then(|f| f.stop_point.clone());
+            s.stopped_at = failure.and_then(|f| f.stop_point.as_deref().cloned());
             s.errors = failure.iter().map(|f| self.to_process_error(&f.error)).collect();
             s.waits_for_server = failure.is_some_and(|f| f.retry_policy == RetryPolicy::Unreachable);
             s.source_unreachable = failure.is_some_and(|f| {

@@ -34,8 +34,8 @@ pub const HOT_KEYS: u64 = 4;
 const LEDGER: &str = "`db`.`ledger`";
 const HOT_TABLE: &str = "`db`.`hot`";
 
-/// The transactions committed on each source, in order, each with its optional hot key. Transaction `n` (from
-/// 1) inserts `n` into a table without a key. If it has a hot key, it also updates that row from its previous
+/// The transactions committed on each source, in order, each with its optional hot key. Transaction `n`
+/// (from 1) inserts `n` into a table without a key. If it has a hot key, it also updates that row from its previous
 /// value to `n`.
 #[derive(Default)]
 pub struct Sources {

@@ -93,7 +93,7 @@ impl<'a> CheckpointWriter<'a> {
             source_fingerprint: fingerprint.map(|p| p.to_text()),
             tables: state.tables.clone(),
             // DM's row cannot be ahead either, because the sets only grow.
-            extra_statements: extra_statements,
+            extra_statements,
             ..CheckpointUpdate::default()
         };
         changes.add_to(&mut update);

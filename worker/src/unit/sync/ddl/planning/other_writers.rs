@@ -187,12 +187,11 @@ pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
                 "may hold rows of sources that have not started yet ({})",
                 abbreviate_sql(&ids.join(", "))
             ),
-            format!(
-                "Run `resume-task` once those sources are running and have reported their tables. If none \
+            "Run `resume-task` once those sources are running and have reported their tables. If none \
                  of them has or is about to create such a table, use `binlog replace` to replace the \
                  statement with itself to execute it. Otherwise delete this table's rows on the target \
                  manually, then skip the statement with `binlog skip`."
-            ),
+                .to_owned(),
         ),
     };
     let reason = format!("the statement would remove or move a target table that also {other_rows}");
