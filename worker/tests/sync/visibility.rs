@@ -12,7 +12,7 @@ use dm_tests::{
 
 use crate::{
     fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check},
-    operators::{binlog_operator, set_operator},
+    operators::{binlog_operator, set_operator, wait_for_operator_consumed},
     target_automation::{
         assert_item, assert_passes, doctor, simulate_upgrade, stop_error, stops_without_synced,
         wait_for_finding, wait_for_synced,
@@ -195,15 +195,21 @@ async fn a_trigger_from_a_skipped_statement_is_detected() -> Result<()> {
     fixture.pause(&leader).await?;
     // The first write makes the worker cache that the table has no trigger.
     fixture.source.run(&[STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (1)"]).await?;
+    fixture.source.run(&["INSERT INTO shop.b VALUES (77, 0)"]).await?;
     let (file, pos) = fixture.binlog_end().await?;
     let next_event = StopPoint::new(file, pos, String::new());
     set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &next_event, &[])).await?;
     fixture.resume(&leader).await?;
-    fixture.wait_caught_up().await?;
+    // `wait_caught_up` would write its marker row at the position to skip.
+    wait_until(CATCH_UP_TIMEOUT, "the row after the first write", async || {
+        Ok(!query_rows(&fixture.target, "SELECT * FROM shop.b WHERE id = 77").await?.is_empty())
+    })
+    .await?;
 
     let trigger =
         "CREATE TRIGGER other.tr AFTER INSERT ON other.hb FOR EACH ROW INSERT INTO shop.a VALUES (NEW.id, 0)";
     fixture.source.run(&[trigger, STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (2)"]).await?;
+    wait_for_operator_consumed(&leader, 1).await?;
     let error = stops_without_synced(&fixture, &leader, 36014).await?;
     assert!(error.message.contains("trigger other.tr"), "{error:?}");
     Ok(())
