@@ -517,7 +517,7 @@ codes! {
         "Route the tables to another database or server, or stop the task that replicates in the opposite direction.";
     DdlContext 51101 "sync-unit" Downstream High NeedsPerson,
         "A DDL statement was not executed, because its result on the target would differ from its result on the source.",
-        "Use `binlog replace` to run a statement that produces the source's result on the target.";
+        "Use binlog replace to run a statement that produces the source's result on the target.";
     TargetAutomation 51102 "task-check" Downstream High NeedsPerson,
         "A trigger or an enabled event on the target would change migrated rows.",
         "Drop the trigger or disable the event on the target, and create or enable it after the migration.";

@@ -481,5 +481,5 @@ impl<'a> Pipeline<'a> {
 
 fn inject_before_xa_prepare_error() -> Failure {
     Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
-        .workaround("Run `binlog inject` at the position of the transaction's XA COMMIT.")
+        .workaround("Run binlog inject at the position of the transaction's XA COMMIT.")
 }

@@ -246,7 +246,7 @@ impl<'a> DdlExecutor<'a> {
         if plan.updates_online_change {
             return Err(invalid(
                 &"the statement names the shadow table of an online schema change, which does not exist on \
-                 the target; skip this event with `binlog skip`, and use `binlog replace` to replace the \
+                 the target; skip this event with `binlog skip`, and use binlog replace to replace the \
                  final RENAME TABLE with the statement for the original table",
             ));
         }

@@ -84,7 +84,7 @@ pub async fn recover_unfinished_ddl(
             "cannot inject statements before a DDL statement that is partly executed on the target: {sql}"
         );
         return Err(Failure::new(Code::DdlUndecided, message).workaround(
-            "Use `binlog replace` to replace the statement with your own statements, followed by its \
+            "Use binlog replace to replace the statement with your own statements, followed by its \
              remaining parts.",
         ));
     }
@@ -102,7 +102,7 @@ pub async fn recover_unfinished_ddl(
         )
         .workaround(
             "Check the table on the target. If the statement was executed, or is not wanted, skip it with \
-             `binlog skip`. Otherwise use `binlog replace` to replace it with the same statement, or with \
+             `binlog skip`. Otherwise use binlog replace to replace it with the same statement, or with \
              one that does the remaining work.",
         ));
     };

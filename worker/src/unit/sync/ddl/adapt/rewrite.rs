@@ -115,7 +115,7 @@ fn reject_untranslatable(sql: &str, reason: Option<String>) -> Result<(), Failur
     )
     .scope(Scope::Downstream)
     .workaround(
-        "Use `binlog replace` to replace the statement with one that has the same result on the target.",
+        "Use binlog replace to replace the statement with one that has the same result on the target.",
     ))
 }
 

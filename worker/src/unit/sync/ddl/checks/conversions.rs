@@ -40,14 +40,14 @@ pub fn check_type_conversions(
                 );
                 let advice = if !can_update {
                     format!(
-                        "Use `binlog replace` to replace the statement with itself, then compare the \
+                        "Use binlog replace to replace the statement with itself, then compare the \
                          column's values in {table} with the source's."
                     )
                 } else {
                     format!(
                         "On the target, give the rows of {table} that match [{condition}] the values that \
-                         the source has, then run `resume-task`. If the values may differ, use `binlog \
-                         replace` to replace the statement with itself."
+                         the source has, then run `resume-task`. If the values may differ, use binlog \
+                         replace to replace the statement with itself."
                     )
                 };
                 return Err(Failure::new(Code::DdlContext, reason).workaround(advice).into());

@@ -55,7 +55,7 @@ pub fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(
         return Err(ddl_rejection(&message)
             .workaround(format!(
                 "Exclude the table from this task with `block-allow-list`, drop {target} on the target, \
-                 and load it again with a separate task. If the values may differ, use `binlog replace` \
+                 and load it again with a separate task. If the values may differ, use binlog replace \
                  to replace the statement with itself."
             ))
             .into());

@@ -54,7 +54,7 @@ pub fn check_partition_rows(
         format!("the partitions of {target} hold different rows on the target than on the source: {cause}");
     let advice = format!(
         "Delete from {target} on the target the rows that the partition held on the source, then skip the \
-         statement with `binlog skip`. For DROP PARTITION, use `binlog replace` to replace it with a \
+         statement with `binlog skip`. For DROP PARTITION, use binlog replace to replace it with a \
          REORGANIZE PARTITION that merges the partition into the next one."
     );
     Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
@@ -87,7 +87,7 @@ pub fn adapt_drop_partition(
     Ok(keeps_rows.then(|| ResultMismatch {
         reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
             .to_owned(),
-        advice: "Use `binlog replace` to replace the statement with a REORGANIZE PARTITION that merges the \
+        advice: "Use binlog replace to replace the statement with a REORGANIZE PARTITION that merges the \
          partition into the next one.".to_owned(),
     }))
 }

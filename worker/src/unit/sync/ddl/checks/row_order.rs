@@ -40,7 +40,7 @@ pub fn check_row_order(facts: &Facts<'_>, steps: &[DdlStep], statement: &Stateme
         };
         let advice = format!(
             "Exclude the table from this task with `block-allow-list`, drop {table} on the target, and \
-             load it again with a separate task. If the rows may differ, use `binlog replace` to replace \
+             load it again with a separate task. If the rows may differ, use binlog replace to replace \
              the statement with itself."
         );
         return Err(Failure::new(Code::DdlContext, reason).workaround(advice).into());

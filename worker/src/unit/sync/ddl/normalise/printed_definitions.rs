@@ -38,7 +38,7 @@ pub fn complete_printed_definition(facts: &Facts<'_>, statement: &mut Statement)
                 "the session's sql_mode has removed column attributes from the logged definition of {table}"
             ),
             advice: format!(
-                "Use `binlog replace` to replace the statement with the result of SHOW CREATE TABLE \
+                "Use binlog replace to replace the statement with the result of SHOW CREATE TABLE \
                  {table} on the source."
             ),
         }),
@@ -71,7 +71,7 @@ fn add_table_charset(
             reason: format!("the source has logged the definition of {table} without its character set"),
             advice: format!(
                 "The table now has{options} on the source. Unless a later statement has changed that, use \
-                 `binlog replace` to replace the statement with itself and these options."
+                 binlog replace to replace the statement with itself and these options."
             ),
         }));
     }

@@ -253,7 +253,7 @@ fn drop_skip_reason(
         true => "To keep the database, skip the statement with `binlog skip`.".to_owned(),
         false => {
             format!(
-                "To drop only the migrated tables, use `binlog replace` to replace the statement with [DROP \
+                "To drop only the migrated tables, use binlog replace to replace the statement with [DROP \
              TABLE {tables}]."
             )
         }
@@ -265,7 +265,7 @@ fn drop_skip_reason(
     );
     Err(ddl_rejection(&reason)
         .workaround(format!(
-            "{rest} To drop everything, use `binlog replace` to replace the statement with itself."
+            "{rest} To drop everything, use binlog replace to replace the statement with itself."
         ))
         .into())
 }

@@ -141,7 +141,7 @@ fn reject_if_failed_on_source(statement: &Statement) -> Result<(), RuleError> {
         "the statement failed on the source with error {}, and may have taken effect only in part",
         statement.error_code
     );
-    let advice = "Check the statement's tables on the source. Use `binlog replace` to replace the statement with the \
+    let advice = "Check the statement's tables on the source. Use binlog replace to replace the statement with the \
      part that took effect, or skip it with `binlog skip` if no part did.";
     Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
 }
@@ -189,7 +189,7 @@ fn check_cutover_is_tracked(
     );
     Err(ddl_rejection(&reason)
         .workaround(format!(
-            "Use `binlog replace` to replace the statement with the ALTER TABLE of {real} that was passed \
+            "Use binlog replace to replace the statement with the ALTER TABLE of {real} that was passed \
              to gh-ost or pt-online-schema-change. If the target table needs no change, skip the \
              statement with `binlog skip`."
         ))

@@ -141,7 +141,7 @@ fn reject_drop(subject: &TableName, change: &StoredOnlineDdl) -> OnlineAction {
     );
     let workaround = format!(
         "If the shadow table replaces the table next, skip this statement with `binlog skip` and use \
-         `binlog replace` to replace the rename that follows. {}",
+         binlog replace to replace the rename that follows. {}",
         describe_recorded_statements(std::slice::from_ref(change), &change.shadow_table())
     );
     OnlineAction::Reject(reason, workaround)
@@ -218,7 +218,7 @@ pub fn cutover_steps(
                 change.shadow_table()
             ))
             .workaround(
-                "Use `binlog replace` to replace the statement with an ALTER TABLE that gives the table its \
+                "Use binlog replace to replace the statement with an ALTER TABLE that gives the table its \
              new columns.",
             ));
         }

@@ -178,7 +178,7 @@ pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
         OtherWriter::Sources(_) => (
             format!("holds rows of {other}"),
             format!(
-                "{DELETE_MANUALLY} To remove the other rows too, use `binlog replace` to replace the \
+                "{DELETE_MANUALLY} To remove the other rows too, use binlog replace to replace the \
              statement with itself."
             ),
         ),
@@ -188,7 +188,7 @@ pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
                 abbreviate_sql(&ids.join(", "))
             ),
             "Run `resume-task` once those sources are running and have reported their tables. If none \
-                 of them has or is about to create such a table, use `binlog replace` to replace the \
+                 of them has or is about to create such a table, use binlog replace to replace the \
                  statement with itself to execute it. Otherwise delete this table's rows on the target \
                  manually, then skip the statement with `binlog skip`."
                 .to_owned(),

@@ -28,7 +28,7 @@ use crate::{
 
 /// The workaround for a statement that needs sequences on a target without them.
 const NO_SEQUENCES_ADVICE: &str = "Exclude the sequence with `ignore-tables` in the block-allow-list, or skip the statement with `binlog \
- skip`. If a column default uses the sequence, use `binlog replace` to replace the statement with one \
+ skip`. If a column default uses the sequence, use binlog replace to replace the statement with one \
  without that default: replicated rows carry their own values.";
 
 /// Filters, routes and translates each part of a DDL event, and returns the resulting plan. `included`

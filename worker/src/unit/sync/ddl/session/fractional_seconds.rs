@@ -42,10 +42,9 @@ pub fn adapt_fraction_rounding(
             quote_identifier(&new.name)
         );
         if default_rounds_up(new) {
-            let advice =
-                "Use `binlog replace` to replace the statement with one whose default has no excess \
+            let advice = "Use binlog replace to replace the statement with one whose default has no excess \
                  fractional digits."
-                    .to_owned();
+                .to_owned();
             return Ok(Some(ResultMismatch { reason, advice }));
         }
         let Some(previous) = &defined.previous else { continue };
@@ -57,7 +56,7 @@ pub fn adapt_fraction_rounding(
         if !facts.target_scan(query)?.is_empty() {
             let advice = format!(
                 "On the target, give the rows of {table} that match [{condition}] the {on_source} value, \
-                 then run `resume-task`. If the values may differ, use `binlog replace` to replace the \
+                 then run `resume-task`. If the values may differ, use binlog replace to replace the \
                  statement with itself."
             );
             return Ok(Some(ResultMismatch { reason, advice }));

@@ -78,9 +78,10 @@ pub fn adapt_column_recomputation(
              binlog does not tell whether the source has computed them again",
             quote_identifier(&first.name)
         ),
-        advice: "Compare the column on both servers. If the values are equal, use `binlog replace` to replace the \
+        advice:
+            "Compare the column on both servers. If the values are equal, use binlog replace to replace the \
          statement with itself and ALGORITHM=INPLACE; otherwise with itself and ALGORITHM=COPY."
-            .to_owned(),
+                .to_owned(),
     }))
 }
 

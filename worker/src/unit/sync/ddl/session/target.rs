@@ -118,7 +118,7 @@ fn remove_locale_for_tidb(
     (locale != "0" && computes_rows && calls_any_function(tokens, LOCALE_FUNCTIONS)).then(|| ResultMismatch {
         reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
             .to_owned(),
-        advice: "If English names of months and days are acceptable, use `binlog replace` to replace the \
+        advice: "If English names of months and days are acceptable, use binlog replace to replace the \
          statement with itself."
             .to_owned(),
     })

@@ -223,8 +223,8 @@ fn missing_zone_mismatch(zone: &str, table: Option<&TableName>) -> ResultMismatc
         ),
         advice: format!(
             "Load the time zone tables on the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql \
-             mysql`), {next_step}. If the values may differ by the change of the offset, use `binlog \
-             replace` to replace the statement with itself."
+             mysql`), {next_step}. If the values may differ by the change of the offset, use binlog \
+             replace to replace the statement with itself."
         ),
     }
 }
