@@ -1,7 +1,8 @@
 //! Compiles the `.proto` files without a system `protoc`.
 use std::{env, error::Error, fs, path::PathBuf};
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
+    "dm/diff.proto",
     "dm/dmmaster.proto",
     "dm/dmworker.proto",
     "dm/overview.proto",

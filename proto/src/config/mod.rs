@@ -5,6 +5,7 @@
 //! warning.
 
 mod consistency;
+mod diff;
 mod dump_arguments;
 mod edit;
 mod effective;
@@ -35,6 +36,7 @@ pub mod worker;
 mod yaml;
 
 pub use consistency::Consistency;
+pub use diff::{DiffConfig, DiffMethod};
 pub use dump_arguments::{CopiedTables, CopyRule};
 pub use edit::with_values;
 pub use effective::effective_config;

@@ -536,4 +536,16 @@ codes! {
     ValueNotRepresentable 51107 "sync-unit" Internal High NeedsPerson,
         "A value or a definition cannot be read or written without changing it.",
         "Change the reported column, or exclude its table from the task.";
+    DiffFailed 51110 "validator" Internal Medium NeedsPerson,
+        "The diff could not be completed. Replication is not affected.",
+        "Fix the reported cause, then start the diff again.";
+    DiffRejected 51111 "validator" Internal Low NeedsPerson,
+        "The diff cannot be started or shown as requested.",
+        "Correct the request as the message describes.";
+    TablesDiffer 51112 "validator" Downstream High NeedsPerson,
+        "The last diff found differences between the source and the target.",
+        "Repair the tables with a diff.";
+    VerificationNeeded 51113 "validator" Downstream Medium NeedsPerson,
+        "Tables may differ because of a skipped transaction, a missed row, or DDL that converted values.",
+        "Compare the tables with a diff.";
 }

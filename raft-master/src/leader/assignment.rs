@@ -28,6 +28,8 @@ impl WorkerAssignment {
         self.configs.push(source.config.clone());
         self.configs.extend(subtasks.iter().map(|(_, s)| s.config.clone()));
         let subtasks = subtasks.iter().map(|(task, s)| Subtask {
+            diff: None,
+            other_sources: Default::default(),
             task: (*task).clone(),
             task_revision: s.revision,
             desired: s.desired.into(),

@@ -10,9 +10,9 @@ use dm_proto::{
     pb::{RegisterWorkerRequest, RegisterWorkerResponse},
     worker::{
         Assignment, Authority, CheckItem, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
-        Down, ExamineRequest, ExamineResponse, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder,
-        RelayReport, Report, ShardReport, SourceEnd, SourceReport, Stage, SubtaskReport, SyncProgress,
-        TableTarget, TablesRequest, TablesResponse, Up, down, up,
+        DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse, Hello, MetaStage,
+        Pong, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report, ShardReport, SourceEnd, SourceReport,
+        Stage, SubtaskReport, SyncProgress, TableTarget, TablesRequest, TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -288,6 +288,7 @@ impl WorkerSession for Service {
                 (script.seen.clone(), script.earlier_version, script.checkpoint_format)
             };
             let hello = Hello {
+                runs_diffs: false,
                 worker: this.name.clone(),
                 seen: Some(seen),
                 keeps_configs: false,
@@ -348,6 +349,13 @@ impl WorkerSession for Service {
         _: Request<DefinitionRequest>,
     ) -> Result<Response<DefinitionResponse>, Status> {
         Err(Status::unimplemented("definition"))
+    }
+
+    async fn diff_details(
+        &self,
+        _: Request<DiffDetailsRequest>,
+    ) -> Result<Response<DiffDetailsResponse>, Status> {
+        Err(Status::unimplemented("this worker runs no diffs"))
     }
 
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {

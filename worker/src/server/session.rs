@@ -2,9 +2,10 @@
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use dm_proto::worker::{
-    CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down, ExamineRequest,
-    ExamineResponse, Hello, Pong, PurgeRelayAnswer, PurgeRelayOrder, Question, TablesRequest, TablesResponse,
-    Up, down, up, worker_session_server::WorkerSession,
+    CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, DiffDetailsRequest,
+    DiffDetailsResponse, Down, ExamineRequest, ExamineResponse, Hello, Pong, PurgeRelayAnswer,
+    PurgeRelayOrder, Question, TablesRequest, TablesResponse, Up, down, up,
+    worker_session_server::WorkerSession,
 };
 use dm_proto::{SessionConfigCache, error::Code};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
@@ -89,6 +90,13 @@ impl WorkerSession for SessionService {
         Ok(Response::new(check::listing::list_source_tables(request.get_ref()).await))
     }
 
+    async fn diff_details(
+        &self,
+        _: Request<DiffDetailsRequest>,
+    ) -> Result<Response<DiffDetailsResponse>, Status> {
+        Err(Status::unimplemented("this worker runs no diffs"))
+    }
+
     async fn purge_relay(
         &self,
         request: Request<PurgeRelayOrder>,
@@ -153,6 +161,7 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
         answers_questions: true,
         uptime_ms,
         checkpoint_format: dm_target::FORMAT,
+        runs_diffs: false,
     };
     send(process, out, up::Body::Hello(hello))?;
     // A leader gets no report before one of its messages is admitted.

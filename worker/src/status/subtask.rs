@@ -296,6 +296,7 @@ impl SubtaskStatus {
             epoch_found: s.epoch_found,
             load: s.load.clone(),
             sync: (s.unit == Some(UnitKind::Sync)).then(|| self.sync.progress()),
+            verification: None,
             released: s.released,
             stopped_at: s.stopped_at.clone(),
             // The unit may report an operator again before it learns that the leader has deleted it.
@@ -308,6 +309,7 @@ impl SubtaskStatus {
                 false => shards.clone(),
             }),
             validation: s.validation.clone(),
+            diff: None,
         }
     }
 

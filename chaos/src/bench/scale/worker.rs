@@ -12,9 +12,10 @@ use anyhow::{Context as _, Result, ensure};
 use dm_proto::{
     pb::{RegisterWorkerRequest, master_client::MasterClient},
     worker::{
-        Assignment, Authority, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down,
-        ExamineRequest, ExamineResponse, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, Report,
-        SourceEnd, SourceReport, SubtaskReport, SyncProgress, TablesRequest, TablesResponse, Up, down, up,
+        Assignment, Authority, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
+        DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse, Hello, MetaStage,
+        Pong, PurgeRelayAnswer, PurgeRelayOrder, Report, SourceEnd, SourceReport, SubtaskReport,
+        SyncProgress, TablesRequest, TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -244,6 +245,13 @@ impl WorkerSession for Service {
         _: Request<DefinitionRequest>,
     ) -> Result<Response<DefinitionResponse>, Status> {
         Err(Status::unimplemented("definition"))
+    }
+
+    async fn diff_details(
+        &self,
+        _: Request<DiffDetailsRequest>,
+    ) -> Result<Response<DiffDetailsResponse>, Status> {
+        Err(Status::unimplemented("this worker runs no diffs"))
     }
 
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {

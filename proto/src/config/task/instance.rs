@@ -249,6 +249,7 @@ pub(super) fn resolve_instance(
         )?,
         syncer,
         validator,
+        diff: crate::config::DiffConfig::default(),
         source_id: source,
     })
 }

@@ -76,6 +76,8 @@ pub struct SubtaskConfig {
     pub syncer: SyncerConfig,
     /// How changed rows are compared.
     pub validator: ValidatorConfig,
+    /// The settings of `dmctl diff`, which are the same for all sources.
+    pub diff: super::DiffConfig,
 }
 
 impl SubtaskConfig {

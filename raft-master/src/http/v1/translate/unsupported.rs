@@ -70,6 +70,7 @@ fn is_listed(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool
 /// it to JSON and back.
 fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static str> {
     let SubtaskConfig {
+        diff: _,
         task: _,
         task_mode,
         source_id: _,
