@@ -6,12 +6,34 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
+
+/// How long before its turn a connection may queue data on a limited link. Without this allowance, a late timer
+/// would leave the link idle.
+const LINK_QUEUE_TIME: Duration = Duration::from_millis(10);
+
+/// One direction of a link with limited bandwidth, which all connections share.
+#[derive(Debug)]
+struct LimitedLink {
+    mbit_per_second: u32,
+    busy_until: Mutex<Instant>,
+}
+
+impl LimitedLink {
+    /// Reserves the link for `bytes`, and returns the time at which their transmission starts.
+    fn reserve(&self, bytes: usize) -> Instant {
+        let mut busy_until = self.busy_until.lock();
+        let start = Instant::now().max(*busy_until);
+        *busy_until = start + Duration::from_micros(8 * bytes as u64) / self.mbit_per_second;
+        start
+    }
+}
 
 /// The faults that the proxy currently injects.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +46,8 @@ struct Faults {
     delay: Duration,
     /// A one-way delay that is not a fault, so it remains when the proxy heals.
     base_latency: Option<Duration>,
+    /// The links to the server and to the client, if bandwidth is limited. They remain when the proxy heals.
+    links: Option<Arc<[LimitedLink; 2]>>,
     /// New connections are reset too.
     refuse: bool,
     /// The number of resets so far. Incrementing it resets all existing connections.
@@ -137,6 +161,13 @@ impl Proxy {
         self.faults.send_modify(|f| f.base_latency = Some(round_trip / 2));
     }
 
+    /// Limits the total rate of all connections in each direction. The rate must be positive, and
+    /// [`Self::heal`] does not remove the limit.
+    pub fn limit_bandwidth(&self, mbit_per_second: u32) {
+        let link = || LimitedLink { mbit_per_second, busy_until: Mutex::new(Instant::now()) };
+        self.faults.send_modify(|f| f.links = Some(Arc::new([link(), link()])));
+    }
+
     /// Returns the number of sequential round trips so far, across all connections.
     ///
     /// A request is numbered one higher than the last response that any client had received when the request
@@ -148,8 +179,14 @@ impl Proxy {
 
     /// Clears all faults and delivers the data that was held back.
     pub fn heal(&self) {
-        self.faults
-            .send_modify(|f| *f = Faults { cuts: f.cuts, base_latency: f.base_latency, ..Faults::default() });
+        self.faults.send_modify(|f| {
+            *f = Faults {
+                cuts: f.cuts,
+                base_latency: f.base_latency,
+                links: f.links.take(),
+                ..Faults::default()
+            }
+        });
     }
 }
 
@@ -183,9 +220,22 @@ async fn serve(
         let (server_read, server_write) = server.split();
         let on_request = || number.store(round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         let on_response = || _ = round_trips.fetch_max(number.load(Ordering::Relaxed), Ordering::Relaxed);
-        let up = pump(client_read, server_write, faults.clone(), |f| f.hold_to_server, (on_request, || ()));
-        let down =
-            pump(server_read, client_write, faults.clone(), |f| f.hold_to_client, (|| (), on_response));
+        let up = pump(
+            client_read,
+            server_write,
+            faults.clone(),
+            |f| f.hold_to_server,
+            |[up, _]| up,
+            (on_request, || ()),
+        );
+        let down = pump(
+            server_read,
+            client_write,
+            faults.clone(),
+            |f| f.hold_to_client,
+            |[_, down]| down,
+            (|| (), on_response),
+        );
         tokio::select! {
             changed = faults.wait_for(|f| f.cuts > initial_cuts) => changed.is_ok(),
             // An error in one direction aborts the other. A graceful close leaves the other direction open.
@@ -210,6 +260,7 @@ async fn pump(
     mut to: WriteHalf<'_>,
     faults: watch::Receiver<Faults>,
     held: fn(&Faults) -> bool,
+    link: fn(&[LimitedLink; 2]) -> &LimitedLink,
     (on_read, on_write): (impl Fn(), impl Fn()),
 ) -> Result<()> {
     let (queue, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(64);
@@ -224,12 +275,17 @@ async fn pump(
             read_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             let n = from.read(&mut buffer).await?;
             let Faults { delay, base_latency, .. } = *read_faults.borrow();
-            let at = Instant::now() + delay + base_latency.unwrap_or_default();
+            let turn = read_faults.borrow().links.as_deref().map(|links| link(links).reserve(n));
+            let at = turn.unwrap_or_else(Instant::now) + delay + base_latency.unwrap_or_default();
             if n == 0 {
                 return Ok(());
             }
             on_read();
             queue.send((at, buffer[..n].to_vec())).await?;
+            // A connection that reserved its whole window would delay the others by seconds.
+            if let Some(turn) = turn.filter(|turn| *turn > Instant::now() + LINK_QUEUE_TIME) {
+                tokio::time::sleep_until(turn - LINK_QUEUE_TIME).await;
+            }
         }
     };
     let mut write_faults = faults;
