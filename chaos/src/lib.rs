@@ -4,5 +4,6 @@ pub mod attack;
 pub mod bench;
 pub mod demo;
 pub mod deployment;
+pub mod diff;
 pub mod probe;
 pub mod run;

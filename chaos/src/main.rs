@@ -130,7 +130,8 @@ enum Command {
         #[arg(long, default_value_t = 200_000)]
         rows: u32,
     },
-    /// Runs the load and sync benchmarks of the manual, compared with mydumper and a MariaDB replica.
+    /// Runs the load, sync and diff benchmarks of the manual, compared with mydumper, a MariaDB replica and
+    /// `SELECT *`.
     Bench {
         /// Instead, measure how time and memory grow with ten times the work.
         #[arg(long)]
@@ -139,6 +140,8 @@ enum Command {
     /// Measures the time and resource usage of one full load, compared with mydumper and myloader,
     /// mariadb-dump, and LOAD DATA of prepared files.
     BenchLoad(bench::load::Options),
+    /// Measures the duration of a diff and the worker's memory, compared with `SELECT *` on both servers.
+    BenchDiff(bench::diff::Options),
     /// Measures the cost of the guard statements, and the throughput to the TiDB stand-in with a delay of 1
     /// ms, compared with plain multi-row INSERTs.
     BenchTarget {
@@ -243,6 +246,7 @@ async fn main() -> ExitCode {
         Command::Bench { ten_times: true } => bench::all::run_scaling().await.map(|()| true),
         Command::BenchLoad(options) => bench::load::run(&options).await.map(|_| true),
         Command::BenchTarget { rows } => bench::target::run(rows).await.map(|()| true),
+        Command::BenchDiff(options) => bench::diff::run(&options).await.map(|()| true),
         Command::BenchUpdates => bench::updates::run().await.map(|()| true),
         Command::BenchDdl { tables } => bench::ddl::run(&tables).await.map(|()| true),
         Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),

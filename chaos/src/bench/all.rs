@@ -4,10 +4,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::{
-    failover,
+    diff, failover,
     load::{self, Shape},
     setting::Setting,
     sync,
+    table::{Goal, Table, format_seconds},
 };
 
 /// The round-trip time to a target in another city.
@@ -15,50 +16,11 @@ const REMOTE_ROUND_TRIP_MS: u64 = 30;
 const REMOTE_TARGET: Setting = Setting { distance: Some(REMOTE_ROUND_TRIP_MS), default_servers: false };
 const KILLS: u32 = 10;
 
-/// The bound that a result should meet.
-#[derive(Clone, Copy)]
-enum Goal {
-    None,
-    AtLeast(f64),
-    AtMost(f64),
-}
-
-/// The rows of a Markdown table.
-#[derive(Default)]
-struct Table(Vec<String>);
-
-impl Table {
-    /// Adds a row. The figure is bold if it misses its goal.
-    fn add(&mut self, label: &str, [ours, baseline]: [String; 2], figure: f64, goal: Goal) {
-        let (missed, goal) = match goal {
-            Goal::None => (false, String::new()),
-            Goal::AtLeast(goal) => (figure < goal, goal.to_string()),
-            Goal::AtMost(goal) => (figure > goal, format!("at most {goal}")),
-        };
-        let bold = if missed { "**" } else { "" };
-        self.0.push(format!("| {label} | {ours} | {baseline} | {bold}{figure:.2}{bold} | {goal} |"));
-    }
-
-    /// Adds a row with raft-dm's time, a baseline's time and the speed ratio.
-    fn add_speed_ratio(&mut self, what: &str, ours: Duration, (name, other): (&str, Duration), goal: Goal) {
-        self.add(
-            what,
-            [format_seconds(ours), format!("{name} {}", format_seconds(other))],
-            other.div_duration_f64(ours),
-            goal,
-        );
-    }
-}
-
-fn format_seconds(time: Duration) -> String {
-    format!("{:.1} s", time.as_secs_f64())
-}
-
 fn backlog_options(name: &str, rows: u32, setting: Setting) -> sync::Options {
     sync::Options { rows, only: Some(name.to_owned()), no_rivals: false, setting }
 }
 
-/// Measures every load shape and backlog against its baseline, and prints a Markdown table.
+/// Measures every load shape, backlog and diff against its baseline, and prints Markdown tables.
 pub async fn run_comparisons() -> Result<()> {
     let mut table = Table::default();
     measure_remote_target(&mut table).await?;
@@ -91,8 +53,8 @@ pub async fn run_comparisons() -> Result<()> {
         let what = format!("backlog of a million updates, in transactions of {}", figures.workload.name());
         table.add_speed_ratio(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
     }
-    println!("\n| | raft-dm | baseline | result | goal |\n|---|---|---|---|---|\n{}", table.0.join("\n"));
-    Ok(())
+    table.print();
+    diff::run(&diff::Options::default()).await
 }
 
 /// Measures load, sync and failover with a remote target, and adds the results to `table`.

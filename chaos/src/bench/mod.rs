@@ -2,6 +2,7 @@
 pub mod all;
 mod clients;
 pub mod ddl;
+pub mod diff;
 pub mod elections;
 pub mod failover;
 mod lag;
@@ -12,6 +13,7 @@ mod server_usage;
 mod setting;
 pub mod speed;
 pub mod sync;
+mod table;
 pub mod target;
 pub mod updates;
 mod usage;

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{
     audit,
+    diffs::{DiffHistory, DiffSummary},
     history::{Operators, SIDE_TASK, TaskOperators},
     leaks, shards,
     system::{System, TASK, WriteLoad},
@@ -34,6 +35,9 @@ pub struct Summary {
     pub lane_writes: u64,
     /// Seconds from the last write until every table was equal.
     pub converged: f64,
+    /// The results of `dmctl diff`, if the run used it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diffs: Option<DiffSummary>,
     pub findings: Vec<String>,
 }
 
@@ -42,6 +46,7 @@ pub struct Checks<'a> {
     pub timeout: Duration,
     pub system: &'a mut System,
     pub timeline: &'a Timeline,
+    pub diffs: Option<DiffHistory>,
 }
 
 impl Checks<'_> {
@@ -73,6 +78,7 @@ impl Checks<'_> {
         let stopped = Instant::now();
         if let Err(error) = self.system.wait_healthy(self.timeout).await {
             summary.findings.push(format!("stuck: {error:#}"));
+            self.check_diffs(summary).await;
             return Ok(());
         }
         self.compare_data(summary).await?;
@@ -90,6 +96,7 @@ impl Checks<'_> {
         }
         summary.findings.extend(audit.findings);
         self.timeline.record(format!("audited: {} writes of lane rows", summary.lane_writes));
+        self.check_diffs(summary).await;
         self.check_leaks(summary).await
     }
 
@@ -120,6 +127,14 @@ impl Checks<'_> {
             check_ledger(&origin.id, servers, schemas, summary).await?;
         }
         Ok(())
+    }
+
+    /// Checks that `dmctl diff` agrees with the checker.
+    async fn check_diffs(&mut self, summary: &mut Summary) {
+        let Some(history) = self.diffs.take() else { return };
+        let diffs = Box::pin(history.check(self.system, summary.findings.is_empty(), self.timeout)).await;
+        summary.findings.extend(diffs.disagreements.iter().cloned());
+        summary.diffs = Some(diffs);
     }
 
     async fn wait_synced(&self, task: &str, source: &str) -> Result<()> {

@@ -2,6 +2,7 @@
 mod audit;
 pub(crate) mod checks;
 mod ddl_writer;
+mod diffs;
 mod fault;
 mod history;
 mod inject;
@@ -30,6 +31,7 @@ use rand::{SeedableRng, rngs::StdRng};
 
 use self::{
     checks::Checks,
+    diffs::DiffMonitor,
     history::Operators,
     nemesis::Nemesis,
     report::{Report, RunIdentity},
@@ -96,6 +98,7 @@ async fn inject_and_check(
     }
     let load = within(SETUP_TIMEOUT, "start the writers", system.start_writers()).await?;
     let watch = Monitors::start(system, &load, timeline.clone());
+    let diffs = DiffMonitor::start(system, timeline.clone()).await?;
     let mut nemesis = Nemesis {
         random: StdRng::seed_from_u64(options.seed),
         timeline: timeline.clone(),
@@ -129,7 +132,11 @@ async fn inject_and_check(
     }
     let (series, leaders) = watch.stop().await?;
     nemesis.record_successors(&leaders);
-    let checks = Checks { system, timeline: &timeline, timeout };
+    let diffs = match diffs {
+        Some(monitor) => Some(monitor.stop().await?),
+        None => None,
+    };
+    let checks = Checks { system, timeline: &timeline, timeout, diffs };
     let mut summary = checks::Summary::default();
     let checking = checks.run(load, operators, tasks, &mut summary);
     if let Err(error) = Box::pin(within(CHECKS_TIMEOUT, "the checks", checking)).await {

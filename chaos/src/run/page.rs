@@ -45,6 +45,9 @@ pub fn page(report: &Report) -> String {
         report.injected.len(),
         summary.converged
     );
+    if let Some(diffs) = &summary.diffs {
+        let _ = write!(out, "<p>{diffs}.</p>");
+    }
     if !report.findings.is_empty() {
         out.push_str("<h2>Findings</h2><ul class=bad>");
         for finding in &report.findings {

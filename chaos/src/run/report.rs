@@ -94,6 +94,9 @@ impl Report {
             self.injected.len(),
             self.summary.converged
         );
+        if let Some(diffs) = &self.summary.diffs {
+            println!("{diffs}");
+        }
         for (what, figures) in
             [("first new row on the target", &self.figures), ("new leader elected", &self.successors)]
         {

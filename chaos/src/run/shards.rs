@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use dm_tests::{is_interruption, within};
+use dm_tests::{Diff, TableDiff, is_interruption, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -115,14 +115,40 @@ async fn read_orders(server: Opts, tables: &[String]) -> Result<Orders> {
     Ok(all)
 }
 
-/// Returns the rows that differ between all shards and the merged table. The writers must be stopped.
-pub async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>> {
+/// Returns the rows of all shards, and the rows of the merged table.
+async fn read_shards_and_merged(sources: Vec<Opts>, target: Opts) -> Result<(Orders, Orders)> {
     let tables: Vec<String> = (0..SHARDS).map(|shard| format!("{SCHEMA}.orders_{shard}")).collect();
     let mut wanted = Orders::new();
     for source in sources {
         wanted.append(&mut read_orders(source, &tables).await?);
     }
-    let found = read_orders(target, &[MERGED.to_owned()]).await?;
+    Ok((wanted, read_orders(target, &[MERGED.to_owned()]).await?))
+}
+
+/// Counts the rows that differ between all shards and the merged table. The writers must be stopped.
+pub async fn compare(sources: Vec<Opts>, target: Opts) -> Result<Diff> {
+    let (wanted, found) = read_shards_and_merged(sources, target).await?;
+    let rows = (wanted.len() as u64, found.len() as u64);
+    let equal = wanted.iter().filter(|(id, order)| found.get(id) == Some(order)).count() as u64;
+    let damage = (wanted != found).then(|| TableDiff {
+        name: MERGED.to_owned(),
+        rows,
+        columns: None,
+        only_in_source: rows.0 - equal,
+        only_in_target: rows.1 - equal,
+        sample_rows: Vec::new(),
+    });
+    Ok(Diff {
+        tables: damage.into_iter().collect(),
+        tables_compared: 1,
+        rows_compared: rows.0,
+        ..Diff::default()
+    })
+}
+
+/// Returns the rows that differ between all shards and the merged table. The writers must be stopped.
+pub async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>> {
+    let (wanted, found) = read_shards_and_merged(sources, target).await?;
     let ids: std::collections::BTreeSet<u64> = wanted.keys().chain(found.keys()).copied().collect();
     let wrong = ids.into_iter().filter(|id| wanted.get(id) != found.get(id));
     Ok(wrong

@@ -8,6 +8,7 @@
 mod attack;
 mod controls;
 mod demo;
+mod diff;
 mod failpoints;
 mod failpoints_masters;
 mod failpoints_workers;

@@ -44,7 +44,15 @@ async fn run(
     let report = std::fs::read(out.join("report.json")).with_context(|| text.clone())?;
     let page = std::fs::read_to_string(out.join("report.html"))?;
     ensure!(page.contains("<svg") && page.contains(scenario), "the page is empty");
-    Ok((ended.code(), text, serde_json::from_slice(&report)?))
+    let report: Json = serde_json::from_slice(&report)?;
+    if ended.success() {
+        let count = |what: &str| report["summary"]["diffs"][what].as_u64().unwrap_or(0);
+        ensure!(
+            count("tables_equal") > 0 && count("final_tables") > 0,
+            "dmctl diff compared nothing: {text}"
+        );
+    }
+    Ok((ended.code(), text, report))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,7 +123,10 @@ async fn duplicate_rows_are_found_without_the_fence() -> Result<()> {
         println!("{text}");
         let findings = report["findings"].as_array().context("no findings")?;
         ensure!(code == Some(i32::from(!findings.is_empty())), "exit code {code:?}: {text}");
-        if !findings.is_empty() {
+        // The checker itself must find the damage. A diff alone may have seen rows that were overwritten later.
+        let disagreements = report["summary"]["diffs"]["disagreements"].as_array().map_or(0, Vec::len);
+        if findings.len() > disagreements {
+            ensure!(disagreements == 0, "{text}");
             return Ok(());
         }
     }

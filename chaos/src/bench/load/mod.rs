@@ -1,6 +1,6 @@
 //! Compares the full load with other tools on the same data. Every copy goes into a new server.
 mod rivals;
-mod shape;
+pub(super) mod shape;
 
 use std::time::{Duration, Instant};
 

@@ -93,7 +93,7 @@ impl Table {
 
 impl Shape {
     /// Returns the shape's tables. `count` and `rows` override the number of tables and of rows per table.
-    pub(super) fn tables(self, count: Option<u32>, rows: Option<u32>) -> Vec<Table> {
+    pub(in crate::bench) fn tables(self, count: Option<u32>, rows: Option<u32>) -> Vec<Table> {
         let (usual_count, usual_rows, kind) = match self {
             Self::EightTables => (8, 250_000, NARROW),
             Self::FourTables => (4, 100_000, NARROW),
