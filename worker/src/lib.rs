@@ -29,3 +29,4 @@ pub mod test_switches;
 pub mod transaction;
 pub mod translation;
 pub mod unit;
+pub mod verification;

@@ -45,5 +45,5 @@ fn report_damage(status: &SubtaskStatus, DamageRecord { code, message }: DamageR
     let finding = Failure::new(Code::from_number(code).unwrap_or(Code::TargetAutomation), message)
         .context("rows on the target may be wrong, so `synced` stays false");
     status.set_findings(FINDING, &[finding.workaround(REPAIR_ADVICE)]);
-    status.sync.withhold_synced();
+    status.sync.set_synced_withheld(true);
 }

@@ -17,15 +17,18 @@ use dm_schema::{
 use self::expressions::ExpressionRules;
 use crate::failure::Failure;
 
-const META_TABLE_SUFFIXES: [&str; 8] = [
+const META_TABLE_SUFFIXES: [&str; 11] = [
     "_checkpoint",
     "_ddl",
     "_definition",
+    "_diff",
+    "_diff_sql",
     "_lane",
     "_load",
     "_syncer_checkpoint",
     "_validation",
     "_validation_error",
+    "_verification",
 ];
 
 /// The compiled block-allow list, routes and filters of a subtask. Load and sync share this type because they

@@ -9,6 +9,7 @@ mod registry;
 mod relay;
 mod subtask;
 mod sync;
+mod verification;
 
 pub use binlog_end::BinlogEndRequests;
 pub use change_signal::ChangeSignal;
@@ -19,3 +20,6 @@ pub use registry::StatusRegistry;
 pub use relay::RelayStatus;
 pub use subtask::SubtaskStatus;
 pub use sync::SyncStats;
+pub use verification::{
+    ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult, VerificationState,
+};

@@ -10,7 +10,7 @@ use dm_proto::worker::{
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-use super::{ChangeSignal, GuardState, NeededBinlog, SyncStats};
+use super::{ChangeSignal, GuardState, NeededBinlog, SyncStats, VerificationState};
 use crate::{
     desired::DesiredSubtask,
     failure::{Failure, RetryPolicy},
@@ -56,6 +56,7 @@ pub struct SubtaskStatus {
     /// Progress of the sync unit, read whenever a report is made.
     pub sync: SyncStats,
     pub guards: GuardState,
+    pub verification: VerificationState,
 }
 
 impl SubtaskStatus {
@@ -67,6 +68,7 @@ impl SubtaskStatus {
             changes,
             sync: SyncStats::default(),
             guards: GuardState::default(),
+            verification: VerificationState::default(),
         }
     }
 
@@ -279,8 +281,15 @@ impl SubtaskStatus {
         });
     }
 
+    /// Triggers a report to the leader.
+    pub fn notify_change(&self) {
+        self.changes.notify();
+    }
+
     pub fn report(&self) -> SubtaskReport {
         let s = self.lock();
+        let summary = self.verification.summary(&self.task);
+        let unverified = summary.findings.iter().map(ProcessError::from);
         SubtaskReport {
             task: self.task.clone(),
             task_revision: s.task_revision,
@@ -288,7 +297,7 @@ impl SubtaskStatus {
             stage: s.stage.into(),
             unit: s.unit.map(String::from).unwrap_or_default(),
             errors: s.errors.clone(),
-            findings: s.findings.values().flatten().cloned().collect(),
+            findings: s.findings.values().flatten().cloned().chain(unverified).collect(),
             waits_for_server: s.waits_for_server,
             meta_wanted: s.meta_wanted.into(),
             meta_owner: s.meta_owner.clone(),
@@ -296,7 +305,7 @@ impl SubtaskStatus {
             epoch_found: s.epoch_found,
             load: s.load.clone(),
             sync: (s.unit == Some(UnitKind::Sync)).then(|| self.sync.progress()),
-            verification: None,
+            verification: summary.verification,
             released: s.released,
             stopped_at: s.stopped_at.clone(),
             // The unit may report an operator again before it learns that the leader has deleted it.

@@ -254,9 +254,9 @@ impl SyncStats {
         s.has_reached_end() && !s.is_end_guarded()
     }
 
-    /// Stops the task from reporting `synced`, because the target may have wrong rows.
-    pub fn withhold_synced(&self) {
-        self.lock().synced_withheld = true;
+    /// Sets whether the task must not report `synced` because the target may have wrong rows.
+    pub fn set_synced_withheld(&self, withheld: bool) {
+        self.lock().synced_withheld = withheld;
     }
 
     /// Returns the number of row changes that the stream has read for the target.

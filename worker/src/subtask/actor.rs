@@ -106,6 +106,7 @@ impl SubtaskActor {
         // A task that was stopped leaves no error behind.
         self.status.set_failure(None);
         self.become_idle(Stage::Stopped);
+        self.status.verification.replace_background_task(None);
         self.process.metrics.forget_subtask(&self.task, &self.source_id);
     }
 

@@ -33,6 +33,7 @@ use crate::{
         load::LoadUnit,
         sync::{SyncUnit, edit_definition},
     },
+    verification,
 };
 
 /// A pause waits at most this long for the last check of the guards.
@@ -84,6 +85,9 @@ impl Attempt {
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
         let was_load = unit.kind == UnitKind::Load;
         let end = self.run_unit(&context, unit, attachment, resume).await?;
+        if end == UnitEnd::Finished && !context.subtask.task_mode.syncs() {
+            verification::start_reporting(&context);
+        }
         if !was_load || end == UnitEnd::Drained || !context.subtask.task_mode.syncs() {
             return Ok(end);
         }
@@ -368,6 +372,7 @@ impl Attempt {
         if let Some(checkpoint) = &taken.1.checkpoint {
             self.status
                 .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
+            verification::start_reporting(context);
         }
         Ok(taken)
     }
@@ -430,6 +435,9 @@ impl Attempt {
         // In the other order, a report could show a running task with the previous error, which fails `resume-task`.
         self.status.set_failure(None);
         self.status.set_stage(Stage::Running);
+        if kind == UnitKind::Sync && resume.checkpoint.is_none() {
+            verification::start_reporting(context);
+        }
         let running = unit.run(context, attachment, resume);
         let end = match watch {
             Some(watch) => Box::pin(run_with_guards(context, watch, running)).await,

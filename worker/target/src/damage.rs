@@ -1,4 +1,5 @@
-//! The record that rows on the target may be wrong. It outlives the worker, until the task is started again.
+//! The record that rows on the target may be wrong. It outlives the worker, until a diff finds all
+//! tables equal or the task is started again.
 
 use crate::{
     error::{ConnectionRole, TargetError},
@@ -19,12 +20,12 @@ pub async fn record_damage(spec: &TargetSpec, description: &[u8]) -> Result<(), 
 
 /// Deletes the description that [`record_damage`] stored.
 pub(crate) async fn clear_damage(spec: &TargetSpec) -> Result<(), TargetError> {
+    execute_unfenced(spec, clear_damage_sql(spec).as_bytes()).await
+}
+
+pub(crate) fn clear_damage_sql(spec: &TargetSpec) -> String {
     let (table, source) = (MetaNames::new(spec).checkpoint, text_literal(&spec.source_id));
-    execute_unfenced(
-        spec,
-        format!("DELETE FROM {table} WHERE `source_id` = {source} AND `stream` = {DAMAGE_ROW}").as_bytes(),
-    )
-    .await
+    format!("DELETE FROM {table} WHERE `source_id` = {source} AND `stream` = {DAMAGE_ROW}")
 }
 
 async fn execute_unfenced(spec: &TargetSpec, statement: &[u8]) -> Result<(), TargetError> {

@@ -11,8 +11,11 @@ use crate::{
     spec::{MAIN_STREAM, META_REMOVED_ROW, TargetSpec},
 };
 
-/// The validation tables and DM's tables, as (suffix after the task name, column with the source id).
-const OTHER_META_TABLES: [(&str, &str); 11] = [
+/// The optional tables and DM's tables, as (suffix after the task name, column with the source id).
+const OTHER_META_TABLES: [(&str, &str); 14] = [
+    ("diff", "source_id"),
+    ("diff_sql", "source_id"),
+    ("verification", "source_id"),
     ("validation", "source_id"),
     ("validation_error", "source_id"),
     ("syncer_checkpoint", "id"),

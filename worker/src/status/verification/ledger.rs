@@ -1,0 +1,323 @@
+//! What diffs have shown about each target table, and which events have put a table at risk since.
+//!
+//! Events are numbered by a *serial*. A comparison carries the serial from before its start, so its result never
+//! clears a later event.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::TableName;
+use serde::{Deserialize, Serialize};
+
+/// The key of the record whose risk applies to every table.
+pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
+
+/// The result of comparing one table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Equal,
+    Different,
+    NotCompared,
+}
+
+/// The result of a diff for one target table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableResult {
+    pub table: TableName,
+    pub outcome: Outcome,
+    /// The serial from before the table's comparison began.
+    pub serial: u64,
+}
+
+/// What a statement or a binlog operator does to target tables.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TableEvent {
+    /// The table, which may be [`ALL_TABLES`], may differ for this reason.
+    Risk(TableName, String),
+    /// Rows are removed in the same way as on the source. Only the serial advances.
+    RowsRemoved,
+    /// The table, or every table of the database, is dropped.
+    Dropped(TableName),
+    Renamed {
+        from: TableName,
+        to: TableName,
+    },
+    /// The table receives rows from another table, or from a load if `from` is `None`.
+    RowsReceived {
+        from: Option<TableName>,
+        to: TableName,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Risk {
+    serial: u64,
+    reason: String,
+}
+
+/// The state of one table. The target stores it as JSON, so the field names must not change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TableRecord {
+    /// The latest risk, which may have been cleared.
+    risk: Option<Risk>,
+    /// An equal result has cleared the risks up to this serial.
+    cleared_serial: u64,
+    /// The serial at which rows of another table last arrived under this name.
+    replaced_serial: u64,
+    verified_at_ms: Option<u64>,
+    different: bool,
+}
+
+impl TableRecord {
+    fn risk_after(&self, serial: u64) -> Option<&Risk> {
+        self.risk.as_ref().filter(|risk| risk.serial > serial)
+    }
+
+    fn open_risk(&self) -> Option<&Risk> {
+        self.risk_after(self.cleared_serial)
+    }
+
+    /// Returns why a table that receives these rows needs a diff, if it does.
+    fn inherited_reason(&self) -> Option<String> {
+        let different = || self.different.then(|| "it received the rows of a table that differed".to_owned());
+        self.open_risk().map(|risk| risk.reason.clone()).or_else(different)
+    }
+}
+
+/// The state of a table as the status shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TableState<'a> {
+    Different,
+    Outdated(&'a str),
+    NeverVerified,
+    VerifiedAt(u64),
+}
+
+/// The effects that a statement has once it has run. [`Ledger::finish`] applies them.
+#[derive(Debug, Default)]
+pub struct PendingEvents {
+    /// The records of the tables that are renamed or receive rows, and `None` for names that disappear.
+    records: BTreeMap<TableName, Option<TableRecord>>,
+    risks: Vec<(TableName, String)>,
+}
+
+/// The records of one source's target tables.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    serial: u64,
+    records: BTreeMap<TableName, TableRecord>,
+    /// The tables whose records the target does not have yet.
+    unsaved: BTreeSet<TableName>,
+    /// The serial on the target, or `None` while the target has no row for this source.
+    stored_serial: Option<u64>,
+    /// The epoch in which the records were read from the target.
+    pub loaded_epoch: Option<u64>,
+    /// The target names of the tables that the source has now, once they are listed.
+    pub tables: Option<BTreeSet<TableName>>,
+}
+
+impl Ledger {
+    pub fn serial(&self) -> u64 {
+        self.serial
+    }
+
+    pub fn stored_serial(&self) -> Option<u64> {
+        self.stored_serial
+    }
+
+    /// Returns whether a diff has started or a risk has occurred. Until then, nothing needs to be stored.
+    fn is_in_use(&self) -> bool {
+        self.stored_serial.is_some() || !self.unsaved.is_empty()
+    }
+
+    /// Makes the target store the serial from now on.
+    pub fn start_using(&mut self) {
+        if !self.is_in_use() {
+            self.edit(&ALL_TABLES);
+        }
+    }
+
+    /// Replaces the records with those of the target. Unsaved risks are kept, and get new serials.
+    pub fn restore(&mut self, epoch: u64, serial: Option<u64>, records: BTreeMap<TableName, TableRecord>) {
+        let previous = std::mem::replace(&mut self.records, records);
+        (self.loaded_epoch, self.stored_serial, self.serial) = (Some(epoch), serial, serial.unwrap_or(0));
+        for table in std::mem::take(&mut self.unsaved) {
+            if let Some(risk) = previous.get(&table).and_then(TableRecord::open_risk) {
+                self.add_risk(&table, &risk.reason);
+            }
+        }
+    }
+
+    pub fn has_unsaved(&self) -> bool {
+        !self.unsaved.is_empty()
+    }
+
+    /// Returns the records to store, of which `None` is to be deleted. [`ALL_TABLES`] comes first if the serial
+    /// has changed.
+    pub fn unsaved(&self) -> Vec<(TableName, Option<TableRecord>)> {
+        self.unsaved.iter().map(|table| (table.clone(), self.records.get(table).cloned())).collect()
+    }
+
+    /// Records that the target has stored `records` at `serial`. Records that have changed since stay unsaved.
+    pub fn mark_saved(&mut self, serial: u64, records: &[(TableName, Option<TableRecord>)]) {
+        self.stored_serial = Some(serial);
+        for (table, record) in records {
+            if self.records.get(table) == record.as_ref() && (*table != ALL_TABLES || serial == self.serial) {
+                self.unsaved.remove(table);
+            }
+        }
+    }
+
+    fn edit(&mut self, table: &TableName) -> &mut TableRecord {
+        self.unsaved.insert(table.clone());
+        self.records.entry(table.clone()).or_default()
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.edit(&ALL_TABLES);
+        self.serial += 1;
+        self.serial
+    }
+
+    pub fn add_risk(&mut self, table: &TableName, reason: &str) {
+        let serial = self.next_serial();
+        self.edit(table).risk = Some(Risk { serial, reason: reason.to_owned() });
+    }
+
+    /// Records the events of a statement that is about to run. This only makes states worse, so the result is
+    /// safe whether the statement runs, fails or is repeated after a crash.
+    pub fn begin(&mut self, events: &[TableEvent]) -> PendingEvents {
+        let pending = self.effects_of(events);
+        for (table, reason) in &pending.risks {
+            self.add_risk(table, reason);
+        }
+        if !self.is_in_use() {
+            return pending;
+        }
+        let serial = self.next_serial();
+        for (table, next) in &pending.records {
+            let record = self.edit(table);
+            record.verified_at_ms = None;
+            let Some(next) = next else { continue };
+            record.replaced_serial = serial;
+            if let Some(reason) = next.inherited_reason() {
+                record.risk = Some(Risk { serial, reason });
+            }
+        }
+        pending
+    }
+
+    /// Applies the effects of a statement that has run. Its risks are recorded again, because a comparison that
+    /// began while the statement was running may have read the previous rows.
+    pub fn finish(&mut self, pending: PendingEvents) {
+        if !self.is_in_use() {
+            return;
+        }
+        let replaced_serial = self.next_serial();
+        for (table, record) in pending.records {
+            self.unsaved.insert(table.clone());
+            match record {
+                Some(record) => self.records.insert(table, TableRecord { replaced_serial, ..record }),
+                None => self.records.remove(&table),
+            };
+        }
+        for (table, reason) in &pending.risks {
+            self.add_risk(table, reason);
+        }
+    }
+
+    /// Follows the records through `events` in order, as a RENAME TABLE that swaps two tables requires.
+    fn effects_of(&self, events: &[TableEvent]) -> PendingEvents {
+        let mut pending = PendingEvents::default();
+        for event in events {
+            let current = |table: &TableName| {
+                let changed = pending.records.get(table).cloned();
+                changed.unwrap_or_else(|| self.records.get(table).cloned()).unwrap_or_default()
+            };
+            match event {
+                TableEvent::Risk(table, reason) => pending.risks.push((table.clone(), reason.clone())),
+                TableEvent::RowsRemoved => {}
+                TableEvent::Dropped(database) if database.is_schema() => {
+                    let tables = self.records.keys().filter(|table| table.schema == database.schema);
+                    pending.records.extend(tables.map(|table| (table.clone(), None)));
+                }
+                TableEvent::Dropped(table) => pending.records.extend([(table.clone(), None)]),
+                TableEvent::Renamed { from, to } => {
+                    let record = current(from);
+                    pending.records.extend([(from.clone(), None), (to.clone(), Some(record))]);
+                }
+                TableEvent::RowsReceived { from, to } => {
+                    let (origin, mut record) = (from.as_ref().map(current).unwrap_or_default(), current(to));
+                    record.verified_at_ms = record.verified_at_ms.min(origin.verified_at_ms);
+                    record.cleared_serial = record.cleared_serial.min(origin.cleared_serial);
+                    record.risk = current(to).open_risk().cloned();
+                    pending.risks.extend(origin.inherited_reason().map(|reason| (to.clone(), reason)));
+                    pending.records.insert(to.clone(), Some(record));
+                }
+            }
+        }
+        pending
+    }
+
+    /// Records the result of a comparison, unless it describes rows that have since been replaced.
+    pub fn add_result(&mut self, result: &TableResult, now_ms: u64) {
+        let is_replaced = self.records.get(&result.table).is_some_and(|r| r.replaced_serial > result.serial);
+        // A serial from the future belongs to records that were deleted, and would clear risks yet to come.
+        let is_obsolete = is_replaced || result.serial > self.serial;
+        self.start_using();
+        match result.outcome {
+            Outcome::Different => self.edit(&result.table).different = true,
+            Outcome::Equal if !is_obsolete => {
+                let record = self.edit(&result.table);
+                record.cleared_serial = record.cleared_serial.max(result.serial);
+                (record.different, record.verified_at_ms) = (false, Some(now_ms));
+            }
+            Outcome::Equal | Outcome::NotCompared => {}
+        }
+    }
+
+    /// Returns why a comparison of `table` that began at `serial` is no longer valid, if it is not.
+    pub fn risk_since(&self, table: &TableName, serial: u64) -> Option<&str> {
+        let risk = [table, &ALL_TABLES].into_iter().find_map(|key| self.records.get(key)?.risk_after(serial));
+        let is_replaced = self.records.get(table).is_some_and(|record| record.replaced_serial > serial);
+        risk.map(|risk| risk.reason.as_str())
+            .or(is_replaced.then_some("it received the rows of another table"))
+    }
+
+    pub fn state_of(&self, table: &TableName) -> TableState<'_> {
+        let record = self.records.get(table);
+        if record.is_some_and(|record| record.different) {
+            return TableState::Different;
+        }
+        let cleared = record.map_or(0, |record| record.cleared_serial);
+        let general = self.general_risk().filter(|risk| risk.serial > cleared);
+        match (record.and_then(TableRecord::open_risk).or(general), record.and_then(|r| r.verified_at_ms)) {
+            (Some(risk), _) => TableState::Outdated(&risk.reason),
+            (None, Some(at)) => TableState::VerifiedAt(at),
+            (None, None) => TableState::NeverVerified,
+        }
+    }
+
+    fn general_risk(&self) -> Option<&Risk> {
+        self.records.get(&ALL_TABLES)?.open_risk()
+    }
+
+    /// Returns whether a risk to all tables is recorded and not yet cleared.
+    pub fn has_general_risk(&self) -> bool {
+        self.general_risk().is_some()
+    }
+
+    /// Returns whether there is a risk to all tables, and every table has been verified since.
+    pub fn can_clear_general_risk(&self) -> bool {
+        // Diffs proceed roughly by name, so a search from the end finds an unverified table at once.
+        let all_verified = |tables: &BTreeSet<TableName>| {
+            !tables.is_empty()
+                && tables.iter().rev().all(|t| matches!(self.state_of(t), TableState::VerifiedAt(_)))
+        };
+        self.has_general_risk() && self.tables.as_ref().is_some_and(all_verified)
+    }
+
+    /// Clears the risk to all tables, so that it does not apply to tables that are created later.
+    pub fn clear_general_risk(&mut self) {
+        self.edit(&ALL_TABLES).cleared_serial = self.serial;
+    }
+}

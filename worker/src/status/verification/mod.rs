@@ -1,0 +1,45 @@
+//! The verification state that a subtask keeps across attempts. `crate::verification` loads and stores it.
+mod ledger;
+mod summary;
+
+use parking_lot::Mutex;
+use tokio::{sync::Notify, task::AbortHandle};
+
+pub use self::ledger::{ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult};
+use self::summary::Summary;
+
+/// Shared by a subtask's units, its diff, its reports and the task that stores the ledger.
+#[derive(Default)]
+pub struct VerificationState {
+    /// The ledger and its summary. The summary visits every table, so it is built only for a report.
+    ledger: Mutex<(Ledger, Option<Summary>)>,
+    /// Held while the ledger is read from the target or written to it.
+    pub storage_lock: tokio::sync::Mutex<()>,
+    pub save_requests: Notify,
+    pub listing_requests: Notify,
+    background_task: Mutex<Option<AbortHandle>>,
+}
+
+impl VerificationState {
+    pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
+        read(&self.ledger.lock().0)
+    }
+
+    pub fn update<T>(&self, update: impl FnOnce(&mut Ledger) -> T) -> T {
+        let (ledger, summary) = &mut *self.ledger.lock();
+        *summary = None;
+        update(ledger)
+    }
+
+    pub(super) fn summary(&self, task: &str) -> Summary {
+        let (ledger, summary) = &mut *self.ledger.lock();
+        summary.get_or_insert_with(|| Summary::new(ledger, task)).clone()
+    }
+
+    /// Aborts the task that stores the ledger, and registers its successor, if any.
+    pub fn replace_background_task(&self, next: Option<AbortHandle>) {
+        if let Some(previous) = std::mem::replace(&mut *self.background_task.lock(), next) {
+            previous.abort();
+        }
+    }
+}
