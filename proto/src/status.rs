@@ -6,8 +6,9 @@ use crate::{
     ddl_text::normalise_ddl,
     error::Scope,
     pb::{
-        DumpStatus, LoadStatus, ProcessResult, RelayStatus, Stage as PbStage, SubTaskStatus, SubtaskState,
-        SyncStatus, TableLoadStatus, UnitType, sub_task_status::Status as Detail,
+        DiffProgress, DiffStage, DiffSummary, DumpStatus, LoadStatus, ProcessResult, RelayStatus,
+        Stage as PbStage, SubTaskStatus, SubtaskState, SyncStatus, TableLoadStatus, UnitType,
+        sub_task_status::Status as Detail,
     },
     validation_status::validation_status,
     worker::{
@@ -133,8 +134,35 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
             status: detail,
             target_profile: Some(report.target_profile.clone()).filter(|text| !text.is_empty()),
             validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
+            verification: report.verification.clone(),
+            diff: report.diff.as_ref().map(diff_summary),
             findings: report.findings.iter().cloned().map(Into::into).collect(),
         }
+    }
+}
+
+/// Converts the progress of a diff to its form in `query-status`.
+fn diff_summary(diff: &DiffProgress) -> DiffSummary {
+    let state = match diff.stage() {
+        DiffStage::DiffNone | DiffStage::DiffRunning => "running",
+        DiffStage::DiffFinished => "finished",
+        DiffStage::DiffStopped => "stopped",
+        DiffStage::DiffFailed => "failed",
+    };
+    DiffSummary {
+        id: diff.id,
+        state: state.to_owned(),
+        reason: diff.error.as_ref().map_or(&diff.waiting, |error| &error.message).clone(),
+        tables: diff.tables,
+        tables_equal: diff.tables_equal,
+        tables_different: diff.tables_different,
+        tables_not_compared: diff.tables_not_compared,
+        rows: diff.rows,
+        estimated_rows: diff.estimated_rows,
+        missing: diff.missing,
+        extra: diff.extra,
+        different: diff.different,
+        repaired: diff.repaired,
     }
 }
 

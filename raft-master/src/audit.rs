@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use dm_proto::{
+    pb::DiffMode,
     raft::{AuditedAction, command::Body},
     worker::{OperatorKind, RowVerdictKind, Stage},
 };
@@ -80,6 +81,16 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         }
         Body::SetValidation(c) => format!("validation start {}{}", c.task, on(&c.sources)),
         Body::SetCutover(c) => format!("validation update {}{}", c.task, on(&c.sources)),
+        Body::StartDiff(c) => {
+            let mode = match c.mode() {
+                DiffMode::DiffCompare => "",
+                DiffMode::DiffRepair => " --repair",
+                DiffMode::DiffFixSql => " --fix-sql",
+            };
+            let flag = if c.tables.is_empty() { "" } else { " --tables " };
+            format!("diff {}{mode}{flag}{}{}", c.task, c.tables.join(","), on(&c.sources))
+        }
+        Body::StopDiff(c) => format!("diff {} --stop", c.task),
         Body::JudgeRows(c) => {
             let verdict = c.verdict.unwrap_or_default();
             let which = match verdict.first == verdict.last {
@@ -111,6 +122,7 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         | Body::SetShards(_)
         | Body::WorkerGone(_)
         | Body::DropVerdicts(_)
+        | Body::EndDiff(_)
         | Body::Note(_)
         | Body::RaiseVersion(_) => return None,
     };

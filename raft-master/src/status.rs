@@ -58,6 +58,11 @@ impl<'a> ObservedSource<'a> {
         self.observation.as_ref()?.source(self.id, self.binding.epoch)
     }
 
+    /// Returns true if the worker has reported that its version does not support diffs.
+    pub fn lacks_diff_support(&self) -> bool {
+        self.observation.as_ref().is_some_and(|observation| observation.runs_diffs == Some(false))
+    }
+
     /// Returns the status of the relay log, if the worker keeps one.
     pub fn relay(&self) -> Option<RelayStatus> {
         self.report()?.relay.as_ref().map(relay_status)

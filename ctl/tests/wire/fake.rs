@@ -386,6 +386,9 @@ master! {
     get_history(pb::GetHistoryRequest) -> pb::GetHistoryResponse;
     inspect_task(pb::InspectTaskRequest) -> pb::InspectTaskResponse;
     diagnose(pb::DiagnoseRequest) -> pb::DiagnoseResponse;
+    operate_diff(pb::OperateDiffRequest) -> pb::OperateDiffResponse;
+    get_diff(pb::GetDiffRequest) -> pb::GetDiffResponse;
+    get_diff_sql(pb::GetDiffSqlRequest) -> pb::GetDiffSqlResponse;
     update_task(pb::UpdateTaskRequest) -> pb::UpdateTaskResponse;
     operate_document(pb::OperateDocumentRequest) -> pb::OperateDocumentResponse;
     check_task(pb::CheckTaskRequest) -> pb::CheckTaskResponse;

@@ -2,6 +2,15 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{TaskMode, non_empty, parse_duration};
+use crate::error::{Code, Error};
+
+const MAX_CONNECTIONS: u32 = 32;
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+
 /// When a task compares all its rows automatically, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiffConfig {
@@ -30,5 +39,114 @@ pub enum DiffMethod {
 impl Default for DiffConfig {
     fn default() -> Self {
         Self { after_load: false, interval: None, connections: 4, method: DiffMethod::Auto }
+    }
+}
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub(crate) struct DiffYaml {
+    /// Start a diff when all sources have finished the load. This happens at most once per start of the task,
+    /// and only if a table needs verification. Default: `false`.
+    after_load: Option<bool>,
+    /// Time from the end of one diff to the automatic start of the next, such as `24h`; at least `1s`. `0s`
+    /// disables periodic diffs. Default: `0s`.
+    interval: Option<String>,
+    /// Number of connections that read rows, on each of source and target; from 1 to 32. Default: `4`.
+    connections: Option<u32>,
+    /// `rows` reads all rows. `checksum` has the servers compute checksums, and reads rows only where they
+    /// differ. `auto` uses the faster method. Default: `auto`.
+    method: Option<String>,
+}
+
+impl DiffYaml {
+    /// Validates the block for a task in `mode`, and fills in defaults.
+    pub(crate) fn validate(self, mode: TaskMode) -> Result<DiffConfig, Error> {
+        let interval = non_empty(self.interval).map(|text| {
+            parse_duration(&text)
+                .filter(|interval| interval.is_zero() || *interval >= MIN_INTERVAL)
+                .ok_or_else(|| invalid_value("interval", &text, "a duration of at least 1s, such as 24h"))
+        });
+        let interval = interval.transpose()?.filter(|interval| !interval.is_zero());
+        let connections = self.connections.unwrap_or(DiffConfig::default().connections);
+        if !(1..=MAX_CONNECTIONS).contains(&connections) {
+            let expected = format!("a number from 1 to {MAX_CONNECTIONS}");
+            return Err(invalid_value("connections", &connections.to_string(), &expected));
+        }
+        let method = match non_empty(self.method).as_deref() {
+            None | Some("auto") => DiffMethod::Auto,
+            Some("rows") => DiffMethod::Rows,
+            Some("checksum") => DiffMethod::Checksum,
+            Some(other) => return Err(invalid_value("method", other, "auto, rows or checksum")),
+        };
+        let after_load = self.after_load.unwrap_or(false);
+        // Ignoring these keys would let the user believe that the rows are verified.
+        if after_load && matches!(mode, TaskMode::Dump | TaskMode::Incremental) {
+            return Err(conflicts_with_mode("after-load", mode));
+        }
+        if interval.is_some() && mode == TaskMode::Dump {
+            return Err(conflicts_with_mode("interval", mode));
+        }
+        Ok(DiffConfig { after_load, interval, connections, method })
+    }
+}
+
+fn invalid_value(key: &str, value: &str, expected: &str) -> Error {
+    Code::ConfigYaml
+        .error(format!("diff: `{key}: {value}` is not {expected}"))
+        .with_workaround(format!("Correct the value of `{key}`, or remove the key."))
+}
+
+fn conflicts_with_mode(key: &str, mode: TaskMode) -> Error {
+    Code::ConfigYaml
+        .error(format!(
+            "diff: `{key}` cannot be used with `task-mode: {}`, which loads no rows",
+            mode.as_str()
+        ))
+        .with_workaround(format!("Remove the key `{key}`."))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::config::TaskConfig;
+
+    fn parse(mode: &str, block: &str) -> Result<DiffConfig, Error> {
+        let file = format!(
+            "name: t\ntask-mode: {mode}\ntarget-database: {{host: h, port: 1, user: u}}\n\
+             mysql-instances: [{{source-id: a}}, {{source-id: b}}]\ndiff: {block}\n"
+        );
+        Ok(TaskConfig::parse(&file)?.subtasks[1].diff.clone())
+    }
+
+    #[test]
+    fn settings_and_defaults_are_read() {
+        for block in ["", "{}", "{interval: 0s, method: auto}", "{interval: 0}"] {
+            assert_eq!(parse("all", block).unwrap(), DiffConfig::default(), "{block}");
+        }
+        let interval = Some(Duration::from_secs(86_400));
+        assert_eq!(
+            parse("full", "{after-load: true, interval: 24h, connections: 32, method: checksum}").unwrap(),
+            DiffConfig { after_load: true, interval, connections: 32, method: DiffMethod::Checksum }
+        );
+    }
+
+    #[test]
+    fn invalid_settings_are_rejected_by_name() {
+        for (mode, key, value) in [
+            ("all", "interval", "1d"),
+            ("all", "interval", "-1h"),
+            ("all", "interval", "999ms"),
+            ("all", "connections", "0"),
+            ("all", "connections", "33"),
+            ("all", "method", "crc"),
+            ("all", "afterload", "true"),
+            ("incremental", "after-load", "true"),
+            ("dump", "after-load", "true"),
+            ("dump", "interval", "1h"),
+        ] {
+            let error = parse(mode, &format!("{{{key}: {value}}}")).unwrap_err();
+            assert!(error.to_string().contains(key), "{error}");
+        }
     }
 }

@@ -38,6 +38,7 @@ const UNIT_DEFAULTS: [(&str, &str, &str); 3] = [
 ];
 const VALIDATOR_DEFAULTS: &str = "{mode: none, worker-count: 4, validate-interval: 10s, row-error-delay: 60s, batch-query-size: 100, \
                          max-pending-row-size: 64MiB, max-pending-row-count: 1000000}";
+const DIFF_DEFAULTS: &str = "{after-load: false, interval: 0s, connections: 4, method: auto}";
 
 /// Returns a source or task file with defaults filled in and secrets redacted. The result is valid input once
 /// the password is restored.
@@ -56,6 +57,10 @@ pub fn effective_config(file: &str) -> Result<String, Error> {
         for (_, named_block) in blocks.flatten() {
             fill_node(named_block, &block);
         }
+    }
+    // An absent block stays absent, because DM and earlier releases reject the key.
+    if let Some((_, block)) = entries.iter_mut().find(|(key, _)| key == "diff") {
+        fill_node(block, &parse_defaults(DIFF_DEFAULTS)?);
     }
     let instances = entries.iter_mut().find(|(key, _)| key == "mysql-instances");
     if let Some((_, YamlNode::List(instances))) = instances {
@@ -126,7 +131,7 @@ mod tests {
          mysql-instances:\n- {source-id: s, syncer-thread: 3, loader: {dir: /d}, mydumper-config-name: m, validator-config-name: v}\n\
          mydumpers:\n  m:\nvalidators:\n  v: {mode: fast}\n",
         "name: t\ntask-mode: incremental\ntarget-database: {host: h, port: 1, user: u, password: s3cret}\n\
-         mysql-instances:\n- {source-id: s, mydumper: , loader-config-name: '', syncer-config-name: x}\nsyncers: {x: {batch: 7}}\n",
+         mysql-instances:\n- {source-id: s, mydumper: , loader-config-name: '', syncer-config-name: x}\nsyncers: {x: {batch: 7}}\ndiff: {}\n",
     ];
 
     /// Returns the effective configuration with the password restored, as a script would do with `sed`.

@@ -146,7 +146,8 @@ async fn run_source_checks(
     }
 }
 
-fn worker_client(channel: Channel) -> WorkerSessionClient<Channel> {
+/// Returns a client for requests to a worker outside its session stream.
+pub fn worker_client(channel: Channel) -> WorkerSessionClient<Channel> {
     WorkerSessionClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)

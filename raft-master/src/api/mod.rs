@@ -6,6 +6,7 @@ mod binlog_schema;
 mod check;
 mod check_report;
 mod check_task;
+mod diff;
 mod doctor;
 mod doctor_members;
 mod doctor_requests;
@@ -46,6 +47,7 @@ mod validation_selection;
 mod wait;
 
 pub use binlog_ends::BinlogEnds;
+pub use diff::check_diff_workers;
 pub use etcd_stub::EtcdStub;
 pub use forward::MAX_MESSAGE_BYTES;
 pub use service::MasterService;

@@ -4,8 +4,8 @@ use dm_net::Caller;
 use dm_proto::{
     config::Role,
     pb::{
-        DocumentOp, ErrorOp, HandleErrorRequest, OperateDocumentRequest, OperateSchemaRequest,
-        OperateSourceRequest, SchemaOp, SourceOp,
+        DocumentOp, ErrorOp, GetDiffRequest, HandleErrorRequest, OperateDocumentRequest,
+        OperateSchemaRequest, OperateSourceRequest, SchemaOp, SourceOp,
     },
 };
 use tonic::{Request, Status};
@@ -38,6 +38,11 @@ pub fn error_operator(request: &HandleErrorRequest) -> Role {
 /// Requires a viewer to show a table definition, and an operator for other schema operations.
 pub fn table_definition(request: &OperateSchemaRequest) -> Role {
     if request.op() == SchemaOp::GetSchema { Role::Viewer } else { Role::Operator }
+}
+
+/// Requires a viewer to show the counts of a diff, and an operator to show its rows.
+pub fn diff_result(request: &GetDiffRequest) -> Role {
+    if request.samples { Role::Operator } else { Role::Viewer }
 }
 
 /// Requires a viewer to list documents, and an operator to change them.

@@ -5,7 +5,7 @@ use dm_proto::pb::{master_server::Master, *};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    audit, binlog_schema, check_task, doctor, export,
+    audit, binlog_schema, check_task, diff, doctor, export,
     forward::{Forwarder, ServiceResponse},
     get_cfg, handle_error, inspect_task, limit_load, list_member, offline_member, operate_document,
     operate_leader, operate_source, operate_task, overview, query_status, register, relay,
@@ -73,6 +73,7 @@ rpcs! {
         show_audit(ShowAuditRequest) -> ShowAuditResponse, viewer("audit"), audit::handle;
         get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview;
         get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::get_history;
+        get_diff(GetDiffRequest) -> GetDiffResponse, diff_result("diff --status"), diff::get;
 
         start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
         check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
@@ -94,6 +95,8 @@ rpcs! {
         stop_validation(StopValidationRequest) -> StopValidationResponse, operator("validation stop"), validation::stop;
         operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse, operator("validation ignore-error, resolve-error, clear-error"), validation::operate_errors;
         update_validation(UpdateValidationRequest) -> UpdateValidationResponse, operator("validation update"), validation::update;
+        operate_diff(OperateDiffRequest) -> OperateDiffResponse, operator("diff"), diff::operate;
+        get_diff_sql(GetDiffSqlRequest) -> GetDiffSqlResponse, operator("diff --fix-sql"), diff::get_sql;
 
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;

@@ -47,7 +47,7 @@ fn table_target_json(t: &TableTarget) -> serde_json::Value {
 }
 
 /// Calls [`fetch_tables`] with the stored file of task `name`, or for all tables if `name` is empty.
-async fn fetch_task_tables(
+pub async fn fetch_task_tables(
     ctx: &LeaderContext,
     name: &str,
     source: &str,

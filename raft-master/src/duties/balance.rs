@@ -92,6 +92,9 @@ fn plan_move(
     let mut pinned: BTreeSet<String> = with_relay.map(|source| source.source_id.clone()).collect();
     pinned.extend(last_attempts.keys().cloned());
     pinned.extend(leader.unreachable.sources());
+    // A move would interrupt the diff, which then repeats some of its work.
+    let diffs = state.tasks.values().filter_map(|task| task.diff.as_ref()).filter(|diff| diff.is_active());
+    pinned.extend(diffs.flat_map(|diff| diff.desired.sources.iter().cloned()));
     next_move(state, &receivers, &pinned)
 }
 

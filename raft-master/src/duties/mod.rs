@@ -2,6 +2,7 @@
 
 mod assigner;
 mod balance;
+mod diffs;
 mod reconcile;
 mod relocate;
 mod report_commands;
@@ -75,6 +76,7 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     duties.spawn(reconcile::run(node.clone(), leader.clone()));
     duties.spawn(relocate::run(node.clone(), leader.clone()));
     duties.spawn(balance::run(node.clone(), leader.clone()));
+    duties.spawn(diffs::run(node.clone(), leader.clone()));
     duties.spawn(versions::run(node.clone(), leader.clone()));
     node.leader.send_replace(Some(leader.clone()));
     tokio::select! {

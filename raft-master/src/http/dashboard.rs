@@ -56,6 +56,9 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "StopValidation" stop_validation,
         "GetValidationError" get_validation_error,
         "OperateValidationError" operate_validation_error,
+        "OperateDiff" operate_diff,
+        "GetDiff" get_diff,
+        "GetDiffSql" get_diff_sql,
     }
     router
         .route("/session", post(get_session).with_state(Arc::clone(&node)))

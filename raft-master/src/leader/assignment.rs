@@ -7,6 +7,7 @@ use dm_proto::{
 };
 use dm_state::{Source, State, shard_order};
 
+use super::assigned_diff::AssignedDiff;
 use crate::vault::Vault;
 
 type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
@@ -15,10 +16,12 @@ type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
 /// shared with the state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerAssignment {
-    /// The message without the configurations.
+    /// The message without the configurations and diffs.
     assignment: Assignment,
     /// The stored configurations in message order: each source, followed by its subtasks.
     configs: Vec<Arc<str>>,
+    /// The diffs of the tasks in the message, by task name.
+    diffs: BTreeMap<String, Arc<AssignedDiff>>,
 }
 
 impl WorkerAssignment {
@@ -28,8 +31,6 @@ impl WorkerAssignment {
         self.configs.push(source.config.clone());
         self.configs.extend(subtasks.iter().map(|(_, s)| s.config.clone()));
         let subtasks = subtasks.iter().map(|(task, s)| Subtask {
-            diff: None,
-            other_sources: Default::default(),
             task: (*task).clone(),
             task_revision: s.revision,
             desired: s.desired.into(),
@@ -88,6 +89,9 @@ impl WorkerAssignment {
                 (subtask.config, subtask.config_as_before) = text(&source.source_id, &subtask.task)?;
             }
         }
+        for (task, diff) in &self.diffs {
+            diff.add_to_message(task, &mut assignment, vault)?;
+        }
         Ok(assignment)
     }
 }
@@ -118,14 +122,21 @@ impl Assignments {
                 let (worker, incarnation) = (name.clone(), worker.incarnation);
                 let assignment =
                     Assignment { worker, incarnation, master_loss_grace_ms, ..Assignment::default() };
-                ((name.clone(), incarnation), WorkerAssignment { assignment, configs: Vec::new() })
+                ((name.clone(), incarnation), WorkerAssignment { assignment, ..WorkerAssignment::default() })
             })
+            .collect();
+        let diffs: BTreeMap<&String, Arc<AssignedDiff>> = state
+            .tasks
+            .iter()
+            .filter_map(|(name, task)| Some((name, Arc::new(AssignedDiff::new(state, task)?))))
             .collect();
         for (id, source) in &state.sources {
             let process = source.binding.as_ref().map(|b| (b.worker.clone(), b.incarnation));
             if let Some(assignment) = process.and_then(|process| assignments.get_mut(&process)) {
                 let subtasks = subtasks.get(id.as_str()).map_or(&[][..], Vec::as_slice);
                 assignment.add_source(state, id, source, subtasks);
+                let own = subtasks.iter().filter_map(|(task, _)| diffs.get_key_value(task));
+                assignment.diffs.extend(own.map(|(task, diff)| ((*task).clone(), Arc::clone(diff))));
             }
         }
         let by_process =

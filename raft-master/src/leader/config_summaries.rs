@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
-    config::{Endpoint, SourceConfig, TaskConfig},
+    config::{DiffConfig, Endpoint, SourceConfig, TaskConfig},
     error::Error,
     worker::LoadLimit,
 };
@@ -20,7 +20,7 @@ pub struct SourceSummary {
     pub enabled: bool,
 }
 
-/// The settings of a task that the overview shows.
+/// The settings of a task that the overview shows or a duty needs.
 #[derive(Clone, Debug, Default)]
 pub struct TaskSummary {
     /// The value of `task-mode`.
@@ -31,6 +31,8 @@ pub struct TaskSummary {
     pub meta_schema: String,
     /// The rate limit of the load, by source ID.
     pub load_limits: Arc<BTreeMap<String, LoadLimit>>,
+    /// The settings of automatic diffs.
+    pub diff: DiffConfig,
 }
 
 /// Summaries by name, each with the stored file from which it was parsed.
@@ -81,6 +83,7 @@ impl ConfigSummaries {
                 target: format_address(&subtask.target),
                 meta_schema: subtask.meta_schema.clone(),
                 load_limits: Arc::new(limits.collect()),
+                diff: subtask.diff.clone(),
             });
             Ok(summary.unwrap_or_default())
         });

@@ -2,6 +2,7 @@
 //! tasks that use it are in `duties`.
 
 mod answered_requests;
+mod assigned_diff;
 mod assignment;
 mod binlog_end_requests;
 mod checkpoint_formats;

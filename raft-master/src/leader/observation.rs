@@ -31,6 +31,8 @@ pub struct Observation {
     pub started: Option<Instant>,
     /// The checkpoint format that the process has reported, or 0 if it has not reported one yet.
     pub checkpoint_format: u32,
+    /// Whether the process supports diffs. `None` before its hello.
+    pub runs_diffs: Option<bool>,
     /// When the last message arrived.
     pub last_heard: Option<Instant>,
     /// The state of the connection.
@@ -56,6 +58,7 @@ impl Observation {
             since: now,
             started: None,
             checkpoint_format: 0,
+            runs_diffs: None,
             last_heard: None,
             link: LinkState::Down,
             report: None,

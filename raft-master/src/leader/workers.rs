@@ -91,6 +91,11 @@ impl ObservedWorkers {
         self.observe(worker, incarnation, |observation| observation.checkpoint_format = format);
     }
 
+    /// Records whether the worker supports diffs.
+    pub fn record_diff_support(&self, worker: &str, incarnation: u64, runs_diffs: bool) {
+        self.observe(worker, incarnation, |observation| observation.runs_diffs = Some(runs_diffs));
+    }
+
     /// Registers the session's request queue, for a worker that supports binlog end requests.
     pub fn enable_end_requests(&self, worker: &str, incarnation: u64, questions: Arc<BinlogEndRequests>) {
         self.observe(worker, incarnation, |observation| observation.end_requests = Some(questions));

@@ -72,8 +72,14 @@ fn add_observed(
             .findings
             .extend(findings::source_finding(&source, has_tasks, || workers_too_old_error(state, id, &live)));
         for (task, stored) in state.tasks_of(id) {
-            let mut view =
-                subtasks::subtask_view(task, &source, stored, observed, waiting.contains(&(task, id)));
+            let mut view = subtasks::subtask_view(
+                task,
+                &source,
+                stored,
+                state.diff(task),
+                observed,
+                waiting.contains(&(task, id)),
+            );
             let summary = tasks.get(task).cloned().unwrap_or_default();
             let limit = stored.load_limit.or(summary.load_limits.get(id).copied()).unwrap_or_default();
             (view.rows_limit, view.bytes_limit) = (limit.rows_per_second, limit.bytes_per_second);

@@ -5,9 +5,9 @@ use dm_proto::{
     validation_status::{apply_pending_verdicts, validation_status},
     worker::{RowCounts, Stage},
 };
-use dm_state::Subtask;
+use dm_state::{Diff, Subtask};
 
-use crate::status::ObservedSource;
+use crate::{diff_status::source_progress, status::ObservedSource};
 
 /// Builds the view of `task` on `source` from its desired and its observed state. `observed` is `None` if the source has no live
 /// worker. The caller adds the fields that come from the task file, the audit log and the history.
@@ -15,6 +15,7 @@ pub fn subtask_view(
     task: &str,
     source: &SourceView,
     stored: &Subtask,
+    diff: Option<&Diff>,
     observed: Option<&ObservedSource<'_>>,
     waits_for_shards: bool,
 ) -> SubtaskView {
@@ -41,8 +42,13 @@ pub fn subtask_view(
             .map_or(0, |age| age.as_millis() as u64),
         ..Default::default()
     };
+    if let Some(diff) = diff.filter(|diff| diff.includes(&source.source)) {
+        view.diff = Some(source_progress(observed, task, diff.desired.id, &source.source));
+        view.diff_mode = diff.desired.mode;
+    }
     let Some(subtask) = subtask else { return view };
     let report = subtask.report;
+    view.verification.clone_from(&report.verification);
     if let Some(sync) = &report.sync {
         view.lag_seconds = subtask.lag_seconds();
         view.rows_per_second = subtask.applied_rows_per_second();

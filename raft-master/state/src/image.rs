@@ -8,6 +8,7 @@ use dm_proto::{
 use prost::Message;
 
 use crate::audit::AuditLog;
+use crate::diff::Diff;
 use crate::documents::Documents;
 use crate::operators::Operators;
 use crate::requests::Requests;
@@ -66,6 +67,7 @@ fn state_image(state: &State) -> StateImage {
         epoch_counter: state.epoch_counter,
         cluster_version: state.cluster_version,
         revision_counter: state.revision_counter,
+        last_diff_id: state.last_diff_id,
         requests: state.requests.iter().cloned().collect(),
         audit: state.audit.iter().cloned().collect(),
         documents: state.documents.to_image(),
@@ -136,7 +138,12 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
         adopts: s.adopts.clone(),
         checkpoint_format: s.checkpoint_format,
     });
-    TaskImage { name: name.to_owned(), subtasks: subtasks.collect() }
+    TaskImage {
+        name: name.to_owned(),
+        subtasks: subtasks.collect(),
+        diff: task.diff.as_ref().map(Diff::to_image),
+        had_full_diff: task.had_full_diff,
+    }
 }
 
 /// Rebuilds the state from a snapshot image. Rejects an image written by a later version.
@@ -150,6 +157,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         cluster_version: image.cluster_version,
         epoch_counter: image.epoch_counter,
         revision_counter: image.revision_counter,
+        last_diff_id: image.last_diff_id,
         requests: Requests::restore(image.requests),
         audit: AuditLog::restore(image.audit),
         documents: Documents::restore(image.documents),
@@ -170,7 +178,9 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         let mut previous_config = Arc::default();
         let subtasks = t.subtasks.into_iter().map(|s| restore_subtask(s, &mut previous_config));
         let subtasks: Result<BTreeMap<_, _>, _> = subtasks.collect();
-        state.tasks.insert(t.name, Task { subtasks: subtasks? });
+        let diff = t.diff.map(Diff::restore).transpose();
+        let diff = diff.map_err(|value| RestoreError::BadValue { field: "diff mode", value })?;
+        state.tasks.insert(t.name, Task { subtasks: subtasks?, diff, had_full_diff: t.had_full_diff });
     }
     Ok(state)
 }

@@ -5,6 +5,7 @@
 
 mod apply;
 mod audit;
+mod diff;
 mod documents;
 mod formats;
 mod image;
@@ -24,6 +25,7 @@ mod versions;
 
 pub use apply::{AUDIT_SINCE, MAX_VERDICTS, apply};
 pub use audit::AuditLog;
+pub use diff::{DIFFS_SINCE, Diff};
 pub use documents::{Documents, MAX_DOCUMENTS};
 pub use formats::FORMATS_SINCE;
 pub use image::{FORMAT, RestoreError, decode, encode, restore};

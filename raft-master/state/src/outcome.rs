@@ -30,6 +30,8 @@ pub mod code {
     pub const FOREIGN_CLUSTER: i32 = 38038;
     /// The worker cannot read a checkpoint of the source.
     pub const WORKER_TOO_OLD: i32 = 51091;
+    /// Another diff of the task is running.
+    pub const DIFF_REJECTED: i32 = 51111;
 }
 
 /// Creates a command with the proposer's time, in milliseconds since the Unix epoch.

@@ -1,9 +1,9 @@
 //! Turns the state of a lost cluster into the state of a new cluster.
 use dm_proto::worker::{MetaStage, Stage};
 
-use crate::State;
+use crate::{DIFFS_SINCE, State};
 
-/// How far recovery advances the epoch counter. The lost members may have assigned epochs that this state
+/// How far recovery advances epochs and diff ids. The lost members may have assigned values that this state
 /// does not contain.
 const RECOVERY_EPOCH_GAP: u64 = 1 << 32;
 
@@ -20,6 +20,13 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
         state.former_clusters.push(previous);
     }
     state.epoch_counter = state.epoch_counter.saturating_add(RECOVERY_EPOCH_GAP);
+    if state.cluster_version >= DIFFS_SINCE {
+        state.last_diff_id = state.last_diff_id.saturating_add(RECOVERY_EPOCH_GAP);
+    }
+    // A repair that the lost cluster has stopped or replaced must not run again.
+    for task in state.tasks.values_mut() {
+        task.diff = None;
+    }
     // The meta rows on the target may already have been removed. Resuming from them is safer than starting
     // over.
     state.meta_to_remove.clear();

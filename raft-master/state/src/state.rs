@@ -11,6 +11,7 @@ use dm_proto::{
 
 use crate::{
     audit::AuditLog,
+    diff::Diff,
     documents::Documents,
     operators::Operators,
     outcome::{code, refused},
@@ -33,6 +34,8 @@ pub struct State {
     /// The last number assigned as a task or validation revision, binlog operator or verdict id, or shard DDL
     /// serial. It never decreases.
     pub revision_counter: u64,
+    /// The last id assigned to a diff. It never decreases.
+    pub last_diff_id: u64,
     /// By worker name.
     pub workers: BTreeMap<String, Worker>,
     /// By source id.
@@ -89,6 +92,10 @@ pub struct Binding {
 pub struct Task {
     /// By source id.
     pub subtasks: BTreeMap<String, Subtask>,
+    /// The running or the last diff. It is dropped when a subtask is added, replaced or removed.
+    pub diff: Option<Diff>,
+    /// Whether a diff of all sources and tables has ended or been stopped since the task was last started.
+    pub had_full_diff: bool,
 }
 
 /// The desired state of one task on one source.
@@ -130,6 +137,11 @@ impl State {
     /// Returns the subtask of a task on a source.
     pub fn subtask(&self, task: &str, source_id: &str) -> Option<&Subtask> {
         self.tasks.get(task)?.subtasks.get(source_id)
+    }
+
+    /// Returns the running or the last diff of a task.
+    pub fn diff(&self, task: &str) -> Option<&Diff> {
+        self.tasks.get(task)?.diff.as_ref()
     }
 
     /// Returns the source's binding to a worker, if any.

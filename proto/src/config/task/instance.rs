@@ -4,6 +4,7 @@ use super::{
     OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks,
     raw::{InstanceYaml, MetaYaml, TaskYaml},
 };
+use crate::config::diff::DiffConfig;
 use crate::{
     config::{
         BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig, non_empty,
@@ -29,6 +30,7 @@ pub(super) struct SharedSettings {
     pub timezone: Option<String>,
     pub ignore_checks: BTreeSet<String>,
     pub online_ddl: Option<OnlineDdlConfig>,
+    pub diff: DiffConfig,
     pub shard_mode: Option<ShardMode>,
 }
 
@@ -249,7 +251,7 @@ pub(super) fn resolve_instance(
         )?,
         syncer,
         validator,
-        diff: crate::config::DiffConfig::default(),
+        diff: common.diff.clone(),
         source_id: source,
     })
 }

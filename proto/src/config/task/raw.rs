@@ -1,6 +1,7 @@
 //! The raw task file. The doc comments of its fields appear in the configuration reference.
 
 use super::checks::CHECK_ITEMS;
+use crate::config::diff::DiffYaml;
 use crate::config::endpoint::DatabaseYaml;
 use crate::config::filters::{ExpressionFilterYaml, FilterYaml};
 use crate::config::rules::{BlockAllowYaml, RouteYaml};
@@ -87,6 +88,8 @@ pub(super) struct TaskYaml {
     pub syncers: Section<SyncerYaml>,
     /// Named settings for comparing changed rows between source and target.
     pub validators: Section<ValidatorYaml>,
+    /// Settings for comparing all rows between source and target, on request or automatically.
+    pub diff: Option<DiffYaml>,
     /// No effect: only `task-mode: dump` writes dump files, and they are always kept.
     pub clean_dump_file: Option<bool>,
     /// No effect: the binlog records the `sql_mode` of each statement.

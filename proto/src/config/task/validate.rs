@@ -78,6 +78,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         timezone,
         ignore_checks: items.into_iter().collect(),
         online_ddl,
+        diff: task.diff.take().unwrap_or_default().validate(mode)?,
         shard_mode,
     };
 

@@ -2,6 +2,7 @@
 //!
 //! Never reword the message of a rejection. The audit log copies it into the state, which must be identical
 //! on masters of different releases.
+mod diff;
 mod operators;
 mod shards;
 mod sources;
@@ -76,6 +77,9 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         Body::DropVerdicts(c) => Ok(validation::drop_verdicts(state, c)),
         Body::SetCutover(c) => Ok(validation::set_cutover(state, c)),
         Body::SetRelay(c) => sources::set_relay(state, c),
+        Body::StartDiff(c) => diff::start_diff(state, c, at),
+        Body::StopDiff(c) => Ok(diff::stop_diff(state, &c.task, c.id, None)),
+        Body::EndDiff(c) => Ok(diff::stop_diff(state, &c.task, c.id, Some(at))),
         Body::Note(_) => Ok(done(true, 0)),
         Body::PutDocument(c) => Ok(state.documents.put(c)),
         Body::RaiseVersion(c) => raise_version(state, c.version),

@@ -48,6 +48,9 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
     state.revision_counter += 1;
     let revision = state.revision_counter;
     let task = state.tasks.entry(c.task.clone()).or_default();
+    // The diff describes the previous tables and rules.
+    task.diff = None;
+    task.had_full_diff = false;
     let mut previous = match replaces_task {
         true => std::mem::take(&mut task.subtasks),
         false => c.sources.iter().filter_map(|s| task.subtasks.remove_entry(s)).collect(),
@@ -142,6 +145,10 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
         stays
     });
     let changed = task.subtasks.len() != before;
+    if changed {
+        // The remaining sources alone could report equal for a table that the removed source found different.
+        task.diff = None;
+    }
     grant_turns(task);
     if task.subtasks.is_empty() {
         state.tasks.remove(&c.task);

@@ -70,7 +70,6 @@ fn is_listed(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool
 /// it to JSON and back.
 fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static str> {
     let SubtaskConfig {
-        diff: _,
         task: _,
         task_mode,
         source_id: _,
@@ -91,6 +90,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         loader,
         syncer,
         validator,
+        diff,
     } = subtask;
     // Secrets are never shown.
     let Endpoint { host, port, user, password: _, tls: _ } = target;
@@ -105,6 +105,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("expression-filter", *expressions != back.expressions),
         ("ignore-checking-items", *ignore_checks != back.ignore_checks),
         ("meta", *start != back.start),
+        ("diff", *diff != back.diff),
     ];
     let mut names: Vec<_> = flagged_names(common).collect();
     if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {
