@@ -40,6 +40,7 @@ pub enum TableState {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DiffReport {
+    pub result: bool,
     pub id: u64,
     pub stage: Stage,
     pub msg: String,
@@ -87,7 +88,9 @@ impl TableReport {
 
     /// Returns whether the diff has a result for every row.
     pub fn is_fully_compared(&self) -> bool {
-        matches!(self.state, TableState::Equal | TableState::Different) && self.not_compared == 0
+        matches!(self.state, TableState::Equal | TableState::Different)
+            && self.not_compared == 0
+            && self.reason.is_empty()
     }
 }
 
@@ -147,7 +150,14 @@ impl DiffCommand {
 
     /// Returns the running or the last diff.
     pub async fn status(&self, task: &str) -> Result<DiffReport> {
-        parse_report(&self.execute(&[task, "--status", "--output=json"]).await?)
+        let report = parse_report(&self.execute(&[task, "--status", "--output=json"]).await?)?;
+        // A request that fails also prints a document, whose stage says nothing about the diff.
+        ensure!(
+            report.result || report.stage != Stage::None,
+            "cannot get the diff of {task}: {}",
+            report.msg
+        );
+        Ok(report)
     }
 
     async fn execute(&self, args: &[&str]) -> Result<Output> {

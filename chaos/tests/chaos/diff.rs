@@ -82,6 +82,7 @@ fn report_of_one_table(state: TableState, [missing, extra, different]: [u64; 3])
         definition_differences: Vec::new(),
     };
     DiffReport {
+        result: true,
         id: 1,
         stage: Stage::Finished,
         msg: String::new(),
