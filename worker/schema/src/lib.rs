@@ -56,6 +56,7 @@ pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
 #[cfg(feature = "broken")]
 pub use row::BrokenTokens;
+pub use row::diff;
 pub use row::{
     CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable,
     LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, ROW_EXISTENCE_BIT, RowChange, RowComparer,

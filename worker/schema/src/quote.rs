@@ -57,7 +57,7 @@ pub(crate) fn push_load_data_field(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Returns the character that follows the backslash if `byte` must be escaped.
-fn escape_character(byte: u8) -> Option<u8> {
+pub(crate) fn escape_character(byte: u8) -> Option<u8> {
     Some(match byte {
         0 => b'0',
         b'\n' => b'n',

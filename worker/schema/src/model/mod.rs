@@ -38,6 +38,7 @@ pub use error::ModelError;
 pub use from_table_map::create_table_from_map;
 pub use key::{ForeignKey, Key, KeyPart};
 pub use print::format_on_one_line;
+pub(crate) use print::{format_data_type, format_foreign_key, format_key};
 pub use show_create::repair_show_create;
 pub use table::{TableDefaults, TableModel};
 pub use timestamps::implicit_timestamp_attributes;

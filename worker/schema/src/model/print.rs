@@ -77,7 +77,7 @@ fn format_column(column: &Column) -> String {
     text
 }
 
-fn format_data_type(column: &Column) -> String {
+pub(crate) fn format_data_type(column: &Column) -> String {
     let ty = &column.ty;
     let name = match ty.kind {
         TypeKind::Geometry if !column.type_keyword.0.is_empty() => column.type_keyword.0.to_ascii_uppercase(),
@@ -88,7 +88,7 @@ fn format_data_type(column: &Column) -> String {
     format!("{name}{parameters}{unsigned}")
 }
 
-fn format_key(key: &Key) -> String {
+pub(crate) fn format_key(key: &Key) -> String {
     let part = |part: &KeyPart| {
         let mut text = match (&part.column, part.prefix) {
             (Some(column), Some(prefix)) => format!("{}({prefix})", quote_identifier(column)),
@@ -110,7 +110,7 @@ fn format_key(key: &Key) -> String {
     format!("{kind}KEY {} ({})", quote_identifier(&key.name), parts.join(","))
 }
 
-fn format_foreign_key(key: &ForeignKey) -> String {
+pub(crate) fn format_foreign_key(key: &ForeignKey) -> String {
     let name = key.name.as_ref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
     let columns: Vec<String> = key.columns.iter().map(|c| quote_identifier(c)).collect();
     let schema = key.parent_schema.as_ref().map(|s| format!("{}.", quote_identifier(s))).unwrap_or_default();

@@ -97,14 +97,9 @@ pub(super) fn parse_for_comparison(document: &[u8]) -> Option<Json> {
         let token = &document[token];
         match (as_number(token), token.strip_prefix(b"\"")) {
             (Some(number), _) => {
-                // A number with an exponent is a DOUBLE, of which several texts may exist.
-                let value = if has_exponent(number) {
-                    Decimal::from_double(number.parse().ok()?)
-                } else {
-                    Decimal::parse(number)
-                }?;
-                let sign = if value.negative { "-" } else { "" };
-                text.extend_from_slice(format!("\"n{sign}{}e{}\"", value.digits, value.power).as_bytes());
+                text.extend_from_slice(b"\"n");
+                push_canonical_number(&mut text, number)?;
+                text.push(b'"');
             }
             (None, Some(string)) => {
                 text.extend_from_slice(b"\"s");
@@ -114,6 +109,42 @@ pub(super) fn parse_for_comparison(document: &[u8]) -> Option<Json> {
         }
     }
     serde_json::from_slice(&text).ok()
+}
+
+/// Appends a form of a document that is equal for equal documents, provided that they are valid and that their keys are
+/// in the same order. Unlike [`parse_for_comparison`], it builds no tree.
+pub(super) fn push_canonical_tokens(out: &mut Vec<u8>, document: &[u8]) -> Option<()> {
+    for token in json_tokens(document).map(|token| &document[token]) {
+        if let Some(number) = as_number(token) {
+            push_canonical_number(out, number)?;
+        } else if token.contains(&b'\\') {
+            serde_json::to_writer(&mut *out, &serde_json::from_slice::<String>(token).ok()?).ok()?;
+        } else {
+            out.extend_from_slice(token);
+        }
+        out.push(b',');
+    }
+    Some(())
+}
+
+/// Appends the significant digits of a number, and its power of ten unless that is 0.
+fn push_canonical_number(out: &mut Vec<u8>, number: &str) -> Option<()> {
+    if number.bytes().all(|byte| byte.is_ascii_digit()) && number.trim_matches('0').len() == number.len() {
+        out.extend_from_slice(number.as_bytes());
+        return Some(());
+    }
+    // A number with an exponent is a DOUBLE, of which several texts may exist.
+    let value = if has_exponent(number) {
+        Decimal::from_double(number.parse().ok()?)
+    } else {
+        Decimal::parse(number)
+    }?;
+    out.extend(value.negative.then_some(b'-'));
+    out.extend_from_slice(value.digits.as_bytes());
+    if value.power != 0 {
+        out.extend_from_slice(format!("e{}", value.power).as_bytes());
+    }
+    Some(())
 }
 
 /// Yields the byte ranges of the strings, numbers, keywords and brackets of a document.

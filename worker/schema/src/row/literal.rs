@@ -236,7 +236,7 @@ fn is_temporal(kind: TypeKind) -> bool {
 }
 
 /// Pads a value with the trailing zero bytes that the binlog may omit.
-fn zero_padded<const N: usize>(bytes: &[u8]) -> [u8; N] {
+pub(super) fn zero_padded<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut all = [0; N];
     let len = bytes.len().min(N);
     all[..len].copy_from_slice(&bytes[..len]);

@@ -315,7 +315,7 @@ impl LoadWriter {
 }
 
 /// Returns the select expression that reads a column without losing precision.
-fn select_expression(plan: &ColumnPlan) -> String {
+pub(super) fn select_expression(plan: &ColumnPlan) -> String {
     let name = quote_identifier(&plan.name);
     match plan.source_kind {
         // The server prints only six digits of a FLOAT. Multiplying by one, unlike adding zero, keeps the

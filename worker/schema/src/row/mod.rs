@@ -7,6 +7,7 @@ mod cascades;
 mod change;
 mod coarse_keys;
 mod comparer;
+pub mod diff;
 mod digits;
 mod error;
 mod extracted;

@@ -77,13 +77,13 @@ impl ValueComparison {
     }
 }
 
-fn parse_double(text: &[u8]) -> Option<f64> {
+pub(super) fn parse_double(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 /// Returns whether a decimal number is negative, and its integer and fractional digits without insignificant
 /// zeros.
-fn normalise_decimal(text: &[u8]) -> (bool, &[u8], &[u8]) {
+pub(super) fn normalise_decimal(text: &[u8]) -> (bool, &[u8], &[u8]) {
     let (negative, text) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
     let point = text.iter().position(|b| *b == b'.').unwrap_or(text.len());
     let (whole, fraction) = (&text[..point], text.get(point + 1..).unwrap_or_default());
@@ -93,7 +93,7 @@ fn normalise_decimal(text: &[u8]) -> (bool, &[u8], &[u8]) {
 }
 
 /// Removes trailing zeros from the fraction of a temporal value, and the time from a DATETIME at midnight.
-fn normalise_temporal(text: &[u8]) -> &[u8] {
+pub(super) fn normalise_temporal(text: &[u8]) -> &[u8] {
     let mut text = text;
     if text.contains(&b'.') {
         text = &text[..text.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)];

@@ -148,7 +148,7 @@ fn cast_to_column_type(column: &Column) -> Option<(&'static str, String)> {
     }
 }
 
-fn collate_clause(column: &Column) -> String {
+pub(super) fn collate_clause(column: &Column) -> String {
     column.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default()
 }
 
