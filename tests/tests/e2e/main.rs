@@ -7,6 +7,7 @@ mod bad_input;
 mod binlog_operators;
 mod check_task;
 mod cluster_tls;
+mod diff;
 mod dm_compatibility;
 mod failover;
 mod host_names;

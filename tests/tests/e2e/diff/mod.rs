@@ -1,0 +1,16 @@
+//! Tests `dmctl diff`. Each test damages the target in a known way and expects exactly that damage to be reported.
+
+#[path = "../../../../worker/tests/sync/column_type_tables.rs"]
+mod column_type_tables;
+mod column_types;
+mod concurrent_writes;
+mod fix_sql;
+mod lifecycle;
+mod migration;
+mod random_damage;
+mod repair;
+mod report;
+mod rules;
+mod sql;
+mod tables;
+mod writers;
