@@ -71,6 +71,10 @@ impl Rewriter {
         if sql.is(0, "CREATE FULLTEXT INDEX") && state.applies(Switch::NoFulltextIndex) {
             return Err((8200, "FULLTEXT and SPATIAL index is not supported".to_owned()));
         }
+        let lists_options = sql.is(0, "START TRANSACTION") && !sql.positions(",").is_empty();
+        if lists_options && state.applies(Switch::SingleTransactionOption) {
+            return Err((1064, "syntax error near the comma".to_owned()));
+        }
         if !sql.positions("@@datadir").is_empty() && state.applies(Switch::NoDatadir) {
             return Err((1193, "Unknown system variable 'datadir'".to_owned()));
         }

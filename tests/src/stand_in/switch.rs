@@ -91,6 +91,8 @@ switches! {
     CascadeTimestamps,
     /// There is no `@@datadir`, as in TiDB Cloud Starter (inferred).
     NoDatadir,
+    /// START TRANSACTION takes one option, not a list (page "START TRANSACTION").
+    SingleTransactionOption,
     /// `CREATE FULLTEXT INDEX` fails with 8200 (ddl).
     NoFulltextIndex,
     /// An UPDATE or DELETE warns that loading statistics timed out, unless the session does not wait for them

@@ -125,6 +125,9 @@ fn switch_test_case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str;
             ["1", "0"],
         ),
         Switch::NoDatadir => (vec!["SELECT @@datadir IS NULL"], ["0", "1193"]),
+        Switch::SingleTransactionOption => {
+            (vec!["START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"], ["", "1064"])
+        }
         Switch::NoFulltextIndex => (vec!["CREATE FULLTEXT INDEX f ON d.t (v)"], ["", "8200"]),
         Switch::StatisticsTimeouts => (vec!["DELETE FROM d.t", "SELECT @@warning_count"], ["0", "1"]),
         // These switches need a killed client or a large request. See `ddl_jobs`, `limits` and the test
