@@ -63,7 +63,9 @@ pub fn apply_pending_verdicts(report: &ValidationReport, verdicts: &[RowVerdict]
         let (unprocessed, ignored, resolved) =
             (&mut report.errors_new, &mut report.errors_ignored, &mut report.errors_resolved);
         report.rows.retain_mut(|row| {
-            if !(verdict.first..=verdict.last).contains(&row.id) {
+            // Only the worker can tell whether the row of an error is equal now.
+            let awaits_comparison = row.has_key && verdict.kind() == RowVerdictKind::VerdictResolve;
+            if awaits_comparison || !(verdict.first..=verdict.last).contains(&row.id) {
                 return true;
             }
             let mut count = |state: RowErrorState, by: i64| {

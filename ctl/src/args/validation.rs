@@ -47,7 +47,7 @@ pub enum ValidationCommand {
     },
     /// Mark a differing row as ignored
     IgnoreError(ErrorSelection),
-    /// Mark a differing row as fixed
+    /// Compare a differing row again, and mark it as fixed if it is equal
     ResolveError(ErrorSelection),
     /// Delete the record of a differing row; the row itself is not changed
     ClearError(ErrorSelection),

@@ -43,6 +43,7 @@ mod unlock_lock;
 mod update_source;
 mod update_task;
 mod validation;
+mod validation_resolve;
 mod validation_selection;
 mod wait;
 

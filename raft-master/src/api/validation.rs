@@ -21,6 +21,7 @@ use tracing::info;
 use super::{
     query_status::wait_for_first_reports,
     source_results::source_success,
+    validation_resolve::add_resolve_results,
     validation_selection::{SelectedSource, select_tasks},
 };
 use crate::{context::LeaderContext, handler_error::HandlerError, status::ObservedSource};
@@ -61,10 +62,11 @@ pub async fn start(
             );
             return Err(Code::InvalidOperation
                 .error(message)
-                .with_workaround(
-                    "Compare the tables with a tool such as sync-diff-inspector. Validation requires \
-                     the task mode `all`, `incremental` or `load&sync`.",
-                )
+                .with_workaround(format!(
+                    "Compare the tables with `dmctl diff {}`. Validation requires the task mode `all`, \
+                     `incremental` or `load&sync`.",
+                    shell_word(&task.name)
+                ))
                 .into());
         }
         let running: Vec<&str> =
@@ -187,7 +189,7 @@ pub async fn list_errors(
 }
 
 /// Marks validation errors as ignored or resolved, or clears them. The task's worker later stores the
-/// decision on the target.
+/// decision on the target, and resolves only the errors of rows that are equal.
 pub async fn operate_errors(
     ctx: LeaderContext,
     request: OperateValidationErrorRequest,
@@ -206,7 +208,7 @@ pub async fn operate_errors(
     };
     let task = &request.task_name;
     let ValidationReports { reports, unavailable } = last_reports(ctx, task).await?;
-    let done = OperateValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable };
+    let mut done = OperateValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable };
     if reports.is_empty() {
         return Ok(done);
     }
@@ -229,9 +231,18 @@ pub async fn operate_errors(
         }
         false => (request.err_id, request.err_id),
     };
-    let sources = reports.into_iter().filter(|(_, r)| r.last_error > 0).map(|(source, _)| source).collect();
+    let sources: Vec<String> =
+        reports.into_iter().filter(|(_, r)| r.last_error > 0).map(|(source, _)| source).collect();
     let verdict = RowVerdict { id: 0, kind: kind.into(), first, last };
-    ctx.propose(Body::JudgeRows(JudgeRows { task: task.clone(), sources, verdict: Some(verdict) })).await?;
+    ctx.propose(Body::JudgeRows(JudgeRows {
+        task: task.clone(),
+        sources: sources.clone(),
+        verdict: Some(verdict),
+    }))
+    .await?;
+    if kind == RowVerdictKind::VerdictResolve {
+        add_resolve_results(ctx, task, &sources, &verdict, &mut done).await;
+    }
     Ok(done)
 }
 

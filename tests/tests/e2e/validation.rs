@@ -139,3 +139,67 @@ async fn dmctl_starts_queries_and_stops_validation() -> Result<()> {
     let outcome = scenario(&mut cluster, &source, &target).await;
     cluster.attach_logs(outcome)
 }
+
+async fn resolve_scenario(cluster: &Cluster, source: &Database, target: &Database) -> Result<()> {
+    cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
+    let mut file = TaskFile::new(TASK, SOURCE, target, &["shop"]);
+    file.instance.push("validator-config-name: quick".to_owned());
+    file.extra
+        .push("validators: {quick: {mode: full, validate-interval: 200ms, row-error-delay: 1s}}".to_owned());
+    cluster.start_task(&file).await?;
+    cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await?;
+    target
+        .run(&[
+            "CREATE TABLE shop.saved LIKE shop.t",
+            "INSERT INTO shop.saved SELECT * FROM shop.t",
+            "DELETE FROM shop.t",
+        ])
+        .await?;
+    source.run(&["UPDATE shop.t SET v = 1 WHERE id = -1"]).await?;
+    wait_for_error_counts(cluster, "1/0/0").await?;
+
+    // Earlier releases stored their errors without a key.
+    cluster.dmctl(&["pause-task", TASK]).await?.success()?;
+    target.run(&["ALTER TABLE dm_meta.proven_validation_error DROP row_key"]).await?;
+    cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+    source.run(&["UPDATE shop.t SET v = 1"]).await?;
+    wait_for_error_counts(cluster, "3/0/0").await?;
+    let resolve = async |remaining: &str, counts: &str| {
+        let output = cluster.dmctl(&["validation", "resolve-error", TASK, "--all"]).await?;
+        ensure!(output.code == 0 && output.json()?["result"] == remaining.is_empty(), "{output:?}");
+        ensure!(output.stdout.contains(remaining), "{output:?}");
+        let status = validation_status(cluster).await?;
+        ensure!(
+            status["validators"][0]["errorRowsStatus"] == format!("new/ignored/resolved: {counts}"),
+            "{status}"
+        );
+        Ok(())
+    };
+    resolve("still differ: 2", "2/0/1").await?;
+
+    cluster.dmctl(&["validation", "stop", TASK]).await?.success()?;
+    target
+        .run(&["INSERT INTO shop.t SELECT * FROM shop.saved", "UPDATE shop.t SET v = 1 WHERE id = -2"])
+        .await?;
+    resolve("still differ: 1", "1/0/2").await?;
+    target.run(&["RENAME TABLE shop.t TO shop.away"]).await?;
+    resolve("cannot be compared: 1", "1/0/2").await?;
+    target.run(&["RENAME TABLE shop.away TO shop.t", "UPDATE shop.t SET v = 1"]).await?;
+    resolve("", "0/0/3").await
+}
+
+#[tokio::test]
+async fn resolve_error_resolves_only_rows_that_are_equal() -> Result<()> {
+    let (source, target, cluster) = tokio::try_join!(
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        Database::start_target(Flavor::MySql, DatabaseOptions::default()),
+        Cluster::start(1, 1),
+    )?;
+    source.run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT, s VARCHAR(9) CHARSET latin1, b VARBINARY(9), d DECIMAL(4,2), at DATETIME(3), \
+             e ENUM('x'), bits BIT(4), v INT, PRIMARY KEY (id, s, b, d, at, e, bits))",
+            "INSERT INTO shop.t SELECT -CAST(seq AS SIGNED), 'é'';', 0x00FF5C, -0.5, NOW(3), 'x', 5, 0 FROM shop.seq_1_to_3",
+    ]).await?;
+    cluster.attach_logs(resolve_scenario(&cluster, &source, &target).await)
+}

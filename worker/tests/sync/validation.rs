@@ -120,6 +120,10 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
     assert!(full.rows.iter().all(|r| r.source == "`shop`.`t`" && r.found_at_ms > 0));
     assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 3, "each row is reported once");
 
+    fixture
+        .target
+        .run(&["REPLACE INTO shop.t VALUES (1, 'a', 1), (2, 'b', 2)", "DELETE FROM shop.t WHERE id = 3"])
+        .await?;
     // Ignore, resolve and clear one error each. The verdicts are stored on the target.
     let ids: Vec<u64> = full.rows.iter().map(|r| r.id).collect();
     let verdict = |id, kind: RowVerdictKind, first, last| RowVerdict { id, kind: kind.into(), first, last };

@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{
     connections::{Columns, QueryError, Server},
     pending::{ROW_MISSING, RecheckOutcome, RowId},
+    row_key::RowKey,
     tables::{TableComparer, TableReadiness},
     validator::Validator,
 };
@@ -38,7 +39,7 @@ type VersionedRow = (Arc<RowId>, u64);
 
 /// The result of reading a row on one server.
 #[derive(Debug, Clone)]
-enum RowLookup {
+pub(super) enum RowLookup {
     Row(Option<Columns>),
     /// The server rejected the query.
     Unavailable,
@@ -163,16 +164,7 @@ impl Validator<'_> {
         comparable: &TableComparer,
         rows: &[VersionedRow],
     ) -> Result<Vec<RowLookup>, Failure> {
-        let mut sql = Vec::new();
-        for (n, (row, _)) in rows.iter().enumerate() {
-            if n > 0 {
-                sql.push(b';');
-            }
-            match server {
-                Server::Source => comparable.comparer.push_source_query(&mut sql, &row.condition),
-                Server::Target => comparable.comparer.push_target_query(&mut sql, &row.condition),
-            }
-        }
+        let sql = comparable.row_queries(server, rows.iter().map(|(row, _)| &*row.condition));
         match self.connections.query_rows(server, sql, rows.len()).await {
             Ok(results) => {
                 self.tables.lock().await.clear_obstacle(table);
@@ -293,13 +285,14 @@ impl Validator<'_> {
             ..RowError::default()
         };
         let identity = [comparable.source.quoted().as_bytes(), b"\0", &*row.condition].concat();
-        self.store.row_error_sql(xxh3_128(&identity), &error)
+        let key = RowKey { table: comparable.source.clone(), condition: row.condition.to_vec() };
+        self.store.row_error_sql(xxh3_128(&identity), &key, &error)
     }
 }
 
 /// Returns a bit mask of the columns that differ, [`ROW_MISSING`] if only one server has the row, or `None`
 /// if either query was rejected. An extra row in a shared target table counts as equal.
-fn differences(comparable: &TableComparer, source: &RowLookup, target: &RowLookup) -> Option<u64> {
+pub(super) fn differences(comparable: &TableComparer, source: &RowLookup, target: &RowLookup) -> Option<u64> {
     let (RowLookup::Row(source), RowLookup::Row(target)) = (source, target) else { return None };
     Some(match (source, target) {
         (None, None) => 0,
@@ -312,7 +305,7 @@ fn differences(comparable: &TableComparer, source: &RowLookup, target: &RowLooku
 
 /// Returns a bit mask of the columns that changed on the source between two reads. All bits are set if the
 /// row appeared, disappeared or could not be read.
-fn changed_on_source(comparable: &TableComparer, first: &RowLookup, second: &RowLookup) -> u64 {
+pub(super) fn changed_on_source(comparable: &TableComparer, first: &RowLookup, second: &RowLookup) -> u64 {
     match (first, second) {
         (RowLookup::Row(None), RowLookup::Row(None)) => 0,
         (RowLookup::Row(Some(first)), RowLookup::Row(Some(second))) => {

@@ -22,6 +22,8 @@ use crate::{
 
 /// Limits how long the comparison delays the error report.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(10);
+const SKIP_AND_REPAIR: &str = "If the target's row was written by mistake, you can instead run `binlog skip` and \
+     then `dmctl diff --repair`.";
 /// Larger transactions are not explained.
 const MAX_EXPLAINED_ROWS: usize = 1000;
 
@@ -65,9 +67,15 @@ impl InsertComparison {
             } else {
                 String::new()
             };
-            (format!("the target has a different row with this key: {first}{and}"), given)
+            (
+                format!("the target has a different row with this key: {first}{and}"),
+                format!("{given} {SKIP_AND_REPAIR}"),
+            )
         } else if *same == 0 {
-            ("another row of the target has the same value in a unique key".to_owned(), given)
+            (
+                "another row of the target has the same value in a unique key".to_owned(),
+                format!("{given} {SKIP_AND_REPAIR}"),
+            )
         } else if *missing == 0 && !has_other_changes {
             let skip =
                 format!("dmctl binlog skip {task} --binlog-pos {}:{} -s {source}", start.file, start.pos);

@@ -12,6 +12,8 @@ mod cutover;
 mod desired;
 mod duplicate_key;
 mod pending;
+mod resolve;
+mod row_key;
 mod store;
 mod stream;
 mod sync_link;

@@ -12,6 +12,7 @@ use dm_schema::{
     create_table_from_map,
 };
 
+use super::connections::Server;
 use crate::{
     context::SubtaskContext, failure::Failure, rules::Rules, source::SourceCatalog, target::TargetCatalog,
     transaction::text::charset_of_collation,
@@ -36,6 +37,23 @@ pub struct TableComparer {
     pub compares_all_columns: bool,
     pub source: TableName,
     pub target: TableName,
+}
+
+impl TableComparer {
+    /// Returns one query for each condition, separated by `;`.
+    pub fn row_queries<'c>(&self, server: Server, conditions: impl Iterator<Item = &'c [u8]>) -> Vec<u8> {
+        let mut sql = Vec::new();
+        for condition in conditions {
+            if !sql.is_empty() {
+                sql.push(b';');
+            }
+            match server {
+                Server::Source => self.comparer.push_source_query(&mut sql, condition),
+                Server::Target => self.comparer.push_target_query(&mut sql, condition),
+            }
+        }
+        sql
+    }
 }
 
 /// The validation state of one table.
@@ -258,6 +276,17 @@ impl ValidatedTables {
             TableReadiness::Abandon
         } else {
             TableReadiness::RetryLater
+        }
+    }
+
+    /// Builds the comparer of a source table whose rows need not have changed.
+    pub async fn comparer_of(
+        &mut self,
+        name: &TableName,
+    ) -> Result<Result<TableComparer, Incomparable>, Failure> {
+        match self.rules.target_of(name)? {
+            Some(target) => self.build_comparer(name, &target).await,
+            None => Ok(Err(Incomparable::Definitions("the table is no longer migrated".to_owned()))),
         }
     }
 

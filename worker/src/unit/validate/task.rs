@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use dm_binlog::GtidSet;
 use dm_proto::{
     error::{Code, Scope, shell_word},
-    worker::{RowVerdict, Stage, ValidationReport},
+    worker::{RowVerdict, RowVerdictKind, Stage, ValidationReport},
 };
 use dm_replication::StartAt;
 use mysql_async::Conn;
@@ -16,6 +16,7 @@ use super::{
     connections::configure_session,
     desired::{DesiredValidation, row_verdicts},
     pending::PendingRows,
+    resolve::ErrorResolver,
     store::{StoredErrors, StoredProgress, ValidationStore},
     stream::ValidationStream,
     sync_link::{SyncLink, SyncOrigin},
@@ -37,6 +38,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(120);
 /// A run that lasts this long clears the previous run's error from the report.
 const CLEAR_ERROR_AFTER: Duration = Duration::from_secs(5);
+const MAX_RESOLVE_RESULTS: usize = 16;
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Owns the validator's async task, whose failures never affect the sync unit.
@@ -151,7 +153,7 @@ async fn try_run(
     wanted: &DesiredValidation,
     origin: &SyncOrigin,
 ) -> Result<(), Failure> {
-    let store = ValidationStore::new(context);
+    let mut store = ValidationStore::new(context);
     let mut conn = target::connect(&context.subtask).await?;
     configure_session(&mut conn, Scope::Downstream).await?;
     store.create_tables(&mut conn).await?;
@@ -259,6 +261,28 @@ fn copy_errors_to_report(report: &mut ValidationReport, errors: StoredErrors) {
     report.rows = errors.rows;
 }
 
+/// Stores the user's requests in order, and adds the results of those that resolve errors to `report`.
+async fn apply_verdicts(
+    context: &SubtaskContext,
+    sync_link: &SyncLink,
+    store: &ValidationStore,
+    conn: &mut Conn,
+    verdicts: &[&RowVerdict],
+    report: &mut ValidationReport,
+) -> Result<(), Failure> {
+    let results = &mut report.resolve_results;
+    results.drain(..results.len().saturating_sub(MAX_RESOLVE_RESULTS));
+    for verdict in verdicts {
+        if verdict.kind() == RowVerdictKind::VerdictResolve {
+            results.push(Box::pin(ErrorResolver::new(context, verdict)?.run(store, conn, sync_link)).await?);
+        } else {
+            sync_link.enqueue(store.verdict_sql(verdict));
+        }
+    }
+    sync_link.wait_until_committed(sync_link.enqueue([])).await;
+    Ok(())
+}
+
 /// Publishes the validation report periodically, and applies the user's requests to ignore, resolve or clear
 /// row errors. `found` signals new row errors, and `validator` is `None` while the validation is stopped.
 async fn report_and_apply_verdicts(
@@ -284,8 +308,7 @@ async fn report_and_apply_verdicts(
         applied.retain(|id| requested.iter().any(|v| v.id == *id));
         let new: Vec<&RowVerdict> = requested.iter().filter(|v| !applied.contains(&v.id)).collect();
         if !new.is_empty() {
-            let last = sync_link.enqueue(new.iter().filter_map(|v| store.verdict_sql(v)));
-            sync_link.wait_until_committed(last).await;
+            apply_verdicts(context, sync_link, store, &mut conn, &new, &mut report).await?;
             applied.extend(new.iter().map(|v| v.id));
             copy_errors_to_report(&mut report, store.read_errors(&mut conn).await?);
             report.verdicts_done = applied.iter().copied().collect();
