@@ -174,8 +174,31 @@ groups:
         annotations:
           summary: Rows of task {{ $labels.task }} differ from source {{ $labels.source_id }} ({{ $value }})
           description: >-
-            `dmctl validation show-error '{{ $labels.task }}'` lists them. Repair them on the target, then run
+            `dmctl validation show-error '{{ $labels.task }}'` lists them. Repair them with
+            `dmctl diff '{{ $labels.task }}' --repair`, then run
             `dmctl validation resolve-error '{{ $labels.task }}' --all`.
+
+      - alert: DM_tables_differ
+        expr: max without (instance, state) (dm_verification_tables{state="different"}) > 0
+        for: 1m
+        labels: {severity: critical, level: critical}
+        annotations:
+          summary: Tables of task {{ $labels.task }} differ from source {{ $labels.source_id }} ({{ $value }})
+          description: >-
+            `dmctl query-status '{{ $labels.task }}'` names the tables. Stop any other client that writes to them on the
+            target, then run `dmctl diff '{{ $labels.task }}' --repair`.
+
+      # The delay leaves time for a daily diff to verify the tables.
+      - alert: DM_verification_outdated
+        expr: max without (instance, state) (max_over_time(dm_verification_tables{state="outdated"}[5m])) > 0
+        for: 36h
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: Tables of task {{ $labels.task }} may differ from source {{ $labels.source_id }} ({{ $value }})
+          description: >-
+            A transaction was skipped, a row change matched no row, or DDL converted values.
+            `dmctl diff '{{ $labels.task }}'` compares the tables, and `dmctl query-status '{{ $labels.task }}'` shows
+            the reasons.
 
   - name: raft-dm-relay
     rules:

@@ -184,14 +184,19 @@ async fn check_sync_and_validation_alerts(w: &mut MonitoredCluster) -> Result<()
     w.target.run(&["INSERT INTO shop.t VALUES (14, 99)", "DELETE FROM shop.t WHERE id = 21"]).await?;
     w.sources[0].run(&["INSERT INTO shop.t VALUES (14, 0)"]).await?;
     w.sources[1].run(&["UPDATE shop.t SET w = 3 WHERE id = 21"]).await?;
-    w.wait_for_alerts(&["DM_sync_process_exists_with_error s1", "DM_validation_errors s2"]).await?;
+    w.wait_for_alerts(&[
+        "DM_sync_process_exists_with_error s1",
+        "DM_validation_errors s2",
+        "DM_verification_outdated s2",
+    ])
+    .await?;
     let status = w.follow_advice("DM_sync_process_exists_with_error", "query-status").await?;
     ensure!(status.contains("Duplicate entry"), "{status}");
 
     w.target.run(&["DELETE FROM shop.t WHERE id = 14", "INSERT INTO shop.t VALUES (21, 3)"]).await?;
     w.follow_advice("DM_sync_process_exists_with_error", "resume-task").await?;
     w.follow_advice("DM_validation_errors", "resolve-error").await?;
-    w.wait_for_alerts(&[]).await?;
+    check_diff_alerts(w).await?;
 
     // A paused task and an unreachable source raise different alerts.
     w.cluster.dmctl(&["pause-task", "shop", "-s", "s1"]).await?.success()?;
@@ -200,6 +205,17 @@ async fn check_sync_and_validation_alerts(w: &mut MonitoredCluster) -> Result<()
 
     w.follow_advice("DM_task_state", "resume-task").await?;
     w.sources[1].restart().await?;
+    w.wait_for_alerts(&[]).await
+}
+
+/// Checks that a diff clears the alert for a missed row, and raises another for a row that differs.
+async fn check_diff_alerts(w: &mut MonitoredCluster) -> Result<()> {
+    w.wait_for_alerts(&["DM_verification_outdated s2"]).await?;
+    w.target.run(&["UPDATE shop.t SET w = 'changed' WHERE id = 12"]).await?;
+    w.follow_advice("DM_verification_outdated", "diff").await?;
+    w.wait_for_alerts(&["DM_tables_differ s1"]).await?;
+    w.wait_for_value("sum(dm_diff_differences{kind='different'})", 1.0).await?;
+    w.follow_advice("DM_tables_differ", "--repair").await?;
     w.wait_for_alerts(&[]).await
 }
 

@@ -111,6 +111,8 @@ impl MonitoredCluster {
             .iter()
             .find(|c| c.contains(word))
             .with_context(|| format!("{name} does not name {word}"))?;
+        // A repair asks for confirmation, and the test has no terminal.
+        let command = &command.replace("--repair", "--repair --yes");
         let output = self.cluster.dmctl(&commands::split_words(command)?[1..]).await?;
         ensure!(output.json()?["result"] == true, "{command}: {output:?}");
         Ok(output.stdout)

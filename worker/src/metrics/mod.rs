@@ -1,4 +1,5 @@
 //! Prometheus metrics. Those that DM's dashboards and alerts use have DM's names.
+mod diff;
 mod lag_trend;
 mod load;
 mod relay;

@@ -8,7 +8,7 @@ use dm_proto::{
 };
 use prometheus::{GaugeVec, Opts};
 
-use super::{lag_trend::LagTrend, load::LoadMetrics};
+use super::{diff::DiffMetrics, lag_trend::LagTrend, load::LoadMetrics};
 
 /// Lag trends by task and source.
 type Trends = HashMap<[String; 2], LagTrend>;
@@ -16,6 +16,7 @@ type Trends = HashMap<[String; 2], LagTrend>;
 pub(super) struct ReportedMetrics {
     worker: String,
     load: LoadMetrics,
+    diff: DiffMetrics,
     lag: GaugeVec,
     remaining: GaugeVec,
     shard_waits: GaugeVec,
@@ -27,12 +28,14 @@ pub(super) struct ReportedMetrics {
 impl ReportedMetrics {
     pub(super) fn new(worker: &str, metrics: &mut Metrics) -> prometheus::Result<Self> {
         let load = LoadMetrics::new(metrics)?;
+        let diff = DiffMetrics::new(metrics)?;
         let mut gauge = |name: &str, help: &str, labels: &[&str]| {
             metrics.add(GaugeVec::new(Opts::new(name, help), labels)?)
         };
         Ok(Self {
             worker: worker.to_owned(),
             load,
+            diff,
             lag: gauge(
                 "dm_syncer_replication_lag_gauge",
                 "Replication lag of the target in seconds",
@@ -67,6 +70,7 @@ impl ReportedMetrics {
     /// Replaces all gauges with the values in `report`.
     pub(super) fn set(&mut self, report: &Report) {
         self.load.reset();
+        self.diff.reset();
         for family in [&self.lag, &self.remaining, &self.shard_waits, &self.task_error, &self.relay_error] {
             family.reset();
         }
@@ -95,6 +99,12 @@ impl ReportedMetrics {
             let in_progress =
                 subtask.unit().is_some_and(UnitKind::copies_tables) && subtask.stage() != Stage::Finished;
             self.load.set([task, source], load, in_progress);
+        }
+        if let Some(verification) = &subtask.verification {
+            self.diff.set_verification([task, source], verification);
+        }
+        if let Some(diff) = &subtask.diff {
+            self.diff.set_diff([task, source], diff);
         }
         if let Some(shards) = &subtask.shards {
             let waits = shards.ddl.as_ref().is_some_and(|ddl| ddl.waits);
