@@ -49,7 +49,8 @@ impl StopPoint {
         let arguments = format!("{task} --binlog-pos {}:{} -s {source}", self.file, self.pos);
         self.commands = format!(
             "{SKIP_COMMAND_PREFIX} `dmctl binlog skip {arguments}`; to run other statements in its place: \
-             `dmctl binlog replace {arguments} \"SQL;\"`."
+             `dmctl binlog replace {arguments} \"SQL;\"`. Afterwards, `dmctl diff {task} --repair` makes the rows \
+             equal."
         );
         let separator = if workaround.is_empty() { "" } else { " " };
         format!("{workaround}{separator}{}", self.commands)

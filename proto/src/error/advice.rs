@@ -28,6 +28,9 @@ const TASK_COMMANDS: [&str; 11] = [
     "validation show-error",
 ];
 
+/// This command takes the task name before its flags. Without `dmctl`, the word is a key of the task file.
+const DIFF: &str = "dmctl diff";
+
 /// Completes the backticked commands in `workaround`. For the task `shop`, `resume-task` becomes `resume-task
 /// shop`, and `start-task --remove-meta` gets the file name `shop.yaml`.
 pub fn with_task(workaround: &str, task: &str) -> String {
@@ -41,6 +44,9 @@ pub fn with_task(workaround: &str, task: &str) -> String {
         let quoted = i % 2 == 1 && i < closed;
         match *part {
             part if quoted && TASK_COMMANDS.contains(&command) => format!("{part} {word}"),
+            part if quoted && (part == DIFF || part.starts_with("dmctl diff --")) => {
+                part.replacen(DIFF, &format!("{DIFF} {word}"), 1)
+            }
             part if quoted && lacks_task_file(command) => format!("{part} {file}"),
             part => part.to_owned(),
         }
@@ -84,6 +90,10 @@ mod tests {
                 "`stop-task shop`, then `start-task --remove-meta shop.yaml`",
             ),
             ("Use `binlog skip`.", "Use `binlog skip shop`."),
+            (
+                "`dmctl diff`, `dmctl diff --repair`, `diff`",
+                "`dmctl diff shop`, `dmctl diff shop --repair`, `diff`",
+            ),
             ("Run `dmctl pause-task other` first.", "Run `dmctl pause-task other` first."),
             (
                 "Set `enable-gtid: false`; a ` alone: resume-task",

@@ -373,7 +373,7 @@ codes! {
         "Connect to the target directly, not through a proxy that splits statements.";
     RowMissed 51006 "sync-unit" Downstream High NeedsPerson,
         "An UPDATE or DELETE did not match exactly one row on the target.",
-        "Compare the table on the source and the target, repair the target, then run `resume-task`.";
+        "Correct the row on the target, then run `resume-task`. During replication, you can instead run `binlog skip` and then `dmctl diff --repair`.";
     LoadNotRestartable 51007 "load-unit" Downstream High NeedsPerson,
         "An interrupted load cannot resume, because the rows that it wrote cannot be distinguished from other rows.",
         "Reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
@@ -403,7 +403,7 @@ codes! {
         "Set `gtid_strict_mode=ON` on the source, or `enable-gtid: false` in the source file.";
     EventUnsupported 51019 "sync-unit" Upstream High NeedsPerson,
         "The binlog has an event that cannot be replicated.",
-        "Apply the event's change on the target manually, then run `binlog skip`.";
+        "Run `binlog skip`, then `dmctl diff --repair` to write the skipped rows. If the event changes a table's definition, alter the table on the target first.";
     Internal 51020 "functional" Internal High Fatal,
         "An internal check failed, and continuing could corrupt data.",
         "Report this as a bug, with the logs of the masters and workers.";
@@ -538,14 +538,14 @@ codes! {
         "Change the reported column, or exclude its table from the task.";
     DiffFailed 51110 "validator" Internal Medium NeedsPerson,
         "The diff could not be completed. Replication is not affected.",
-        "Fix the reported cause, then start the diff again.";
+        "Fix the reported cause, then run `dmctl diff` again.";
     DiffRejected 51111 "validator" Internal Low NeedsPerson,
         "The diff cannot be started or shown as requested.",
-        "Correct the request as the message describes.";
+        "Correct the request as the message describes. A task has one diff at a time: the flag `--status` shows it, and `--stop` stops it.";
     TablesDiffer 51112 "validator" Downstream High NeedsPerson,
         "The last diff found differences between the source and the target.",
-        "Repair the tables with a diff.";
+        "Run `dmctl diff --repair` to make the rows equal. If a table's definition differs, alter the table on the target first.";
     VerificationNeeded 51113 "validator" Downstream Medium NeedsPerson,
         "Tables may differ because of a skipped transaction, a missed row, or DDL that converted values.",
-        "Compare the tables with a diff.";
+        "Run `dmctl diff` to compare the rows, or `dmctl diff --repair` to also make them equal.";
 }

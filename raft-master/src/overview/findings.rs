@@ -60,7 +60,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
     if view.rows_differing > 0 {
         let summary = format!("{subject}: rows differ between source and target ({})", view.rows_differing);
         let advice = format!(
-            "Fix the rows on the target, then run `dmctl validation resolve-error {} --all`.",
+            "Run `dmctl diff {0} --repair`, then `dmctl validation resolve-error {0} --all`.",
             shell_word(task)
         );
         let remedies = vec![remedy("show-rows", &["validation", "show-error", task])];
@@ -86,8 +86,11 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
     }
     if let Some(missed) = report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0) {
         let summary = format!("{subject}: row changes matched no row on the target ({missed})");
-        let advice =
-            "Check whether another client writes to the target tables. The worker's log names the tables.";
+        let advice = &format!(
+            "Check whether another client writes to the target tables. The worker's log names the tables, and \
+             `dmctl diff {} --repair` restores their rows.",
+            shell_word(task)
+        );
         found.push(with_advice(finding(Severity::Warning, FindingKind::RowsMissed, summary), advice));
     }
     found

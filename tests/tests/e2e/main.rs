@@ -30,4 +30,5 @@ mod tls_databases;
 mod transfer;
 mod upgrade;
 mod validation;
+mod verification;
 mod worker_rejoin;

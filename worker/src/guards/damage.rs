@@ -7,11 +7,12 @@ use crate::{
     context::{SubtaskContext, target_spec},
     failure::Failure,
     status::SubtaskStatus,
+    verification::{self, ALL_TABLES, DAMAGE_FINDING, DAMAGE_REASON},
 };
 
-const FINDING: &str = "damaged_rows";
-const REPAIR_ADVICE: &str = "Rows on the target may already be wrong: compare the affected tables with the source, and repair \
-     or reload them. Then run `stop-task` and `start-task`.";
+const REPAIR_ADVICE: &str = "Rows on the target may already be wrong: after removing the cause, run `resume-task` and \
+     `dmctl diff --repair`. The task reports `synced` again when a diff has found all tables equal. If you have \
+     verified the rows in another way, run `stop-task` and `start-task` instead.";
 
 /// The hazard's error, as the target stores it in JSON.
 #[derive(Serialize, Deserialize)]
@@ -25,7 +26,9 @@ struct DamageRecord {
 pub async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure {
     let record = DamageRecord { code: hazard.error.code, message: hazard.error.message.clone() };
     let json = serde_json::json!(record).to_string();
+    verification::add_risk(&context.status, &ALL_TABLES, DAMAGE_REASON);
     report_damage(&context.status, record);
+    verification::flush(context).await;
     if let Err(error) = dm_target::record_damage(&target_spec(context), json.as_bytes()).await {
         warn!(%error, "cannot record on the target that rows may be wrong; the finding will be lost when this worker stops");
     }
@@ -44,6 +47,6 @@ pub fn restore_damage(status: &SubtaskStatus, json: &[u8]) {
 fn report_damage(status: &SubtaskStatus, DamageRecord { code, message }: DamageRecord) {
     let finding = Failure::new(Code::from_number(code).unwrap_or(Code::TargetAutomation), message)
         .context("rows on the target may be wrong, so `synced` stays false");
-    status.set_findings(FINDING, &[finding.workaround(REPAIR_ADVICE)]);
+    status.set_findings(DAMAGE_FINDING, &[finding.workaround(REPAIR_ADVICE)]);
     status.sync.set_synced_withheld(true);
 }

@@ -233,7 +233,7 @@ impl<'a> GuardWatch<'a> {
                 "CREATE TRIGGER ran on the target server, and the trigger may be hidden from the account or already dropped",
             )
             .workaround(
-                "If the trigger was on a migrated table, drop it and compare that table with the source. To clear \
+                "If the trigger was on a migrated table, drop it and run `dmctl diff --repair`. To clear \
                  this finding, run `pause-task` and `resume-task`.",
             );
             self.context.status.set_findings(UNSEEN_TRIGGER, &[finding]);

@@ -376,6 +376,15 @@ impl Rules {
         })
     }
 
+    /// Returns whether the task's filters can leave the target without a row that a later change refers to.
+    pub fn explains_missed_rows(&self, source: &TableName) -> bool {
+        let [insert, update, _delete] = self.dml_verdicts(source);
+        [insert, update].iter().any(|verdict| matches!(verdict, FilterDecision::Skip(_)))
+            || self.expressions.filter_names(source).next().is_some()
+            || self.condition.is_some()
+            || !self.selects_for_load(source)
+    }
+
     /// Returns whether no event filter, expression filter or `where` condition excludes any row change of a
     /// table.
     pub fn keeps_all_rows(&self, source: &TableName) -> bool {

@@ -29,6 +29,8 @@ use crate::{
     privileges::Grants,
     rules::{Rules, row_filter::RowFilter},
     source::{SourceCatalog, corrupt_event_failure},
+    status::SubtaskStatus,
+    verification,
 };
 
 /// The replicated tables of one subtask.
@@ -38,6 +40,7 @@ pub struct TableRegistry {
     /// The privileges of the source account, once a statement-format write has needed them.
     pub source_grants: Option<Grants>,
     task: String,
+    status: Arc<SubtaskStatus>,
     /// The time zone in which target-only columns get the current time: as configured, and as resolved on the
     /// target.
     time_zone: (Option<String>, Option<String>),
@@ -60,6 +63,7 @@ impl TableRegistry {
             servers: LiveCatalogs::new(context),
             source_grants: None,
             task: context.task.clone(),
+            status: Arc::clone(&context.status),
             time_zone: (context.subtask.timezone.clone(), None),
             foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
             writers: WriterCache::default(),
@@ -210,6 +214,8 @@ impl TableRegistry {
             writer.keep_child_timestamps(&self.servers.target.cascade_descendants(&target).await?);
         }
         let table = Arc::new(ReplicatedTable {
+            miss_observer: (!self.tracker.rules.explains_missed_rows(&name))
+                .then(|| verification::miss_observer(&self.status, &target)),
             source: name,
             hints: model.column_hints(),
             writer,

@@ -3,6 +3,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use dm_binlog::ColumnHint;
 use dm_schema::{RowChange, RowWriter, TableName};
+use dm_target::MissObserver;
 
 use crate::rules::row_filter::RowFilter;
 
@@ -30,6 +31,8 @@ pub struct ReplicatedTable {
     /// Whether the table is a sequence, for which the same value may arrive repeatedly.
     pub sequence: bool,
     pub filter: RowFilter,
+    /// Records a missed row as a risk. It is `None` if the task's filters make missed rows normal.
+    pub miss_observer: Option<MissObserver>,
 }
 
 impl ReplicatedTable {

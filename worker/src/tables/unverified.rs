@@ -31,7 +31,7 @@ impl UnverifiedTables {
             format_name_list(&Vec::from_iter(self.names.iter().cloned()))
         );
         let finding = Failure::new(Code::ValueNotRepresentable, message)
-            .workaround("Compare these columns on both servers before you switch the application.");
+            .workaround("Compare these columns with `dmctl diff` before you switch the application.");
         self.status.set_findings(FINDING, &[finding]);
     }
 }

@@ -465,8 +465,8 @@ impl Assembler {
             format!("cannot replicate {what} (event type {})", header.type_code),
         )
         .workaround(
-            "Inspect the transaction with mysqlbinlog, apply all of its changes on the target manually, \
-             then skip it with `binlog skip`.",
+            "Inspect the transaction with mysqlbinlog, and apply any DDL in it on the target manually. \
+             Then skip it with `binlog skip`, and run `dmctl diff --repair` to write its rows.",
         )
     }
 }

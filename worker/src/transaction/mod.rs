@@ -14,8 +14,11 @@ pub mod statement_dml;
 pub mod text;
 pub mod xid;
 
+use std::collections::BTreeSet;
+
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{error::Code, worker::ErrorOperator};
+use dm_schema::TableName;
 use dm_target::{ExecutedSet, TxnId};
 
 use self::{
@@ -46,6 +49,10 @@ pub struct Transaction {
     pub operator: Option<ErrorOperator>,
     /// The text of the first statement of a skipped transaction, even if it could not be parsed.
     pub skipped_sql: String,
+    /// The source tables of the skipped row events.
+    pub skipped_tables: BTreeSet<TableName>,
+    /// Whether skipped events may have changed tables that neither `skipped_tables` nor `ddl` names.
+    pub skipped_unknown_tables: bool,
     /// The default database of the skipped statement.
     pub schema: String,
     savepoints: Savepoints,

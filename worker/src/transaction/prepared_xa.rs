@@ -118,8 +118,9 @@ impl PreparedXa {
                      was prepared before the task's start position, or its XA PREPARE was skipped"
                 ),
             )
-            .workaround("Reload the tables that the transaction changed, or write its rows to the target manually and \
-             skip the commit with `binlog skip`.")),
+            .workaround(
+                "Skip the commit with `binlog skip`, then run `dmctl diff --repair` to write its rows.",
+            )),
         }
     }
 

@@ -134,9 +134,9 @@ impl SideEffectChecker {
                 ),
             )
             .workaround(
-                "Set `binlog_format=ROW` on the source, including in sessions that are already open. If \
-                 this transaction changed migrated tables, apply those changes on the target manually. \
-                 Then skip it with `binlog skip`.",
+                "Set `binlog_format=ROW` on the source, including in sessions that are already open. Skip \
+                 this transaction with `binlog skip`. If it changed migrated tables, then run \
+                 `dmctl diff --repair` to write those changes.",
             )),
         }
     }

@@ -4,21 +4,36 @@
 mod background;
 mod store;
 
-use std::time::SystemTime;
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
-use dm_schema::TableName;
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+use dm_target::MissObserver;
+use tracing::warn;
 
 pub use self::background::start_reporting;
 use self::store::LedgerStore;
 pub use crate::status::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
 use crate::{
+    connection::QueryTimeout,
     context::SubtaskContext,
     failure::Failure,
+    rules::Rules,
     status::{Ledger, SubtaskStatus},
 };
 
 /// The name of the guards' finding that rows may be wrong. An equal diff of all tables removes the finding.
 pub const DAMAGE_FINDING: &str = "damaged_rows";
+/// The reason of the risk to all tables that accompanies [`DAMAGE_FINDING`].
+pub const DAMAGE_REASON: &str =
+    "a trigger, an event, a lost cascade or an unlogged change may have affected it";
+/// A stopping unit waits at most this long for its risks to be stored.
+const FLUSH_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(2));
 
 /// Returns the serial of the latest event. The serial is stored first, so that no other worker can give it to a
 /// later event.
@@ -78,11 +93,36 @@ pub fn add_risk(status: &SubtaskStatus, table: &TableName, reason: &str) {
     status.verification.save_requests.notify_one();
 }
 
-/// Stores whatever the background task has not stored yet.
-pub async fn flush(context: &SubtaskContext) -> Result<(), Failure> {
-    match context.status.verification.read(Ledger::has_unsaved) {
-        true => update_and_save(context, |_| ()).await,
-        false => Ok(()),
+/// Returns the observer that puts `table` at risk when a row change matches no row.
+pub fn miss_observer(status: &Arc<SubtaskStatus>, table: &TableName) -> MissObserver {
+    let (status, table) = (Arc::clone(status), table.clone());
+    MissObserver::new(move || add_risk(&status, &table, "a row change matched no row on the target"))
+}
+
+/// Has the source's tables listed again if a statement may have created, dropped or renamed a migrated table.
+pub fn refresh_table_list(status: &SubtaskStatus, rules: &Rules, statements: &[DdlStatement]) {
+    let changes_list = |part: &DdlStatement| match part.kind {
+        DdlKind::AlterTable => part.tables.len() > 1,
+        DdlKind::CreateIndex | DdlKind::DropIndex | DdlKind::TruncateTable => false,
+        _ => true,
+    };
+    if statements
+        .iter()
+        .filter(|part| changes_list(part))
+        .flat_map(|part| &part.tables)
+        .any(|name| rules.migrates(name))
+    {
+        status.verification.listing_requests.notify_one();
+    }
+}
+
+/// Stores the unsaved risks at once. After a failure, which is logged, the background task keeps trying.
+pub async fn flush(context: &SubtaskContext) {
+    if context.status.verification.read(Ledger::has_unsaved)
+        && let Err(failure) =
+            FLUSH_TIMEOUT.run("the target does not respond", update_and_save(context, |_| ())).await
+    {
+        warn!(%failure, "cannot store which tables need a diff");
     }
 }
 

@@ -11,7 +11,7 @@ use dm_target::OwnerSql;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::DAMAGE_FINDING;
+use super::{ALL_TABLES, DAMAGE_FINDING, DAMAGE_REASON};
 use crate::{
     connection::{BatchQuery, QueryTimeout, SharedConnection, StatementRows, convert_rows},
     context::{SubtaskContext, target_spec},
@@ -109,6 +109,10 @@ impl LedgerStore {
         let state = &self.status.verification;
         let _storage = state.storage_lock.lock().await;
         self.check_epoch(state.read(|ledger| ledger.loaded_epoch))?;
+        if self.status.has_findings(DAMAGE_FINDING) && !state.read(Ledger::has_general_risk) {
+            // A release without the ledger has recorded the damage.
+            state.update(|ledger| ledger.add_risk(&ALL_TABLES, DAMAGE_REASON));
+        }
         if state.read(Ledger::can_clear_general_risk) {
             self.clear_general_risk(target).await?;
         }
@@ -223,3 +227,6 @@ impl LedgerStore {
         statements
     }
 }
+
+#[cfg(test)]
+mod tests;

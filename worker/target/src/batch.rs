@@ -42,6 +42,24 @@ pub(crate) struct Check {
     pub(crate) remedy: Arc<str>,
 }
 
+/// A function that is called when a committed statement has matched an unexpected number of rows. The call precedes
+/// the acknowledgement of the batch, and must not block.
+#[derive(Clone)]
+pub struct MissObserver(Arc<dyn Fn() + Send + Sync>);
+
+impl MissObserver {
+    /// Wraps the function.
+    pub fn new(observe: impl Fn() + Send + Sync + 'static) -> Self {
+        Self(Arc::new(observe))
+    }
+}
+
+impl std::fmt::Debug for MissObserver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("MissObserver")
+    }
+}
+
 /// Identifies a batch within a load chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkMark {
@@ -77,6 +95,8 @@ pub struct Batch {
     pub(crate) sql: Vec<u8>,
     pub(crate) statements: Vec<Statement>,
     pub(crate) checks: Vec<Check>,
+    /// The observers with the indices of their statements, in ascending order.
+    pub(crate) miss_observers: Vec<(usize, MissObserver)>,
     /// The input of the batch's `LOAD DATA LOCAL` statement, if any.
     pub(crate) infile_data: Bytes,
     /// A statement changes the session (`foreign_key_checks`), which a ROLLBACK does not undo.
@@ -140,6 +160,17 @@ impl Batch {
     fn end_statement(&mut self, expected: Expected) {
         let (end, txn) = (self.sql.len(), self.txns.len());
         self.statements.push(Statement { end, expected, txns: (txn, txn) });
+    }
+
+    /// Sets the observer of the last added statement.
+    pub fn observe_misses(&mut self, observer: &MissObserver) {
+        self.miss_observers.extend(self.statements.len().checked_sub(1).map(|last| (last, observer.clone())));
+    }
+
+    /// Calls the observer of a statement, and returns whether it has one.
+    pub(crate) fn report_miss(&self, statement: usize) -> bool {
+        let found = self.miss_observers.binary_search_by_key(&statement, |(index, _)| *index);
+        found.map(|at| (self.miss_observers[at].1.0)()).is_ok()
     }
 
     /// Makes any warning from the last added statement abort the request.

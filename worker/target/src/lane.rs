@@ -1,8 +1,10 @@
 //! One lane: a connection, a lane row and a queue of batches.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dm_failpoints::{Failpoint, hold};
+use dm_proto::error::with_task;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
@@ -150,7 +152,29 @@ impl Lane {
         }
         self.seq += 1;
         let (missed, warnings) = request.count_misses_and_warnings(&results);
+        if missed > 0 {
+            self.report_misses(shared, &work.batch, request.missed_statements(&results), missed);
+        }
         self.acknowledge(shared, work, done, missed, warnings)
+    }
+
+    /// Calls the observers of the statements that have missed rows, and logs their tables.
+    fn report_misses(
+        &self,
+        shared: &Shared,
+        batch: &Batch,
+        statements: impl Iterator<Item = (usize, Option<String>)>,
+        missed: u64,
+    ) {
+        let (mut tables, mut is_risk) = (BTreeSet::new(), false);
+        for (statement, table) in statements {
+            is_risk |= batch.report_miss(statement);
+            tables.extend(table);
+        }
+        let tables = Vec::from_iter(tables).join(", ");
+        let advice =
+            is_risk.then(|| with_task("run `dmctl diff --repair` to make the rows equal", &shared.spec.task));
+        tracing::warn!(source = %shared.spec.source_id, lane = self.index, missed, tables, advice, "some row changes did not match the expected rows on the target");
     }
 
     /// Returns the lane row's values to commit with `batch`: the low watermark (`low`) and the lane's
@@ -215,9 +239,6 @@ impl Lane {
         let remaining = state.in_flight.saturating_sub(1);
         shared.set_in_flight(&mut state, remaining);
         drop(state);
-        if missed > 0 {
-            tracing::warn!(source = %shared.spec.source_id, lane = self.index, missed, "some row changes did not match the expected rows on the target");
-        }
         if warnings > 0 {
             // These columns are identical on source and target. Strict mode would have rejected a truncated
             // value.

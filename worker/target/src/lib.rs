@@ -53,7 +53,7 @@ mod tracker;
 mod txn;
 
 pub use attachment::Attachment;
-pub use batch::{Batch, ChunkMark, Expected, PartMark};
+pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
 pub use damage::record_damage;

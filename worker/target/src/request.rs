@@ -181,6 +181,23 @@ impl Request {
         (missed, warnings)
     }
 
+    /// Returns the index in the batch and the quoted table of each statement with an unexpected row count.
+    pub(crate) fn missed_statements(
+        &self,
+        results: &[crate::link::StatementResult],
+    ) -> impl Iterator<Item = (usize, Option<String>)> {
+        let rows =
+            self.roles.iter().zip(results).enumerate().filter_map(|(index, (role, result))| match role {
+                StatementRole::Row { expected, .. } => {
+                    Some((index, expected.is_some_and(|n| n != result.affected)))
+                }
+                _ => None,
+            });
+        rows.enumerate()
+            .filter(|(_, (_, missed))| *missed)
+            .map(|(statement, (index, _))| (statement, self.table_written_by(index)))
+    }
+
     /// Interprets an error by the role of the statement that failed, and adds the table of a row statement.
     pub(crate) fn classify(&self, failed: RequestError, connection: ConnectionRole) -> TargetError {
         let RequestError { statement: index, mut error } = failed;

@@ -1,6 +1,9 @@
 //! The verification state that a subtask keeps across attempts. `crate::verification` loads and stores it.
 mod ledger;
 mod summary;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};

@@ -1,6 +1,7 @@
 //! Finds the end of a transaction without interpreting its contents. This is enough for a transaction that a
 //! binlog operator skips or replaces, or that may already be applied.
 use dm_binlog::{Event, EventHeader};
+use dm_schema::TableName;
 
 use super::{Assembler, Transaction};
 use crate::{
@@ -61,10 +62,15 @@ impl Assembler {
     ) -> Result<Option<Transaction>, Failure> {
         let author = self.author.clone();
         let Some(open) = &mut self.open else { return Ok(None) };
+        open.skipped_unknown_tables |= !open.events.is_empty() || matches!(event, Event::Payload(_));
         // Drop the events that were buffered before the binlog operator matched.
         open.events.clear();
         let ends = match event {
             Event::Xid(_) | Event::XaPrepare(_) | Event::Payload(_) => true,
+            Event::TableMap(map) => {
+                open.skipped_tables.insert(TableName::new(map.schema_lossy(), map.table_lossy()));
+                false
+            }
             Event::Rows(rows) => open.standalone && !open.begun && rows.ends_statement(),
             Event::Query(query) => {
                 let (text, garbled) = text::decode_query(query);
@@ -76,13 +82,18 @@ impl Assembler {
                 } else if upper == "COMMIT" || upper == "ROLLBACK" || starts(&["XA COMMIT", "XA ROLLBACK"]) {
                     // The prepared XA transaction that this statement resolves is skipped with it.
                     open.xa = parse_xa_resolution(&text);
+                    open.skipped_unknown_tables |= starts(&["XA COMMIT"]);
                     true
                 } else {
-                    if open.ddl.is_none() {
+                    let is_first = open.ddl.is_none();
+                    if is_first {
                         open.skipped_sql = text.clone().into_owned();
                         open.schema = String::from_utf8_lossy(query.schema).into_owned();
                         open.ddl = parse_statement(query, &text, garbled, &author, header, open.begun).ok();
                     }
+                    let is_parsed = is_first && open.ddl.is_some();
+                    open.skipped_unknown_tables |=
+                        !is_parsed && !starts(&["SAVEPOINT", "ROLLBACK TO", "XA END"]);
                     !open.begun
                 }
             }

@@ -94,8 +94,8 @@ impl Assembler {
                     abbreviate_sql(&statement.sql)
                 ),
             ).workaround("Set `binlog_format=ROW` on the source, including in sessions that are already open. This \
-             affects only later transactions, so apply all changes of this transaction on the target \
-             manually, then skip it with `binlog skip`."));
+             affects only later transactions, so skip this transaction with `binlog skip`, then run \
+             `dmctl diff --repair` to write its changes."));
         };
         open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
         if open.begun { Ok(None) } else { self.finish_transaction().map(Some) }

@@ -20,6 +20,7 @@ use crate::{
     rules::stored::rules_text,
     tables::PersistedDefinitions,
     unit::added::RuleChange,
+    verification::{self, TableEvent},
 };
 
 /// Marks the load as finished, and stores which snapshots each table was read from.
@@ -78,6 +79,10 @@ async fn add_tables_to_checkpoint(
     for table in &manifest.tables {
         stored.add_table(&table.source(), table.create.clone());
     }
+    // An earlier diff of these target tables has not compared the loaded rows.
+    let loaded =
+        manifest.tables.iter().map(|table| TableEvent::RowsReceived { from: None, to: table.target() });
+    verification::begin_events(context, &loaded.collect::<Vec<_>>()).await?;
     let tables = AddedTables {
         schemas: compress_if_large(stored.encode(), attachment.max_packet()),
         windows: format!("{}\n{}", checkpoint.windows, manifest.applied_before_text())

@@ -10,6 +10,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
+    verification::{self, PendingEvents, TableEvent},
 };
 
 /// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
@@ -21,6 +22,8 @@ pub struct ApplyState<'a> {
     tables: TableRegistry,
     batcher: Batcher<'a>,
     shards: ShardReporter<'a>,
+    /// What the running DDL statement does to the verification state of its tables.
+    table_events: Option<PendingEvents>,
 }
 
 impl<'a> ApplyState<'a> {
@@ -31,7 +34,15 @@ impl<'a> ApplyState<'a> {
         tables: TableRegistry,
         batcher: Batcher<'a>,
     ) -> Self {
-        Self { context, target, checkpoint, tables, batcher, shards: ShardReporter::new(context, target) }
+        Self {
+            context,
+            target,
+            checkpoint,
+            tables,
+            batcher,
+            shards: ShardReporter::new(context, target),
+            table_events: None,
+        }
     }
 
     pub fn target(&self) -> SyncTarget<'a> {
@@ -108,9 +119,20 @@ impl<'a> ApplyState<'a> {
         self.checkpoint.write().await
     }
 
+    /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.
+    pub async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
+        if !events.is_empty() {
+            self.table_events = Some(verification::begin_events(self.context, events).await?);
+        }
+        Ok(())
+    }
+
     /// Stages the definitions after a DDL statement for the next checkpoint, and reports the statement as
     /// finished, so that other shards may run their DDL.
     pub async fn finish_ddl(&mut self) -> Result<(), Failure> {
+        if let Some(events) = self.table_events.take() {
+            verification::finish_events(&self.context.status, events);
+        }
         self.stage_changed_definitions().await;
         self.publish_shards(None)
     }

@@ -34,6 +34,7 @@ use crate::{
         Unit, UnitEnd,
         validate::{SyncOrigin, ValidationTask, explain_duplicate_key},
     },
+    verification,
 };
 
 /// How long to wait for the attachment to close after an error. The next takeover does not need a clean
@@ -90,6 +91,7 @@ impl Unit for SyncUnit {
                 }
                 checkpoint.write().await?;
                 attachment.close().await.map_err(target)?;
+                verification::flush(context).await;
                 report_progress(context, &attachment, &checkpoint, &metrics, &counted);
                 Ok(UnitEnd::Drained)
             }

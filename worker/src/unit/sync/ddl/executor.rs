@@ -20,6 +20,7 @@ use super::{
     rule_runner::RuleRunner,
     session::target::adapt_steps_to_target,
     shards::coordinator::{Coordination, ShardCoordinator},
+    table_events::table_events,
 };
 use crate::{
     checkpoint::stored::PendingDdl,
@@ -38,6 +39,7 @@ use crate::{
         rows::applier::{RowApplier, is_ddl_ordering_disabled},
         target::with_detail,
     },
+    verification,
 };
 
 /// Plans the DDL events of one attempt and executes them on the target.
@@ -77,6 +79,7 @@ impl<'a> DdlExecutor<'a> {
     ) -> Result<(), Failure> {
         let DdlEvent { txn, transaction, statement } = event;
         let rows_follow = !transaction.events.is_empty();
+        verification::refresh_table_list(&self.context.status, &state.catalog().rules, &statement.statements);
         if rows.safe_mode().load_includes_ddl(statement, transaction, &state.catalog().rules)? {
             info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: the load has already copied its result");
             let pending = end_online_changes(state.catalog(), event);
@@ -156,8 +159,7 @@ impl<'a> DdlExecutor<'a> {
         target.drain().await?;
         list_untracked_tables(&mut state.tables_mut().tracker, &plan.pending, transaction);
         state.stage_changed_table_list().await;
-        state.record_ddl_intent(&plan.pending).await?;
-        check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
+        self.record_intent(state, &plan).await?;
 
         // 6. Execute.
         self.context.status.sync.set_blocking_ddl(&plan.joined_sql());
@@ -197,8 +199,7 @@ impl<'a> DdlExecutor<'a> {
         }
         state.tables_mut().begin_ddl(affected, plan.pending.clone());
         self.checkpoint.positions.mark_hole(txn);
-        state.record_ddl_intent(&plan.pending).await?;
-        check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
+        self.record_intent(state, &plan).await?;
 
         let sql = plan.joined_sql();
         self.context.status.sync.set_blocking_ddl(&sql);
@@ -214,6 +215,15 @@ impl<'a> DdlExecutor<'a> {
         target
             .start_concurrent_ddl(ConcurrentDdl { txn: txn.clone(), start, tables, steps: plan.steps })
             .await
+    }
+
+    /// Stores a plan's effects on the definitions and on the verified tables. Fails if the plan would remove rows
+    /// of another source.
+    async fn record_intent(&mut self, state: &mut ApplyState<'a>, plan: &Plan) -> Result<(), Failure> {
+        state.record_ddl_intent(&plan.pending).await?;
+        check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
+        let events = self.runner.run(state, |facts| table_events(facts, &plan.steps)).await?;
+        state.begin_table_events(&events).await
     }
 
     /// Plans a DDL event, and updates the catalog's list of the tables that exist on the source.

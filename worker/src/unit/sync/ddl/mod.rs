@@ -8,6 +8,7 @@
 //! | [`session`] | recreates the source's session variables on the target |
 //! | [`shards`] | coordinates the DDL of source tables that are merged into one target table |
 //! | [`adapt`] | rewrites the planned steps for the target's server and tables |
+//! | [`table_events`] | finds the tables whose rows the steps remove, move or convert |
 //!
 //! Except for the shard coordinator, these modules consist of *rules*: pure functions of a statement and of
 //! [`facts`]. [`rule_runner`] queries the servers on their behalf.
@@ -26,6 +27,7 @@ mod planning;
 mod rule_runner;
 mod session;
 mod shards;
+mod table_events;
 mod tokens;
 mod zone_rules;
 

@@ -1,4 +1,5 @@
 //! Executes the binlog operators skip, replace and inject.
+use dm_proto::error::with_task;
 use dm_proto::{
     error::Code,
     worker::{ErrorOperator, OperatorKind},
@@ -11,6 +12,7 @@ use dm_target::{DdlStep, TxnId};
 use tracing::warn;
 
 use super::pending::{PendingOperators, operator_step_ordinal};
+use super::risks::operator_risks;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
@@ -26,6 +28,7 @@ use crate::{
         },
         rows::applier::RowApplier,
     },
+    verification,
 };
 
 /// The `sql_mode` flag for the user's statements if the event has no `sql_mode` of its own.
@@ -61,10 +64,39 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         self.state.wait_for_concurrent_ddl().await?;
-        match operator.kind() {
+        let steps = match operator.kind() {
+            OperatorKind::OperatorReplace | OperatorKind::OperatorInject => {
+                self.plan_statements(operator, txn, transaction).await?
+            }
+            OperatorKind::OperatorSkip | OperatorKind::OperatorInvalid => Vec::new(),
+        };
+        // The risks are stored first, because a transaction in the executed set is never read again.
+        let risks =
+            operator_risks(self.state.tables_mut(), operator.kind(), txn, transaction, &steps).await?;
+        let risks = verification::begin_events(self.context, &risks).await?;
+        self.execute(operator.kind(), txn, transaction, steps).await?;
+        verification::finish_events(&self.context.status, risks);
+        if let Some(ddl) = &transaction.ddl {
+            verification::refresh_table_list(
+                &self.context.status,
+                &self.state.catalog().rules,
+                &ddl.statements,
+            );
+        }
+        self.operators.mark_consumed(operator, "the event is in the executed set");
+        Ok(())
+    }
+
+    async fn execute(
+        &mut self,
+        kind: OperatorKind,
+        txn: &TxnId,
+        transaction: &Transaction,
+        steps: Vec<DdlStep>,
+    ) -> Result<(), Failure> {
+        match kind {
             OperatorKind::OperatorSkip => self.skip_transaction(txn, transaction).await?,
             OperatorKind::OperatorReplace => {
-                let steps = self.plan_statements(operator, txn, transaction).await?;
                 let pending = catalog_changes_of_skipped_event(transaction, self.state.catalog(), txn, |t| {
                     t.includes_transaction(transaction.gtid.as_ref(), &transaction.end)
                 });
@@ -73,7 +105,6 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             }
             OperatorKind::OperatorInject => {
                 // Injected statements change only the target, so they do not affect the source's definitions.
-                let steps = self.plan_statements(operator, txn, transaction).await?;
                 self.log_intervention(
                     "binlog operator: injecting statements before an event",
                     txn,
@@ -100,7 +131,6 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 ));
             }
         }
-        self.operators.mark_consumed(operator, "the event is in the executed set");
         Ok(())
     }
 
@@ -212,7 +242,9 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         let sql = transaction.ddl.as_ref().map_or(transaction.skipped_sql.as_str(), |d| d.sql.as_str());
         warn!(
             transaction = %txn,
-            start = %transaction.start.text(), end = %transaction.end.text(), sql = %abbreviate_sql(sql), "{action}"
+            start = %transaction.start.text(), end = %transaction.end.text(), sql = %abbreviate_sql(sql),
+            advice = %with_task("run `dmctl diff --repair` to make the rows equal", &self.context.task),
+            "{action}"
         );
     }
 }

@@ -2,4 +2,5 @@
 pub(super) mod binlog_schema;
 pub(super) mod executor;
 pub mod pending;
+mod risks;
 pub(super) mod stop;

@@ -280,8 +280,8 @@ pub(super) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> F
         )
         .workaround(
             "Set `binlog_row_image=FULL` on the source, including in sessions that are already open. This \
-             affects only later transactions, so reload the table, or apply all changes of this \
-             transaction on the target manually and then skip it with `binlog skip`.",
+             affects only later transactions, so skip this transaction with `binlog skip`, then run \
+             `dmctl diff --repair` to write its changes.",
         )
         .cause(error),
         WriteError::TargetColumnOnly { .. } | WriteError::CascadingKey { .. } => Failure::new(

@@ -222,6 +222,9 @@ impl Merger {
                 let ExecutionMode { non_strict, warnings } = expect.mode;
                 Expected { rows, strict, warnings, non_strict }
             });
+            if let Some(observer) = &group.table.miss_observer {
+                batch.observe_misses(observer);
+            }
             if let Some(check) = group.table.writer.generated_check(&self.fragments, &changes) {
                 batch.push_check(&check.sql, check.finding, check.remedy);
             }

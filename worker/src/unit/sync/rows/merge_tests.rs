@@ -20,6 +20,7 @@ fn tables() -> Vec<Arc<ReplicatedTable>> {
         let model =
             TableModel::parse_create(&sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
         Arc::new(ReplicatedTable {
+            miss_observer: None,
             source: model.name.clone(),
             hints: Vec::new(),
             writer: RowWriter::new(&model, &model, RowWriterOptions { merged }).unwrap(),

@@ -33,6 +33,7 @@ fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<ReplicatedTable>> {
         assert_eq!(*writer.token_mode(), dm_schema::TokenMode::Keys, "{sql}");
         change(&mut writer);
         Arc::new(ReplicatedTable {
+            miss_observer: None,
             source: model.name.clone(),
             number: 0,
             hints: Vec::new(),

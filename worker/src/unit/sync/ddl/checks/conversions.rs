@@ -40,8 +40,8 @@ pub fn check_type_conversions(
                 );
                 let advice = if !can_update {
                     format!(
-                        "Use binlog replace to replace the statement with itself, then compare the \
-                         column's values in {table} with the source's."
+                        "Use binlog replace to replace the statement with itself, then run \
+                         `dmctl diff --repair` to give {table} the source's values."
                     )
                 } else {
                     format!(

@@ -33,6 +33,7 @@ use crate::{
         operators::pending::PendingOperators,
         shard_report::is_ahead_of_stream,
     },
+    verification::{self, TableEvent},
 };
 
 /// How often a blocked statement rereads the target table, which the operator may have altered manually.
@@ -284,6 +285,10 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         let (ddl, verdict) = (request.report.ddl.clone(), turn.verdict());
         if verdict != ShardVerdict::ShardOpen {
             warn!(shard = %request.shard, %ddl, verdict = verdict.as_str_name(), "applying the operator's decision on a shard DDL");
+            let action = if verdict == ShardVerdict::ShardSkip { "skipped" } else { "forced" };
+            let reason = format!("a DDL statement of shard {} was {action}", request.shard);
+            verification::begin_events(self.context, &[TableEvent::Risk(request.target.clone(), reason)])
+                .await?;
         }
         let reason = match self
             .runner
