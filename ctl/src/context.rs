@@ -6,6 +6,9 @@ use crate::failure::Failure;
 use crate::terminal::{Progress, is_interactive_job};
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
 use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Stdin};
+
+const MAX_LINE_BYTES: u64 = 16 << 20;
 
 /// The connection to the cluster and the global flags.
 #[derive(Debug)]
@@ -18,6 +21,8 @@ pub struct Context {
     pub output: Option<OutputFormat>,
     /// The progress indicator of the running command.
     pub(crate) progress: Progress,
+    /// The interactive mode and confirmations share one buffer, so that neither loses a line to the other.
+    pub(crate) input: BufReader<Stdin>,
 }
 
 /// Returns true if progress may be drawn on standard error. It must not mix with JSON that a script reads
@@ -30,6 +35,19 @@ impl Context {
     /// Returns true if responses are printed as tables rather than JSON.
     pub fn prints_tables(&self) -> bool {
         self.output.is_some_and(OutputFormat::is_table)
+    }
+
+    /// Returns the output format of a command that prints tables on a terminal by default.
+    pub fn output_or_auto(&self) -> OutputFormat {
+        self.output.unwrap_or(OutputFormat::Auto)
+    }
+
+    /// Reads a line from standard input. Returns `None` at the end of the input.
+    pub(crate) async fn read_line(&mut self) -> Result<Option<String>, Failure> {
+        let mut bytes = Vec::new();
+        let mut bounded = (&mut self.input).take(MAX_LINE_BYTES);
+        let length = bounded.read_until(b'\n', &mut bytes).await.map_err(Failure::message)?;
+        Ok((length > 0).then(|| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     /// Stops, pauses or resumes one task.

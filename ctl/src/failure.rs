@@ -16,8 +16,8 @@ pub enum Failure {
     UnknownCommand(String),
     /// The user requested help. The exit code is 0.
     Help(String),
-    /// A report of `doctor` that has a critical finding.
-    Critical(String),
+    /// A report of `doctor` or `diff` whose exit code is not 0, and the error that follows it, if any.
+    Report { code: u8, stdout: String, error: Option<String> },
 }
 
 /// DM's error message for invalid arguments, which is printed after the help.
@@ -29,6 +29,14 @@ impl Failure {
         Self::Message(text.to_string())
     }
 
+    /// Returns the error message, for use within other output.
+    pub fn text(&self) -> String {
+        match self {
+            Self::Message(message) => message.clone(),
+            other => other.stdout_and_stderr().1,
+        }
+    }
+
     /// Returns the texts to print on standard output and on standard error.
     pub fn stdout_and_stderr(&self) -> (String, String) {
         match self {
@@ -37,16 +45,22 @@ impl Failure {
             Self::UnknownCommand(text) => {
                 (String::new(), format!("Error: {text}\nRun 'dmctl --help' for usage.\n"))
             }
-            Self::Help(text) | Self::Critical(text) => (text.clone(), String::new()),
+            Self::Report { stdout, error: Some(error), .. } => {
+                (stdout.clone(), Self::message(error).stdout_and_stderr().1)
+            }
+            Self::Help(text) | Self::Report { stdout: text, error: None, .. } => {
+                (text.clone(), String::new())
+            }
         }
     }
 
-    /// Returns the exit code of dmctl outside the interactive mode.
-    pub fn exit_code(&self) -> u8 {
+    /// Returns the exit code of dmctl outside the interactive mode. `error_code` is the command's code for
+    /// errors.
+    pub fn exit_code(&self, error_code: u8) -> u8 {
         match self {
             Self::Help(_) => 0,
-            Self::Critical(_) => 2,
-            Self::Message(_) | Self::Usage(_) | Self::UnknownCommand(_) => 1,
+            Self::Report { code, .. } => *code,
+            Self::Message(_) | Self::Usage(_) | Self::UnknownCommand(_) => error_code,
         }
     }
 

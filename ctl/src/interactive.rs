@@ -9,25 +9,16 @@ use crate::shell_words;
 use crate::terminal::Screen;
 use clap::{CommandFactory, Parser};
 use std::io::IsTerminal;
-use tokio::io::{AsyncBufReadExt, BufReader};
-
-const MAX_LINE_BYTES: u64 = 16 << 20;
 
 /// Runs commands from standard input until `exit` or the end of the input. A failed command does not end the
 /// loop.
 pub async fn run_interactive(context: &mut Context) -> Result<(), Failure> {
     let terminal = std::io::stdin().is_terminal();
-    let mut input = BufReader::new(tokio::io::stdin());
     loop {
         if terminal {
             write_stdout(if Screen::detect().colour { "\u{1b}[31m»\u{1b}[0m " } else { "» " });
         }
-        let mut bytes = Vec::new();
-        let mut bounded = tokio::io::AsyncReadExt::take(&mut input, MAX_LINE_BYTES);
-        if bounded.read_until(b'\n', &mut bytes).await.map_err(Failure::message)? == 0 {
-            return Ok(());
-        }
-        let line = String::from_utf8_lossy(&bytes);
+        let Some(line) = context.read_line().await? else { return Ok(()) };
         let words = match shell_words::split_arguments(&line) {
             Ok(words) => words,
             Err(reason) => {

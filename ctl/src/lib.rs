@@ -4,6 +4,7 @@ pub mod args;
 pub mod client;
 pub mod commands;
 pub mod context;
+mod diff;
 pub mod failure;
 mod files;
 mod interactive;
@@ -24,13 +25,18 @@ use dm_process::Signals;
 use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, normalize_long_flags, parse_duration};
 use dm_proto::error::Code;
 use failure::Failure;
-use output::write_stdout;
+use output::{write_stderr, write_stdout};
 use std::io::{IsTerminal, Write};
 use terminal::{Line, Progress, Screen, Tone, is_interactive_job};
 use tokio::signal::unix::SignalKind;
 
 /// Shown to an interactive user who gets the status as JSON by default.
 const TABLE_OUTPUT_HINT: &str = "For a table, add --output table, or export DMCTL_OUTPUT=auto";
+
+/// The exit code for an error, as in DM.
+const ERROR_CODE: u8 = 1;
+/// The exit code of `diff` for an error or a signal, because its 0 means equal and its 1 means different.
+const DIFF_ERROR_CODE: u8 = 2;
 
 /// Runs dmctl with the arguments that follow the program name, and returns the exit code.
 pub async fn run(words: Vec<String>) -> u8 {
@@ -41,30 +47,36 @@ pub async fn run(words: Vec<String>) -> u8 {
     let root = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
     let root = match Root::try_parse_from(root) {
         Ok(root) => root,
-        Err(error) => return print_result(Err(Failure::from_clap(&error, Root::command(), &words))),
+        Err(error) => {
+            let root = Root::command();
+            let name = words.iter().find(|word| root.find_subcommand(word).is_some());
+            let code = if name.is_some_and(|name| name == "diff") { DIFF_ERROR_CODE } else { ERROR_CODE };
+            return print_result(Err(Failure::from_clap(&error, root, &words)), code);
+        }
     };
     if root.version {
         eprintln!("Release Version: v{}", env!("CARGO_PKG_VERSION"));
         return 0;
     }
     if let Some(done) = root.command.as_ref().and_then(commands::run_locally) {
-        return print_result(done);
+        return print_result(done, ERROR_CODE);
     }
     let interactive = root.command.is_none();
+    let is_diff = matches!(root.command, Some(Command::Diff(_)));
     let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
         && root.output.is_none()
         && std::io::stdout().is_terminal()
         && is_interactive_job();
     tokio::select! {
         result = run_command(root) => {
-            let code = print_result(result);
+            let code = print_result(result, if is_diff { DIFF_ERROR_CODE } else { ERROR_CODE });
             if hint && code == 0 {
                 // A closed standard error must not fail the command.
                 let _ = writeln!(std::io::stderr(), "{}", Line::styled(Tone::Faint, TABLE_OUTPUT_HINT).render(Screen::detect().colour));
             }
             code
         }
-        code = wait_for_exit_signal(interactive) => code,
+        code = wait_for_exit_signal(interactive) => if is_diff { DIFF_ERROR_CODE } else { code },
     }
 }
 
@@ -110,21 +122,26 @@ async fn connect(flags: &ConnectionArgs, output: Option<OutputFormat>) -> Result
     let progress = Progress::new("connecting to the masters");
     let masters =
         progress.show_during(shows_progress(output), ClusterClient::connect(security, addresses)).await?;
-    Ok(Context { masters, rpc_timeout, output, progress })
+    Ok(Context {
+        masters,
+        rpc_timeout,
+        output,
+        progress,
+        input: tokio::io::BufReader::new(tokio::io::stdin()),
+    })
 }
 
 /// Prints the output or the error of a command, and returns the exit code.
-fn print_result(result: Result<String, Failure>) -> u8 {
+fn print_result(result: Result<String, Failure>, error_code: u8) -> u8 {
     let (out, error, code) = match result {
         Ok(out) => (out, String::new(), 0),
         Err(failure) => {
             let (out, error) = failure.stdout_and_stderr();
-            (out, error, failure.exit_code())
+            (out, error, failure.exit_code(error_code))
         }
     };
     write_stdout(&out);
-    // A closed standard error must not fail the command.
-    let _ = std::io::stderr().write_all(error.as_bytes());
+    write_stderr(&error);
     code
 }
 

@@ -1,4 +1,4 @@
-//! Standard output.
+//! Standard output and standard error.
 
 use std::io::Write;
 
@@ -7,4 +7,28 @@ use std::io::Write;
 pub fn write_stdout(text: &str) -> bool {
     let mut out = std::io::stdout();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
+}
+
+/// Writes to standard error.
+pub fn write_stderr(text: &str) {
+    // A closed standard error must not fail the command.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
+/// Awaits `work`, and prints `notice` on standard error if a signal such as Ctrl-C cancels it.
+pub async fn with_interrupt_notice<T>(notice: &str, work: impl Future<Output = T>) -> T {
+    let mut guard = NoticeOnDrop(Some(notice));
+    let result = work.await;
+    guard.0.take();
+    result
+}
+
+struct NoticeOnDrop<'a>(Option<&'a str>);
+
+impl Drop for NoticeOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(notice) = self.0 {
+            write_stderr(&format!("\n{}\n", crate::terminal::escape_controls(notice)));
+        }
+    }
 }

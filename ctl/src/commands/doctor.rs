@@ -1,7 +1,6 @@
 //! `doctor`: reports current problems and risks.
 
 use super::overview::unsupported_command_error;
-use crate::args::OutputFormat;
 use crate::client::{CallOptions, none_if_unimplemented};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -10,7 +9,7 @@ use crate::{jsonpb, view};
 use dm_proto::pb::{DiagnoseRequest, Severity};
 
 /// Has the masters check the cluster and returns the report. A report with a critical finding is returned as
-/// `Critical`.
+/// a failure.
 pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Result<String, Failure> {
     if !sources.is_empty() {
         return Err(Failure::message("doctor always checks the whole cluster: omit `-s`"));
@@ -24,12 +23,12 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
         return Err(Failure::message(response.msg));
     }
     // DM has no such command, so no existing script expects JSON on a terminal.
-    let text = match context.output.unwrap_or(OutputFormat::Auto).is_table() {
+    let text = match context.output_or_auto().is_table() {
         true => view::render_doctor_report(&response, response.now_ms, &Screen::detect()),
         false => escape_controls_in_json(&jsonpb::format_message(&response, "DiagnoseResponse")?),
     } + "\n";
     match response.findings.iter().any(|finding| finding.severity() == Severity::Critical) {
-        true => Err(Failure::Critical(text)),
+        true => Err(Failure::Report { code: 2, stdout: text, error: None }),
         false => Ok(text),
     }
 }

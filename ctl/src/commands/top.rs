@@ -40,10 +40,7 @@ pub(super) async fn run_top(context: &Context, args: Top, sources: Vec<String>) 
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
             let result = poller.refresh(&live).await;
-            live.borrow_mut().error = result.err().map(|failure| match failure {
-                Failure::Message(message) => message,
-                other => other.stdout_and_stderr().1,
-            });
+            live.borrow_mut().error = result.err().map(|failure| failure.text());
         }
     };
     tokio::select! {

@@ -1,5 +1,6 @@
 //! Terminal support: size and colour detection, text layout, progress indicators and the full-screen mode.
 
+mod format;
 mod full_screen;
 mod grid;
 mod line;
@@ -7,6 +8,7 @@ mod progress;
 mod screen;
 mod text;
 
+pub use format::{format_age, format_bytes, format_count, format_duration, pluralise, progress_bar};
 pub use full_screen::{FullScreen, Key};
 pub use grid::{Column, Grid};
 pub use line::{Line, Tone};

@@ -9,6 +9,7 @@ const DISPLAY_DELAY: Duration = Duration::from_millis(700);
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 const SPINNER_TEMPLATE: &str = "{spinner:.cyan} {elapsed:>3.dim} {wide_msg}";
+const PERCENT_TEMPLATE: &str = "{spinner:.cyan} {elapsed:>3.dim} {bar:16.cyan} {pos:>2} % {wide_msg}";
 const BAR_TEMPLATE: &str = "{spinner:.cyan} {elapsed:>3.dim} {bar:20.cyan} {pos}/{len} {wide_msg}";
 
 /// The progress of one command; clones share it.
@@ -56,6 +57,27 @@ impl Progress {
         self.0.set_length(steps as u64);
         self.0.set_position(done as u64);
         self.0.set_message(Line::plain(message).render(false));
+    }
+
+    /// Shows a bar that is `percent` full, followed by `message`.
+    pub fn set_percent(&self, percent: u64, message: &str) {
+        self.0.set_style(progress_style(PERCENT_TEMPLATE));
+        self.0.update(|state| {
+            state.set_len(100);
+            state.set_pos(percent);
+        });
+        self.0.set_message(Line::plain(message).render(false));
+    }
+
+    /// Replaces the bar by a spinner with `message`.
+    pub fn set_waiting(&self, message: &str) {
+        self.0.set_style(progress_style(SPINNER_TEMPLATE));
+        self.0.set_message(Line::plain(message).render(false));
+    }
+
+    /// Hides the progress line while `print` runs.
+    pub fn suspend(&self, print: impl FnOnce()) {
+        self.0.suspend(print);
     }
 
     /// Removes the progress line, so that other output can be printed.

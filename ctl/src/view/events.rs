@@ -1,7 +1,6 @@
 //! Renders the latest failovers, transfers and elections.
 
-use super::format::{format_age, format_duration};
-use crate::terminal::{Column, Grid, Line, Screen};
+use crate::terminal::{Column, Grid, Line, Screen, format_age, format_duration};
 use dm_proto::pb::{ClusterEvent, EventCause};
 
 const MAX_EVENTS: usize = 5;

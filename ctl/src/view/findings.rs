@@ -1,7 +1,6 @@
 //! Renders findings: the problem, its age and the commands that fix it.
 
-use super::format::{format_age, pluralise};
-use crate::terminal::{Line, Screen, Tone, display_width, wrap};
+use crate::terminal::{Line, Screen, Tone, display_width, format_age, pluralise, wrap};
 use dm_proto::error_text::strip_locations;
 use dm_proto::pb::{Finding, Severity};
 

@@ -1,12 +1,11 @@
 //! Renders the screen of `dmctl top`.
 
 use super::{
-    events, findings,
-    format::{format_duration, pluralise},
-    loads, members,
+    events, findings, loads, members,
     pages::{join_blocks, paragraph, render_tasks},
+    verification,
 };
-use crate::terminal::{Key, Line, Screen, Tone};
+use crate::terminal::{Key, Line, Screen, Tone, format_duration, pluralise};
 use dm_proto::pb::{ClusterEvent, GetOverviewResponse};
 use std::time::{Duration, Instant};
 
@@ -99,13 +98,14 @@ impl LiveView {
         lines
     }
 
-    /// Renders findings, subtasks, loads, members and events, dimmed if the data is stale.
+    /// Renders findings, subtasks, loads, verification, members and events, dimmed if the data is stale.
     fn render_body(&self, screen: &Screen) -> Vec<Line> {
         let Some((overview, _)) = &self.overview else { return Vec::new() };
         let lines = join_blocks([
             render_top_findings(overview, screen),
             render_tasks(overview, false, screen),
             loads::render_loads(overview, MAX_TABLES_PER_LOAD, screen),
+            verification::render_verification(overview, 0, screen),
             members::render_workers(overview, screen),
             members::render_masters(overview, screen),
             events::render_events(&self.events, overview.now_ms, screen),

@@ -1,7 +1,8 @@
 //! Renders the progress of full loads.
 
-use super::format::{format_count, format_duration, pluralise, progress_bar};
-use crate::terminal::{Column, Grid, Line, Screen, Tone};
+use crate::terminal::{
+    Column, Grid, Line, Screen, Tone, format_count, format_duration, pluralise, progress_bar,
+};
 use dm_proto::pb::{GetOverviewResponse, LoadStatus, SubtaskState, SubtaskView};
 
 const COLUMNS: [Column; 5] = [

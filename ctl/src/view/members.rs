@@ -1,7 +1,6 @@
 //! Renders the tables of workers and masters.
 
-use super::format::{format_age, format_bytes};
-use crate::terminal::{Column, Grid, Line, Screen, Tone};
+use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_bytes};
 use dm_proto::pb::{GetOverviewResponse, MasterView, WorkerView};
 
 pub fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {

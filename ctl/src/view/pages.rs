@@ -1,11 +1,11 @@
 //! Assembles the output of `query-status` and `doctor`.
 
-use super::{findings, loads, subtasks};
+use super::{findings, loads, subtasks, verification};
 use crate::terminal::{Line, Screen, Tone, wrap};
 use dm_proto::pb::{DiagnoseResponse, Finding, GetOverviewResponse};
 
 /// The limit that applies without `--more`.
-const MAX_TABLES_PER_LOAD: usize = 5;
+const MAX_TABLES_PER_SUBTASK: usize = 5;
 
 /// Joins the non-empty blocks with an empty line between them.
 pub(super) fn join_blocks(blocks: impl IntoIterator<Item = Vec<Line>>) -> Vec<Line> {
@@ -32,12 +32,14 @@ fn render_findings(all: &[Finding], now_ms: u64, screen: &Screen) -> Vec<Line> {
     join_blocks(all.iter().map(|finding| findings::render_finding(finding, now_ms, screen)))
 }
 
-/// Renders `query-status` for a terminal: findings, subtasks and loads.
+/// Renders `query-status` for a terminal: findings, subtasks, loads and verification.
 pub fn render_status(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> String {
+    let max_tables = if show_details { usize::MAX } else { MAX_TABLES_PER_SUBTASK };
     screen.render(&join_blocks([
         render_findings(&overview.findings, overview.now_ms, screen),
         render_tasks(overview, show_details, screen),
-        loads::render_loads(overview, if show_details { usize::MAX } else { MAX_TABLES_PER_LOAD }, screen),
+        loads::render_loads(overview, max_tables, screen),
+        verification::render_verification(overview, max_tables, screen),
     ]))
 }
 

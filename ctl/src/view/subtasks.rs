@@ -1,7 +1,6 @@
 //! Renders the table of subtasks.
 
-use super::format::{format_age, format_count, format_duration};
-use crate::terminal::{Column, Grid, Line, Screen, Tone};
+use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_count, format_duration};
 use dm_proto::pb::{GetOverviewResponse, SubtaskState, SubtaskView};
 
 /// Workers report every second; the age of an older report is shown.

@@ -26,6 +26,7 @@ pub struct FakeMaster {
     pub without_key: Arc<Mutex<bool>>,
     /// The request ID of the last `OperateTask` request.
     pub request: Arc<Mutex<String>>,
+    pub diffs: Arc<Mutex<crate::fake_diff::FakeDiffs>>,
 }
 
 impl FakeMaster {
@@ -334,6 +335,20 @@ master! {
             Ok(Response::new(pb::OperateSchemaResponse { result: true, msg: String::new(), sources }))
         }
 
+        async fn operate_diff(&self, request: Request<pb::OperateDiffRequest>) -> Result<Response<pb::OperateDiffResponse>, Status> {
+            let r = request.into_inner();
+            self.record(format!("{:?} {:?} {:?} {:?}", r.op(), r.mode(), r.sources, r.tables)).await?;
+            Ok(Response::new(self.diffs.lock().operate(r)))
+        }
+
+        async fn get_diff(&self, request: Request<pb::GetDiffRequest>) -> Result<Response<pb::GetDiffResponse>, Status> {
+            self.diffs.lock().get(request.get_ref()).map(Response::new)
+        }
+
+        async fn get_diff_sql(&self, request: Request<pb::GetDiffSqlRequest>) -> Result<Response<pb::GetDiffSqlResponse>, Status> {
+            Ok(Response::new(self.diffs.lock().sql(request.get_ref())))
+        }
+
         async fn start_validation(
             &self,
             request: Request<pb::StartValidationRequest>,
@@ -386,9 +401,6 @@ master! {
     get_history(pb::GetHistoryRequest) -> pb::GetHistoryResponse;
     inspect_task(pb::InspectTaskRequest) -> pb::InspectTaskResponse;
     diagnose(pb::DiagnoseRequest) -> pb::DiagnoseResponse;
-    operate_diff(pb::OperateDiffRequest) -> pb::OperateDiffResponse;
-    get_diff(pb::GetDiffRequest) -> pb::GetDiffResponse;
-    get_diff_sql(pb::GetDiffSqlRequest) -> pb::GetDiffSqlResponse;
     update_task(pb::UpdateTaskRequest) -> pb::UpdateTaskResponse;
     operate_document(pb::OperateDocumentRequest) -> pb::OperateDocumentResponse;
     check_task(pb::CheckTaskRequest) -> pb::CheckTaskResponse;

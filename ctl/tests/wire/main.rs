@@ -4,7 +4,9 @@
 mod advice;
 mod binlog;
 mod config;
+mod diff;
 mod fake;
+mod fake_diff;
 mod masters;
 mod output;
 mod requests;

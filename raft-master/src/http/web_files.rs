@@ -16,6 +16,7 @@ const FILES: &[(&str, &str)] = files! {
     "main.js" "api.js" "dom.js" "store.js" "i18n.js" "zh.js" "format.js" "diff.js" "yaml_lines.js"
     "parts/basics.js" "parts/chart.js" "parts/dialog.js" "parts/findings.js" "parts/load.js" "parts/shell.js" "parts/state.js"
     "parts/task_actions.js" "parts/task_form.js" "parts/inspection.js" "parts/validation.js"
+    "parts/diff_actions.js" "parts/diff_tables.js" "parts/diff_values.js" "parts/verification.js" "views/diff.js"
     "views/activity.js" "views/cluster.js" "views/editor.js" "views/locks.js" "views/overview.js" "views/sources.js" "views/task.js"
 };
 

@@ -5,6 +5,7 @@ import { t } from "../i18n.js";
 import { hasRole, notify } from "../store.js";
 
 export const taskHref = (name) => `#/tasks/${encodeURIComponent(name)}`;
+export const diffHref = (name) => `${taskHref(name)}/diff`;
 export const taskLink = (name) => h("a", { href: taskHref(name) }, name);
 
 /** Renders a coloured label. `tone` is ok, info, warn, bad or idle. */
@@ -64,9 +65,9 @@ export const progressBar = (label, fraction, tone = "") =>
 
 export const field = (label, control) => h("label.field", h("span", label), control);
 
-export const select = (choices, value, choose) =>
+export const select = (choices, value, choose, props) =>
   h(
     "select",
-    { value, onchange: (event) => choose(event.target.value) },
+    { value, onchange: (event) => choose(event.target.value), ...props },
     choices.map(([value, text]) => h("option", { value }, text)),
   );

@@ -4,10 +4,12 @@ import { h } from "../dom.js";
 import { formatAge, formatDateTime } from "../format.js";
 import { language, t } from "../i18n.js";
 import { hasRole, store } from "../store.js";
-import { andMore, badge, button, copyableCommand, field, taskHref } from "./basics.js";
+import { andMore, badge, button, copyableCommand, diffHref, field, taskHref } from "./basics.js";
 import { confirmAction, performAction } from "./dialog.js";
 
 const MAX_FINDINGS = 20;
+/** The errors for tables that differ or that need a diff. */
+const DIFF_CODES = [51112, 51113];
 const SEVERITIES = {
   Critical: ["bad", () => t("Critical")],
   Warning: ["warn", () => t("Warning")],
@@ -155,13 +157,14 @@ function findingCard(f) {
   ];
   return h(
     `article.finding.${tone}`,
-    { key: JSON.stringify([f.kind, f.task, f.source, f.member, f.lock]) },
+    { key: JSON.stringify([f.kind, f.task, f.source, f.member, f.lock, f.code]) },
     h("h3", badge(tone, severity()), translatedSummary(f)),
     h("p.about", details),
     f.cause && h("p.cause", f.cause),
     f.advice && h("p", renderInlineCode(translatedAdvice(f))),
     h(
       "div.remedies",
+      DIFF_CODES.includes(f.code) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
       f.remedies.map((remedy) => h("div.remedy", remedyControl(f, remedy), copyableCommand(remedy.command))),
     ),
   );

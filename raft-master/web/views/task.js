@@ -1,15 +1,16 @@
-// One task: each of its sources with graphs, and its validation.
+// One task: each of its sources with graphs, its verification and its validation.
 import { call, callUnchecked, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
 import { formatCompact, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
-import { button, definitionList, emptyState, heading, tabs, taskHref } from "../parts/basics.js";
+import { button, definitionList, diffHref, emptyState, heading, tabs, taskHref } from "../parts/basics.js";
 import { chart } from "../parts/chart.js";
 import { findingList } from "../parts/findings.js";
 import { loadProgress } from "../parts/load.js";
 import { formatLag, formatRate, shouldRun, stateBadge, subtaskList } from "../parts/state.js";
 import { confirmDeleteTask, confirmStartTask, pauseOrResumeTask } from "../parts/task_actions.js";
 import { validationSection } from "../parts/validation.js";
+import { runningDiff, verificationSection } from "../parts/verification.js";
 import { hasRole, store } from "../store.js";
 
 const SPANS = [
@@ -35,6 +36,7 @@ export function taskView(name) {
       some("NotStarted")
         ? button(t("Start…"), begin, { style: "primary" })
         : all.every((subtask) => subtask.state === "PausedByUser") && button(t("Restart…"), begin),
+      h("a.button", { href: diffHref(name) }, t("Diff")),
       h("a.button", { href: `${taskHref(name)}/edit` }, hasRole("operator") ? t("Edit") : t("View configuration")),
       button(t("Delete…"), () => confirmDeleteTask(all[0])),
     ];
@@ -88,6 +90,7 @@ export function taskView(name) {
       findingList(store.overview.findings.filter(concernsTask)),
       h("div", list.visible(all).map(source)),
       list.rest(all),
+      verificationSection(all, runningDiff(all), h("a.button", { href: diffHref(name) }, t("Diff"))),
       ["all", "incremental", "load&sync"].includes(mode) && validationSection(name, all, differing),
     ];
   }

@@ -88,7 +88,15 @@ async fn client_certificate_determines_the_permitted_actions() -> Result<()> {
     ensure!(answer[0] == 403 && answer[1].to_string().contains("51056"), "{answer}");
     viewer.click("main", "View configuration").await?;
     viewer.wait_for_script("const file = document.querySelector('textarea[readonly]'); return file?.value.includes(\"password: '******'\")").await?;
-    viewer.screenshot("viewer").await
+    viewer.screenshot("viewer").await?;
+
+    target.run(&["INSERT INTO shop.t VALUES (8)"]).await?;
+    cluster.dmctl(&["diff", "shop", "--detach"]).await?.success()?;
+    viewer.open(&format!("{page}/diff")).await?;
+    viewer.wait_for_text("main", &["Last result", "Viewing rows requires the operator role"]).await?;
+    let restricted = viewer.text("main .heading button, main .sides").await?;
+    ensure!(restricted.is_empty(), "a viewer is shown {restricted}");
+    Ok(())
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 
 mod access_control;
 mod browser;
+mod diff;
 mod incidents;
 mod task_lifecycle;
 mod translations;

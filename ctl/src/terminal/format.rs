@@ -1,6 +1,6 @@
 //! Formats durations, counts and sizes.
 
-use crate::terminal::{Line, Screen, Tone};
+use super::{Line, Screen, Tone};
 
 /// Formats seconds as `45 s`, `12 min`, `5 h 12 min` or `3 d 4 h`.
 pub fn format_duration(seconds: u64) -> String {
@@ -30,7 +30,7 @@ pub fn format_bytes(number: u64) -> String {
 
 /// Formats a count with its noun, as in `1 task` or `2 tasks`.
 pub fn pluralise(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+    format!("{} {noun}{}", format_count(number as u64), if number == 1 { "" } else { "s" })
 }
 
 /// Renders a progress bar and its percentage for unfinished work, so at most 99.9 %.

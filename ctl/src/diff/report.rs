@@ -1,0 +1,182 @@
+//! Decides what the result of a diff means. Only a finished diff that compared all its tables is equal.
+
+use super::DiffScope;
+use dm_proto::error::{Code, Error};
+use dm_proto::pb::{DiffProgress, DiffStage, DiffTable, DiffTableState, GetDiffResponse};
+use std::collections::{BTreeMap, HashSet};
+
+/// The progress or the result of a diff.
+#[derive(Clone, Debug, Default)]
+pub struct DiffReport {
+    pub scope: DiffScope,
+    pub response: GetDiffResponse,
+}
+
+/// The row counts of all tables.
+#[derive(Clone, Copy, Debug)]
+pub struct Totals {
+    pub rows: u64,
+    pub missing: u64,
+    pub extra: u64,
+    pub different: u64,
+    pub not_compared: u64,
+    pub repaired: u64,
+}
+
+impl DiffReport {
+    /// Creates the report for `response`, which may select other tables than the user has requested.
+    pub fn new(requested: &DiffScope, response: GetDiffResponse) -> Self {
+        Self { scope: requested.with_tables(response.selected_tables.clone()), response }
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.response.stage() == DiffStage::DiffFinished
+    }
+
+    pub fn totals(&self) -> Totals {
+        let sum = |count: fn(&DiffTable) -> u64| self.response.tables.iter().map(count).sum();
+        Totals {
+            rows: sum(|table| table.rows),
+            missing: sum(|table| table.missing),
+            extra: sum(|table| table.extra),
+            different: sum(|table| table.different),
+            not_compared: sum(|table| table.not_compared),
+            repaired: sum(|table| table.repaired),
+        }
+    }
+
+    /// Returns the tables that a repair would change.
+    pub fn repairable_tables(&self) -> impl Iterator<Item = &DiffTable> {
+        self.response.tables.iter().filter(|table| differing_rows(table) > 0)
+    }
+
+    /// Counts the tables of which some or all rows were not compared.
+    pub fn incomplete_tables(&self) -> usize {
+        let is_complete = |table: &DiffTable| match table.state() {
+            DiffTableState::DiffTableEqual => table.not_compared == 0,
+            DiffTableState::DiffTableDifferent => table.not_compared == 0 && table.reason.is_empty(),
+            _ => false,
+        };
+        self.response.tables.iter().filter(|table| !is_complete(table)).count()
+    }
+
+    /// Counts the tables whose rows or definition differ.
+    pub fn different_tables(&self) -> usize {
+        let tables = self.response.tables.iter();
+        tables.filter(|t| t.state() == DiffTableState::DiffTableDifferent || differing_rows(t) > 0).count()
+    }
+
+    fn is_complete(&self) -> bool {
+        self.is_finished() && self.incomplete_tables() == 0 && self.error().is_none()
+    }
+
+    /// Returns the state of all tables together.
+    pub fn state(&self) -> DiffTableState {
+        match self.response.stage() {
+            DiffStage::DiffRunning => DiffTableState::DiffTableRunning,
+            _ if self.different_tables() > 0 => DiffTableState::DiffTableDifferent,
+            _ if self.is_complete() => DiffTableState::DiffTableEqual,
+            _ => DiffTableState::DiffTableNotCompared,
+        }
+    }
+
+    /// Returns 2 unless everything was compared, else 1 if something differs, else 0.
+    pub fn exit_code(&self) -> u8 {
+        if self.is_complete() { u8::from(self.different_tables() > 0) } else { 2 }
+    }
+
+    /// Returns the error of a diff that has failed, or that has finished without a table that it should have
+    /// compared.
+    pub fn error(&self) -> Option<Error> {
+        let task = &self.scope.task;
+        if self.response.stage() == DiffStage::DiffFailed {
+            let failed = self.response.sources.iter().filter(|s| s.stage() == DiffStage::DiffFailed);
+            let mut errors = failed.filter_map(|progress| {
+                let context = format!("the diff of task {task} failed on source {}", progress.source);
+                Some(Error::from(progress.error.clone()?).annotate(context))
+            });
+            let unexplained = || Code::DiffFailed.error(format!("the diff of task {task} failed"));
+            return Some(errors.next().unwrap_or_else(unexplained));
+        }
+        let message = match self.unmatched_selections().as_slice() {
+            _ if !self.is_finished() => return None,
+            [] if self.response.tables.is_empty() => format!("task {task} has no tables to compare"),
+            [] => return None,
+            names => format!("task {task} migrates no table that matches {}", names.join(", ")),
+        };
+        Some(Code::DiffRejected.error(message).with_workaround("Check the names, and the task's filters."))
+    }
+
+    /// Returns the entries of `--tables` that select nothing. A worker cannot reject them, because they may
+    /// name a table of another source.
+    fn unmatched_selections(&self) -> Vec<&str> {
+        let names = self.response.tables.iter().flat_map(|t| t.source_tables.iter().chain([&t.table]));
+        // The servers may ignore the letter case of names.
+        let names: HashSet<String> = names.map(|name| name.to_lowercase()).collect();
+        let matches = |entry: String| match entry.strip_suffix('*').filter(|rest| rest.ends_with('.')) {
+            Some(prefix) => names.iter().any(|name| name.starts_with(prefix)),
+            None => names.contains(&entry),
+        };
+        self.scope.tables.iter().map(String::as_str).filter(|entry| !matches(entry.to_lowercase())).collect()
+    }
+
+    /// Combines this comparison with the later repair of some of its tables. A table that the repair has not
+    /// completed keeps the differences that the comparison found.
+    #[must_use]
+    pub fn merge_repair(self, repair: Self) -> Self {
+        let mut tables: BTreeMap<_, _> =
+            self.response.tables.into_iter().map(|table| (table.table.clone(), table)).collect();
+        for table in repair.response.tables {
+            match (table.state(), tables.get_mut(&table.table)) {
+                (DiffTableState::DiffTablePending | DiffTableState::DiffTableRunning, Some(compared)) => {
+                    compared.repaired = table.repaired;
+                }
+                _ => drop(tables.insert(table.table.clone(), table)),
+            }
+        }
+        let response = GetDiffResponse { tables: tables.into_values().collect(), ..repair.response };
+        Self { scope: self.scope, response }
+    }
+
+    /// Adds the rows that an `earlier` repair has changed to the counts of this report.
+    pub fn add_repaired(&mut self, earlier: &Self) {
+        let counts: BTreeMap<_, _> = earlier.response.tables.iter().map(|t| (&t.table, t.repaired)).collect();
+        for table in &mut self.response.tables {
+            table.repaired += counts.get(&table.table).unwrap_or(&0);
+        }
+    }
+}
+
+pub fn differing_rows(table: &DiffTable) -> u64 {
+    table.missing + table.extra + table.different
+}
+
+pub fn state_name(state: DiffTableState) -> &'static str {
+    match state {
+        DiffTableState::DiffTablePending => "pending",
+        DiffTableState::DiffTableRunning => "running",
+        DiffTableState::DiffTableEqual => "equal",
+        DiffTableState::DiffTableDifferent => "different",
+        DiffTableState::DiffTableNotCompared => "not-compared",
+    }
+}
+
+/// Returns the progress of unfinished work. The estimate may be too low, so the result stays below 100.
+pub fn percent_read(rows: u64, estimated_rows: u64) -> f64 {
+    (rows as f64 * 100.0 / estimated_rows.max(1) as f64).min(99.0)
+}
+
+/// Returns why the running diff of one source makes no progress.
+pub fn waiting_reason(progress: &DiffProgress) -> Option<String> {
+    let source = &progress.source;
+    match &progress.error {
+        _ if progress.stage() != DiffStage::DiffRunning => None,
+        Some(error) => {
+            let text = format!("{}: {}", error.message, error.raw_cause);
+            let text = text.trim_end_matches(": ");
+            Some(format!("source {source} is retrying after error {}: {text}", error.err_code))
+        }
+        None if progress.waiting.is_empty() => None,
+        None => Some(format!("source {source} is waiting: {}", progress.waiting)),
+    }
+}

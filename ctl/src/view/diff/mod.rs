@@ -1,0 +1,147 @@
+//! Renders the result of a diff and the plan of a repair. Their length does not depend on the number of
+//! tables.
+
+mod rows;
+mod summary;
+
+use super::pages::{join_blocks, paragraph};
+use crate::diff::{DiffReport, differing_rows, percent_read, state_name};
+use crate::terminal::{Column, Grid, Line, Screen, Tone, format_count, pluralise, progress_bar, wrap};
+use dm_proto::pb::{DiffTable, DiffTableState};
+use std::cmp::Reverse;
+
+const MAX_LISTED_TABLES: usize = 20;
+const MAX_DETAILED_TABLES: usize = 5;
+/// The limit for the rows, the definition differences and the notes of one table.
+const MAX_DETAILS: usize = 3;
+const LABEL_WIDTH: usize = "  definition  ".len();
+
+const RESULT_COLUMNS: [Column; 9] = [
+    Column::text("TABLE", 0),
+    Column::text("STATE", 0),
+    Column::text("PROGRESS", 3),
+    Column::number("ROWS", 4),
+    Column::number("MISSING", 1),
+    Column::number("EXTRA", 1),
+    Column::number("DIFFERENT", 1),
+    Column::number("NOT COMPARED", 2),
+    Column::number("REPAIRED", 2),
+];
+const PLAN_COLUMNS: [Column; 4] = [
+    Column::text("TABLE", 0),
+    Column::number("INSERT", 0),
+    Column::number("UPDATE", 0),
+    Column::number("DELETE", 0),
+];
+
+/// Renders the tables, their differences, the summary, `message` and the next commands. The summary comes
+/// late so that it stays on the screen.
+pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> String {
+    let mut tables: Vec<&DiffTable> = report.response.tables.iter().collect();
+    tables.sort_by_key(|t| (rank_and_tone(t).0, Reverse(differing_rows(t) + t.repaired), t.notes.is_empty()));
+    let rows = tables.iter().take(MAX_LISTED_TABLES).map(|table| result_row(table, screen));
+    let mut list = Grid::new(RESULT_COLUMNS, rows).render(screen);
+    list.extend(omission(tables.len(), MAX_LISTED_TABLES, "more table"));
+
+    let mut details = tables.iter().map(|table| render_details(table, screen)).filter(|d| !d.is_empty());
+    let shown = join_blocks(details.by_ref().take(MAX_DETAILED_TABLES));
+    let is_shortened = tables.len() > MAX_LISTED_TABLES || details.next().is_some();
+    screen.render(&join_blocks([
+        list,
+        shown,
+        [summary::render_summary(report, screen), paragraph(Tone::Plain, message, screen)].concat(),
+        summary::render_next_commands(report, is_shortened),
+    ]))
+}
+
+/// Renders the number of rows that a repair would insert, update and delete.
+pub fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
+    let mut tables: Vec<&DiffTable> = report.repairable_tables().collect();
+    // Deletions come first, because the source has no copy of those rows.
+    tables.sort_by_key(|table| Reverse((table.extra, differing_rows(table))));
+    let rows = tables.iter().take(MAX_LISTED_TABLES).map(|t| {
+        [t.table.clone(), format_count(t.missing), format_count(t.different), format_count(t.extra)]
+            .map(Line::plain)
+    });
+    let mut list = Grid::new(PLAN_COLUMNS, rows).render(screen);
+    list.extend(omission(tables.len(), MAX_LISTED_TABLES, "more table"));
+    let totals = report.totals();
+    let [inserts, updates] = [totals.missing, totals.different].map(format_count);
+    let (deletes, tables) =
+        (pluralise(totals.extra as usize, "row"), pluralise(tables.len(), "target table"));
+    let total =
+        format!("The repair will insert {inserts}, update {updates} and delete {deletes} in {tables}.");
+    screen.render(&join_blocks([list, paragraph(Tone::Strong, &total, screen)]))
+}
+
+/// Returns the sort rank and the colour of a table. Tables that need attention sort first.
+fn rank_and_tone(table: &DiffTable) -> (u8, Tone) {
+    match table.state() {
+        DiffTableState::DiffTableRunning => (0, Tone::Accent),
+        DiffTableState::DiffTableDifferent => (1, Tone::Bad),
+        DiffTableState::DiffTableNotCompared => (2, Tone::Warning),
+        DiffTableState::DiffTablePending => (3, Tone::Faint),
+        DiffTableState::DiffTableEqual => (4, Tone::Good),
+    }
+}
+
+fn result_row(table: &DiffTable, screen: &Screen) -> [Line; 9] {
+    let count = |rows| Line::styled(if rows == 0 { Tone::Faint } else { Tone::Plain }, format_count(rows));
+    let optional = |rows| if rows == 0 { Line::default() } else { count(rows) };
+    let progress = match table.state() {
+        DiffTableState::DiffTableRunning => {
+            progress_bar(percent_read(table.rows, table.estimated_rows), screen)
+        }
+        _ => Line::default(),
+    };
+    [
+        Line::plain(&table.table),
+        Line::styled(rank_and_tone(table).1, state_name(table.state())),
+        progress,
+        count(table.rows),
+        count(table.missing),
+        count(table.extra),
+        count(table.different),
+        optional(table.not_compared),
+        optional(table.repaired),
+    ]
+}
+
+/// Renders the reason, definition differences, notes and differing rows of a table, if it has any.
+fn render_details(table: &DiffTable, screen: &Screen) -> Vec<Line> {
+    let mut lines = render_labelled("reason", &table.reason, screen);
+    let indent = |line| Line::spaces(2).append(line);
+    for (label, texts, noun) in [
+        ("definition", &table.definition_differences, "more definition difference"),
+        ("note", &table.notes, "more note"),
+    ] {
+        lines.extend(texts.iter().take(MAX_DETAILS).flat_map(|text| render_labelled(label, text, screen)));
+        lines.extend(omission(texts.len(), MAX_DETAILS, noun).map(indent));
+    }
+    if differing_rows(table) > 0 && !table.samples.is_empty() {
+        let samples = table.samples.iter().take(MAX_DETAILS);
+        lines.extend(samples.clone().flat_map(|row| rows::render_row(row, screen)));
+        let shown: u64 = samples.map(|row| row.count.max(1)).sum();
+        lines.extend(omission(differing_rows(table) as usize, shown as usize, "more row").map(indent));
+    }
+    if !lines.is_empty() {
+        lines.insert(0, Line::styled(Tone::Strong, &table.table));
+    }
+    lines
+}
+
+fn render_labelled(name: &str, text: &str, screen: &Screen) -> Vec<Line> {
+    let parts = wrap(text, screen.columns.saturating_sub(LABEL_WIDTH)).into_iter().enumerate();
+    parts
+        .map(|(n, part)| label(Tone::Faint, if n == 0 { name } else { "" }).with_span(Tone::Plain, part))
+        .collect()
+}
+
+fn label(tone: Tone, name: &str) -> Line {
+    Line::styled(tone, format!("{:LABEL_WIDTH$}", format!("  {name}")))
+}
+
+/// Returns the line that counts the omitted items of a list, if there are any.
+fn omission(all: usize, shown: usize, noun: &str) -> Option<Line> {
+    (all > shown).then(|| Line::styled(Tone::Faint, format!("and {}", pluralise(all - shown, noun))))
+}

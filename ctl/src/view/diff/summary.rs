@@ -1,0 +1,100 @@
+//! Renders the conclusion of a diff and the commands that can follow it.
+
+use crate::diff::{DiffReport, percent_read, waiting_reason};
+use crate::terminal::{Line, Screen, Tone, format_age, format_count, pluralise};
+use crate::view::pages::paragraph;
+use dm_proto::pb::{DiffMode, DiffStage};
+use std::time::UNIX_EPOCH;
+
+/// The age of an older result is shown, so that it is not mistaken for the current state.
+const OLD_RESULT_MS: u64 = 120_000;
+
+pub(super) fn render_summary(report: &DiffReport, screen: &Screen) -> Vec<Line> {
+    let waits = report.response.sources.iter().filter_map(waiting_reason).map(|text| (Tone::Warning, text));
+    let limits = limitations(report).into_iter().map(|text| (Tone::Plain, text));
+    let sentences = [headline(report)].into_iter().chain(waits).chain(counts(report)).chain(limits);
+    sentences.flat_map(|(tone, text)| paragraph(tone, &text, screen)).collect()
+}
+
+fn headline(report: &DiffReport) -> (Tone, String) {
+    let (response, task, rows) = (&report.response, &report.scope.task, report.totals().rows);
+    let size =
+        format!("{} in {}", pluralise(rows as usize, "row"), pluralise(response.tables.len(), "table"));
+    match response.stage() {
+        DiffStage::DiffNone => (Tone::Warning, format!("No diff has been started for task {task}.")),
+        DiffStage::DiffRunning => {
+            let percent = percent_read(rows, response.sources.iter().map(|s| s.estimated_rows).sum());
+            (Tone::Accent, format!("The diff of task {task} is running: {percent:.0} %, {size}."))
+        }
+        DiffStage::DiffStopped => {
+            (Tone::Warning, format!("The diff of task {task} was stopped before it finished."))
+        }
+        DiffStage::DiffFailed => (Tone::Bad, format!("The diff of task {task} has failed.")),
+        DiffStage::DiffFinished if report.exit_code() == 0 => {
+            (Tone::Good, format!("Source and target are equal: {size}."))
+        }
+        DiffStage::DiffFinished => (Tone::Plain, format!("Read {size}.")),
+    }
+}
+
+fn counts(report: &DiffReport) -> Vec<(Tone, String)> {
+    let (totals, mut sentences) = (report.totals(), Vec::new());
+    if totals.repaired > 0 {
+        sentences.push((Tone::Plain, format!("Repaired {}.", pluralise(totals.repaired as usize, "row"))));
+    }
+    if let tables @ 1.. = report.different_tables() {
+        let [missing, extra, different] = [totals.missing, totals.extra, totals.different].map(format_count);
+        let rows = format!("Rows: {missing} missing, {extra} extra, {different} different.");
+        sentences.push((Tone::Bad, format!("Found differences in {}. {rows}", pluralise(tables, "table"))));
+    }
+    if let (tables @ 1.., true) = (report.incomplete_tables(), report.is_finished()) {
+        sentences
+            .push((Tone::Warning, format!("The result is incomplete for {}.", pluralise(tables, "table"))));
+    }
+    sentences
+}
+
+/// Returns what the result, or a repair, does not cover.
+fn limitations(report: &DiffReport) -> Vec<String> {
+    let (response, scope) = (&report.response, &report.scope);
+    let finished_ms = response.sources.iter().map(|source| source.finished_at_ms).max().unwrap_or(0);
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let is_old =
+        report.is_finished() && finished_ms > 0 && now_ms.saturating_sub(finished_ms) > OLD_RESULT_MS;
+    let definitions_differ = response.tables.iter().any(|table| !table.definition_differences.is_empty());
+    let sentences = [
+        (!scope.tables.is_empty()).then(|| "This diff covers only the selected tables.".to_owned()),
+        (!scope.sources.is_empty()).then(|| format!("This diff covers only {}.", scope.sources.join(", "))),
+        is_old.then(|| format!("The diff finished {} ago.", format_age(finished_ms, now_ms))),
+        definitions_differ
+            .then(|| "A repair does not change table definitions: fix them on the target.".to_owned()),
+    ];
+    sentences.into_iter().flatten().collect()
+}
+
+/// Renders the commands that can follow. They are neither truncated nor wrapped, so that they can be copied.
+pub(super) fn render_next_commands(report: &DiffReport, is_shortened: bool) -> Vec<Line> {
+    let scope = &report.scope;
+    let mode_flags = match report.response.mode() {
+        DiffMode::DiffCompare => "",
+        DiffMode::DiffRepair => "--repair",
+        DiffMode::DiffFixSql => "--fix-sql fix.sql",
+    };
+    let mut commands = match report.response.stage() {
+        DiffStage::DiffNone => vec![("start", scope.command(""))],
+        DiffStage::DiffRunning => {
+            vec![("attach", scope.command(mode_flags)), ("stop", scope.task_command("--stop"))]
+        }
+        DiffStage::DiffStopped | DiffStage::DiffFailed => vec![("start again", scope.command(mode_flags))],
+        DiffStage::DiffFinished if report.exit_code() == 0 || report.error().is_some() => Vec::new(),
+        DiffStage::DiffFinished if report.repairable_tables().next().is_some() => {
+            vec![("repair the rows", scope.command("--repair"))]
+        }
+        DiffStage::DiffFinished => vec![("compare again", scope.command(""))],
+    };
+    if is_shortened {
+        commands.push(("list all tables", scope.task_command("--status --output json")));
+    }
+    let line = |(purpose, command)| Line::plain(format!("To {purpose}: ")).with_span(Tone::Accent, command);
+    commands.into_iter().map(line).collect()
+}

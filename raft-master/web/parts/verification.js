@@ -1,0 +1,57 @@
+// Which of a task's tables a diff has verified, and why others need one.
+import { h } from "../dom.js";
+import { formatCount, formatDateTime } from "../format.js";
+import { t } from "../i18n.js";
+import { andMore, badge, definitionList, emptyState, heading, progressBar, table } from "./basics.js";
+import { fractionRead, sumOf } from "./diff_tables.js";
+
+const MAX_TABLES = 10;
+/** The states in the order in which tables are listed. */
+const STATES = {
+  different: ["bad", () => t("Different")],
+  outdated: ["warn", () => t("Outdated")],
+  "never-verified": ["idle", () => t("Never verified")],
+};
+const rank = ({ state }) => Object.keys(STATES).indexOf(state);
+
+function tableRow({ source, table: name, state, reason }) {
+  const [tone, text] = STATES[state] ?? STATES.outdated;
+  return [JSON.stringify([source, name]), h("code", name), source, badge(tone, text()), reason || h("span.hint.zero", "–")];
+}
+
+/** Renders the progress of a running diff, or nothing. */
+export function runningDiff(subtasks) {
+  const diffs = subtasks.map(({ diff }) => diff).filter(Boolean);
+  const isRunning = diffs.some(({ stage }) => stage === "DIFF_RUNNING");
+  return isRunning && h("span.trend", badge("info", t("Comparing")), progressBar(t("Diff"), fractionRead(diffs)));
+}
+
+/** Renders the number of tables in each state, and the first tables that are not verified. */
+export function verificationSection(subtasks, ...actions) {
+  const known = subtasks.map(({ verification }) => verification).filter(Boolean);
+  const unknown = subtasks.filter(({ verification }) => !verification).map(({ source }) => source);
+  const [verified, never, outdated, different] = ["verified", "neverVerified", "outdated", "different"].map((name) =>
+    sumOf(known, name),
+  );
+  const oldest = Math.min(...known.map((item) => item.oldestVerifiedAtMs).filter(Boolean));
+  const tables = subtasks.flatMap(({ source, verification }) => verification?.tables.map((item) => ({ ...item, source })) ?? []);
+  const shown = tables.sort((a, b) => rank(a) - rank(b)).slice(0, MAX_TABLES);
+  return h(
+    "section.card.verification",
+    heading("h2", t("Table verification"), actions),
+    known.length > 0 &&
+      definitionList(
+        [t("Verified"), formatCount(verified)],
+        [t("Never verified"), formatCount(never)],
+        [t("Outdated"), formatCount(outdated)],
+        [t("Different"), formatCount(different)],
+        Number.isFinite(oldest) && [t("Oldest result"), formatDateTime(oldest)],
+      ),
+    shown.length > 0 && table([t("Table"), t("Source"), t("State"), t("Reason")], shown.map(tableRow)),
+    andMore(never + outdated + different - shown.length),
+    unknown.length > 0 &&
+      emptyState(
+        t("Unknown for {sources}: the load has not finished, or no worker reports it.", { sources: unknown.join(", ") }),
+      ),
+  );
+}
