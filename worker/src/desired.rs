@@ -1,9 +1,11 @@
 //! The desired state of a subtask, as the leader assigns it.
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
     config::SourceConfig,
-    worker::{BoundSource, ErrorOperator, LoadLimit, MetaStage, ShardOrder, Stage, Subtask, Validation},
+    worker::{
+        BoundSource, DesiredDiff, ErrorOperator, LoadLimit, MetaStage, ShardOrder, Stage, Subtask, Validation,
+    },
 };
 
 /// One subtask's part of an assignment.
@@ -32,6 +34,10 @@ pub struct DesiredSubtask {
     pub shards: Option<Arc<ShardOrder>>,
     /// Overrides the validation settings of the task file. Changes take effect in a running attempt.
     pub validation: Option<Validation>,
+    /// The task's latest diff, if this source takes part. Changes do not affect a running attempt.
+    pub diff: Option<DesiredDiff>,
+    /// The configurations of the task's other sources by their ids, while a diff runs.
+    pub other_sources: Arc<BTreeMap<String, String>>,
 }
 
 impl DesiredSubtask {
@@ -52,6 +58,8 @@ impl DesiredSubtask {
             load_limit: subtask.load_limit,
             shards: subtask.shards.clone().map(Arc::new),
             validation: subtask.validation.clone(),
+            diff: subtask.diff.clone(),
+            other_sources: Arc::new(subtask.other_sources.clone()),
         }
     }
 

@@ -32,15 +32,43 @@ pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
 /// Opens a connection with a timeout. `scope` says whether the server is a source or the target, and `description`
 /// names it in the error message.
 pub async fn connect(server: &Endpoint, scope: Scope, description: &str) -> Result<Conn, Failure> {
+    connect_with(server, scope, description, &[SESSION_SETTINGS]).await
+}
+
+/// Opens a connection for table scans, like [`connect`]. Results are the stored bytes, without character set conversion
+/// and with times in UTC. String literals in statements are UTF-8.
+pub async fn connect_for_scan(server: &Endpoint, scope: Scope, description: &str) -> Result<Conn, Failure> {
+    let settings = [
+        // An invalid date can be the bound of a chunk. A session that has read its last chunk stays idle until the
+        // other sessions finish, and must keep its metadata locks until then.
+        "SET SESSION character_set_results = NULL, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
+         wait_timeout = 31536000, net_write_timeout = 3600",
+        "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+    ];
+    connect_with(server, scope, description, &settings).await
+}
+
+async fn connect_with(
+    server: &Endpoint,
+    scope: Scope,
+    description: &str,
+    settings: &[&str],
+) -> Result<Conn, Failure> {
     let message = format!("cannot connect to {description} at {}:{}", server.host, server.port);
     QueryTimeout::new(scope, CONNECT_TIMEOUT)
         .with_code(Code::DatabaseOpen)
-        .query(&message, open(server))
+        .query(&message, open_with(server, settings))
         .await
+        .map(|session| session.conn)
 }
 
 /// Opens a connection like [`open`], and also returns the session variables that the account may not set.
 pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Session> {
+    open_with(server, &[SESSION_SETTINGS]).await
+}
+
+async fn open_with(server: &Endpoint, settings: &[&str]) -> mysql_async::Result<dm_dial::Session> {
+    let settings: Vec<String> = settings.iter().copied().map(str::to_owned).collect();
     let opts = OptsBuilder::default()
         .ip_or_hostname(server.host.clone())
         .tcp_port(server.port)
@@ -49,12 +77,7 @@ pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Ses
         .prefer_socket(false)
         .tcp_keepalive(Some(Duration::from_secs(5)))
         .stmt_cache_size(0);
-    Box::pin(dm_dial::open(
-        opts,
-        server.tls.as_ref().map(DatabaseTls::client),
-        &[SESSION_SETTINGS.to_owned()],
-    ))
-    .await
+    Box::pin(dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &settings)).await
 }
 
 /// MySQL's `ER_BAD_DB_ERROR`.

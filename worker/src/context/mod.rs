@@ -1,4 +1,5 @@
 //! The context of a unit: the process, its subtask and the hints from previous attempts.
+mod apply_gate;
 mod authority;
 mod backoff;
 mod leader_contact;
@@ -8,6 +9,7 @@ mod retry_hints;
 mod subtask;
 mod target_spec;
 
+pub use apply_gate::{ApplyGate, HeldAt, Hold, HoldRequest, SnapshotBounds};
 #[cfg(feature = "simulation")]
 pub use authority::OBEY_STALE_LEADERS;
 pub use authority::{AuthorityError, AuthorityStore};

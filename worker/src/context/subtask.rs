@@ -34,6 +34,7 @@ pub struct SubtaskContext {
     pub other_subtasks: Vec<SubtaskConfig>,
     pub status: Arc<SubtaskStatus>,
     pub retry_hints: Arc<RetryHints>,
+    pub apply_gate: Arc<super::ApplyGate>,
     /// The leader's desired state as it changes while the attempt runs.
     pub desired: watch::Receiver<Option<DesiredSubtask>>,
     /// Cancelled when the unit has to drain, checkpoint and end.

@@ -65,16 +65,27 @@ impl ExpressionRules {
     ///
     /// `NOW()` is evaluated in `zone`, or in the source's global time zone if `zone` is `None`.
     pub fn load_conditions(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
+        let skipped = self.conditions(model, RowImageKind::Insert, zone)?;
+        Ok(skipped.iter().map(|condition| format!("({condition} IS NOT TRUE)")).collect())
+    }
+
+    /// Returns the expressions of a table's filters for one kind of row image, as SQL conditions for a UTC session.
+    pub fn conditions(
+        &self,
+        model: &TableModel,
+        kind: RowImageKind,
+        zone: Option<&str>,
+    ) -> Result<Vec<String>, Failure> {
         // Bind first, so that the load rejects the same expressions as the sync unit.
         let bound = self.bind(model)?;
         let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
         let mut conditions = Vec::new();
         for (rule, bound) in self.rules_for_table(&model.name).zip(bound.iter()) {
             for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
-                if *image == RowImageKind::Insert {
+                if *image == kind {
                     // The newline terminates a trailing comment in the expression.
                     let text = localise_time_functions(text, expression, &zone);
-                    conditions.push(format!("(({text}\n) IS NOT TRUE)"));
+                    conditions.push(format!("({text}\n)"));
                 }
             }
         }

@@ -72,11 +72,7 @@ async fn find_split_point(
     rows: u64,
 ) -> Result<Option<KeyBound>, Failure> {
     let columns = range.key().column_list();
-    let sql = format!(
-        "SELECT {}{columns} FROM {quoted_table}{} ORDER BY {columns} LIMIT 1 OFFSET {rows}",
-        select_modifiers(flavor),
-        range.where_clause_without_nulls()
-    );
+    let sql = range.split_point_sql(select_modifiers(flavor), quoted_table, rows);
     let message = format!("cannot split source table {quoted_table} into chunks");
     let row: Option<Row> = SCAN_TIMEOUT.query(&message, conn.query_first(sql)).await?;
     let Some(row) = row else { return Ok(None) };

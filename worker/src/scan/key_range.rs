@@ -5,7 +5,7 @@ use dm_schema::{Column, Key, TableModel, TypeKind, quote_identifier};
 
 /// A value of a [`SplitKey`], as one SQL literal per column.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyBound(Vec<String>);
+pub struct KeyBound(pub Vec<String>);
 
 /// The rows of a table whose key is greater than `lower` and at most `upper`.
 ///
@@ -28,6 +28,27 @@ impl KeyRange {
         &self.key
     }
 
+    pub fn lower(&self) -> Option<&KeyBound> {
+        self.lower.as_ref()
+    }
+
+    pub fn upper(&self) -> Option<&KeyBound> {
+        self.upper.as_ref()
+    }
+
+    /// Returns the query for the key that follows the first `rows` rows of the range. `modifiers` follow `SELECT`.
+    pub fn split_point_sql(&self, modifiers: &str, quoted_table: &str, rows: u64) -> String {
+        let (columns, range) = (self.key.column_list(), self.where_clause_without_nulls());
+        format!(
+            "SELECT {modifiers}{columns} FROM {quoted_table}{range} ORDER BY {columns} LIMIT 1 OFFSET {rows}"
+        )
+    }
+
+    /// Returns the condition of [`Self::where_clause`], or `None` for the full range.
+    pub fn condition(&self) -> Option<String> {
+        self.where_clause().strip_prefix(" WHERE ").map(str::to_owned)
+    }
+
     /// Splits the range into the rows up to and including `bound`, and the rows after it. The bound must be in the range.
     pub fn split_at(self, bound: KeyBound) -> (Self, Self) {
         let first = Self { key: Arc::clone(&self.key), lower: self.lower, upper: Some(bound.clone()) };
@@ -44,7 +65,7 @@ impl KeyRange {
     }
 
     /// Returns [`Self::where_clause`] without the rows whose key is NULL, because NULL cannot be a bound.
-    pub fn where_clause_without_nulls(&self) -> String {
+    pub(super) fn where_clause_without_nulls(&self) -> String {
         let lower = match self.contains_null() {
             true => Some(format!("{} IS NOT NULL", self.key.columns[0].quoted)),
             false => self.lower_condition(),
@@ -90,11 +111,12 @@ enum LiteralKind {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct KeyColumn {
+    name: String,
     quoted: String,
     literal: LiteralKind,
 }
 
-/// The leading columns of a unique key whose order a condition can express exactly.
+/// The leading columns of an index whose order a condition can express exactly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitKey {
     columns: Vec<KeyColumn>,
@@ -112,7 +134,7 @@ impl SplitKey {
 
     /// Takes the leading columns of `key` that a condition can compare exactly. Returns `None` if there are
     /// none.
-    fn from_key(model: &TableModel, key: &Key) -> Option<Self> {
+    pub fn from_key(model: &TableModel, key: &Key) -> Option<Self> {
         let mut columns = Vec::new();
         for part in &key.parts {
             // A prefix index does not order the full values.
@@ -122,12 +144,33 @@ impl SplitKey {
             if column.nullable && !columns.is_empty() {
                 break;
             }
-            columns.push(KeyColumn { quoted: quote_identifier(&column.name), literal });
+            columns.push(KeyColumn {
+                name: column.name.clone(),
+                quoted: quote_identifier(&column.name),
+                literal,
+            });
             if column.nullable {
                 return Some(Self { columns, nullable: true });
             }
         }
         (!columns.is_empty()).then_some(Self { columns, nullable: false })
+    }
+
+    /// Returns the names of the columns, in index order.
+    pub fn column_names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|column| column.name.as_str())
+    }
+
+    /// Returns whether an index of another table starts with these columns. They must not accept NULL there unless
+    /// they do here, because no range would select such a row.
+    pub fn is_indexed_in(&self, model: &TableModel) -> bool {
+        let mut candidates =
+            model.keys.iter().filter(|key| !key.special).filter_map(|key| Self::from_key(model, key));
+        candidates.any(|other| {
+            (self.nullable || !other.nullable)
+                && other.columns.len() >= self.columns.len()
+                && self.column_names().zip(other.column_names()).all(|(a, b)| a.eq_ignore_ascii_case(b))
+        })
     }
 
     /// Returns the quoted column names, separated by commas, for a select list or `ORDER BY`.

@@ -23,6 +23,7 @@ pub use self::{
         DatabaseList, TableDefinition, list_tables, lock_definition, parse_definition, show_create,
         table_changed_error,
     },
+    key_range::{KeyBound, KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},
     row_reader::{RowQuery, RowReader, text_values},
     snapshot::{

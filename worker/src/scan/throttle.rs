@@ -69,25 +69,25 @@ fn current_limit(context: &SubtaskContext) -> LoadLimit {
 }
 
 /// The throttle that all readers of a subtask share.
-pub struct Throttle<'a> {
-    context: &'a SubtaskContext,
+pub struct Throttle {
+    context: SubtaskContext,
     debt: Mutex<Debt>,
-    /// Whether the target's latency is above `max-target-latency`.
-    target_slow: watch::Sender<bool>,
+    /// Whether the readers must wait because a server is above its limit.
+    overloaded: watch::Sender<bool>,
     /// The rows that earlier attempts have copied, and that are not copied again.
     previous_rows: AtomicU64,
     /// Whether the rows come from a snapshot of the source rather than from files.
     uses_snapshot: bool,
 }
 
-impl<'a> Throttle<'a> {
-    pub fn new(context: &'a SubtaskContext) -> Self {
+impl Throttle {
+    pub fn new(context: &SubtaskContext) -> Self {
         let debt = Mutex::new(Debt { updated_at: Instant::now(), rows: 0.0, bytes: 0.0 });
         let uses_snapshot = !context.subtask.task_mode.reads_files();
         Self {
-            context,
+            context: context.clone(),
             debt,
-            target_slow: watch::Sender::new(false),
+            overloaded: watch::Sender::new(false),
             previous_rows: AtomicU64::new(0),
             uses_snapshot,
         }
@@ -95,15 +95,21 @@ impl<'a> Throttle<'a> {
 
     /// Returns the current rate limit, and how long readers must wait under it.
     pub fn limit_and_delay(&self) -> (LoadLimit, Duration) {
-        let limit = current_limit(self.context);
+        let limit = current_limit(&self.context);
         (limit, self.debt.lock().required_delay(Instant::now(), &limit))
     }
 
     /// Waits until the target's latency and the rate limit allow another batch, then counts the batch against
     /// the limit.
     pub async fn acquire(&self, rows: u64, bytes: u64) {
+        self.wait().await;
+        self.count(rows, bytes);
+    }
+
+    /// Waits until the servers' load and the rate limit allow another batch.
+    pub async fn wait(&self) {
         // The wait cannot fail, because `self` owns the sender.
-        drop(self.target_slow.subscribe().wait_for(|held| !held).await);
+        drop(self.overloaded.subscribe().wait_for(|held| !held).await);
         loop {
             let (_, wait) = self.limit_and_delay();
             if wait.is_zero() {
@@ -111,6 +117,10 @@ impl<'a> Throttle<'a> {
             }
             tokio::time::sleep(wait.min(LIMIT_CHECK_INTERVAL)).await;
         }
+    }
+
+    /// Counts a batch against the rate limit.
+    pub fn count(&self, rows: u64, bytes: u64) {
         let mut debt = self.debt.lock();
         debt.rows += rows as f64;
         debt.bytes += bytes as f64;
@@ -139,7 +149,7 @@ impl<'a> Throttle<'a> {
                     Ok(responsive) => !responsive,
                     Err(failure) => return failure,
                 };
-                if self.target_slow.send_replace(slow) != slow {
+                if self.overloaded.send_replace(slow) != slow {
                     warn!(slow, bound = ?maximum, "the target's latency crossed `max-target-latency`; the load waits while the latency \
                      is higher");
                 }
@@ -177,6 +187,33 @@ impl<'a> Throttle<'a> {
                 Err(failure) => return failure,
             }
         }
+    }
+
+    /// Probes both servers, and blocks the readers while either is above its limit. This suits readers whose snapshots
+    /// are short. Passes the reason for each wait to `on_change`, and an empty text when the wait ends.
+    pub async fn pause_while_overloaded(&self, on_change: impl Fn(&str)) -> Failure {
+        loop {
+            let reason = match self.exceeded_limit().await {
+                Ok(reason) => reason,
+                Err(failure) => return failure,
+            };
+            if self.overloaded.send_replace(reason.is_some()) != reason.is_some() {
+                on_change(reason.unwrap_or_default());
+            }
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Describes the limit that a server currently exceeds, if any.
+    async fn exceeded_limit(&self) -> Result<Option<&'static str>, Failure> {
+        let settings = &self.context.subtask.loader;
+        if let Some(maximum) = settings.max_target_latency
+            && !self.target_responds_within(maximum).await?
+        {
+            return Ok(Some("the target's latency is above max-target-latency"));
+        }
+        let is_too_long = self.history_list_length().await? > settings.max_history_length;
+        Ok(is_too_long.then_some("the source's InnoDB history list is above max-history-length"))
     }
 
     /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would

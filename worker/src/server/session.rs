@@ -14,7 +14,11 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
 use crate::{
-    check, context::Process, failure::Failure, status::DefinitionCall, unit::relay::purge_on_request,
+    check,
+    context::Process,
+    failure::Failure,
+    status::DefinitionCall,
+    unit::{diff::diff_details, relay::purge_on_request},
 };
 
 /// The longest time between reports.
@@ -92,9 +96,13 @@ impl WorkerSession for SessionService {
 
     async fn diff_details(
         &self,
-        _: Request<DiffDetailsRequest>,
+        request: Request<DiffDetailsRequest>,
     ) -> Result<Response<DiffDetailsResponse>, Status> {
-        Err(Status::unimplemented("this worker runs no diffs"))
+        let failed = |failure: Failure| DiffDetailsResponse {
+            error: Some(failure.error.into()),
+            ..DiffDetailsResponse::default()
+        };
+        Ok(Response::new(diff_details(&self.process, request.get_ref()).await.unwrap_or_else(failed)))
     }
 
     async fn purge_relay(
@@ -161,7 +169,7 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
         answers_questions: true,
         uptime_ms,
         checkpoint_format: dm_target::FORMAT,
-        runs_diffs: false,
+        runs_diffs: true,
     };
     send(process, out, up::Body::Hello(hello))?;
     // A leader gets no report before one of its messages is admitted.

@@ -43,6 +43,11 @@ pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>,
     Ok(Some(BinlogStatus { location, do_db: text(2), ignore_db: text(3) }))
 }
 
+/// Returns the statement that shows the end of the binlog on a MySQL server.
+pub fn binlog_status_sql(identity: &super::SourceIdentity) -> &'static str {
+    if identity.version_at_least([8, 2]) { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" }
+}
+
 /// Lists the server's binlog files with their sizes in bytes, oldest first.
 pub async fn list_binlog_files(conn: &mut Conn) -> mysql_async::Result<Vec<(String, u64)>> {
     let rows: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;

@@ -125,7 +125,8 @@ impl SourceIdentity {
         is_configurable.then(|| !self.variable("old_mode").contains("UTF8_IS_UTF8MB3"))
     }
 
-    fn version_at_least(&self, version: [u32; 2]) -> bool {
+    /// Returns whether the server's major and minor version are at least `version`.
+    pub fn version_at_least(&self, version: [u32; 2]) -> bool {
         let number: Vec<u32> = self.version.split(['.', '-']).map_while(|p| p.parse().ok()).take(2).collect();
         number.as_slice() >= version.as_slice()
     }

@@ -20,7 +20,7 @@ pub use binlog::{
     pin_binlog_file,
 };
 pub use binlog_range::summarise_binlog_range;
-pub use binlog_status::{BinlogStatus, list_binlog_files, read_binlog_status};
+pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
 pub use end_reader::{BinlogEndReader, SourceEnd};
 pub use exact_definition::{ExactDefinition, exact_definition};

@@ -2,6 +2,7 @@
 mod binlog_end;
 mod change_signal;
 mod definition_call;
+mod diff;
 mod guards;
 mod needed_binlog;
 mod rate;
@@ -14,6 +15,7 @@ mod verification;
 pub use binlog_end::BinlogEndRequests;
 pub use change_signal::ChangeSignal;
 pub use definition_call::DefinitionCall;
+pub use diff::DiffStatus;
 pub use guards::{DdlCounts, GuardState};
 pub use needed_binlog::NeededBinlog;
 pub use registry::StatusRegistry;

@@ -55,6 +55,7 @@ pub struct SubtaskStatus {
     changes: ChangeSignal,
     /// Progress of the sync unit, read whenever a report is made.
     pub sync: SyncStats,
+    pub diff: super::DiffStatus,
     pub guards: GuardState,
     pub verification: VerificationState,
 }
@@ -65,6 +66,7 @@ impl SubtaskStatus {
         Self {
             task: task.to_owned(),
             state: Mutex::new(state),
+            diff: super::DiffStatus::new(changes.clone()),
             changes,
             sync: SyncStats::default(),
             guards: GuardState::default(),
@@ -318,7 +320,7 @@ impl SubtaskStatus {
                 false => shards.clone(),
             }),
             validation: s.validation.clone(),
-            diff: None,
+            diff: self.diff.progress(),
         }
     }
 

@@ -9,7 +9,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{Instrument, info, warn};
 
 use super::{
@@ -20,11 +20,14 @@ use super::{
     takeovers::TakeoverHistory,
 };
 use crate::{
-    context::{Process, RetryHints},
+    context::{ApplyGate, Process, RetryHints},
     desired::DesiredSubtask,
     failure::Failure,
     status::{DefinitionCall, SubtaskStatus},
-    unit::UnitEnd,
+    unit::{
+        UnitEnd,
+        diff::{LoadedSubtask, supervise_diffs},
+    },
 };
 
 /// How long an attempt may drain and write its checkpoint before it is aborted. Aborting loses nothing,
@@ -51,6 +54,8 @@ pub struct SubtaskActor {
     state: State<RunningAttempt>,
     takeovers: Arc<TakeoverHistory>,
     retry_hints: Arc<RetryHints>,
+    apply_gate: Arc<ApplyGate>,
+    loaded: watch::Sender<Option<Arc<LoadedSubtask>>>,
 }
 
 impl SubtaskActor {
@@ -72,12 +77,21 @@ impl SubtaskActor {
             state: State::New,
             takeovers: Arc::default(),
             retry_hints: Arc::default(),
+            apply_gate: Arc::default(),
+            loaded: watch::Sender::default(),
         }
     }
 
     /// Reconciles until the task is stopped, the desired state is withdrawn or the process shuts down, and
     /// then releases the subtask.
     pub async fn run(mut self) {
+        let diffs = supervise_diffs(
+            self.source_id.clone(),
+            Arc::clone(&self.status),
+            self.desired.clone(),
+            self.loaded.subscribe(),
+        );
+        let diffs = AbortOnDropHandle::new(tokio::spawn(diffs.in_current_span()));
         loop {
             let desired = self.desired.borrow_and_update().clone();
             let stopping = self.process.stopping();
@@ -103,6 +117,7 @@ impl SubtaskActor {
             self.process.metrics.set_task_state(&self.task, &self.source_id, self.status.stage());
             self.wait_for_event().await;
         }
+        drop(diffs);
         // A task that was stopped leaves no error behind.
         self.status.set_failure(None);
         self.become_idle(Stage::Stopped);
@@ -157,6 +172,8 @@ impl SubtaskActor {
             status: Arc::clone(&self.status),
             takeovers: Arc::clone(&self.takeovers),
             retry_hints: Arc::clone(&self.retry_hints),
+            apply_gate: Arc::clone(&self.apply_gate),
+            loaded: self.loaded.clone(),
             drain,
         }
     }

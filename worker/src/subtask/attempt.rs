@@ -19,7 +19,7 @@ use super::takeovers::TakeoverHistory;
 use crate::{
     checkpoint::{DmTables, reload_advice::append_tables_to_reload},
     connection::SharedConnection,
-    context::{Process, RetryHints, SubtaskContext, lane_count, target_address, target_spec},
+    context::{ApplyGate, Process, RetryHints, SubtaskContext, lane_count, target_address, target_spec},
     desired::DesiredSubtask,
     failure::{Failure, RetryPolicy},
     guards::{GuardWatch, damage},
@@ -29,6 +29,7 @@ use crate::{
     unit::{
         Unit, UnitEnd,
         added::check_added_tables,
+        diff::LoadedSubtask,
         dump::dump,
         load::LoadUnit,
         sync::{SyncUnit, edit_definition},
@@ -50,6 +51,9 @@ pub struct Attempt {
     pub status: Arc<SubtaskStatus>,
     pub takeovers: Arc<TakeoverHistory>,
     pub retry_hints: Arc<RetryHints>,
+    pub apply_gate: Arc<ApplyGate>,
+    /// Receives the context whenever the subtask's tables are ready for a diff, and `None` during a load.
+    pub loaded: watch::Sender<Option<Arc<LoadedSubtask>>>,
     pub drain: CancellationToken,
 }
 
@@ -178,6 +182,7 @@ impl Attempt {
             other_subtasks: task.subtasks.iter().filter(|s| s.source_id != self.source_id).cloned().collect(),
             status: Arc::clone(&self.status),
             retry_hints: Arc::clone(&self.retry_hints),
+            apply_gate: Arc::clone(&self.apply_gate),
             desired: self.changes.clone(),
             // A child token, so that a guard can drain the unit.
             drain: self.drain.child_token(),
@@ -372,6 +377,7 @@ impl Attempt {
         if let Some(checkpoint) = &taken.1.checkpoint {
             self.status
                 .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
+            self.set_loaded(context, taken.1.load.as_ref().is_none_or(|load| load.finished));
             verification::start_reporting(context);
         }
         Ok(taken)
@@ -423,6 +429,7 @@ impl Attempt {
             executed = %resume.executed, "unit starts"
         );
         self.status.set_unit(Some(kind));
+        self.set_loaded(context, kind == UnitKind::Sync);
         let watch = match self.until_drained(Box::pin(start_watch(context, kind == UnitKind::Sync))).await {
             Ok(watch) => watch.flatten(),
             Err(failure) => {
@@ -443,10 +450,19 @@ impl Attempt {
             Some(watch) => Box::pin(run_with_guards(context, watch, running)).await,
             None => running.await,
         };
+        if end == Ok(UnitEnd::Finished) {
+            self.set_loaded(context, true);
+        }
         match end {
             Err(failure) => Err(append_tables_to_reload(failure, context).await),
             end => end,
         }
+    }
+
+    /// Tells the subtask's diffs whether its tables are completely loaded.
+    fn set_loaded(&self, context: &SubtaskContext, is_loaded: bool) {
+        let loaded = || Arc::new(LoadedSubtask { desired: self.desired.clone(), context: context.clone() });
+        self.loaded.send_replace(is_loaded.then(loaded));
     }
 
     fn target_error(&self, error: &TargetError) -> Failure {

@@ -3,6 +3,7 @@ pub mod assembler;
 pub mod excluded;
 pub mod gtid_order;
 pub mod location;
+pub mod observer;
 pub mod operators;
 pub mod prepared_xa;
 pub mod recent;

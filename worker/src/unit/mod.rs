@@ -5,6 +5,7 @@
 //! failed unit is never resumed: the next attempt performs a new takeover and continues from the target's
 //! meta rows.
 pub mod added;
+pub mod diff;
 pub mod dump;
 pub mod load;
 pub mod relay;

@@ -9,6 +9,12 @@ use crate::txn::TxnId;
 pub(crate) const FOREIGN_KEY_CHECKS_ON: &str = "SET foreign_key_checks = 1";
 pub(crate) const FOREIGN_KEY_CHECKS_OFF: &str = "SET foreign_key_checks = 0";
 
+/// Returns the statement that sets the session's time zone to an offset in minutes east of UTC.
+pub fn time_zone_statement(minutes: i16) -> String {
+    let (sign, size) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
+    format!("SET time_zone = '{sign}{:02}:{:02}'", size / 60, size % 60)
+}
+
 /// The expected result of a row statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Expected {
@@ -215,9 +221,7 @@ impl Batch {
     /// Sets the time zone of the statements that follow, in minutes east of UTC. Each batch begins and ends in UTC.
     pub fn set_time_zone(&mut self, minutes: i16) {
         self.changes_time_zone = true;
-        let (sign, size) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
-        let sql = format!("SET time_zone = '{sign}{:02}:{:02}'", size / 60, size % 60);
-        self.push_statement(sql.as_bytes(), None, false);
+        self.push_statement(time_zone_statement(minutes).as_bytes(), None, false);
     }
 
     /// Adds a statement without copying it: `write` appends the SQL and returns the expected result. `txns`

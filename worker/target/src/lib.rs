@@ -10,6 +10,7 @@
 //! then [`Attachment::take_over`]. After any error, drop the attachment and take over again. The progress is
 //! always read from the target ([`ResumeState::executed`]), never kept in memory.
 
+mod applied;
 mod attachment;
 mod batch;
 mod broken;
@@ -21,6 +22,7 @@ mod ddl_jobs;
 mod ddl_outcome;
 mod ddl_run;
 mod definitions;
+mod diff;
 mod error;
 mod exclusive;
 mod executed;
@@ -52,8 +54,9 @@ mod times;
 mod tracker;
 mod txn;
 
+pub use applied::AppliedState;
 pub use attachment::Attachment;
-pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark};
+pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark, time_zone_statement};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
 pub use damage::record_damage;
@@ -61,6 +64,7 @@ pub use ddl::{ConcurrentDdl, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecor
 pub use ddl_jobs::DdlJobState;
 pub use ddl_outcome::strip_auto_increment;
 pub use definitions::{ALL as ALL_DEFINITIONS, definitions_have_moved};
+pub use diff::{DiffWriter, SCRIPT_IS_CURRENT, SCRIPT_IS_UNUSED, ScriptSection, read_script_page};
 pub use error::{ConnectionRole, ErrorContext, Recovery, TargetError};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};

@@ -15,8 +15,8 @@ use crate::{
 
 /// The attributes of text columns in keys. Such a column must fit into 767 bytes, the limit of MySQL 5.6 and
 /// of the COMPACT row format.
-const KEY_COLUMN_OPTIONS: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
-const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+pub(crate) const KEY_COLUMN_OPTIONS: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+pub(crate) const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
 /// The comment of the lane table. A table without it comes from a release that did not check for triggers, events and
 /// lost cascades, and an upgrade must not stop such a task. Earlier releases ignore the comment.
 pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";

@@ -15,6 +15,8 @@ pub(crate) struct MetaNames {
     pub(crate) lane: String,
     pub(crate) checkpoint: String,
     pub(crate) ddl: String,
+    pub(crate) diff: String,
+    pub(crate) diff_sql: String,
     pub(crate) load: String,
     pub(crate) definition: String,
 }
@@ -28,6 +30,8 @@ impl MetaNames {
             lane: table("lane"),
             checkpoint: table("checkpoint"),
             ddl: table("ddl"),
+            diff: table("diff"),
+            diff_sql: table("diff_sql"),
             load: table("load"),
             definition: table("definition"),
             schema,

@@ -55,18 +55,7 @@ impl Request {
     /// Starts a request with `ROLLBACK; BEGIN;`, the compare-and-swap and the guard that aborts it if the
     /// swap fails.
     pub(crate) fn begin(spec: &TargetSpec, names: &MetaNames, swap: Swap<'_>) -> Self {
-        let mut request = Self {
-            text: Vec::with_capacity(512),
-            infile_data: Bytes::new(),
-            roles: Vec::with_capacity(8),
-            guard: spec.profile.guard,
-        };
-        if !spec.breaks_rollback() {
-            request.add(StatementRole::Frame, b"ROLLBACK");
-        }
-        if !spec.breaks_begin() {
-            request.add(StatementRole::Frame, spec.profile.begin.as_bytes());
-        }
+        let mut request = Self::begin_unfenced(spec);
         let out = &mut request.text;
         out.extend_from_slice(format!("UPDATE {} SET `seq` = `seq` + 1, `low` = ", names.lane).as_bytes());
         literal::text(out, swap.low);
@@ -88,6 +77,29 @@ impl Request {
         request.roles.push(StatementRole::Frame);
         request.add(StatementRole::Fence, request.guard.rows(1).as_bytes());
         request
+    }
+
+    /// Starts a request with `ROLLBACK; BEGIN;`. The caller must add a fence before any write.
+    pub(crate) fn begin_unfenced(spec: &TargetSpec) -> Self {
+        let mut request = Self {
+            text: Vec::with_capacity(512),
+            infile_data: Bytes::new(),
+            roles: Vec::with_capacity(8),
+            guard: spec.profile.guard,
+        };
+        if !spec.breaks_rollback() {
+            request.add(StatementRole::Frame, b"ROLLBACK");
+        }
+        if !spec.breaks_begin() {
+            request.add(StatementRole::Frame, spec.profile.begin.as_bytes());
+        }
+        request
+    }
+
+    /// Adds a statement that aborts the request, as a failed swap does, unless it matches exactly `rows` rows.
+    pub(crate) fn add_fence(&mut self, sql: &str, rows: u64) {
+        self.add(StatementRole::Frame, sql.as_bytes());
+        self.add(StatementRole::Fence, self.guard.rows(rows).as_bytes());
     }
 
     fn add(&mut self, role: StatementRole, sql: &[u8]) {

@@ -95,7 +95,7 @@ struct Load<'a> {
     context: &'a SubtaskContext,
     attachment: &'a Attachment,
     progress: Progress,
-    throttle: Throttle<'a>,
+    throttle: Throttle,
     /// Whether loaded rows may replace target rows that have the same key. The operator has either configured this, or
     /// deleted the checkpoint of the previous run that wrote those rows.
     replaces: bool,

@@ -6,6 +6,7 @@
 mod apply_state;
 mod checkpoint;
 mod ddl;
+mod hold;
 mod operators;
 mod pipeline;
 mod rows;

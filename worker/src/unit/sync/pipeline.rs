@@ -21,6 +21,7 @@ use super::{
     apply_state::ApplyState,
     checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
     ddl::{DdlEvent, DdlExecutor, DdlOrigins, register_shards},
+    hold::HoldPoint,
     operators::{executor::OperatorExecutor, pending::PendingOperators, stop::with_stop_point},
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
     start::StreamStart,
@@ -73,6 +74,7 @@ pub struct Pipeline<'a> {
     operators: PendingOperators<'a>,
     side_effects: SideEffectGuard<'a>,
     ddl_origins: DdlOrigins,
+    hold: HoldPoint<'a>,
     /// The heartbeats since the last query for the end of the binlog.
     heartbeats: u32,
     /// The event after which a lost stream resumes. It is tracked only while a concurrent DDL statement runs.
@@ -119,6 +121,7 @@ impl<'a> Pipeline<'a> {
             operators,
             side_effects: SideEffectGuard::new(context),
             ddl_origins: DdlOrigins::default(),
+            hold: HoldPoint::new(context, checkpoint),
             heartbeats: 0,
             last_event: LastEvent::default(),
         })
@@ -186,6 +189,8 @@ impl<'a> Pipeline<'a> {
                 None if !self.state.has_open_batch() => {
                     // The stream is not drained while the rest of a transaction has yet to arrive.
                     self.context.status.sync.set_drained(!self.assembler.in_transaction());
+                    let position = (!self.assembler.in_transaction()).then(|| self.assembler.position());
+                    self.hold.confirm_while_idle(&mut self.state, &self.prepared_xa, position).await?;
                     let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event,
@@ -194,6 +199,7 @@ impl<'a> Pipeline<'a> {
                             self.state.poll_concurrent_ddl().await?;
                             continue;
                         }
+                        () = self.hold.changed() => continue,
                         () = self.context.drain.cancelled() => return Ok(()),
                     }
                 }
@@ -272,6 +278,7 @@ impl<'a> Pipeline<'a> {
                 // The source has sent every event before this position, or has omitted it as already applied.
                 position.pos = pos;
                 self.advance_idle_position(&position);
+                self.hold.record_idle_position(&position);
             }
             self.context.status.sync.record_event(0, &position);
             self.state.refresh_shard_report()?;
@@ -306,6 +313,7 @@ impl<'a> Pipeline<'a> {
         self.context.status.sync.record_event(header.timestamp, self.assembler.position());
         let Some(transaction) = finished else { return Ok(()) };
         self.context.status.sync.begin_transaction(transaction.timestamp);
+        self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;
         let txn = transaction.txn_id(&self.executed_at_start)?;
         if let TxnId::Gtid(gtid) = &txn {
             self.gtid_order.check(gtid, &transaction.start).map_err(|f| f.context(transaction.location()))?;

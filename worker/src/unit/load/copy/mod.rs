@@ -52,7 +52,7 @@ pub struct Copier<'a> {
     pub progress: &'a Progress,
     /// The target's `max_allowed_packet`.
     pub max_packet: usize,
-    pub throttle: &'a Throttle<'a>,
+    pub throttle: &'a Throttle,
     pub rules: &'a Rules,
     /// Blocks writes to some non-transactional tables until they have been read.
     pub lock: &'a ReadLock,

@@ -46,7 +46,7 @@ pub struct Preparer<'a> {
     pub attachment: &'a Attachment,
     pub rules: &'a Rules,
     pub progress: &'a Progress,
-    pub throttle: &'a Throttle<'a>,
+    pub throttle: &'a Throttle,
     /// Whether loaded rows may replace target rows that have the same key.
     pub replaces: bool,
     /// Set if the load copies only tables that were added to an existing task.

@@ -35,7 +35,7 @@ pub struct FileLoader<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub progress: &'a Progress,
-    pub throttle: &'a Throttle<'a>,
+    pub throttle: &'a Throttle,
     /// The batch size from the manifest.
     pub batch_bytes: usize,
     /// The target's `max_allowed_packet`.

@@ -30,7 +30,7 @@ pub struct Restore<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub progress: &'a Progress,
-    pub throttle: &'a Throttle<'a>,
+    pub throttle: &'a Throttle,
     pub rules: &'a Rules,
     /// Whether loaded rows may replace target rows that have the same key.
     pub replaces: bool,

@@ -1,0 +1,99 @@
+//! Compares one chunk: surveys it, and inspects the rows that the survey suspects.
+mod inspect;
+mod method;
+mod read;
+mod samples;
+mod split;
+mod survey;
+mod suspects;
+mod verdict;
+
+use std::collections::HashSet;
+
+use dm_proto::pb::DiffTable;
+
+use self::{inspect::inspect, survey::survey};
+pub use self::{
+    inspect::repair_together,
+    method::MethodChooser,
+    samples::MAX_SAMPLES,
+    split::split_off_chunk,
+    survey::survey_small_tables,
+    verdict::{Difference, DifferenceKind},
+};
+use super::{
+    context::DiffContext,
+    error::TableResult,
+    plan::{Chunk, TablePlan},
+};
+
+/// A differing range is split again if one of its tables has this many times the intended number of rows.
+const OVERSIZE_FACTOR: u64 = 4;
+
+/// The comparison of one table in one pass.
+#[derive(Clone, Copy)]
+pub struct Comparison<'a> {
+    pub diff: &'a DiffContext,
+    pub plan: &'a TablePlan,
+    pub action: Action,
+}
+
+/// What happens to a confirmed difference, apart from being reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    None,
+    Repair,
+    WriteScript,
+}
+
+/// The results of one chunk.
+#[derive(Default)]
+pub struct Findings {
+    /// The counts, the samples and the reason. The other fields are unused.
+    pub report: DiffTable,
+    pub checksum_rows: u64,
+    /// The identities of the rows whose repair collided with another row in a unique key.
+    pub collisions: HashSet<u128>,
+}
+
+impl Comparison<'_> {
+    /// Compares a chunk, and adds the results to `findings`. After an error, only the number of repaired rows is valid.
+    pub async fn compare_chunk(self, chunk: &Chunk, findings: &mut Findings) -> TableResult<()> {
+        let surveyed = survey(self, chunk).await?;
+        let (side, rows) = surveyed.largest_side;
+        match chunk {
+            // The bounds came from a table that lacks most rows. An inspection would read the range many times.
+            Chunk::Range { range, side: bounding }
+                if surveyed.suspects.is_some()
+                    && side != *bounding
+                    && rows > OVERSIZE_FACTOR * split::chunk_rows(self, chunk) =>
+            {
+                let mut rest = Some(Chunk::Range { side, range: range.clone() });
+                while let Some(remaining) = rest {
+                    let part;
+                    (part, rest) = split_off_chunk(self, remaining).await?;
+                    self.conclude(&part, survey(self, &part).await?, findings).await?;
+                }
+                Ok(())
+            }
+            _ => self.conclude(chunk, surveyed, findings).await,
+        }
+    }
+
+    /// Counts the rows of a surveyed chunk, and inspects its suspects.
+    async fn conclude(
+        self,
+        chunk: &Chunk,
+        surveyed: survey::Survey,
+        findings: &mut Findings,
+    ) -> TableResult<()> {
+        if !chunk.finds_only_extra_rows() {
+            findings.report.rows += surveyed.own_rows;
+            findings.checksum_rows += if surveyed.by_checksum { surveyed.own_rows } else { 0 };
+        }
+        match surveyed.suspects {
+            Some(buckets) => Box::pin(inspect(self, chunk, buckets, findings)).await,
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Describes differing rows for users.
+use dm_proto::pb::{DiffColumn, DiffRow, DiffRowKind, DiffTable, DiffValue};
+use dm_schema::diff::TableComparison;
+
+use super::{Difference, DifferenceKind, suspects::SuspectRow};
+
+/// The number of differing rows that are shown for a table.
+pub const MAX_SAMPLES: usize = 10;
+/// A longer value is shortened.
+const MAX_VALUE_BYTES: usize = 160;
+/// The bytes that are shown before the first difference in a long value.
+const CONTEXT_BYTES: usize = 40;
+
+/// Counts a difference in `report`, and adds it to the samples if there is room.
+pub fn report_difference(report: &mut DiffTable, comparison: &TableComparison, difference: &Difference<'_>) {
+    let (kind, counter, source, target, differing) = match &difference.kind {
+        DifferenceKind::Missing { source, .. } => {
+            (DiffRowKind::DiffRowMissing, &mut report.missing, Some(*source), None, &[][..])
+        }
+        DifferenceKind::Extra { target } => {
+            (DiffRowKind::DiffRowExtra, &mut report.extra, None, Some(*target), &[][..])
+        }
+        DifferenceKind::Changed { source, target, columns, .. } => (
+            DiffRowKind::DiffRowDifferent,
+            &mut report.different,
+            Some(*source),
+            Some(*target),
+            columns.as_slice(),
+        ),
+    };
+    *counter += difference.count;
+    if report.samples.len() >= MAX_SAMPLES {
+        return;
+    }
+    let columns = comparison.column_names().iter().enumerate().map(|(index, name)| {
+        let [source, target] = [source, target].map(|row| row.map(|row| full_value(comparison, row, index)));
+        let differs = differing.contains(&index);
+        let both = source.as_ref().zip(target.as_ref()).filter(|_| differs);
+        let common =
+            both.map_or(0, |(a, b)| a.text.bytes().zip(b.text.bytes()).take_while(|(a, b)| a == b).count());
+        let [source, target] = [source, target].map(|value| value.map(|value| shorten(value, common)));
+        DiffColumn {
+            name: name.clone(),
+            key: comparison.key_columns().contains(&index),
+            differs,
+            source,
+            target,
+        }
+    });
+    report.samples.push(DiffRow { kind: kind.into(), count: difference.count, columns: columns.collect() });
+}
+
+fn full_value(comparison: &TableComparison, row: &SuspectRow, column: usize) -> DiffValue {
+    let Some(bytes) = &row.values[column] else { return DiffValue { null: true, ..DiffValue::default() } };
+    let text = comparison.display(row.side, column, bytes);
+    let digits = || {
+        bytes
+            .iter()
+            .flat_map(|byte| [byte >> 4, byte & 15])
+            .filter_map(|digit| char::from_digit(digit.into(), 16))
+            .collect()
+    };
+    DiffValue { hex: text.is_none(), text: text.unwrap_or_else(digits), ..DiffValue::default() }
+}
+
+/// Keeps the part of a long value around the offset `focus` of its text.
+fn shorten(value: DiffValue, focus: usize) -> DiffValue {
+    let (text, unit) = (&value.text, if value.hex { 2 } else { 1 });
+    let boundary = |at: usize| {
+        (0..=at.min(text.len())).rfind(|at| at % unit == 0 && text.is_char_boundary(*at)).unwrap_or(0)
+    };
+    let start = if focus + CONTEXT_BYTES < MAX_VALUE_BYTES { 0 } else { boundary(focus - CONTEXT_BYTES) };
+    let end = boundary(start + MAX_VALUE_BYTES);
+    let (omitted_before, omitted_after) = ((start / unit) as u64, ((text.len() - end) / unit) as u64);
+    DiffValue { text: text[start..end].to_owned(), omitted_before, omitted_after, ..value }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_value_is_shown_around_its_first_difference() {
+        let text = format!("{}X{}", "語".repeat(1000), "語".repeat(1000));
+        let shown = shorten(DiffValue { text, ..DiffValue::default() }, 3000);
+        assert!(shown.text.contains("語X語") && shown.text.len() <= MAX_VALUE_BYTES);
+        assert_eq!(shown.omitted_before + shown.text.len() as u64 + shown.omitted_after, 6001);
+    }
+}

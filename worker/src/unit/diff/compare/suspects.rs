@@ -1,0 +1,144 @@
+//! Collects suspect rows in bounded memory.
+//!
+//! A row's *identity* is the hash of its key, or of all its values in a table without a key. If the suspects do not
+//! fit, those with the highest identities are left to the next read.
+use std::collections::{BTreeMap, HashSet};
+
+use dm_schema::diff::{RowHash, Side};
+
+use super::read::RowSink;
+use crate::unit::diff::{plan::Chunk, session::Values};
+
+/// The memory for the rows of one inspection.
+const MAX_BYTES: usize = 16 << 20;
+/// The memory that a row and each of its values need in addition to their bytes.
+const ROW_OVERHEAD_BYTES: usize = 160;
+const VALUE_OVERHEAD_BYTES: usize = 48;
+
+/// Divides rows into buckets by their identity, and marks some buckets as suspect.
+pub struct Buckets(pub Vec<bool>);
+
+impl Buckets {
+    /// Creates enough buckets that each has only a few of the chunk's rows. None is suspect.
+    pub fn for_chunk(chunk: &Chunk) -> Self {
+        Self(vec![false; if matches!(chunk, Chunk::WholeTable) { 1 << 16 } else { 1 << 12 }])
+    }
+
+    /// Returns the bucket of a row.
+    pub fn index(&self, identity: u128) -> usize {
+        identity as usize & (self.0.len() - 1)
+    }
+}
+
+/// The rows to collect.
+#[derive(Clone, Copy)]
+pub enum Selection<'a> {
+    /// The rows in suspect buckets whose identity is at least `from`.
+    Buckets {
+        buckets: &'a Buckets,
+        from: u128,
+    },
+    Identities(&'a HashSet<u128>),
+}
+
+/// One or more identical rows of one table.
+pub struct SuspectRow {
+    pub side: Side,
+    pub hash: u128,
+    pub values: Values,
+    pub count: u64,
+    /// The flags of [`crate::unit::diff::plan::filters`].
+    pub flags: u8,
+}
+
+impl SuspectRow {
+    fn bytes(&self) -> usize {
+        ROW_OVERHEAD_BYTES
+            + self
+                .values
+                .iter()
+                .map(|value| VALUE_OVERHEAD_BYTES + value.as_ref().map_or(0, Vec::len))
+                .sum::<usize>()
+    }
+}
+
+/// The selected rows of all sides, by their identity.
+pub struct Suspects<'a> {
+    selection: Selection<'a>,
+    pub rows: BTreeMap<u128, Vec<SuspectRow>>,
+    /// The lowest identity that did not fit, if any. All rows below it are complete.
+    pub cutoff: Option<u128>,
+    bytes: usize,
+}
+
+impl<'a> Suspects<'a> {
+    pub fn new(selection: Selection<'a>) -> Self {
+        Self { selection, rows: BTreeMap::new(), cutoff: None, bytes: 0 }
+    }
+}
+
+impl RowSink for Suspects<'_> {
+    const INSPECTS: bool = true;
+
+    fn wants(&self, identity: u128) -> bool {
+        self.cutoff.is_none_or(|cutoff| identity < cutoff)
+            && match self.selection {
+                Selection::Buckets { buckets, from } => {
+                    identity >= from && buckets.0[buckets.index(identity)]
+                }
+                Selection::Identities(identities) => identities.contains(&identity),
+            }
+    }
+
+    fn add(&mut self, side: Side, hash: RowHash, values: &mut Values) {
+        let rows = self.rows.entry(hash.identity).or_default();
+        if let Some(same) = rows.iter_mut().find(|row| row.side == side && row.hash == hash.row) {
+            same.count += 1;
+            return;
+        }
+        let flags =
+            values.pop().flatten().and_then(|text| String::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
+        let row = SuspectRow { side, hash: hash.row, values: std::mem::take(values), count: 1, flags };
+        self.bytes += row.bytes();
+        rows.reserve_exact(1);
+        rows.push(row);
+        while self.bytes > MAX_BYTES
+            && self.rows.len() > 1
+            && let Some((identity, dropped)) = self.rows.pop_last()
+        {
+            self.bytes -= dropped.iter().map(SuspectRow::bytes).sum::<usize>();
+            self.cutoff = Some(identity);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_reads_collect_every_row_once_and_with_both_sides() {
+        let buckets = Buckets(vec![true]);
+        let (mut from, mut reads, mut seen) = (Some(0), 0, Vec::new());
+        while let Some(start) = from {
+            let mut suspects = Suspects::new(Selection::Buckets { buckets: &buckets, from: start });
+            for side in [Side::Shard(0), Side::Target] {
+                for identity in (0..100).map(|n| n * 37 % 100) {
+                    if suspects.wants(identity) {
+                        suspects.add(
+                            side,
+                            RowHash { identity, row: 1 },
+                            &mut vec![Some(vec![0; 1 << 20]), None],
+                        );
+                    }
+                    assert!(suspects.bytes <= MAX_BYTES);
+                }
+            }
+            assert!(suspects.rows.values().all(|rows| rows.len() == 2));
+            seen.extend(suspects.rows.keys().copied());
+            (from, reads) = (suspects.cutoff, reads + 1);
+        }
+        assert_eq!(seen, Vec::from_iter(0..100));
+        assert!(reads > 10);
+    }
+}

@@ -1,0 +1,29 @@
+//! `dmctl diff`: compares every row of a subtask's tables while the task runs, and repairs the rows that differ.
+//!
+//! Each target table is split into chunks ([`plan`]). A *survey* hashes a chunk on both servers. If the hashes disagree,
+//! an *inspection* reads the suspect rows in a pair of snapshots ([`compare`]), and the binlog shows which of them
+//! changed between the two ([`snapshots`]). All other differences are real, and can be repaired ([`repair`]).
+//! `docs/decisions/028-diff.md` explains why this is exact.
+mod compare;
+mod context;
+mod details;
+mod error;
+mod plan;
+mod progress;
+mod repair;
+mod run;
+mod servers;
+mod session;
+mod snapshots;
+mod supervisor;
+mod table;
+
+pub use self::{
+    details::diff_details,
+    supervisor::{LoadedSubtask, supervise_diffs},
+};
+
+/// Returns the current Unix time in milliseconds.
+fn unix_time_ms() -> u64 {
+    u64::try_from(chrono::Utc::now().timestamp_millis()).unwrap_or_default()
+}

@@ -1,0 +1,29 @@
+//! Turns confirmed differences into statements, and runs them on the target or stores them as a script.
+mod script;
+mod statements;
+mod write;
+
+use std::sync::Arc;
+
+pub use self::{
+    script::{ScriptGuard, append_to_script, finish_script},
+    write::apply,
+};
+
+/// The number of rows of a table whose collisions in a unique key are resolved in one pass.
+pub const MAX_COLLISIONS: usize = 10_000;
+
+/// What has become of the differences of one identity.
+#[derive(Debug, Clone)]
+pub enum RepairOutcome {
+    /// The target is unchanged, as requested.
+    NotAttempted,
+    Repaired,
+    /// The rows must be read again, for example because the task has applied something meanwhile.
+    Postponed,
+    /// The target cannot store the source's row. `is_collision` means that another row has its value in a unique key.
+    Rejected {
+        reason: Arc<str>,
+        is_collision: bool,
+    },
+}

@@ -1,0 +1,91 @@
+//! Chooses the statements that remove a difference.
+use dm_schema::{
+    WriteError,
+    diff::{RepairStatement, RowRepair},
+};
+use dm_target::ScriptSection;
+
+use super::RepairOutcome;
+use crate::unit::diff::{
+    compare::{Difference, DifferenceKind},
+    plan::TablePlan,
+};
+
+/// A statement that changes one row, and must run `count` times.
+pub struct Step {
+    /// Orders the statements.
+    pub section: ScriptSection,
+    pub statement: RepairStatement,
+    pub count: u64,
+}
+
+/// How statements are built.
+#[derive(Clone, Copy, Default)]
+pub struct StepOptions<'a> {
+    /// Whether the UPDATE of a unique key becomes a DELETE and an INSERT, so that rows can exchange values.
+    pub reinserts: bool,
+    /// The condition for statements that their test of the old values makes safe.
+    pub tested_guard: Option<&'a str>,
+    /// The condition for all other statements.
+    pub untested_guard: Option<&'a str>,
+}
+
+/// Returns the statements for the differences of one identity, or the reason why there are none.
+pub fn plan_steps(
+    plan: &TablePlan,
+    differences: &[Difference<'_>],
+    mut options: StepOptions<'_>,
+) -> Result<Vec<Step>, RepairOutcome> {
+    let rejected = |reason: &str| RepairOutcome::Rejected { reason: reason.into(), is_collision: false };
+    let repair = plan
+        .repair
+        .as_ref()
+        .ok_or(RepairOutcome::NotAttempted)?
+        .as_ref()
+        .map_err(|reason| rejected(reason))?;
+    if !plan.comparison.is_unique() {
+        options.tested_guard = options.untested_guard;
+    }
+    let mut steps = Vec::new();
+    for difference in differences {
+        let statements =
+            statements_for(repair, difference, options).map_err(|error| rejected(&error.to_string()))?;
+        if statements.is_empty() {
+            return Err(rejected("the target computes other values for a generated column"));
+        }
+        steps.extend(statements.into_iter().map(|(section, statement)| Step {
+            section,
+            statement,
+            count: difference.count,
+        }));
+    }
+    Ok(steps)
+}
+
+fn statements_for(
+    repair: &RowRepair,
+    difference: &Difference<'_>,
+    options: StepOptions<'_>,
+) -> Result<Vec<(ScriptSection, RepairStatement)>, WriteError> {
+    let StepOptions { reinserts, tested_guard, untested_guard } = options;
+    Ok(match &difference.kind {
+        DifferenceKind::Missing { shard, source } => {
+            vec![(ScriptSection::Inserts, repair.insert(*shard, &source.values, untested_guard)?)]
+        }
+        DifferenceKind::Extra { target } => {
+            vec![(ScriptSection::Deletes, repair.delete(&target.values, tested_guard))]
+        }
+        DifferenceKind::Changed { shard, source, target, columns }
+            if reinserts && !difference.is_active && repair.needs_reinsert(columns) =>
+        {
+            vec![
+                (ScriptSection::Deletes, repair.delete(&target.values, untested_guard)),
+                (ScriptSection::Inserts, repair.insert(*shard, &source.values, untested_guard)?),
+            ]
+        }
+        DifferenceKind::Changed { shard, source, target, columns } => {
+            let update = repair.update(*shard, &source.values, &target.values, columns, tested_guard)?;
+            update.into_iter().map(|statement| (ScriptSection::Updates, statement)).collect()
+        }
+    })
+}

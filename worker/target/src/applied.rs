@@ -1,0 +1,65 @@
+//! Reads what is applied without taking over, so that a caller can do it inside a snapshot of its own.
+use mysql_async::Row;
+
+use crate::{
+    ExecutedSet, MAIN_STREAM, TargetError, TargetSpec, TxnId,
+    literal::text_literal,
+    meta_rows,
+    names::{CONTROL_LANE, MetaNames},
+    results::ResultSets,
+};
+
+/// The transactions of one source that the target had applied at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppliedState {
+    /// The completely applied transactions.
+    pub executed: ExecutedSet,
+    /// The identity of the source server to which positions in `executed` refer.
+    pub source_identity: String,
+    /// The large transactions of which a part is applied.
+    partial: Vec<TxnId>,
+    /// The number and the `seq` of each lane.
+    pub(crate) lanes: Vec<(i32, u64)>,
+}
+
+impl AppliedState {
+    /// Returns the queries whose results [`Self::parse`] needs.
+    pub fn queries(spec: &TargetSpec) -> [String; 2] {
+        let names = MetaNames::new(spec);
+        let checkpoint = format!(
+            "SELECT `executed`, `source_identity` FROM {} WHERE `source_id` = {} AND `stream` = {MAIN_STREAM}",
+            names.checkpoint,
+            text_literal(&spec.source_id)
+        );
+        [meta_rows::lanes_query(spec, &names, false), checkpoint]
+    }
+
+    /// Parses the results of [`Self::queries`]. Returns `None` if the source has no checkpoint, as during its load.
+    pub fn parse(results: Vec<Vec<Row>>) -> Result<Option<Self>, TargetError> {
+        let mut results = ResultSets::new(results);
+        let rows = meta_rows::parse_lane_rows(&mut results)?;
+        let Some((executed, source_identity)) = results.first::<(String, String)>()? else { return Ok(None) };
+        meta_rows::find_control_row(&rows)?;
+        let executed = ExecutedSet::parse(&executed)?;
+        let mode = executed.mode();
+        let mut state = Self { executed, source_identity, partial: Vec::new(), lanes: Vec::new() };
+        for row in rows.iter().filter(|row| row.stream == MAIN_STREAM) {
+            let done = row.parse_done(mode)?;
+            state.executed.merge(&row.parse_low(mode)?)?;
+            state.executed.merge(&done.set)?;
+            state.partial.extend(done.part.map(|part| part.txn));
+            state.lanes.push((row.lane, row.seq));
+        }
+        Ok(Some(state))
+    }
+
+    /// Returns whether any part of a transaction is applied.
+    pub fn has_started(&self, txn: &TxnId) -> bool {
+        self.executed.contains(txn) || self.partial.contains(txn)
+    }
+
+    /// Returns the number of requests that the row lanes have committed. It grows whenever rows are applied.
+    pub fn row_requests(&self) -> u64 {
+        self.lanes.iter().filter(|(lane, _)| *lane != CONTROL_LANE).map(|(_, seq)| seq).sum()
+    }
+}
