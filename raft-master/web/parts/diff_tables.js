@@ -6,7 +6,7 @@ import { hasRole, store } from "../store.js";
 import { andMore, badge, button, emptyState, heading, progressBar, select, table } from "./basics.js";
 import { sampleRow } from "./diff_values.js";
 
-const PAGE_SIZE = 15;
+const PAGE_SIZE = 10;
 const MAX_SAMPLES = 30;
 /** The states in the order in which tables are listed. */
 const STATES = {
