@@ -231,3 +231,31 @@ async fn only_an_equal_diff_of_all_tables_lifts_the_record_of_damage() -> Result
     f.wait_synced().await?;
     f.wait_for_states("").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_a_filter_or_a_merge_keeps_are_marked_and_survive_a_repair() -> Result<()> {
+    let f = Fixture::start(|task| {
+task.instance.extend(["filter-rules: [f]", "route-rules: [r]"].map(str::to_owned));
+task.extra.extend(["shard-mode: optimistic",
+"filters: {f: {schema-pattern: shop, table-pattern: a, events: [truncate table], action: Ignore}}",
+"routes: {r: {schema-pattern: shop, table-pattern: 'b*', target-schema: shop, target-table: b}}"].map(str::to_owned));
+}).await?;
+    let query = async |sql: &str| anyhow::Ok(f.target.conn().await?.query::<String, _>(sql).await?);
+    let marked = format!(
+        "SELECT table_name FROM dm_meta.{TASK}_verification WHERE record LIKE '%kept_rows%' ORDER BY 1"
+    );
+    f.source
+        .run(&["CREATE TABLE shop.b2 (id INT PRIMARY KEY, v INT)", "INSERT INTO shop.b2 VALUES (2, 2)"])
+        .await?;
+    f.wait_synced().await?;
+    f.source.run(&["TRUNCATE shop.a", "DROP TABLE shop.b2", "TRUNCATE shop.c"]).await?;
+    f.wait_synced().await?;
+    assert_eq!(query(&marked).await?, ["a", "b"]);
+    f.diff(&["--repair", "--yes"], 2).await?;
+    assert_eq!(
+        query("SELECT id FROM shop.a UNION ALL SELECT id FROM shop.b ORDER BY 1").await?,
+        ["1", "1", "2"]
+    );
+    f.source.run(&["DROP TABLE shop.a"]).await?;
+    wait_until(TIMEOUT, "the mark to be removed", async || Ok(query(&marked).await? == ["b"])).await
+}

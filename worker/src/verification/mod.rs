@@ -57,6 +57,17 @@ pub async fn risk_since(
     Ok(context.status.verification.read(|ledger| ledger.risk_since(table, serial).map(str::to_owned)))
 }
 
+/// Returns why `table` keeps rows that any of the task's sources has removed, if it does. A repair must not delete
+/// the extra rows of such a table. The reason is stored before its statement enters the executed set.
+pub async fn kept_rows_reason(
+    context: &SubtaskContext,
+    table: &TableName,
+) -> Result<Option<String>, Failure> {
+    let others = context.other_subtasks.iter().map(|other| other.source_id.as_str());
+    let sources: Vec<&str> = others.chain([context.source_id.as_str()]).collect();
+    Box::pin(LedgerStore::new(context).read_kept_rows(&context.target_connection, &sources, table)).await
+}
+
 /// Stores the results of a diff. An equal result clears only the risks up to its serial.
 pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -> Result<(), Failure> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

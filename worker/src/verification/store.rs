@@ -21,6 +21,7 @@ use crate::{
 
 const TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
 const TAKEOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const UNREADABLE_REASON: &str = "its stored verification state cannot be parsed";
 const ROWS_PER_STATEMENT: usize = 100;
 /// Keeps a request below the smallest usual `max_allowed_packet`.
 const ROWS_PER_REQUEST: usize = 1000;
@@ -79,7 +80,7 @@ impl LedgerStore {
         state.update(|ledger| {
             ledger.restore(self.epoch, serial, records);
             for table in &unreadable {
-                ledger.add_risk(table, "its stored verification state cannot be parsed");
+                ledger.add_risk(table, UNREADABLE_REASON);
             }
         });
         self.status.notify_change();
@@ -102,6 +103,28 @@ impl LedgerStore {
             }
             tokio::time::sleep(TAKEOVER_POLL_INTERVAL).await;
         }
+    }
+
+    /// Reads why `name` has rows that one of `sources` has removed. An unreadable record may hide such a reason.
+    pub async fn read_kept_rows(
+        &self,
+        target: &SharedConnection,
+        sources: &[&str],
+        name: &TableName,
+    ) -> Result<Option<String>, Failure> {
+        let sources: Vec<String> = sources.iter().copied().map(literal).collect();
+        let select = format!(
+            "SELECT `record` FROM {} WHERE `source_id` IN ({}) AND `schema_name` = {} AND `table_name` = {}",
+            self.table,
+            sources.join(", "),
+            literal(&name.schema),
+            literal(&name.table)
+        );
+        let records: Vec<String> = self.convert(self.query(target, &[select]).await?.pop().flatten())?;
+        Ok(records.iter().find_map(|json| match serde_json::from_str::<TableRecord>(json) {
+            Ok(record) => record.kept_rows,
+            Err(_) => Some(UNREADABLE_REASON.to_owned()),
+        }))
     }
 
     /// Stores the changed records of the loaded ledger. Sends nothing if there are none.

@@ -34,6 +34,9 @@ pub enum TableEvent {
     Risk(TableName, String),
     /// Rows are removed in the same way as on the source. Only the serial advances.
     RowsRemoved,
+    Truncated(TableName),
+    /// The table keeps rows that the source has removed, for this reason.
+    RowsKept(TableName, String),
     /// The table, or every table of the database, is dropped.
     Dropped(TableName),
     Renamed {
@@ -65,6 +68,9 @@ pub struct TableRecord {
     replaced_serial: u64,
     verified_at_ms: Option<u64>,
     different: bool,
+    /// Why the table has rows that the source has removed. No diff clears this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_rows: Option<String>,
 }
 
 impl TableRecord {
@@ -98,6 +104,7 @@ pub struct PendingEvents {
     /// The records of the tables that are renamed or receive rows, and `None` for names that disappear.
     records: BTreeMap<TableName, Option<TableRecord>>,
     risks: Vec<(TableName, String)>,
+    truncated: Vec<TableName>,
 }
 
 /// The records of one source's target tables.
@@ -186,6 +193,11 @@ impl Ledger {
     /// Records the events of a statement that is about to run. This only makes states worse, so the result is
     /// safe whether the statement runs, fails or is repeated after a crash.
     pub fn begin(&mut self, events: &[TableEvent]) -> PendingEvents {
+        for event in events {
+            if let TableEvent::RowsKept(table, reason) = event {
+                self.edit(table).kept_rows = Some(reason.clone());
+            }
+        }
         let pending = self.effects_of(events);
         for (table, reason) in &pending.risks {
             self.add_risk(table, reason);
@@ -199,6 +211,7 @@ impl Ledger {
             record.verified_at_ms = None;
             let Some(next) = next else { continue };
             record.replaced_serial = serial;
+            record.kept_rows = record.kept_rows.take().or_else(|| next.kept_rows.clone());
             if let Some(reason) = next.inherited_reason() {
                 record.risk = Some(Risk { serial, reason });
             }
@@ -213,6 +226,9 @@ impl Ledger {
             return;
         }
         let replaced_serial = self.next_serial();
+        for table in &pending.truncated {
+            self.edit(table).kept_rows = None;
+        }
         for (table, record) in pending.records {
             self.unsaved.insert(table.clone());
             match record {
@@ -235,7 +251,8 @@ impl Ledger {
             };
             match event {
                 TableEvent::Risk(table, reason) => pending.risks.push((table.clone(), reason.clone())),
-                TableEvent::RowsRemoved => {}
+                TableEvent::RowsRemoved | TableEvent::RowsKept(..) => {}
+                TableEvent::Truncated(table) => pending.truncated.push(table.clone()),
                 TableEvent::Dropped(database) if database.is_schema() => {
                     let tables = self.records.keys().filter(|table| table.schema == database.schema);
                     pending.records.extend(tables.map(|table| (table.clone(), None)));
@@ -250,6 +267,7 @@ impl Ledger {
                     record.verified_at_ms = record.verified_at_ms.min(origin.verified_at_ms);
                     record.cleared_serial = record.cleared_serial.min(origin.cleared_serial);
                     record.risk = current(to).open_risk().cloned();
+                    record.kept_rows = record.kept_rows.or_else(|| origin.kept_rows.clone());
                     pending.risks.extend(origin.inherited_reason().map(|reason| (to.clone(), reason)));
                     pending.records.insert(to.clone(), Some(record));
                 }

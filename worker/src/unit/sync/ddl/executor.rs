@@ -10,6 +10,7 @@ use super::{
     adapt::{already_applied, conditional, decidable, rewrite::rewrite_for_target},
     concurrency::{affected_tables, is_excluded},
     cross_source_guard::check_other_sources,
+    kept_rows::row_removals,
     normalise::view_renames::skip_view_renames,
     plan::{DdlEvent, Plan, set_event_position},
     planning::{
@@ -97,12 +98,18 @@ impl<'a> DdlExecutor<'a> {
         let statement = &self.runner.run(state, |facts| skip_view_renames(facts, statement)).await?;
         let event = DdlEvent { statement, ..event };
         self.report_stored_objects(state.catalog(), statement);
+        let removals = row_removals(state.catalog(), &statement.statements)?;
         let mut plan = self.plan(state, event).await?;
 
         // 2. Coordinate with the other shards of a merged table.
         let mut coordinator = ShardCoordinator::new(self.context, state, &mut self.runner, operators);
         if coordinator.coordinate_shard_ddl(&mut plan, event).await? == Coordination::Interrupted {
             return Ok(());
+        }
+        let kept: Vec<_> =
+            removals.into_iter().filter_map(|removal| removal.unless_executed(&plan.steps)).collect();
+        if !kept.is_empty() {
+            verification::begin_events(self.context, &kept).await?;
         }
 
         // 3. Adapt the steps to the target. A plan without steps still has to be recorded if it changes the source's

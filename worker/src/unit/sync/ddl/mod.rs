@@ -9,6 +9,7 @@
 //! | [`shards`] | coordinates the DDL of source tables that are merged into one target table |
 //! | [`adapt`] | rewrites the planned steps for the target's server and tables |
 //! | [`table_events`] | finds the tables whose rows the steps remove, move or convert |
+//! | [`kept_rows`] | finds the tables that keep rows because a statement is not replicated |
 //!
 //! Except for the shard coordinator, these modules consist of *rules*: pure functions of a statement and of
 //! [`facts`]. [`rule_runner`] queries the servers on their behalf.
@@ -20,6 +21,7 @@ mod concurrency;
 mod cross_source_guard;
 mod executor;
 mod facts;
+mod kept_rows;
 mod normalise;
 mod origins;
 mod plan;

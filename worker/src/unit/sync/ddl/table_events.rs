@@ -46,7 +46,8 @@ fn parse_definition(create: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
 
-fn has_words(sql: &str, words: &[&str]) -> bool {
+/// Returns whether `sql` has these keywords in a row, outside quotes.
+pub fn has_words(sql: &str, words: &[&str]) -> bool {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     tokens.windows(words.len()).any(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
 }
@@ -67,7 +68,7 @@ fn row_movements(part: &DdlStatement) -> Vec<TableEvent> {
     };
     match part.kind {
         DdlKind::DropTable | DdlKind::DropDatabase => vec![TableEvent::Dropped(table.clone())],
-        DdlKind::TruncateTable => vec![TableEvent::RowsRemoved],
+        DdlKind::TruncateTable => vec![TableEvent::Truncated(table.clone())],
         DdlKind::AlterTable if has_words(part.canonical(), &["PARTITION"]) => match part.tables.as_slice() {
             [_, other] => vec![received(table, other), received(other, table)],
             _ => vec![TableEvent::RowsRemoved],
