@@ -64,7 +64,7 @@ fn choose_form(columns: &[&Column], target: &Column, is_tidb: bool) -> Canonical
         CanonicalForm::Json
     } else if all(TypeKind::is_integer) {
         CanonicalForm::Unfilled
-    } else if all(is_exact_number) {
+    } else if all(is_exact_number) || (target.ty.kind == TypeKind::Decimal && any(TypeKind::is_text)) {
         CanonicalForm::Decimal
     } else if all(|kind| is_exact_number(kind) || kind.is_float()) {
         CanonicalForm::Float
@@ -86,7 +86,9 @@ fn choose_form(columns: &[&Column], target: &Column, is_tidb: bool) -> Canonical
 fn prints_alike(form: CanonicalForm, source: &Column, target: &Column) -> bool {
     let (from, to) = (&source.ty, &target.ty);
     match form {
-        CanonicalForm::Bytes | CanonicalForm::Unfilled | CanonicalForm::SortedJson => true,
+        // ZEROFILL prints 7 like the text `007`, which is another value.
+        CanonicalForm::Bytes => is_scalar(from.kind) == is_scalar(to.kind),
+        CanonicalForm::Unfilled | CanonicalForm::SortedJson => true,
         CanonicalForm::Decimal => from.decimals.unwrap_or(0) == to.decimals.unwrap_or(0),
         // In a string, MySQL 8 may round a computed DOUBLE to 15 digits. They identify a FLOAT, but not a DOUBLE.
         CanonicalForm::Float => from.kind == to.kind && from.decimals == to.decimals,

@@ -90,7 +90,10 @@ impl SelectedColumn {
     /// Returns whether [`Self::search`] finds all values that are equal to a value from another server.
     fn is_searchable(&self) -> bool {
         use CanonicalForm::{Bytes, Decimal, Temporal, Unfilled, Unpadded};
-        matches!(self.form, Bytes | Unfilled | Unpadded | Decimal | Temporal) && !self.kind().is_float()
+        match self.form {
+            Decimal => is_exact_number(self.kind()),
+            form => matches!(form, Bytes | Unfilled | Unpadded | Temporal) && !self.kind().is_float(),
+        }
     }
 
     /// Returns how to find a value that was selected from `origin`.

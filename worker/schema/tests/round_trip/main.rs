@@ -2,6 +2,13 @@
 //! of the target protocol. Rows without a key must be matched by their exact bytes.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+#[path = "../oracle/corpus.rs"]
+mod corpus;
+mod diff_definitions;
+mod diff_rows;
+mod diff_rules;
+mod diff_types;
+
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use dm_binlog::{Decoder, Event};
