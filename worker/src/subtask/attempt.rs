@@ -1,5 +1,5 @@
 //! One attempt of a subtask: reads the configuration, takes over the target and runs the units.
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc};
 
 use dm_proto::{
     UnitKind,
@@ -15,14 +15,17 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::takeovers::TakeoverHistory;
+use super::{
+    guarded_run::{run_with_guards, start_watch},
+    takeovers::TakeoverHistory,
+};
 use crate::{
     checkpoint::{DmTables, reload_advice::append_tables_to_reload},
     connection::SharedConnection,
     context::{ApplyGate, Process, RetryHints, SubtaskContext, lane_count, target_address, target_spec},
     desired::DesiredSubtask,
     failure::{Failure, RetryPolicy},
-    guards::{GuardWatch, damage},
+    guards::damage,
     source::{self, SourceIdentity, check_start_time_allowed},
     status::{NeededBinlog, SubtaskStatus},
     target::errors::target_failure,
@@ -36,9 +39,6 @@ use crate::{
     },
     verification,
 };
-
-/// A pause waits at most this long for the last check of the guards.
-const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The inputs of one attempt.
 pub struct Attempt {
@@ -468,47 +468,6 @@ impl Attempt {
     fn target_error(&self, error: &TargetError) -> Failure {
         target_failure(&self.process, &self.task, &self.source_id, error)
     }
-}
-
-/// Checks the target for triggers and events, and returns the watch that repeats the guards while the unit
-/// runs. Returns `None` in a simulation, whose servers have no catalog.
-async fn start_watch(
-    context: &SubtaskContext,
-    replicates_binlog: bool,
-) -> Result<Option<GuardWatch<'_>>, Failure> {
-    #[cfg(feature = "simulation")]
-    if crate::simulation::simulated_source().is_some() {
-        return Ok(None);
-    }
-    let mut watch = GuardWatch::new(context, replicates_binlog)?;
-    watch.start().await?;
-    Ok(Some(watch))
-}
-
-/// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
-/// unit and returns the hazard as the error.
-async fn run_with_guards(
-    context: &SubtaskContext,
-    mut watch: GuardWatch<'_>,
-    mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,
-) -> Result<UnitEnd, Failure> {
-    let end = tokio::select! {
-        end = &mut running => end?,
-        hazard = Box::pin(watch.until_hazard()) => {
-            context.drain.cancel();
-            if let Err(error) = running.await {
-                warn!(%error, "the unit failed while a guard was stopping it");
-            }
-            return Err(hazard);
-        }
-    };
-    let finishing = Box::pin(watch.finish());
-    match end {
-        UnitEnd::Finished => finishing.await?,
-        // After a timeout the end of the binlog stays unchecked, and the task does not report `synced`.
-        UnitEnd::Drained => tokio::time::timeout(FINAL_CHECK_TIMEOUT, finishing).await.unwrap_or(Ok(()))?,
-    }
-    Ok(end)
 }
 
 fn sync_unit() -> Box<dyn Unit> {

@@ -2,6 +2,7 @@
 mod actor;
 mod attempt;
 mod failures;
+mod guarded_run;
 mod purpose;
 mod state;
 mod takeovers;

@@ -2,7 +2,7 @@
 //! are identical.
 use std::time::Duration;
 
-use dm_binlog::{BinlogPosition, Decoder, Event};
+use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_replication::StartAt;
 
@@ -11,13 +11,17 @@ use super::{
     pending::{ChangeKind, RowChanged},
     stream::collect_row_changes,
     tables::{RowEventHandling, TableReadiness, ValidatedTables},
-    transactions::new_assembler,
 };
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    rules::Rules,
     source::{connect_binlog, corrupt_event_failure, next_event},
-    transaction::{Transaction, spool::SpooledEvent},
+    transaction::{
+        Transaction,
+        observer::{Observed, TransactionObserver},
+        spool::SpooledEvent,
+    },
 };
 
 /// Limits how long the comparison delays the error report.
@@ -176,23 +180,24 @@ async fn read_row_changes(
 }
 
 async fn read_transaction(context: &SubtaskContext, start: &BinlogPosition) -> Result<Transaction, Failure> {
-    let mut assembler = new_assembler(context, start.clone())?;
-    let mut decoder = Decoder::new(context.identity.flavor);
     let at = StartAt::at_or_before(start.clone());
+    let mut observer =
+        TransactionObserver::new(&context.process, &context.identity, Rules::new(&context.subtask)?, &at);
     let mut client = connect_binlog(&context.source, &context.identity, at).await?;
     loop {
-        let raw = next_event(&mut client).await?;
-        let (header, event) =
-            decoder.decode(&raw).map_err(|e| corrupt_event_failure(assembler.position().text(), e))?;
-        if matches!(event, Event::Heartbeat(_)) {
-            return Err(Failure::new(
-                Code::BinlogRead,
-                "the transaction is no longer in the source's binlog",
-            ));
-        }
-        if let Some(transaction) = assembler.push_event(&mut decoder, &header, &event, &raw)? {
-            client.close().await;
-            return Ok(transaction);
+        match observer.push_event(&next_event(&mut client).await?)? {
+            Observed::Heartbeat(_) => {
+                return Err(Failure::new(
+                    Code::BinlogRead,
+                    "the transaction is no longer in the source's binlog",
+                ));
+            }
+            // Beyond 4 GiB, the stream starts at the beginning of the file.
+            Observed::Transaction(mut transaction) if transaction.end > *start => {
+                client.close().await;
+                return transaction.deferred_failure.take().map_or(Ok(*transaction), |failure| Err(*failure));
+            }
+            Observed::Transaction(_) | Observed::Other => {}
         }
     }
 }

@@ -19,7 +19,6 @@ mod stream;
 mod sync_link;
 mod tables;
 mod task;
-mod transactions;
 mod validator;
 mod watermark;
 

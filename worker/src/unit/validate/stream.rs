@@ -5,25 +5,24 @@ use std::{
 };
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet, RowsEvent};
+use dm_binlog::{BinlogPosition, GtidSet, RowsEvent};
 use dm_replication::StartAt;
 use dm_schema::{RowFinder, TableName, ddl::DdlKind};
 
 use super::{
     pending::{ChangeKind, RowChanged, RowId},
     tables::RowEventHandling,
-    transactions::new_assembler,
     validator::Validator,
     watermark::Watermark,
 };
 use crate::{
     failure::Failure,
+    rules::Rules,
     source::{connect_binlog, corrupt_event_failure},
     stream::{BinlogFeed, BinlogReader},
     transaction::{
         Transaction,
-        assembler::Assembler,
-        operators::is_caused_by_event,
+        observer::{Observed, TransactionObserver},
         spool::SpooledEvent,
         xid::{XaStep, Xid},
     },
@@ -43,8 +42,7 @@ struct PreparedChanges {
 /// The validator's own binlog stream.
 pub(super) struct ValidationStream<'a> {
     validator: &'a Validator<'a>,
-    decoder: Decoder,
-    assembler: Assembler,
+    observer: TransactionObserver,
     gtids: Option<GtidSet>,
     prepared: HashMap<Xid, PreparedChanges>,
     marked: Instant,
@@ -53,15 +51,14 @@ pub(super) struct ValidationStream<'a> {
 impl<'a> ValidationStream<'a> {
     pub fn new(validator: &'a Validator<'a>, at: &StartAt, gtids: Option<GtidSet>) -> Result<Self, Failure> {
         let context = validator.context;
-        let flavor = context.identity.flavor;
-        let begin = match at {
-            StartAt::Position(position) => position.clone(),
-            StartAt::Gtid(_) => BinlogPosition::new("", 4),
-        };
         Ok(Self {
             validator,
-            decoder: Decoder::new(flavor),
-            assembler: new_assembler(context, begin)?,
+            observer: TransactionObserver::new(
+                &context.process,
+                &context.identity,
+                Rules::new(&context.subtask)?,
+                at,
+            ),
             gtids,
             prepared: HashMap::new(),
             marked: Instant::now(),
@@ -87,32 +84,19 @@ impl<'a> ValidationStream<'a> {
     }
 
     async fn handle_event(&mut self, raw: &Bytes) -> Result<(), Failure> {
-        let (header, event) = self
-            .decoder
-            .decode(raw)
-            .map_err(|e| corrupt_event_failure(self.assembler.position().text(), e))?;
-        if let Event::Heartbeat(file) = &event {
-            // The heartbeat's position also covers the transactions that the source has omitted.
-            let position = BinlogPosition::new(String::from_utf8_lossy(file), header.log_pos.into());
-            self.advance_read_position(&position);
-            if !self.assembler.in_transaction() {
-                self.validator.pending().advance_watermark(Watermark { position, gtids: self.gtids.clone() });
+        match self.observer.push_event(raw)? {
+            Observed::Heartbeat(position) => {
+                self.advance_read_position(&position);
+                if !self.observer.in_transaction() {
+                    self.validator
+                        .pending()
+                        .advance_watermark(Watermark { position, gtids: self.gtids.clone() });
+                }
             }
-            return Ok(());
+            Observed::Transaction(transaction) => self.handle_transaction(*transaction).await?,
+            Observed::Other => {}
         }
-        let finished = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
-            // The sync unit stops at this event, or the user has skipped it. The validator needs only the
-            // transaction's end.
-            Err(failure) if is_caused_by_event(&failure) => {
-                self.assembler.defer_failure(failure, &header, &event)?
-            }
-            step => step?,
-        };
-        if let Some(transaction) = finished {
-            self.handle_transaction(transaction).await?;
-        }
-        let position = self.assembler.position().clone();
-        self.advance_read_position(&position);
+        self.advance_read_position(self.observer.position());
         Ok(())
     }
 

@@ -1,0 +1,50 @@
+//! Runs a unit while the guards watch for hazards.
+use std::time::Duration;
+
+use tracing::warn;
+
+use crate::{context::SubtaskContext, failure::Failure, guards::GuardWatch, unit::UnitEnd};
+
+/// A pause waits at most this long for the last check of the guards.
+const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Checks the target for triggers and events, and returns the watch that repeats the guards while the unit
+/// runs. Returns `None` in a simulation, whose servers have no catalog.
+pub async fn start_watch(
+    context: &SubtaskContext,
+    replicates_binlog: bool,
+) -> Result<Option<GuardWatch<'_>>, Failure> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::simulated_source().is_some() {
+        return Ok(None);
+    }
+    let mut watch = GuardWatch::new(context, replicates_binlog)?;
+    watch.start().await?;
+    Ok(Some(watch))
+}
+
+/// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
+/// unit and returns the hazard as the error.
+pub async fn run_with_guards(
+    context: &SubtaskContext,
+    mut watch: GuardWatch<'_>,
+    mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,
+) -> Result<UnitEnd, Failure> {
+    let end = tokio::select! {
+        end = &mut running => end?,
+        hazard = Box::pin(watch.until_hazard()) => {
+            context.drain.cancel();
+            if let Err(error) = running.await {
+                warn!(%error, "the unit failed while a guard was stopping it");
+            }
+            return Err(hazard);
+        }
+    };
+    let finishing = Box::pin(watch.finish());
+    match end {
+        UnitEnd::Finished => finishing.await?,
+        // After a timeout the end of the binlog stays unchecked, and the task does not report `synced`.
+        UnitEnd::Drained => tokio::time::timeout(FINAL_CHECK_TIMEOUT, finishing).await.unwrap_or(Ok(()))?,
+    }
+    Ok(end)
+}
