@@ -11,6 +11,7 @@ mod lanes;
 mod load;
 mod meta;
 mod negative_controls;
+mod repair;
 mod slow;
 mod support;
 mod target_loss;
