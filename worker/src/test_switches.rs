@@ -18,6 +18,7 @@ use dm_target::Broken;
 static BROKEN: OnceLock<Broken> = OnceLock::new();
 static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
 static RESET_UNSEEN: AtomicBool = AtomicBool::new(false);
+static WINDOWS_IGNORED: AtomicBool = AtomicBool::new(false);
 static PARTIAL_REPLAYED: AtomicBool = AtomicBool::new(false);
 
 /// Enables the test switches that the environment names. An unknown switch is an error, because a misspelt
@@ -41,6 +42,11 @@ pub fn ignores_source_reset() -> bool {
     RESET_UNSEEN.load(Ordering::Relaxed)
 }
 
+/// Returns whether a test switch makes a diff assume that no rows change between its two snapshots.
+pub fn ignores_diff_windows() -> bool {
+    WINDOWS_IGNORED.load(Ordering::Relaxed)
+}
+
 /// Injects the enabled faults into a row writer: different conflict tokens for equal keys, and replay of
 /// partial row images.
 pub fn inject_writer_faults(writer: &mut RowWriter) {
@@ -60,6 +66,10 @@ fn parse_switches(names: &str) -> anyhow::Result<Broken> {
         let switch = match name {
             "reset_unseen" => {
                 RESET_UNSEEN.store(true, Ordering::Relaxed);
+                continue;
+            }
+            "windows_ignored" => {
+                WINDOWS_IGNORED.store(true, Ordering::Relaxed);
                 continue;
             }
             "partial_replayed" => {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, Gtid, GtidSet};
+use dm_schema::TableName;
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
 /// What is known about the transactions in a snapshot of the source.
@@ -31,8 +32,11 @@ impl SnapshotBounds {
 pub struct HeldAt {
     /// The identity of the source server that the sync unit reads.
     pub server: String,
-    /// A position before which every transaction is applied, if one is known.
+    /// A position before which every transaction is applied, if one is known. The exceptions are prepared XA
+    /// transactions, which no snapshot contains, and the DDL of `altering`.
     pub applied: Option<BinlogPosition>,
+    /// The target tables of a DDL statement that is still running.
+    pub altering: Vec<TableName>,
 }
 
 /// Asks the sync unit to stop.

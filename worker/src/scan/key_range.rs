@@ -122,6 +122,8 @@ pub struct SplitKey {
     columns: Vec<KeyColumn>,
     /// Whether the key is a single nullable column.
     nullable: bool,
+    /// Whether no two rows have the same value, so that a range can be split to any size.
+    pub is_unique: bool,
 }
 
 impl SplitKey {
@@ -150,10 +152,11 @@ impl SplitKey {
                 literal,
             });
             if column.nullable {
-                return Some(Self { columns, nullable: true });
+                return Some(Self { columns, nullable: true, is_unique: false });
             }
         }
-        (!columns.is_empty()).then_some(Self { columns, nullable: false })
+        let is_unique = key.unique && columns.len() == key.parts.len();
+        (!columns.is_empty()).then_some(Self { columns, nullable: false, is_unique })
     }
 
     /// Returns the names of the columns, in index order.

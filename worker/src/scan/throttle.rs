@@ -1,7 +1,7 @@
 //! Throttles reading by the operator's rate limit, the target's latency and the source's InnoDB history list
 //! length.
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -74,6 +74,8 @@ pub struct Throttle {
     debt: Mutex<Debt>,
     /// Whether the readers must wait because a server is above its limit.
     overloaded: watch::Sender<bool>,
+    /// Whether the last probe of [`Self::pause_while_overloaded`] found the history list above its limit.
+    history_too_long: AtomicBool,
     /// The rows that earlier attempts have copied, and that are not copied again.
     previous_rows: AtomicU64,
     /// Whether the rows come from a snapshot of the source rather than from files.
@@ -88,6 +90,7 @@ impl Throttle {
             context: context.clone(),
             debt,
             overloaded: watch::Sender::new(false),
+            history_too_long: AtomicBool::new(false),
             previous_rows: AtomicU64::new(0),
             uses_snapshot,
         }
@@ -204,15 +207,22 @@ impl Throttle {
         }
     }
 
+    /// Returns whether readers are paused for the source's history list, which cannot shrink while a snapshot is open.
+    pub fn is_history_too_long(&self) -> bool {
+        self.history_too_long.load(Ordering::Relaxed)
+    }
+
     /// Describes the limit that a server currently exceeds, if any.
     async fn exceeded_limit(&self) -> Result<Option<&'static str>, Failure> {
         let settings = &self.context.subtask.loader;
+        let is_too_long = self.history_list_length().await? > settings.max_history_length;
+        self.history_too_long.store(is_too_long, Ordering::Relaxed);
         if let Some(maximum) = settings.max_target_latency
             && !self.target_responds_within(maximum).await?
         {
             return Ok(Some("the target's latency is above max-target-latency"));
         }
-        let is_too_long = self.history_list_length().await? > settings.max_history_length;
+
         Ok(is_too_long.then_some("the source's InnoDB history list is above max-history-length"))
     }
 

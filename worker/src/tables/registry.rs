@@ -316,6 +316,11 @@ impl TableRegistry {
         self.running.is_some()
     }
 
+    /// Returns the target tables, in lower case, of the DDL statement that is running in the background, if any.
+    pub fn running_ddl_targets(&self) -> &[TableName] {
+        self.running.as_ref().map_or(&[], |running| &running.targets)
+    }
+
     /// Returns whether the rows of a table have to wait for the background DDL.
     pub fn is_blocked_by_ddl(&self, map: &TableMap) -> Result<bool, Failure> {
         self.running.as_ref().map_or(Ok(false), |running| running.blocks(map, &self.tracker.rules))

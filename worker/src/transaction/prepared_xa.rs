@@ -129,6 +129,11 @@ impl PreparedXa {
         Some(self.waiting.remove(at))
     }
 
+    /// Returns the binlog position at which a prepared transaction starts.
+    pub fn start_of(&self, xid: &Xid) -> Option<&BinlogPosition> {
+        self.waiting.iter().find(|p| p.xid == *xid).map(|p| &p.transaction.start)
+    }
+
     /// Returns the binlog positions at which the prepared transactions start.
     pub fn start_positions(&self) -> impl Iterator<Item = &BinlogPosition> + Clone {
         self.waiting.iter().map(|p| &p.transaction.start)

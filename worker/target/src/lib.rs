@@ -64,7 +64,7 @@ pub use ddl::{ConcurrentDdl, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecor
 pub use ddl_jobs::DdlJobState;
 pub use ddl_outcome::strip_auto_increment;
 pub use definitions::{ALL as ALL_DEFINITIONS, definitions_have_moved};
-pub use diff::{DiffWriter, SCRIPT_IS_CURRENT, SCRIPT_IS_UNUSED, ScriptSection, read_script_page};
+pub use diff::{DiffWriter, SCRIPT_IS_CURRENT, ScriptSection, read_script_page};
 pub use error::{ConnectionRole, ErrorContext, Recovery, TargetError};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};

@@ -13,4 +13,5 @@ mod report;
 mod rules;
 mod sql;
 mod tables;
+mod unusual_sources;
 mod writers;

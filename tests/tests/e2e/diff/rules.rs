@@ -213,3 +213,47 @@ async fn merged_shards_without_a_unique_key_are_compared() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+async fn a_repair_keeps_the_rows_of_other_shards() -> Result<()> {
+    with_migration(two_sources(), async |m| {
+        let tables = [("busy", ""), ("conflict", ""), ("archive", "")];
+        for (table, _) in tables {
+            create_shards(m, table, 2, "PRIMARY KEY", DISTINCT_IDS).await?;
+        }
+        merge_shards(m, tables);
+        m.start_task().await?;
+        // The first source's worker searches for extra rows, and cannot hold the second source's stream.
+        let churn = async {
+            let mut conn = super::writers::connect(&m.extra_sources[0]).await?;
+            for id in (20_002..).step_by(4) {
+                let sql = format!("INSERT INTO busy_0 VALUES ({id}, 0); DELETE FROM busy_0 WHERE id = {id} - 4; DO SLEEP(0.005)");
+                super::writers::commit(&mut conn, &sql).await?;
+            }
+            anyhow::Ok(())
+        };
+        let rounds = async {
+            for _ in 0..5 {
+                execute(&m.target, "INSERT INTO busy VALUES (0, 0); DELETE FROM busy WHERE id IN (4, 6)").await?;
+                m.find_and_repair(&[("busy", [2, 1, 0])]).await?;
+            }
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            failed = churn => failed?,
+            compared = rounds => compared?,
+        }
+
+        // Both sources now have the id 4, and the target keeps the rows of a truncated shard.
+        execute(&m.extra_sources[0], "TRUNCATE archive_1; SET sql_log_bin = 0; INSERT INTO conflict_0 VALUES (4, -1)").await?;
+        m.wait_synced().await?;
+        let before = target_rows(m, tables).await?;
+        m.detach(&["--repair", "--yes"]).await?;
+        let report = m.wait_result().await?;
+        report.assert_table("conflict", [1, 0, 0], 0)?;
+        report.assert_table("archive", [0, 0, 0], SHARD_ROWS)?;
+        ensure!(target_rows(m, tables).await?[1..] == before[1..], "the repair changed rows: {report}");
+        Ok(())
+    })
+    .await
+}

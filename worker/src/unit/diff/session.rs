@@ -191,7 +191,7 @@ impl Session<'_> {
         &mut self,
         queries: &[String],
         throttle: Option<&Throttle>,
-        mut on_row: impl FnMut(usize, &mut Values) + Send,
+        mut on_row: impl FnMut(usize, &Values) + Send,
     ) -> TableResult<u64> {
         let longest = queries.iter().map(String::len).max().unwrap_or(1);
         let (per_request, mut bytes) = ((MAX_REQUEST_BYTES / longest).max(1), 0);
@@ -210,7 +210,7 @@ impl Session<'_> {
         sql: String,
         indexes: Range<usize>,
         throttle: Option<&Throttle>,
-        on_row: &mut (impl FnMut(usize, &mut Values) + Send),
+        on_row: &mut (impl FnMut(usize, &Values) + Send),
     ) -> TableResult<u64> {
         let (server, mut total_bytes) = (self.server, 0);
         let mut result = server.receive(self.begin_use()?.query_iter(sql)).await?;
@@ -242,7 +242,7 @@ impl Session<'_> {
 async fn read_batch(
     result: &mut QueryResult<'_, 'static, TextProtocol>,
     index: usize,
-    on_row: &mut (impl FnMut(usize, &mut Values) + Send),
+    on_row: &mut (impl FnMut(usize, &Values) + Send),
 ) -> mysql_async::Result<(u64, u64, bool)> {
     let (mut rows, mut bytes, mut values) = (0, 0, Values::new());
     while rows < BATCH_ROWS && bytes < BATCH_BYTES {
@@ -255,7 +255,7 @@ async fn read_batch(
         }));
         rows += 1;
         bytes += values.iter().flatten().map(|value| value.len() as u64).sum::<u64>();
-        on_row(index, &mut values);
+        on_row(index, &values);
     }
     Ok((rows, bytes, true))
 }

@@ -5,6 +5,7 @@ use std::{
 };
 
 use dm_proto::{
+    config::SourceConfig,
     error::{Code, with_task},
     pb::{DiffMode, DiffProgress, DiffStage},
     worker::{DesiredDiff, Stage},
@@ -21,7 +22,7 @@ use crate::{
 };
 
 /// A diff fails after this many errors without progress, or if a server stays unreachable for this long.
-const MAX_FAILURES: u32 = 8;
+const MAX_FAILURES: u32 = 10;
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a diff that waits for the load checks that the task is still running.
 const STAGE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,6 +32,17 @@ pub struct LoadedSubtask {
     /// The desired state for which `context` was built.
     pub desired: DesiredSubtask,
     pub context: SubtaskContext,
+}
+
+impl LoadedSubtask {
+    /// Returns whether the context still applies. The source's configuration may have changed, because a paused subtask
+    /// starts no new attempt for that.
+    fn is_valid_for(&self, desired: &DesiredSubtask) -> bool {
+        self.desired.allows_same_attempt(&DesiredSubtask {
+            source_config: Arc::clone(&self.desired.source_config),
+            ..desired.clone()
+        })
+    }
 }
 
 /// Runs the diffs that the leader assigns to a subtask. Returns when the subtask's desired state is no longer published.
@@ -86,7 +98,7 @@ impl Supervisor {
     async fn run_with_retries(&mut self, diff: &DesiredDiff) -> Result<Option<u64>, Failure> {
         let (mut backoff, mut failures, mut most_rows, mut failing_since) = (Backoff::default(), 0, 0, None);
         loop {
-            let (subtask, desired) = self.wait_for_load(diff).await?;
+            let (context, desired) = self.wait_for_load(diff).await?;
             info!(id = diff.id, mode = ?diff.mode(), stopped = diff.stopped, "diff starts or resumes");
             let started = Instant::now();
             let outdated = async {
@@ -97,7 +109,7 @@ impl Supervisor {
                 )
             };
             let outcome = tokio::select! {
-                outcome = Box::pin(run_diff(&subtask.context, diff, &desired.other_sources)) => outcome,
+                outcome = Box::pin(run_diff(&context, diff, &desired.other_sources)) => outcome,
                 () = outdated => continue,
                 // The task has started to load added tables.
                 () = async { drop(self.loaded.wait_for(Option::is_none).await) } => continue,
@@ -106,7 +118,7 @@ impl Supervisor {
                 Err(failure) => failure,
                 Ok(finished_at_ms) => {
                     if finished_at_ms.is_some() && diff.mode() == DiffMode::DiffFixSql {
-                        self.status.diff.set_script_location(target_spec(&subtask.context));
+                        self.status.diff.set_script_location(target_spec(&context));
                     }
                     return Ok(finished_at_ms);
                 }
@@ -115,7 +127,10 @@ impl Supervisor {
             if rows > most_rows {
                 (failures, most_rows, failing_since) = (0, rows, None);
             }
-            failures += u32::from(failure.retry_policy == RetryPolicy::Retry);
+            // An attempt clears the previous error once it has reached the servers.
+            let has_connected = self.status.diff.progress().is_some_and(|progress| progress.error.is_none());
+            failing_since.take_if(|_| has_connected);
+            failures += u32::from(has_connected || failure.retry_policy == RetryPolicy::Retry);
             let is_hopeless = failures > MAX_FAILURES
                 || failing_since.get_or_insert_with(Instant::now).elapsed() > UNREACHABLE_TIMEOUT;
             if is_hopeless || failure.retry_policy == RetryPolicy::Manual {
@@ -127,20 +142,21 @@ impl Supervisor {
         }
     }
 
-    /// Waits until the subtask's tables can be compared, and returns the subtask with its current desired state. Fails
+    /// Waits until the subtask's tables can be compared, and returns its context and its current desired state. Fails
     /// if the subtask is paused before that.
     async fn wait_for_load(
         &mut self,
         diff: &DesiredDiff,
-    ) -> Result<(Arc<LoadedSubtask>, DesiredSubtask), Failure> {
+    ) -> Result<(SubtaskContext, DesiredSubtask), Failure> {
         let mut was_paused = false;
         loop {
             let current = self.loaded.borrow_and_update().clone().zip(self.desired.borrow().clone());
-            if let Some(current) =
-                current.filter(|(loaded, desired)| loaded.desired.allows_same_attempt(desired))
+            if let Some((loaded, desired)) = current
+                && loaded.is_valid_for(&desired)
             {
                 self.status.diff.update(|summary| summary.waiting.clear());
-                return Ok(current);
+                let source = Arc::new(SourceConfig::parse(&desired.source_config)?);
+                return Ok((SubtaskContext { source, ..loaded.context.clone() }, desired));
             }
             // The stage may still be that of the previous assignment, so it must be seen twice.
             let is_paused = self.status.stage() == Stage::Paused

@@ -1,16 +1,15 @@
 //! Compares one table chunk by chunk, plans it again after DDL, and verifies its repairs.
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_proto::pb::DiffMode;
 use futures::{StreamExt, stream::FuturesOrdered};
 
 use super::{
-    compare::{Action, Comparison, Findings, repair_together, split_off_chunk},
+    compare::{Action, Collisions, Comparison, Findings, repair_together, split_off_chunk},
     context::{DiffContext, acquire, spawn},
     error::{Interruption, TableResult},
     plan::{Chunk, Definitions, TableGroup, TablePlan},
     progress::TableRecord,
-    repair::MAX_COLLISIONS,
     snapshots::Pair,
 };
 use crate::{failure::Failure, scan::KeyBound, target::errors::classify_target_error, verification};
@@ -33,7 +32,7 @@ pub struct TableRun {
     record: TableRecord,
     /// Whether the current pass may have repaired rows, so that another pass must verify the table.
     has_repaired: bool,
-    collisions: HashSet<u128>,
+    collisions: Collisions,
 }
 
 impl TableRun {
@@ -41,7 +40,7 @@ impl TableRun {
         let record =
             diff.progress.get(&group.target).unwrap_or_else(|| TableRecord::pending(&diff.servers, &group));
         let has_repaired = diff.desired.mode() == DiffMode::DiffRepair && record.walks_hash != 0;
-        Self { diff, group, record, has_repaired, collisions: HashSet::new() }
+        Self { diff, group, record, has_repaired, collisions: Collisions::default() }
     }
 
     /// Records the result of a table whose `rows` a survey has found equal. `serial` is from before that survey.
@@ -77,6 +76,8 @@ impl TableRun {
                 Interruption::Rejected(reason) | Interruption::Incomparable(reason) => break reason,
             }
             tokio::time::sleep(REPLAN_DELAY_STEP * (interruptions + rejections)).await;
+            // The keys belong to the previous plan, so another pass must find the collisions again.
+            self.has_repaired |= !std::mem::take(&mut self.collisions).is_empty();
             self.group = self.group.refreshed(&self.diff.servers).await?;
         };
         let report = &mut self.record.report;
@@ -157,7 +158,7 @@ impl TableRun {
         let mut pair = Box::pin(Pair::open(servers, pairs, &mut sessions)).await?;
         pair.release();
         sessions.close().await?;
-        Box::pin(pair.unsettled(None, false)).await?.check_ddl(&self.group.target)
+        Box::pin(pair.unsettled(None, false)).await?.rule_out_ddl(&self.group.target)
     }
 
     fn action(&self) -> Action {
@@ -229,7 +230,7 @@ impl TableRun {
     /// Adds the results of the chunk at the cursor, and moves the cursor past it.
     fn advance(&mut self, chunk: &Chunk, findings: Findings) {
         self.record.add(&findings);
-        self.collisions.extend(findings.collisions.into_iter().take(MAX_COLLISIONS - self.collisions.len()));
+        self.collisions.append(findings.collisions);
         self.record.last_key = chunk
             .range()
             .and_then(|(_, range)| range.upper())
@@ -246,9 +247,12 @@ impl TableRun {
         }
         let (_permit, mut findings) = (acquire(&self.diff.readers).await?, Findings::default());
         let comparison = Comparison { diff: &self.diff, plan, action: Action::Repair };
-        let outcome = Box::pin(repair_together(comparison, self.collisions.clone(), &mut findings)).await;
+        let outcome =
+            Box::pin(repair_together(comparison, std::mem::take(&mut self.collisions), &mut findings)).await;
         self.count_repairs(&findings);
-        outcome.map(|()| self.collisions.clear())
+        // After an interruption, another pass finds the collisions again.
+        self.has_repaired |= outcome.is_err();
+        outcome
     }
 
     /// Records the result after the last chunk.

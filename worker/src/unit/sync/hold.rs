@@ -8,7 +8,7 @@ use std::{
 use dm_binlog::BinlogPosition;
 use tokio::sync::watch;
 
-use super::{apply_state::ApplyState, checkpoint::writer::CheckpointWriter};
+use super::apply_state::ApplyState;
 use crate::{
     context::{HeldAt, HoldRequest, SubtaskContext},
     failure::Failure,
@@ -24,24 +24,18 @@ const XA_VISIBILITY_DELAY: Duration = Duration::from_millis(500);
 /// Serves the requests of the subtask's [`ApplyGate`](crate::context::ApplyGate) during one attempt.
 pub struct HoldPoint<'a> {
     context: &'a SubtaskContext,
-    checkpoint: &'a CheckpointWriter<'a>,
+
     requests: watch::Receiver<Option<Arc<HoldRequest>>>,
     /// The position up to which the source has sent or omitted complete transactions, as of the last idle moment.
     idle_position: BinlogPosition,
-    /// For recent XA commits, the time and the start of the oldest transaction that was prepared then.
-    xa_commits: VecDeque<(Instant, BinlogPosition)>,
+    /// For the last two periods with XA events: when the period began, and the earliest XA PREPARE that they concern.
+    recent_xa: VecDeque<(Instant, BinlogPosition)>,
 }
 
 impl<'a> HoldPoint<'a> {
-    pub fn new(context: &'a SubtaskContext, checkpoint: &'a CheckpointWriter<'a>) -> Self {
+    pub fn new(context: &'a SubtaskContext) -> Self {
         let requests = context.apply_gate.requests();
-        Self {
-            context,
-            checkpoint,
-            requests,
-            idle_position: BinlogPosition::default(),
-            xa_commits: VecDeque::new(),
-        }
+        Self { context, requests, idle_position: BinlogPosition::default(), recent_xa: VecDeque::new() }
     }
 
     /// Waits until a hold begins, changes or ends.
@@ -62,13 +56,12 @@ impl<'a> HoldPoint<'a> {
     pub async fn confirm_while_idle(
         &mut self,
         state: &mut ApplyState<'_>,
-        xa: &PreparedXa,
         position: Option<&BinlogPosition>,
     ) -> Result<(), Failure> {
         let (Some(request), Some(position)) = (self.current_request(), position) else { return Ok(()) };
         self.record_idle_position(position);
         if request.after.as_ref().is_none_or(|snapshot| self.idle_position >= snapshot.upper) {
-            self.confirm(&request, state, xa, &self.idle_position).await?;
+            self.confirm(&request, state, &self.idle_position).await?;
         }
         Ok(())
     }
@@ -86,7 +79,7 @@ impl<'a> HoldPoint<'a> {
                 .as_ref()
                 .is_some_and(|snapshot| snapshot.contains(next.gtid.as_ref(), &next.end))
         {
-            self.confirm(&request, state, xa, &next.start).await?;
+            self.confirm(&request, state, &next.start).await?;
             let context = self.context;
             match tokio::time::timeout(MAX_HOLD_TIME, context.drain.run_until_cancelled(self.changed())).await
             {
@@ -94,14 +87,23 @@ impl<'a> HoldPoint<'a> {
                 Ok(None) | Err(_) => context.apply_gate.open(),
             }
         }
-        if let (Some(XaStep::Commit(_)), Some(oldest)) = (&next.xa, xa.start_positions().next())
-            && self.xa_commits.back().is_none_or(|(at, _)| at.elapsed() > XA_VISIBILITY_DELAY)
-        {
-            // One entry stands for the commits of a whole period, so two entries cover the delay.
-            self.xa_commits.drain(..self.xa_commits.len().saturating_sub(1));
-            self.xa_commits.push_back((Instant::now(), oldest.clone()));
+        match &next.xa {
+            Some(XaStep::Prepare(_)) => self.record_xa(&next.start),
+            Some(XaStep::Commit(xid)) => self.record_xa(xa.start_of(xid).unwrap_or(&next.start)),
+            _ => {}
         }
         Ok(())
+    }
+
+    /// Keeps the reported position at or before an XA PREPARE for at least [`XA_VISIBILITY_DELAY`].
+    fn record_xa(&mut self, prepare: &BinlogPosition) {
+        match self.recent_xa.back_mut().filter(|(began, _)| began.elapsed() < XA_VISIBILITY_DELAY) {
+            Some((_, earliest)) => *earliest = prepare.min(earliest).clone(),
+            None => {
+                self.recent_xa.drain(..self.recent_xa.len().saturating_sub(1));
+                self.recent_xa.push_back((Instant::now(), prepare.clone()));
+            }
+        }
     }
 
     fn current_request(&mut self) -> Option<Arc<HoldRequest>> {
@@ -113,24 +115,20 @@ impl<'a> HoldPoint<'a> {
         &self,
         request: &HoldRequest,
         state: &mut ApplyState<'_>,
-        xa: &PreparedXa,
         position: &BinlogPosition,
     ) -> Result<(), Failure> {
-        let applied = if state.has_concurrent_ddl() {
-            // The statement may run for hours, so the position stays before it.
-            state.flush().await?;
-            state.target().wait_for_in_flight_below(1).await;
-            self.checkpoint.positions.applied_position(&state.target().low_watermark())
-        } else {
-            state.drain().await?;
-            position.clone()
-        };
-        let recent = self.xa_commits.iter().filter(|(at, _)| at.elapsed() < 2 * XA_VISIBILITY_DELAY);
-        let applied = recent.map(|(_, start)| start).chain(xa.start_positions()).fold(&applied, Ord::min);
+        state.flush().await?;
+        state.target().drain_rows().await?;
+        state.poll_concurrent_ddl().await?;
+        let recent = self.recent_xa.iter().filter(|(at, _)| at.elapsed() < 2 * XA_VISIBILITY_DELAY);
+        let applied = recent.map(|(_, start)| start).fold(position, Ord::min);
         // A relay log may still hold the events of a previous server, whose positions mean nothing on this one.
         let is_known = !applied.file.is_empty() && !self.context.status.sync.is_relayed();
-        let held =
-            HeldAt { server: self.context.identity.unique_id(), applied: is_known.then(|| applied.clone()) };
+        let held = HeldAt {
+            server: self.context.identity.unique_id(),
+            applied: is_known.then(|| applied.clone()),
+            altering: state.tables_mut().running_ddl_targets().to_vec(),
+        };
         // The diff needs only the first reply, and may have stopped waiting.
         let _ = request.reply.try_send(held);
         Ok(())

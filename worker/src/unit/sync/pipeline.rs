@@ -121,7 +121,7 @@ impl<'a> Pipeline<'a> {
             operators,
             side_effects: SideEffectGuard::new(context),
             ddl_origins: DdlOrigins::default(),
-            hold: HoldPoint::new(context, checkpoint),
+            hold: HoldPoint::new(context),
             heartbeats: 0,
             last_event: LastEvent::default(),
         })
@@ -190,7 +190,7 @@ impl<'a> Pipeline<'a> {
                     // The stream is not drained while the rest of a transaction has yet to arrive.
                     self.context.status.sync.set_drained(!self.assembler.in_transaction());
                     let position = (!self.assembler.in_transaction()).then(|| self.assembler.position());
-                    self.hold.confirm_while_idle(&mut self.state, &self.prepared_xa, position).await?;
+                    self.hold.confirm_while_idle(&mut self.state, position).await?;
                     let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event,

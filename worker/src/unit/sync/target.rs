@@ -69,6 +69,12 @@ impl<'a> SyncTarget<'a> {
         self.attachment.drain().await.map_err(|e| self.convert_error(&e))
     }
 
+    /// Waits until all submitted batches are applied, but not for a concurrent DDL statement.
+    pub async fn drain_rows(&self) -> Result<(), Failure> {
+        self.attachment.wait_for_in_flight_below(1).await;
+        self.attachment.failure().map_or(Ok(()), |error| Err(self.convert_error(&error)))
+    }
+
     /// Waits until the submitted changes of the tables with these ids are applied.
     pub async fn drain_tables(&self, tables: &[u64]) -> Result<(), Failure> {
         self.attachment.drain_tables(tables).await.map_err(|e| self.convert_error(&e))

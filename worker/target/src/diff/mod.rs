@@ -6,7 +6,7 @@ mod script;
 
 use std::time::{Duration, Instant};
 
-pub use self::script::{SCRIPT_IS_CURRENT, SCRIPT_IS_UNUSED, ScriptSection, read_script_page};
+pub use self::script::{SCRIPT_IS_CURRENT, ScriptSection, read_script_page};
 use crate::{
     AppliedState, Batch, ConnectionRole, MAIN_STREAM, TargetError, TargetSpec,
     link::Link,

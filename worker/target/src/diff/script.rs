@@ -9,9 +9,8 @@ use crate::{
     session,
 };
 
-/// The SQL condition that the script has not run before, and that no repair or later script has superseded it.
-pub const SCRIPT_IS_UNUSED: &str = "@script_is_unused";
-/// The SQL condition that, in addition, the task has applied no rows since the diff.
+/// The SQL condition that the script has not run before, that no repair or later script has superseded it, and that
+/// the task has applied no rows since the diff.
 pub const SCRIPT_IS_CURRENT: &str = "@script_is_current";
 
 /// The parts of a script, in order. Deletions come first, because they free the values of unique keys.
@@ -84,13 +83,8 @@ impl DiffWriter {
     /// Adds the start and the end of the script's transaction.
     ///
     /// [`SCRIPT_IS_CURRENT`] requires that [`crate::AppliedState::row_requests`] is still `row_requests`, and that the
-    /// SQL condition `unchanged` holds. The script ends with an error unless the condition `required` was true.
-    pub async fn finish_script(
-        &mut self,
-        row_requests: u64,
-        unchanged: &str,
-        required: &str,
-    ) -> Result<(), TargetError> {
+    /// SQL condition `unchanged` holds. Otherwise the script ends with an error.
+    pub async fn finish_script(&mut self, row_requests: u64, unchanged: &str) -> Result<(), TargetError> {
         let (MetaNames { lane, diff_sql, .. }, source) = (&self.names, text_literal(&self.spec.source_id));
         let (settings, begin) = (session::writer_settings(&self.spec).join(";\n"), self.spec.profile.begin);
         let item = self.run.to_string();
@@ -98,14 +92,14 @@ impl DiffWriter {
             "-- Written by dmctl diff. Run this script once on the target, with the mysql client.\n\
              {settings};\n{begin};\n\
              UPDATE {diff_sql} SET `item` = '' WHERE `source_id` = {source} AND `item` = '{item}';\n\
-             SET {SCRIPT_IS_UNUSED} = ROW_COUNT() > 0;\n\
-             -- An INSERT could revive a deleted row if the task has applied any change since the diff.\n\
-             SET {SCRIPT_IS_CURRENT} = {SCRIPT_IS_UNUSED} AND (SELECT COALESCE(SUM(`seq`), 0) FROM {lane} WHERE `source_id` = {source} \
+             SET {SCRIPT_IS_CURRENT} = ROW_COUNT() > 0;\n\
+             -- Nothing is changed if the task has applied any rows since the diff.\n\
+             SET {SCRIPT_IS_CURRENT} = {SCRIPT_IS_CURRENT} AND (SELECT COALESCE(SUM(`seq`), 0) FROM {lane} WHERE `source_id` = {source} \
              AND `stream` = {MAIN_STREAM} AND `lane` >= 0 FOR UPDATE) = {row_requests} AND {unchanged};\n"
         );
         // An invalid value is the only way to raise an error with a message conditionally, outside a stored program.
         let footer = format!(
-            "COMMIT;\nSET SESSION sql_mode = IF({required}, @@sql_mode, 'Statements were skipped because this script is \
+            "COMMIT;\nSET SESSION sql_mode = IF({SCRIPT_IS_CURRENT}, @@sql_mode, 'Nothing was changed because this script is \
              out of date. Use dmctl diff with --repair or pause the task and write a new script.');\n"
         );
         self.append_script(ScriptSection::Header, &item, &header).await?;

@@ -57,7 +57,8 @@ async fn only_current_repairs_commit(flavor: Flavor) {
     assert!(!resumed.repair(&applied, &inserts(&[6])).await.unwrap(), "another worker has taken over");
     assert!(DiffWriter::claim(first, 7).await.is_err());
     assert!(DiffWriter::claim(second, 8).await.unwrap().1.is_empty(), "another diff starts without records");
-    let ids: Vec<u32> = db.conn().await.unwrap().query("SELECT id FROM repaired.log ORDER BY id").await.unwrap();
+    let ids: Vec<u32> =
+        db.conn().await.unwrap().query("SELECT id FROM repaired.log ORDER BY id").await.unwrap();
     assert_eq!(ids, [1, 5]);
 }
 

@@ -4,21 +4,25 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::error::shell_word;
+use dm_proto::error::{Code, shell_word};
 
 use super::{
-    Action, Comparison, Difference, DifferenceKind, Findings,
+    Action, Collisions, Comparison, Difference, DifferenceKind, Findings,
     read::read_chunk,
     samples::report_difference,
+    spool::SuspectSpool,
     suspects::{Buckets, Selection, SuspectRow, Suspects},
-    verdict::{Doubt, confirm, find_differences},
+    verdict::{Doubt, Evidence, confirm, find_differences},
 };
-use crate::unit::diff::{
-    context::acquire,
-    error::{Interruption, TableResult},
-    plan::Chunk,
-    repair::{self, RepairOutcome},
-    snapshots::{Pair, Unsettled, read_applied},
+use crate::{
+    failure::Failure,
+    unit::diff::{
+        context::acquire,
+        error::{Interruption, TableResult},
+        plan::Chunk,
+        repair::{self, RepairOutcome},
+        snapshots::{Pair, Unsettled, read_applied},
+    },
 };
 
 /// Rows that are in the window of every pair are given up after this time and this number of pairs.
@@ -26,6 +30,12 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_SETTLE_ATTEMPTS: u32 = 5;
 /// The delay before another pair grows by this step with each pair that decided nothing, so that the task can catch up.
 const RETRY_DELAY_STEP: Duration = Duration::from_millis(5);
+/// The disk space for the suspect rows of one read.
+const MAX_SPOOL_BYTES: u64 = 512 << 20;
+/// With this many undecided identities, the rest of a read is discarded until they are settled.
+const MAX_UNDECIDED: usize = 100_000;
+/// A checkpoint also makes the fence reject a repair, so a repair is tried this often before its rows are read again.
+const MAX_FENCE_ATTEMPTS: u32 = 3;
 /// The sync unit is held during a read only if the previous read took at most this long.
 const MAX_HELD_READ_TIME: Duration = Duration::from_secs(1);
 
@@ -37,14 +47,8 @@ pub async fn inspect(
     findings: &mut Findings,
 ) -> TableResult<()> {
     let _permit = acquire(&comparison.diff.inspections).await?;
-    let mut inspection = Inspection {
-        comparison,
-        chunk,
-        findings,
-        reinserts: false,
-        read_time: Duration::MAX,
-        unknown_reason: None,
-    };
+    let chunk = chunk.with_all_shards();
+    let mut inspection = Inspection::new(comparison, &chunk, findings);
     let mut next = Some(0);
     while let Some(from) = next {
         let undecided;
@@ -59,21 +63,12 @@ pub async fn inspect(
 /// again in one transaction.
 pub async fn repair_together(
     comparison: Comparison<'_>,
-    identities: HashSet<u128>,
+    collisions: Collisions,
     findings: &mut Findings,
 ) -> TableResult<()> {
     let _permit = acquire(&comparison.diff.inspections).await?;
-    let chunk = &Chunk::WholeTable;
-    Inspection {
-        comparison,
-        chunk,
-        findings,
-        reinserts: true,
-        read_time: Duration::MAX,
-        unknown_reason: None,
-    }
-    .settle(identities)
-    .await
+    let (chunk, identities) = collisions.into_chunk(comparison.plan);
+    Inspection { reinserts: true, ..Inspection::new(comparison, &chunk, findings) }.settle(identities).await
 }
 
 struct Inspection<'a> {
@@ -86,6 +81,8 @@ struct Inspection<'a> {
     read_time: Duration,
     /// Why the changes in the last window were unknown, if they were.
     unknown_reason: Option<String>,
+    /// Why the target may rightly have rows that no readable shard has, if it may.
+    other_origin: Option<String>,
 }
 
 /// The outcome of one pair, by the identity of the rows.
@@ -96,7 +93,20 @@ struct Verdicts<'a> {
     doubtful: Vec<(u128, Doubt, u64)>,
 }
 
-impl Inspection<'_> {
+impl<'a> Inspection<'a> {
+    fn new(comparison: Comparison<'a>, chunk: &'a Chunk, findings: &'a mut Findings) -> Self {
+        let other_origin = comparison.plan.group.unreadable_source.clone();
+        Self {
+            comparison,
+            chunk,
+            findings,
+            reinserts: false,
+            read_time: Duration::MAX,
+            unknown_reason: None,
+            other_origin,
+        }
+    }
+
     /// Reads the `undecided` rows again until they are decided, or until no pair decides any of them.
     async fn settle(&mut self, mut undecided: HashSet<u128>) -> TableResult<()> {
         let (mut last_progress, mut attempts) = (Instant::now(), 0);
@@ -120,7 +130,7 @@ impl Inspection<'_> {
     }
 
     /// Reads the selected rows in a new pair, and reports or repairs their differences. Returns the identities that
-    /// need another pair, and the lowest identity that did not fit into memory.
+    /// need another pair, and the lowest identity that is left to another read.
     async fn read_and_decide(
         &mut self,
         selection: Selection<'_>,
@@ -136,28 +146,50 @@ impl Inspection<'_> {
         if !stays_held {
             pair.release();
         }
-        let (started, mut suspects) = (Instant::now(), Suspects::new(selection));
-        read_chunk(self.comparison, &mut sessions, self.chunk, &mut suspects).await?;
+        let settings = &diff.servers.context.process.settings;
+        let mut spool = SuspectSpool::new(selection, &settings.data_dir, MAX_SPOOL_BYTES);
+        let started = Instant::now();
+        read_chunk(self.comparison, &mut sessions, self.chunk, &mut spool).await?;
         sessions.close().await?;
         self.read_time = started.elapsed();
-        if plan.comparison.is_unique() {
-            suspects.rows.retain(|_, rows| !find_differences(self.comparison, self.chunk, rows).is_empty());
+        let (mut again, mut next) = (HashSet::new(), Some(0));
+        while let Some(from) = next.filter(|from| spool.covers(*from) && again.len() < MAX_UNDECIDED) {
+            let Suspects { mut rows, cutoff, .. } = spool.load(from).map_err(|error| {
+                Failure::new(
+                    Code::DiffFailed,
+                    format!("cannot buffer differing rows in {}", settings.data_dir.display()),
+                )
+                .cause(error)
+            })?;
+            next = cutoff;
+            if plan.comparison.is_unique() {
+                rows.retain(|_, rows| !find_differences(self.comparison, self.chunk, rows).is_empty());
+            }
+            for _ in 0..MAX_FENCE_ATTEMPTS {
+                let overtaken = Box::pin(self.decide(&mut pair, stays_held, &rows, &mut again)).await?;
+                rows.retain(|identity, _| overtaken.contains(identity));
+                if !stays_held {
+                    pair.release();
+                }
+            }
+            again.extend(rows.into_keys());
         }
-        let again = match suspects.rows.is_empty() {
-            true => HashSet::new(),
-            false => Box::pin(self.decide(pair, stays_held, &suspects.rows)).await?,
-        };
-        Ok((again, suspects.cutoff))
+        Ok((again, next))
     }
 
-    /// Reads the windows of `pair`, and acts on the confirmed differences. Returns the identities that need another pair.
+    /// Reads the windows of `pair`, acts on the confirmed differences, and adds the identities that need another pair
+    /// to `again`. Returns the identities whose repair the fence has rejected.
     async fn decide(
         &mut self,
-        mut pair: Pair<'_>,
+        pair: &mut Pair<'_>,
         stays_held: bool,
         rows: &BTreeMap<u128, Vec<SuspectRow>>,
+        again: &mut HashSet<u128>,
     ) -> TableResult<HashSet<u128>> {
         let Comparison { diff, plan, action } = self.comparison;
+        if rows.is_empty() {
+            return Ok(HashSet::new());
+        }
         let is_open_ended = !plan.is_transactional || (action == Action::Repair && !stays_held);
         // The plan is checked first. DDL after this check is in the windows.
         self.verify_plan(rows).await?;
@@ -168,7 +200,8 @@ impl Inspection<'_> {
                 let applied = read_applied(&diff.servers).await?;
                 let has_advanced = applied.row_requests() != pair.row_requests();
                 if has_advanced && !is_open_ended {
-                    return Ok(rows.keys().copied().collect());
+                    again.extend(rows.keys());
+                    return Ok(HashSet::new());
                 }
                 // The windows now cover everything in `applied`, and the fence rejects the repair if more is applied.
                 verdicts =
@@ -182,7 +215,7 @@ impl Inspection<'_> {
             }
             _ => vec![RepairOutcome::NotAttempted; verdicts.confirmed.len()],
         };
-        Ok(self.report(verdicts, outcomes))
+        Ok(self.report(verdicts, outcomes, again))
     }
 
     /// Fails if a definition has changed, or if extra rows may come from a shard that the plan lacks.
@@ -208,12 +241,15 @@ impl Inspection<'_> {
     ) -> TableResult<Verdicts<'r>> {
         unsettled.check_ddl(&self.comparison.plan.group.target)?;
         self.unknown_reason = unsettled.unknown_reason().map(str::to_owned);
-        let accepts_updated_missing_rows =
-            self.comparison.action == Action::None || !(has_advanced || unsettled.is_partly_applied());
+        let evidence = Evidence {
+            unsettled,
+            is_partly_applied: has_advanced || unsettled.is_partly_applied(),
+            may_have_other_rows: self.other_origin.is_some(),
+        };
         let mut verdicts = Verdicts::default();
         for (identity, rows) in rows {
             let mut differences = find_differences(self.comparison, self.chunk, rows);
-            match confirm(self.comparison, unsettled, rows, &mut differences, accepts_updated_missing_rows) {
+            match confirm(self.comparison, &evidence, rows, &mut differences) {
                 Ok(()) if differences.is_empty() => {}
                 Ok(()) => verdicts.confirmed.push((*identity, differences)),
                 Err(doubt) => verdicts.doubtful.push((
@@ -226,9 +262,15 @@ impl Inspection<'_> {
         Ok(verdicts)
     }
 
-    /// Adds the decided rows to the findings, and returns the others. `outcomes` has an entry for each confirmed identity.
-    fn report(&mut self, verdicts: Verdicts<'_>, outcomes: Vec<RepairOutcome>) -> HashSet<u128> {
-        let mut again = HashSet::new();
+    /// Adds the decided rows to the findings, and the undecided ones to `again`. Returns the identities whose repair
+    /// was overtaken. `outcomes` has an entry for each confirmed identity.
+    fn report(
+        &mut self,
+        verdicts: Verdicts<'_>,
+        outcomes: Vec<RepairOutcome>,
+        again: &mut HashSet<u128>,
+    ) -> HashSet<u128> {
+        let mut overtaken = HashSet::new();
         for (identity, doubt, rows) in verdicts.doubtful {
             match doubt {
                 Doubt::InTransit => _ = again.insert(identity),
@@ -242,11 +284,24 @@ impl Inspection<'_> {
                     again.insert(identity);
                     continue;
                 }
+                RepairOutcome::Overtaken => {
+                    overtaken.insert(identity);
+                    continue;
+                }
                 RepairOutcome::NotAttempted => {}
                 RepairOutcome::Rejected { reason, is_collision } => {
                     self.findings.report.reason = format!("some rows cannot be repaired: {reason}");
-                    if is_collision && self.findings.collisions.len() < repair::MAX_COLLISIONS {
-                        self.findings.collisions.insert(identity);
+                    if let Some(
+                        DifferenceKind::Missing { source, .. } | DifferenceKind::Changed { source, .. },
+                    ) = differences.first().map(|first| &first.kind)
+                        && is_collision
+                    {
+                        self.findings.collisions.add(
+                            self.comparison.plan,
+                            identity,
+                            source.side,
+                            &source.values,
+                        );
                     }
                 }
             }
@@ -254,14 +309,15 @@ impl Inspection<'_> {
                 report_difference(&mut self.findings.report, &self.comparison.plan.comparison, difference);
             }
         }
-        again
+        overtaken
     }
 
     /// Counts rows as not compared, and records the first reason.
     fn give_up(&mut self, doubt: Doubt, rows: u64) {
         let Comparison { diff, plan, .. } = self.comparison;
         let (report, context) = (&mut self.findings.report, &diff.servers.context);
-        report.not_compared += rows;
+        // Without a key, even an equal number of rows can be in doubt.
+        report.not_compared += rows.max(1);
         if !report.reason.is_empty() {
             return;
         }
@@ -269,9 +325,9 @@ impl Inspection<'_> {
             (Doubt::Filtered, _) => {
                 "some rows differ in a way that the task's filters may explain".to_owned()
             }
-            (Doubt::UnreadableSource, _) => format!(
-                "some rows on the target may come from tables that cannot be read: {}",
-                plan.group.unreadable_source.as_deref().unwrap_or_default()
+            (Doubt::OtherOrigin, _) => format!(
+                "the target may rightly have rows that the source tables lack: {}",
+                self.other_origin.as_deref().unwrap_or_default()
             ),
             (_, Some(reason)) => {
                 format!("some rows differ, and it is unknown whether the source has changed them: {reason}")

@@ -1,19 +1,19 @@
 //! Compares one chunk: surveys it, and inspects the rows that the survey suspects.
+mod collisions;
 mod inspect;
 mod method;
 mod read;
 mod samples;
 mod split;
+mod spool;
 mod survey;
 mod suspects;
 mod verdict;
 
-use std::collections::HashSet;
-
 use dm_proto::pb::DiffTable;
 
-use self::{inspect::inspect, survey::survey};
 pub use self::{
+    collisions::Collisions,
     inspect::repair_together,
     method::MethodChooser,
     samples::MAX_SAMPLES,
@@ -21,6 +21,7 @@ pub use self::{
     survey::survey_small_tables,
     verdict::{Difference, DifferenceKind},
 };
+use self::{inspect::inspect, survey::survey};
 use super::{
     context::DiffContext,
     error::TableResult,
@@ -52,8 +53,7 @@ pub struct Findings {
     /// The counts, the samples and the reason. The other fields are unused.
     pub report: DiffTable,
     pub checksum_rows: u64,
-    /// The identities of the rows whose repair collided with another row in a unique key.
-    pub collisions: HashSet<u128>,
+    pub collisions: Collisions,
 }
 
 impl Comparison<'_> {
@@ -78,6 +78,11 @@ impl Comparison<'_> {
             }
             _ => self.conclude(chunk, surveyed, findings).await,
         }
+    }
+
+    /// Returns whether a change that the task has yet to apply can make a wrong number of rows look right.
+    fn may_hide_differences(self) -> bool {
+        !self.plan.comparison.is_unique() && self.diff.servers.context.subtask.task_mode.syncs()
     }
 
     /// Counts the rows of a surveyed chunk, and inspects its suspects.

@@ -25,8 +25,8 @@ pub trait RowSink: Send {
     /// Returns whether rows with this identity are of interest.
     fn wants(&self, identity: u128) -> bool;
 
-    /// Consumes a wanted row. The sink may take the values.
-    fn add(&mut self, side: Side, hash: RowHash, values: &mut Values);
+    /// Consumes a wanted row.
+    fn add(&mut self, side: Side, hash: RowHash, values: &Values);
 }
 
 /// Passes the rows of a chunk to `sink`, and returns the size of the source rows.
@@ -38,11 +38,12 @@ pub async fn read_chunk<S: RowSink>(
 ) -> TableResult<u64> {
     let reader = ChunkReader { comparison, chunk, inspects: S::INSPECTS };
     let reading = async {
-        if let Chunk::Lookup { side, range } = chunk {
+        if let Chunk::Lookup { side, range, .. } = chunk {
             return reader.read_by_lookup(sessions, *side, range.condition(), sink).await;
         }
-        let range = chunk.range().and_then(|(_, range)| range.condition());
-        let tables = comparison.plan.sides(chunk).into_iter().map(|side| (side, range.clone())).collect();
+
+        let tables =
+            comparison.plan.sides(chunk).into_iter().map(|side| (side, chunk.condition(side))).collect();
         reader
             .read(sessions, tables, |side, hash, values| {
                 if sink.wants(hash.identity) {
@@ -55,7 +56,7 @@ pub async fn read_chunk<S: RowSink>(
 }
 
 /// Runs `reading`, and abandons it as soon as DDL waits for one of the chunk's tables. The application's queries would
-/// queue behind that statement.
+/// queue behind that statement. Also abandons a long read whose snapshot keeps the source from purging its history.
 pub async fn unless_blocking_ddl<T>(
     comparison: Comparison<'_>,
     chunk: &Chunk,
@@ -66,6 +67,9 @@ pub async fn unless_blocking_ddl<T>(
         let sides = plan.sides(chunk);
         loop {
             tokio::time::sleep(DDL_PROBE_INTERVAL).await;
+            if !chunk.is_bounded() && diff.servers.throttle.is_history_too_long() {
+                return Err(Interruption::Rejected("the source exceeded max-history-length while the table, which has no suitable key, was read".to_owned()));
+            }
             let servers: Vec<_> = plan.sources(chunk).into_iter().map(Some).chain([None]).collect();
             for server in servers {
                 let tables: Vec<_> = sides
@@ -105,12 +109,7 @@ impl ChunkReader<'_> {
         let bytes = self
             .read(sessions, vec![(first, range)], |side, hash, values| {
                 if sink.wants(hash.identity) {
-                    let mut key: Values = vec![None; values.len()];
-                    plan.comparison
-                        .key_columns()
-                        .iter()
-                        .for_each(|column| key[*column].clone_from(&values[*column]));
-                    keys.push(key);
+                    keys.push(plan.key_of(values));
                     identities.insert(hash.identity);
                     sink.add(side, hash, values);
                 }
@@ -141,12 +140,12 @@ impl ChunkReader<'_> {
         &self,
         sessions: &mut Sessions<'_>,
         tables: Vec<(Side, Option<String>)>,
-        on_row: impl FnMut(Side, RowHash, &mut Values) + Send,
+        on_row: impl FnMut(Side, RowHash, &Values) + Send,
     ) -> TableResult<u64> {
         let Comparison { diff, plan, .. } = self.comparison;
         let (on_row, throttle, mut reading) = (&Mutex::new(on_row), &diff.servers.throttle, Vec::new());
-        // A table that is one chunk must be throttled during the read, unless the read blocks its writers.
-        let paces = matches!(self.chunk, Chunk::WholeTable) && plan.is_transactional;
+        // A chunk of any size must be throttled during the read, unless the read blocks its writers.
+        let paces = !self.chunk.is_bounded() && plan.is_transactional;
         for (server, session) in sessions.all() {
             let on_server = tables.iter().filter(|(side, _)| plan.source_of(*side) == server);
             let (sides, queries): (Vec<Side>, Vec<String>) =

@@ -31,7 +31,7 @@ use crate::{
 const QUIET_PAIR_ATTEMPTS: u32 = 3;
 /// A table with more rows is not surveyed together with other tables.
 const SMALL_TABLE_ROWS: u64 = 5_000;
-/// A checksum query cannot be interrupted for DDL, so a table that is one chunk must not exceed this size.
+/// A checksum query cannot be interrupted for DDL, so a table whose chunks can have any size must not exceed this size.
 const MAX_CHECKSUM_BYTES: u64 = 8 * CHUNK_BYTES;
 
 /// The result of a survey.
@@ -95,7 +95,7 @@ impl RowSink for HashSums<'_> {
         true
     }
 
-    fn add(&mut self, side: Side, hash: RowHash, values: &mut Values) {
+    fn add(&mut self, side: Side, hash: RowHash, values: &Values) {
         let bucket = self.suspects.index(hash.identity);
         self.sums[bucket] = self.sums[bucket].wrapping_add(signed(side, hash.row));
         self.counts.add(side, 1);
@@ -117,9 +117,9 @@ pub async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Su
     let Comparison { diff, plan, .. } = comparison;
     diff.servers.throttle.wait().await;
     let mut sessions = diff.servers.sessions(&plan.sources(chunk)).await?;
-    let unsettled = match plan.comparison.is_unique() {
-        true => None,
-        false => Box::pin(open_quiet_pair(comparison, &mut sessions)).await?,
+    let unsettled = match comparison.may_hide_differences() {
+        false => None,
+        true => Box::pin(open_quiet_pair(comparison, &mut sessions)).await?,
     };
     let started = Instant::now();
     let checksums =
@@ -182,15 +182,12 @@ async fn compare_hashes(
 /// Returns the checksum query for each table of a chunk, or `None` if checksums do not suit the chunk.
 fn checksum_queries(comparison: Comparison<'_>, chunk: &Chunk) -> Option<Vec<(Side, String)>> {
     let Comparison { diff, plan, .. } = comparison;
-    let range = match chunk {
-        Chunk::Range { range, .. } => range.condition(),
-        Chunk::WholeTable
-            if (1..MAX_CHECKSUM_BYTES).contains(&(plan.group.estimated_rows * plan.row_bytes())) =>
-        {
-            None
-        }
-        _ => return None,
-    };
+    let is_short = chunk.is_bounded()
+        || (1..MAX_CHECKSUM_BYTES).contains(&(plan.group.estimated_rows * plan.row_bytes()));
+    if !is_short || matches!(chunk, Chunk::Lookup { .. }) {
+        return None;
+    }
+    let range = chunk.range().and_then(|(_, range)| range.condition());
     let query = |side| {
         let items = checksum_items(diff, plan, side)?;
         Some((

@@ -1,12 +1,11 @@
 //! Collects suspect rows in bounded memory.
 //!
 //! A row's *identity* is the hash of its key, or of all its values in a table without a key. If the suspects do not
-//! fit, those with the highest identities are left to the next read.
+//! fit, those with the highest identities are left to the next batch.
 use std::collections::{BTreeMap, HashSet};
 
 use dm_schema::diff::{RowHash, Side};
 
-use super::read::RowSink;
 use crate::unit::diff::{plan::Chunk, session::Values};
 
 /// The memory for the rows of one inspection.
@@ -41,6 +40,16 @@ pub enum Selection<'a> {
     Identities(&'a HashSet<u128>),
 }
 
+impl Selection<'_> {
+    /// Returns whether rows with this identity are selected.
+    pub fn contains(self, identity: u128) -> bool {
+        match self {
+            Self::Buckets { buckets, from } => identity >= from && buckets.0[buckets.index(identity)],
+            Self::Identities(identities) => identities.contains(&identity),
+        }
+    }
+}
+
 /// One or more identical rows of one table.
 pub struct SuspectRow {
     pub side: Side,
@@ -63,34 +72,25 @@ impl SuspectRow {
 }
 
 /// The selected rows of all sides, by their identity.
-pub struct Suspects<'a> {
-    selection: Selection<'a>,
+#[derive(Default)]
+pub struct Suspects {
     pub rows: BTreeMap<u128, Vec<SuspectRow>>,
     /// The lowest identity that did not fit, if any. All rows below it are complete.
     pub cutoff: Option<u128>,
     bytes: usize,
 }
 
-impl<'a> Suspects<'a> {
-    pub fn new(selection: Selection<'a>) -> Self {
-        Self { selection, rows: BTreeMap::new(), cutoff: None, bytes: 0 }
-    }
-}
-
-impl RowSink for Suspects<'_> {
-    const INSPECTS: bool = true;
-
-    fn wants(&self, identity: u128) -> bool {
-        self.cutoff.is_none_or(|cutoff| identity < cutoff)
-            && match self.selection {
-                Selection::Buckets { buckets, from } => {
-                    identity >= from && buckets.0[buckets.index(identity)]
-                }
-                Selection::Identities(identities) => identities.contains(&identity),
-            }
+impl Suspects {
+    /// Returns whether so little memory is used that another partition of the spool is likely to fit.
+    pub fn has_room(&self) -> bool {
+        self.cutoff.is_none() && self.bytes < MAX_BYTES / 2
     }
 
-    fn add(&mut self, side: Side, hash: RowHash, values: &mut Values) {
+    /// Adds a row whose last value is its filter flags.
+    pub fn add(&mut self, side: Side, hash: RowHash, mut values: Values) {
+        if self.cutoff.is_some_and(|cutoff| hash.identity >= cutoff) {
+            return;
+        }
         let rows = self.rows.entry(hash.identity).or_default();
         if let Some(same) = rows.iter_mut().find(|row| row.side == side && row.hash == hash.row) {
             same.count += 1;
@@ -98,7 +98,7 @@ impl RowSink for Suspects<'_> {
         }
         let flags =
             values.pop().flatten().and_then(|text| String::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
-        let row = SuspectRow { side, hash: hash.row, values: std::mem::take(values), count: 1, flags };
+        let row = SuspectRow { side, hash: hash.row, values, count: 1, flags };
         self.bytes += row.bytes();
         rows.reserve_exact(1);
         rows.push(row);
@@ -109,36 +109,5 @@ impl RowSink for Suspects<'_> {
             self.bytes -= dropped.iter().map(SuspectRow::bytes).sum::<usize>();
             self.cutoff = Some(identity);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeated_reads_collect_every_row_once_and_with_both_sides() {
-        let buckets = Buckets(vec![true]);
-        let (mut from, mut reads, mut seen) = (Some(0), 0, Vec::new());
-        while let Some(start) = from {
-            let mut suspects = Suspects::new(Selection::Buckets { buckets: &buckets, from: start });
-            for side in [Side::Shard(0), Side::Target] {
-                for identity in (0..100).map(|n| n * 37 % 100) {
-                    if suspects.wants(identity) {
-                        suspects.add(
-                            side,
-                            RowHash { identity, row: 1 },
-                            &mut vec![Some(vec![0; 1 << 20]), None],
-                        );
-                    }
-                    assert!(suspects.bytes <= MAX_BYTES);
-                }
-            }
-            assert!(suspects.rows.values().all(|rows| rows.len() == 2));
-            seen.extend(suspects.rows.keys().copied());
-            (from, reads) = (suspects.cutoff, reads + 1);
-        }
-        assert_eq!(seen, Vec::from_iter(0..100));
-        assert!(reads > 10);
     }
 }

@@ -1,7 +1,7 @@
 //! Decides whether the rows that share an identity differ.
 use dm_schema::{ROW_EXISTENCE_BIT, diff::Side};
 
-use super::{Comparison, suspects::SuspectRow};
+use super::{Action, Comparison, suspects::SuspectRow};
 use crate::unit::diff::{
     plan::{Chunk, filters},
     snapshots::{RowChanges, Unsettled},
@@ -41,8 +41,17 @@ pub enum Doubt {
     /// The source has changed the row, and the task is not applying the change.
     NotApplied,
     Filtered,
-    /// The row may belong to a source table that cannot be read.
-    UnreadableSource,
+    /// The row may come from a table that cannot be read, or may have been kept on purpose.
+    OtherOrigin,
+}
+
+/// What is known about a pair, apart from its rows.
+pub struct Evidence<'a> {
+    pub unsettled: &'a Unsettled,
+    /// Whether the target has applied any change of the windows.
+    pub is_partly_applied: bool,
+    /// Whether the target may rightly have rows that no readable shard has.
+    pub may_have_other_rows: bool,
 }
 
 /// Returns the differences among rows with one identity that this subtask reports in this chunk.
@@ -83,7 +92,7 @@ pub fn find_differences<'a>(
     let is_reported = |kind: &DifferenceKind<'_>| match kind {
         DifferenceKind::Extra { .. } => plan.finds_extra_rows,
         DifferenceKind::Missing { shard, .. } | DifferenceKind::Changed { shard, .. } => {
-            plan.group.shards[*shard].source == diff.servers.own && !chunk.finds_only_extra_rows()
+            plan.group.shards[*shard].source == diff.servers.own && chunk.reports_rows_of(*shard)
         }
     };
     found.retain(|(kind, count)| *count > 0 && is_reported(kind));
@@ -92,21 +101,16 @@ pub fn find_differences<'a>(
 
 /// Checks the `differences` among `rows` against the windows and the filters, and removes the columns that a window
 /// has changed.
-///
-/// A row that the windows have only updated is certainly missing. Its values can be inserted only if the updates will
-/// be applied afterwards, so the caller can reject it with `accepts_updated_missing_rows`.
 pub fn confirm(
     comparison: Comparison<'_>,
-    unsettled: &Unsettled,
+    evidence: &Evidence<'_>,
     rows: &[SuspectRow],
     differences: &mut [Difference<'_>],
-    accepts_updated_missing_rows: bool,
 ) -> Result<(), Doubt> {
     let (plan, mut changes) = (comparison.plan, RowChanges::default());
-    rows.iter().for_each(|row| unsettled.add_changes(plan, row.side, &row.values, &mut changes));
+    rows.iter().for_each(|row| evidence.unsettled.add_changes(plan, row.side, &row.values, &mut changes));
     let changed = if changes.is_stalled { Doubt::NotApplied } else { Doubt::InTransit };
-    if changes.columns != 0 && !plan.comparison.is_unique() && !(changes.is_stalled && differences.is_empty())
-    {
+    if changes.columns != 0 && comparison.may_hide_differences() {
         return Err(changed);
     }
     // Without a key, a skipped UPDATE leaves one missing and one extra row.
@@ -114,13 +118,12 @@ pub fn confirm(
     for difference in differences {
         difference.is_active = changes.columns != 0;
         let (is_settled, explaining_flags) = match &mut difference.kind {
-            DifferenceKind::Missing { source, .. } => (
-                !difference.is_active
-                    || (accepts_updated_missing_rows && changes.columns & ROW_EXISTENCE_BIT == 0),
+            DifferenceKind::Missing { shard, source } => (
+                changes.columns & blocking_columns(comparison, evidence, *shard) == 0,
                 source.flags & (filters::INSERT_SKIPPED | as_update),
             ),
-            DifferenceKind::Extra { .. } if plan.group.unreadable_source.is_some() => {
-                return Err(Doubt::UnreadableSource);
+            DifferenceKind::Extra { .. } if evidence.may_have_other_rows => {
+                return Err(Doubt::OtherOrigin);
             }
             DifferenceKind::Extra { target } => {
                 (!difference.is_active, target.flags & (filters::DELETE_SKIPPED | as_update))
@@ -132,7 +135,7 @@ pub fn confirm(
                 (!columns.is_empty(), (source.flags | target.flags) & filters::UPDATE_SKIPPED)
             }
         };
-        if !is_settled {
+        if !is_settled || (difference.is_active && !plan.comparison.is_unique()) {
             return Err(changed);
         }
         if explaining_flags != 0 {
@@ -140,4 +143,27 @@ pub fn confirm(
         }
     }
     Ok(())
+}
+
+/// Returns the mask of the changes that prevent a verdict on a missing row.
+///
+/// A row that the windows have only updated is certainly missing. It can be inserted only if the task applies those
+/// updates afterwards, and if it takes no value of a unique key before another row has released that value.
+fn blocking_columns(comparison: Comparison<'_>, evidence: &Evidence<'_>, shard: usize) -> u64 {
+    match comparison.action {
+        Action::None => ROW_EXISTENCE_BIT,
+        _ if evidence.is_partly_applied => !0,
+        _ => {
+            let (model, compared) = (&comparison.plan.shards[shard].model, &comparison.plan.comparison);
+            let bit = |name: &String| {
+                Some(compared.column_bit(
+                    shard,
+                    compared.column_names().iter().position(|own| own.eq_ignore_ascii_case(name))?,
+                ))
+            };
+            let parts = model.unique_keys().flat_map(|key| &key.parts);
+            parts
+                .fold(ROW_EXISTENCE_BIT, |mask, part| mask | part.column.as_ref().and_then(bit).unwrap_or(!0))
+        }
+    }
 }

@@ -21,6 +21,7 @@ pub use self::{definitions::Definitions, listing::TableGroup, walks::Chunk};
 use super::{
     error::{Interruption, TableResult},
     servers::Servers,
+    session::Values,
 };
 
 /// How the rows of one table are read, compared and repaired. A plan is valid until a definition changes.
@@ -110,7 +111,9 @@ impl TablePlan {
     /// Returns the tables from which a chunk is read, with the target last.
     pub fn sides(&self, chunk: &Chunk) -> Vec<Side> {
         match chunk {
-            Chunk::Lookup { side: shard @ Side::Shard(_), .. } => vec![*shard, Side::Target],
+            Chunk::Lookup { side: shard @ Side::Shard(_), all_shards: false, .. } => {
+                vec![*shard, Side::Target]
+            }
             _ => (0..self.shards.len()).map(Side::Shard).chain([Side::Target]).collect(),
         }
     }
@@ -123,15 +126,24 @@ impl TablePlan {
         sources
     }
 
+    /// Returns a copy of a row that has only the values of the key.
+    pub fn key_of(&self, row: &Values) -> Values {
+        let mut key = vec![None; row.len()];
+        self.comparison.key_columns().iter().for_each(|column| key[*column].clone_from(&row[*column]));
+        key
+    }
+
     /// Builds the query for `items` of the rows on one side that meet all `conditions`.
     pub fn select(&self, side: Side, items: &str, conditions: &[String]) -> String {
         let keyword = if conditions.is_empty() { "" } else { " WHERE " };
         format!("SELECT {items} FROM {}{keyword}{}", self.table(side), conditions.join(" AND "))
     }
 
-    /// Returns a hash of everything that gives a stored key bound its meaning. Other DDL need not restart the table.
+    /// Returns a hash of everything on which a stored cursor and the results before it depend. Other DDL need not
+    /// restart the table.
     pub fn walks_hash(&self) -> u64 {
-        let mut text = format!("{:?}{:?}", self.group.shards, self.walks);
+        let skipped = (self.comparison.uncompared_columns(), &self.definition_report.differences);
+        let mut text = format!("{:?}{:?}{skipped:?}", self.group.shards, self.walks);
         for (side, range) in self.walks.iter().filter_map(Chunk::range) {
             let printed = match side {
                 Side::Shard(shard) => &self.definitions.shards[shard],

@@ -1,4 +1,6 @@
 //! Chooses how a table is divided into chunks that cover every row on every server.
+use std::collections::BTreeMap;
+
 use dm_schema::{
     TableModel,
     diff::{ShardDefinition, Side, TableComparison},
@@ -14,26 +16,54 @@ pub enum Chunk {
     /// The same key range on all servers. The rows of `side` determine the bounds.
     Range { side: Side, range: KeyRange },
     /// A key range on `side`, and the rows with the same keys on the opposite side. The servers may sort the keys
-    /// differently.
-    Lookup { side: Side, range: KeyRange },
+    /// differently. With `all_shards`, the keys of a shard are also looked up in the other shards.
+    Lookup { side: Side, range: KeyRange, all_shards: bool },
+    /// The rows with certain keys, as a condition for each side.
+    Keys(BTreeMap<Side, String>),
 }
 
 impl Chunk {
     /// Returns the table that determines the bounds, and the key range.
     pub fn range(&self) -> Option<(Side, &KeyRange)> {
         match self {
-            Self::WholeTable => None,
-            Self::Range { side, range } | Self::Lookup { side, range } => Some((*side, range)),
+            Self::WholeTable | Self::Keys(_) => None,
+            Self::Range { side, range } | Self::Lookup { side, range, .. } => Some((*side, range)),
         }
     }
 
     /// Returns a chunk of the same kind with another key range.
     pub fn with_range(&self, range: KeyRange) -> Self {
         match *self {
-            Self::WholeTable => Self::WholeTable,
+            Self::WholeTable | Self::Keys(_) => self.clone(),
             Self::Range { side, .. } => Self::Range { side, range },
-            Self::Lookup { side, .. } => Self::Lookup { side, range },
+            Self::Lookup { side, all_shards, .. } => Self::Lookup { side, range, all_shards },
         }
+    }
+
+    /// Returns the chunk for an inspection, which must notice if a row on the target belongs to another shard.
+    pub fn with_all_shards(&self) -> Self {
+        match self.clone() {
+            Self::Lookup { side, range, .. } => Self::Lookup { side, range, all_shards: true },
+            other => other,
+        }
+    }
+
+    /// Returns the condition that selects the chunk on one side, or `None` for all rows.
+    pub fn condition(&self, side: Side) -> Option<String> {
+        match self {
+            Self::Keys(conditions) => conditions.get(&side).cloned(),
+            _ => self.range()?.1.condition(),
+        }
+    }
+
+    /// Returns whether the number of rows in the chunk is limited.
+    pub fn is_bounded(&self) -> bool {
+        self.range().map_or(matches!(self, Self::Keys(_)), |(_, range)| range.key().is_unique)
+    }
+
+    /// Returns whether this chunk, rather than another, reports the missing and changed rows of a shard.
+    pub fn reports_rows_of(&self, shard: usize) -> bool {
+        !matches!(self, Self::Lookup { side, .. } if *side != Side::Shard(shard))
     }
 
     /// Returns whether the chunk serves only to find extra rows, because other chunks cover its source rows.
@@ -61,7 +91,7 @@ pub fn plan_walks(
         let own = own_shards.iter().map(|shard| (Side::Shard(*shard), &shards[*shard].model));
         let tables = own.chain(finds_extra_rows.then_some((Side::Target, target)));
         let walks = tables.map(|(side, model)| {
-            Some(Chunk::Lookup { side, range: KeyRange::full(unique_split_key(model)?) })
+            Some(Chunk::Lookup { side, range: KeyRange::full(unique_split_key(model)?), all_shards: false })
         });
         walks.collect::<Option<Vec<_>>>().filter(|_| comparison.is_unique() && comparison.supports_lookup())
     };
@@ -90,6 +120,5 @@ fn common_split_key(
 
 /// Returns a split key whose values are unique, so that the size of a chunk is bounded.
 fn unique_split_key(model: &TableModel) -> Option<SplitKey> {
-    let (index, columns) = model.identity_key()?;
-    SplitKey::from_key(model, index).filter(|split| split.column_names().count() == columns.len())
+    SplitKey::from_key(model, model.identity_key()?.0).filter(|split| split.is_unique)
 }

@@ -10,16 +10,15 @@ pub use self::{
     write::apply,
 };
 
-/// The number of rows of a table whose collisions in a unique key are resolved in one pass.
-pub const MAX_COLLISIONS: usize = 10_000;
-
 /// What has become of the differences of one identity.
 #[derive(Debug, Clone)]
 pub enum RepairOutcome {
     /// The target is unchanged, as requested.
     NotAttempted,
     Repaired,
-    /// The rows must be read again, for example because the task has applied something meanwhile.
+    /// The fence has rejected the statements, because the task has committed something meanwhile.
+    Overtaken,
+    /// The rows must be read again.
     Postponed,
     /// The target cannot store the source's row. `is_collision` means that another row has its value in a unique key.
     Rejected {

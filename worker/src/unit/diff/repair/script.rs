@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use dm_schema::diff::RepairStatement;
-use dm_target::{DiffWriter, SCRIPT_IS_CURRENT, SCRIPT_IS_UNUSED, ScriptSection};
+use dm_target::{DiffWriter, SCRIPT_IS_CURRENT, ScriptSection};
 
 use super::{
     RepairOutcome,
@@ -21,13 +21,11 @@ use crate::{
 /// Statements are collected up to this size before they are stored.
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
-/// The state of the target at the script's first difference. An INSERT is safe only while it is unchanged.
+/// The state of the target at the script's first difference. The statements are safe only while it is unchanged.
 pub struct ScriptGuard {
     row_requests: u64,
     /// The serial number of the verification records, which DDL that removes rows advances.
     serial: u64,
-    /// Whether any statement depends on this state.
-    is_needed: bool,
 }
 
 /// Appends the statements for the `confirmed` differences to the script, and returns an outcome for each entry.
@@ -38,11 +36,7 @@ pub async fn append_to_script(
     confirmed: &[(u128, Vec<Difference<'_>>)],
 ) -> Result<Vec<RepairOutcome>, Failure> {
     let Comparison { diff, plan, .. } = comparison;
-    let options = StepOptions {
-        reinserts: true,
-        tested_guard: Some(SCRIPT_IS_UNUSED),
-        untested_guard: Some(SCRIPT_IS_CURRENT),
-    };
+    let options = StepOptions { reinserts: true, guard: Some(SCRIPT_IS_CURRENT) };
     let (item, serial) =
         (plan.group.target.quoted(), verification::current_serial(&diff.servers.context).await?);
     let (mut guard, mut writer) = (diff.script_guard.lock().await, diff.writer.lock().await);
@@ -50,9 +44,9 @@ pub async fn append_to_script(
     for (_, differences) in confirmed {
         let steps = plan_steps(plan, differences, options);
         for Step { section, statement, count } in steps.as_deref().unwrap_or_default() {
-            let guard = guard.get_or_insert(ScriptGuard { row_requests, serial, is_needed: false });
+            let guard = guard.get_or_insert(ScriptGuard { row_requests, serial });
             guard.row_requests = guard.row_requests.min(row_requests);
-            guard.is_needed |= *section == ScriptSection::Inserts || !plan.comparison.is_unique();
+
             let (line, text) = (format_line(&writer, statement), sections.entry(*section).or_default());
             for _ in 0..*count {
                 text.push_str(&line);
@@ -102,9 +96,8 @@ pub async fn finish_script(diff: &DiffContext) -> Result<(), Failure> {
                 )
                 .await
         }
-        Some(ScriptGuard { row_requests, serial, is_needed }) => {
-            let required = if *is_needed { SCRIPT_IS_CURRENT } else { SCRIPT_IS_UNUSED };
-            writer.finish_script(*row_requests, &format!("{current_serial} <=> {serial}"), required).await
+        Some(ScriptGuard { row_requests, serial }) => {
+            writer.finish_script(*row_requests, &format!("{current_serial} <=> {serial}")).await
         }
     };
     written.map_err(|error| classify_target_error(&error))

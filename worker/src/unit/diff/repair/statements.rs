@@ -24,17 +24,15 @@ pub struct Step {
 pub struct StepOptions<'a> {
     /// Whether the UPDATE of a unique key becomes a DELETE and an INSERT, so that rows can exchange values.
     pub reinserts: bool,
-    /// The condition for statements that their test of the old values makes safe.
-    pub tested_guard: Option<&'a str>,
-    /// The condition for all other statements.
-    pub untested_guard: Option<&'a str>,
+    /// An SQL condition without which the statements change nothing.
+    pub guard: Option<&'a str>,
 }
 
 /// Returns the statements for the differences of one identity, or the reason why there are none.
 pub fn plan_steps(
     plan: &TablePlan,
     differences: &[Difference<'_>],
-    mut options: StepOptions<'_>,
+    options: StepOptions<'_>,
 ) -> Result<Vec<Step>, RepairOutcome> {
     let rejected = |reason: &str| RepairOutcome::Rejected { reason: reason.into(), is_collision: false };
     let repair = plan
@@ -43,11 +41,14 @@ pub fn plan_steps(
         .ok_or(RepairOutcome::NotAttempted)?
         .as_ref()
         .map_err(|reason| rejected(reason))?;
-    if !plan.comparison.is_unique() {
-        options.tested_guard = options.untested_guard;
-    }
+
     let mut steps = Vec::new();
     for difference in differences {
+        if let (DifferenceKind::Changed { .. }, Some(reason)) =
+            (&difference.kind, &plan.group.unreadable_source)
+        {
+            return Err(rejected(&format!("the target's row may belong to another source table: {reason}")));
+        }
         let statements =
             statements_for(repair, difference, options).map_err(|error| rejected(&error.to_string()))?;
         if statements.is_empty() {
@@ -67,24 +68,24 @@ fn statements_for(
     difference: &Difference<'_>,
     options: StepOptions<'_>,
 ) -> Result<Vec<(ScriptSection, RepairStatement)>, WriteError> {
-    let StepOptions { reinserts, tested_guard, untested_guard } = options;
+    let StepOptions { reinserts, guard } = options;
     Ok(match &difference.kind {
         DifferenceKind::Missing { shard, source } => {
-            vec![(ScriptSection::Inserts, repair.insert(*shard, &source.values, untested_guard)?)]
+            vec![(ScriptSection::Inserts, repair.insert(*shard, &source.values, guard)?)]
         }
         DifferenceKind::Extra { target } => {
-            vec![(ScriptSection::Deletes, repair.delete(&target.values, tested_guard))]
+            vec![(ScriptSection::Deletes, repair.delete(&target.values, guard))]
         }
         DifferenceKind::Changed { shard, source, target, columns }
             if reinserts && !difference.is_active && repair.needs_reinsert(columns) =>
         {
             vec![
-                (ScriptSection::Deletes, repair.delete(&target.values, untested_guard)),
-                (ScriptSection::Inserts, repair.insert(*shard, &source.values, untested_guard)?),
+                (ScriptSection::Deletes, repair.delete(&target.values, guard)),
+                (ScriptSection::Inserts, repair.insert(*shard, &source.values, guard)?),
             ]
         }
         DifferenceKind::Changed { shard, source, target, columns } => {
-            let update = repair.update(*shard, &source.values, &target.values, columns, tested_guard)?;
+            let update = repair.update(*shard, &source.values, &target.values, columns, guard)?;
             update.into_iter().map(|statement| (ScriptSection::Updates, statement)).collect()
         }
     })

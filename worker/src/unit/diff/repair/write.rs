@@ -1,7 +1,7 @@
 //! Runs the statements of a repair on the target, behind the fence.
 use std::sync::Arc;
 
-use dm_target::{AppliedState, Batch, Recovery, TargetError};
+use dm_target::{AppliedState, Batch, Recovery, ScriptSection, TargetError};
 
 use super::{
     RepairOutcome,
@@ -11,16 +11,13 @@ use crate::{
     failure::Failure,
     guards::loops::{Origin, OriginMarker},
     target::errors::classify_target_error,
-    unit::diff::{
-        compare::{Comparison, Difference},
-        plan::Chunk,
-    },
+    unit::diff::compare::{Comparison, Difference},
 };
 
 /// A request locks the lane rows, so it must be short.
 const MAX_REQUEST_STATEMENTS: u64 = 500;
-/// Without an index, each UPDATE or DELETE scans the table, and counts as this many statements.
-const TABLE_SCAN_WEIGHT: u64 = 25;
+/// Without a unique key, an UPDATE or DELETE may scan the table. Scanning this many rows counts as one statement.
+const SCANNED_ROWS_PER_STATEMENT: u64 = 2_000;
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// The space that a statement's guard and settings need.
 const STATEMENT_OVERHEAD_BYTES: usize = 256;
@@ -37,6 +34,8 @@ struct Fix {
     rows: u64,
     /// Whether the steps cover only some of many identical rows.
     is_partial: bool,
+    /// Whether the source has changed other columns of the row meanwhile.
+    is_active: bool,
 }
 
 impl Fix {
@@ -58,7 +57,7 @@ pub async fn apply(
     repaired: &mut u64,
 ) -> Result<Vec<RepairOutcome>, Failure> {
     let mut writer = comparison.diff.writer.lock().await;
-    let mut outcomes = vec![RepairOutcome::Postponed; confirmed.len()];
+    let mut outcomes = vec![RepairOutcome::Overtaken; confirmed.len()];
     let mut fixes = Vec::new();
     for (index, (_, differences)) in confirmed.iter().enumerate() {
         match plan_fix(comparison, index, differences, reinserts, writer.max_allowed_packet()) {
@@ -79,13 +78,17 @@ pub async fn apply(
         let rejection = match writer.repair(applied, &build_batch(comparison, request)).await {
             Ok(true) => {
                 *repaired += request.iter().map(|fix| fix.rows).sum::<u64>();
-                request
-                    .iter()
-                    .filter(|fix| !fix.is_partial)
-                    .for_each(|fix| outcomes[fix.index] = RepairOutcome::Repaired);
+                for fix in request {
+                    outcomes[fix.index] =
+                        if fix.is_partial { RepairOutcome::Postponed } else { RepairOutcome::Repaired };
+                }
                 continue;
             }
             Ok(false) => break,
+            // A replicated UPDATE writes all columns of its image, so it may have repaired the row already.
+            Err(TargetError::RowsMissed { .. }) if request.iter().any(|fix| fix.is_active) => {
+                RepairOutcome::Postponed
+            }
             Err(error) => rejection(&error).ok_or_else(|| classify_target_error(&error))?,
         };
         errors += 1;
@@ -114,15 +117,29 @@ fn plan_fix(
         let reason = format!("a statement of {bytes} bytes exceeds the target's max_allowed_packet");
         return Err(RepairOutcome::Rejected { reason: reason.into(), is_collision: false });
     }
-    let max_count = ((MAX_REQUEST_BYTES.min(max_packet / 2) / bytes) as u64).clamp(1, MAX_REQUEST_STATEMENTS);
+    let weight = steps.iter().map(|step| statement_weight(comparison, step)).max().unwrap_or(1);
+    let max_count =
+        ((MAX_REQUEST_BYTES.min(max_packet / 2) / bytes) as u64).clamp(1, MAX_REQUEST_STATEMENTS / weight);
     steps.iter_mut().for_each(|step| step.count = step.count.min(max_count));
     let rows = differences.iter().map(|difference| difference.count.min(max_count)).sum();
     Ok(Fix {
         index,
         steps,
         rows,
+        is_active: differences.iter().any(|difference| difference.is_active),
         is_partial: differences.iter().any(|difference| difference.count > max_count),
     })
+}
+
+/// Estimates the duration of a step's statement, in statements that use a unique key.
+fn statement_weight(comparison: Comparison<'_>, step: &Step) -> u64 {
+    let plan = comparison.plan;
+    let may_scan = step.section != ScriptSection::Inserts && !plan.comparison.is_unique();
+    if may_scan {
+        (plan.group.estimated_rows / SCANNED_ROWS_PER_STATEMENT).clamp(10, MAX_REQUEST_STATEMENTS)
+    } else {
+        1
+    }
 }
 
 /// Divides the fixes into requests. Rows that are inserted again depend on each other, so only their size divides them.
@@ -132,8 +149,6 @@ fn split_into_requests<'a>(
     reinserts: bool,
     max_bytes: usize,
 ) -> Vec<&'a [Fix]> {
-    let lacks_index = matches!(comparison.plan.walks.as_slice(), [Chunk::WholeTable]);
-    let scans = |step: &Step| lacks_index && step.section != dm_target::ScriptSection::Inserts;
     let (mut requests, mut start, mut bytes, mut statements) = (Vec::new(), 0, 0, 0);
     for (end, fix) in fixes.iter().enumerate() {
         if end > start
@@ -143,11 +158,8 @@ fn split_into_requests<'a>(
             (start, bytes, statements) = (end, 0, 0);
         }
         bytes += fix.bytes();
-        statements += fix
-            .steps
-            .iter()
-            .map(|step| step.count * if scans(step) { TABLE_SCAN_WEIGHT } else { 1 })
-            .sum::<u64>();
+        statements +=
+            fix.steps.iter().map(|step| step.count * statement_weight(comparison, step)).sum::<u64>();
     }
     requests.extend(Some(&fixes[start..]).filter(|rest| !rest.is_empty()));
     requests

@@ -71,14 +71,18 @@ impl Changes {
                     if !statement.tables.iter().any(|database| rules.migrates(database)) => {}
                 kind if kind.is_ddl() && kind != DdlKind::DropDatabase => {
                     for table in &statement.tables {
-                        self.altered_targets
-                            .extend(target_of(rules, table)?.map(|target| target.quoted().to_lowercase()));
+                        target_of(rules, table)?.iter().for_each(|target| self.record_altered(target));
                     }
                 }
                 _ => self.unknown = Some("a statement in the binlog may have changed any table".to_owned()),
             }
         }
         Ok(())
+    }
+
+    /// Records that DDL affects a target table.
+    pub fn record_altered(&mut self, target: &TableName) {
+        self.altered_targets.insert(target.quoted().to_lowercase());
     }
 
     /// Records a row event whose rows cannot be identified.
@@ -89,12 +93,14 @@ impl Changes {
         changes.may_cascade |= kind != RowsKind::Write;
     }
 
-    /// Records the rows of an event. `keys` is `None` if the table's definition is unknown.
+    /// Records the rows of an event. `keys` is `None` if the table's definition is unknown. `resets_omitted` means that
+    /// the columns which the event omits may have changed too.
     pub fn record_rows(
         &mut self,
         table: TableName,
         event: &RowsEvent<'_>,
         keys: Option<&TableKeys>,
+        resets_omitted: bool,
     ) -> Result<(), DecodeError> {
         let changes = self.tables.entry(table.clone()).or_default();
         let is_usable =
@@ -108,7 +114,8 @@ impl Changes {
             is_complete &= keys.touched_rows(row.before.as_deref(), row.after.as_deref(), &mut touched);
         }
         let known_rows = changes.rows.len();
-        for row in touched {
+        for mut row in touched {
+            row.columns |= if resets_omitted { !0 } else { 0 };
             *changes.rows.entry(row.fingerprint).or_default() |= row.columns;
             changes.may_cascade |= event.kind != RowsKind::Write && row.columns & keys.indexed_columns() != 0;
         }

@@ -8,6 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_binlog::{BinlogPosition, Flavor};
+use dm_proto::error::Code;
 use dm_schema::{TableModel, TableName};
 use dm_target::{AppliedState, ExecutedSet, TxnIdMode};
 use futures::future::try_join_all;
@@ -91,7 +93,11 @@ impl<'a> Pair<'a> {
     ) -> TableResult<Self> {
         let (context, alignment) = (&servers.context, &history.alignment);
         loop {
-            let (hold, began) = (context.apply_gate.hold().await, Instant::now());
+            let (began, mut committed) = (Instant::now(), Vec::new());
+            for (index, session) in &mut sessions.sources {
+                committed.push(Box::pin(committed_position(servers, history, *index, session)).await?);
+            }
+            let hold = context.apply_gate.hold().await;
             let is_applying = alignment.is_applying(context);
             // The sync unit stops first, so that it cannot overtake the source's snapshot.
             if is_applying && alignment.stop(context, &hold, None).await.is_none() {
@@ -100,7 +106,8 @@ impl<'a> Pair<'a> {
             let opening: Vec<_> = sessions
                 .sources
                 .iter_mut()
-                .map(|(index, session)| open_source(servers, history, *index, session))
+                .zip(committed)
+                .map(|((index, session), committed)| open_source(servers, *index, session, committed))
                 .collect();
             let snapshots: BTreeMap<usize, SourceSnapshot> =
                 try_join_all(opening).await?.into_iter().collect();
@@ -180,6 +187,9 @@ impl<'a> Pair<'a> {
                 }
                 false => Box::pin(self.read_backlog(index)).await,
             };
+            #[cfg(feature = "test-switches")]
+            let read =
+                if crate::test_switches::ignores_diff_windows() { Ok((Arc::default(), false)) } else { read };
             let (window, is_stalled) = match read {
                 // The binlog has been purged, or the account may not read it.
                 Err(Interruption::Failed(failure)) if failure.retry_policy == RetryPolicy::Manual => {
@@ -218,8 +228,23 @@ impl<'a> Pair<'a> {
                 )
             }
         };
+        self.held_at
+            .iter()
+            .flat_map(|held| &held.altering)
+            .for_each(|target| window.changes.record_altered(target));
         window.extend(process, source, bounds).await?;
         Ok(Arc::new(window.clone()))
+    }
+
+    /// Returns whether the task has stopped because its checkpoint does not match the source's binlog.
+    fn has_rejected_source(&self) -> bool {
+        let errors = self.servers.context.status.report().errors;
+        errors.iter().any(|error| {
+            matches!(
+                Code::from_number(error.code),
+                Some(Code::SourceLacksTransactions | Code::SourceIdentityChanged)
+            )
+        })
     }
 
     /// Reads the window of a source whose sync unit was not held, and returns whether that unit is stalled.
@@ -227,10 +252,14 @@ impl<'a> Pair<'a> {
         let (process, source, bounds) =
             (&self.servers.context.process, &self.servers.sources[index], &self.bounds[&index]);
         let executed = &bounds.target.executed;
-        if executed.mode() == TxnIdMode::Position
-            && bounds.target.source_identity != source.server.identity().await?.unique_id()
-        {
-            return Ok((Arc::new(Window::unknown("the task's position belongs to another server")), true));
+        let is_own = index == self.servers.own;
+        if (is_own && self.has_rejected_source()) || !bounds.is_source_complete(source).await? {
+            return Ok((
+                Arc::new(Window::unknown(
+                    "the source lacks transactions that the task has applied or still needs",
+                )),
+                is_own,
+            ));
         }
         let mut slot = self.history.sources[index].backlog.lock().await;
         let mut backlog = match slot
@@ -254,22 +283,39 @@ impl<'a> Pair<'a> {
         };
         Arc::make_mut(&mut backlog.window).extend(process, source, bounds).await?;
         let is_stalled = !backlog.window.changes.is_empty()
-            && (index == self.servers.own
+            && (is_own
                 || backlog.pending_since.get_or_insert_with(Instant::now).elapsed()
                     > OTHER_SOURCE_STALL_TIMEOUT);
         Ok((Arc::clone(&slot.insert(backlog).window), is_stalled))
     }
 }
 
-async fn open_source(
+/// Returns a position up to which a source has committed everything, or `None` if its snapshots need no such bound.
+async fn committed_position(
     servers: &Servers,
     history: &PairHistory,
     index: usize,
     session: &mut Session<'_>,
+) -> TableResult<Option<BinlogPosition>> {
+    let identity = session.server.identity().await?;
+    if identity.flavor == Flavor::MariaDb
+        || (identity.enforces_gtids() && !history.sources[index].by_position.load(Ordering::Relaxed))
+    {
+        return Ok(None);
+    }
+    source_snapshot::wait_for_commits(&servers.context.process, &servers.sources[index], session)
+        .await
+        .map(Some)
+}
+
+async fn open_source(
+    servers: &Servers,
+    index: usize,
+    session: &mut Session<'_>,
+    committed: Option<BinlogPosition>,
 ) -> TableResult<(usize, SourceSnapshot)> {
     let identity = servers.sources[index].server.identity().await?;
-    let by_gtid = identity.enforces_gtids() && !history.sources[index].by_position.load(Ordering::Relaxed);
-    Ok((index, source_snapshot::open(session, &identity, by_gtid).await?))
+    Ok((index, source_snapshot::open(session, &identity, committed).await?))
 }
 
 fn unknown_position() -> Window {

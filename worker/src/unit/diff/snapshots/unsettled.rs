@@ -50,6 +50,22 @@ impl Unsettled {
         }
     }
 
+    /// Fails if a window may have DDL on a source table of `target`, also because its changes are unknown.
+    pub fn rule_out_ddl(&self, target: &TableName) -> TableResult<()> {
+        self.check_ddl(target)?;
+        match self
+            .0
+            .values()
+            .find_map(|source| Some((source.window.changes.unknown.as_ref()?, source.is_stalled)))
+        {
+            None => Ok(()),
+            Some((_, false)) => Err(Interruption::Ddl),
+            Some((reason, true)) => Err(Interruption::Incomparable(format!(
+                "it is unknown whether the source has altered the table: {reason}"
+            ))),
+        }
+    }
+
     /// Returns why the changes of a window are unknown, if they are.
     pub fn unknown_reason(&self) -> Option<&str> {
         self.0.values().find_map(|source| source.window.changes.unknown.as_deref())
@@ -60,11 +76,11 @@ impl Unsettled {
         self.0.values().any(|source| source.window.is_partly_applied)
     }
 
-    /// Returns whether a window that the task is applying may have changed any row of the table.
+    /// Returns whether a window may have changed any row of the table.
     pub fn is_active_in(&self, plan: &TablePlan) -> bool {
         (0..plan.shards.len())
             .map(|shard| self.shard_changes(plan, shard, || None))
-            .any(|row| row.columns != 0 && !row.is_stalled)
+            .any(|row| row.columns != 0)
     }
 
     /// Adds the changes of a row that was read from `side` to `changes`.

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     context::Process,
     failure::Failure,
-    source::corrupt_event_failure,
+    source::{BinlogEndReader, corrupt_event_failure},
     transaction::{
         Transaction,
         spool::SpooledEvent,
@@ -52,6 +52,29 @@ impl PairBounds {
             (None, Some(lower), ResumePoint::Position(applied)) => Some(applied?.min(lower.clone())),
             _ => None,
         }
+    }
+
+    /// Returns whether the source still has everything that the target has applied. After a failover to a replica that
+    /// lags, the target is the newer server, and a repair would destroy its changes.
+    pub async fn is_source_complete(&self, source: &Source) -> Result<bool, Failure> {
+        let applied = self.target.executed.resume_point();
+        if matches!((&applied, &self.source.logged_gtids), (ResumePoint::Gtid(applied), Some(logged)) if applied.is_subset_of(logged))
+        {
+            return Ok(true);
+        }
+        let mut reader = BinlogEndReader::new(Arc::clone(&source.config));
+        let end = source
+            .server
+            .timeout()
+            .run("cannot read the end of the source's binlog", Box::pin(reader.read()))
+            .await?;
+        Ok(match applied {
+            ResumePoint::Gtid(applied) => applied.is_subset_of(&end.gtids),
+            ResumePoint::Position(applied) => {
+                end.server == self.target.source_identity
+                    && applied.is_none_or(|applied| applied <= end.position)
+            }
+        })
     }
 
     /// Has the source find the first transaction that one of the snapshots may lack, for which it scans a binlog
@@ -201,7 +224,7 @@ impl Window {
                     }
                     let keys = self.keys.get(&table).and_then(Option::as_ref);
                     self.changes
-                        .record_rows(table, &rows.decode().map_err(corrupt)?, keys)
+                        .record_rows(table, &rows.decode().map_err(corrupt)?, keys, rows.resets_omitted)
                         .map_err(corrupt)?;
                 }
             }

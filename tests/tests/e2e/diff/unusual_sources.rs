@@ -1,0 +1,121 @@
+//! Tests sources whose snapshots are hard to place in the binlog.
+
+use anyhow::{Result, ensure};
+use dm_tests::{FixtureOptions, pairs};
+use rand::RngExt as _;
+
+use super::migration::{Migration, SOURCES, TASK, any_servers, between, with_migration};
+use super::sql::{count, execute, keyed, keyless};
+use super::writers::{Script, Writers};
+
+/// Starts writers that are always committing, and one row that is in every window.
+async fn start_busy_writers(m: &Migration) -> Result<Writers> {
+    execute(&m.source, &[keyed("t", 200), keyless("heap", 200)].concat()).await?;
+    m.start_task().await?;
+    let spread: Script = |random, _| {
+        let update = |_| {
+            let id = random.random_range(10..200);
+            format!("UPDATE t SET v = v + 1 WHERE id = {id}; UPDATE heap SET v = v + 1 WHERE id = {id}")
+        };
+        (0..4).map(update).collect::<Vec<_>>().join(";")
+    };
+    let hot: Script = |_, _| ["UPDATE t SET v = v + 1 WHERE id = 7"; 8].join(";");
+    Writers::start(m, 1, &[spread, spread, hot]).await
+}
+
+async fn check_slow_commits(mut options: FixtureOptions) -> Result<()> {
+    // Each transaction is then in the binlog for a while before it is visible.
+    options.source.1 = options.source.1.line("sync_binlog=1").line("binlog_group_commit_sync_delay=3000");
+    with_migration(options, async |m| {
+        let writers = start_busy_writers(m).await?;
+        for _ in 0..5 {
+            m.diff(&[]).await?.assert_equal()?;
+            execute(&m.target, "DELETE FROM t WHERE id IN (1, 7); INSERT INTO heap VALUES (2, 2)").await?;
+            m.find_and_repair(&[("t", [2, 0, 0]), ("heap", [0, 1, 0])]).await?;
+        }
+        writers.finish(m).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn slow_commits_cause_no_false_result_by_gtid() -> Result<()> {
+    check_slow_commits(between(pairs::MYSQL_80_TO_84)).await
+}
+
+#[tokio::test]
+async fn slow_commits_cause_no_false_result_by_position() -> Result<()> {
+    let mut options = between(pairs::MYSQL_57_TO_80);
+    options.source.1.gtid = false;
+    check_slow_commits(options).await
+}
+
+#[tokio::test]
+async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log() -> Result<()> {
+    with_migration(any_servers(), async |m| {
+        m.command(&["start-relay", "-s", SOURCES[0]]).await?;
+        let writers = start_busy_writers(m).await?;
+        execute(&m.source, "ALTER TABLE t ENGINE = MyISAM; ALTER TABLE heap ENGINE = MyISAM").await?;
+        execute(&m.target, "DELETE FROM t WHERE id = 1; INSERT INTO heap VALUES (2, 2)").await?;
+        let report = m.diff(&[]).await?;
+        report.assert_counts("t", [1, 0, 0])?;
+        report.assert_table("heap", [0, 1, 0], 0)?;
+        ensure!(m.repair().await?.json["repaired"] == 2);
+        writers.finish(m).await.map(drop)
+    })
+    .await
+}
+
+/// The negative control: the writers of these tests do cause a false difference if the diff ignores the binlog.
+#[tokio::test]
+async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<()> {
+    let mut options = between(pairs::MYSQL_80_TO_84);
+    options.cluster.env.push(("RAFT_DM_BROKEN".to_owned(), "windows_ignored".to_owned()));
+    with_migration(options, async |m| {
+        let writers = start_busy_writers(m).await?;
+        dm_tests::wait_until(super::migration::TIMEOUT, "a false difference", async || {
+            Ok(m.diff(&[]).await?.code == 1)
+        })
+        .await?;
+        writers.finish(m).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_target_that_is_ahead_of_a_restored_source_is_not_repaired() -> Result<()> {
+    with_migration(any_servers(), async |m| {
+        execute(&m.source, &keyed("t", 10)).await?;
+        m.source.stop().await?;
+        let backup = m.source.copy_datadir()?;
+        m.source.restart().await?;
+        m.start_task().await?;
+        execute(&m.source, "INSERT INTO t VALUES (11, 11)").await?;
+        m.wait_synced().await?;
+        m.command(&["pause-task", TASK]).await?;
+        m.source.stop().await?;
+        m.source.restore_datadir(&backup)?;
+        m.source.restart().await?;
+        m.detach(&["--repair", "--yes"]).await?;
+        m.wait_result().await?.assert_table("t", [0, 0, 0], 1)?;
+        ensure!(count(&m.target, "t").await? == 11, "the repair deleted the newest row");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_pending_insert_does_not_hide_a_surplus_row_without_a_key() -> Result<()> {
+    with_migration(any_servers(), async |m| {
+        execute(&m.source, &keyless("heap", 10)).await?;
+        m.start_task().await?;
+        m.command(&["pause-task", TASK]).await?;
+        for server in [&m.source, &m.target] {
+            execute(server, "INSERT INTO heap VALUES (1, 1)").await?;
+        }
+        m.diff(&[]).await?.assert_table("heap", [0, 0, 0], 1)?;
+        m.command(&["resume-task", TASK]).await?;
+        m.find_and_repair(&[("heap", [0, 1, 0])]).await
+    })
+    .await
+}
