@@ -23,6 +23,7 @@ use crate::{
         repair::{self, RepairOutcome},
         snapshots::{Pair, Unsettled, read_applied},
     },
+    verification,
 };
 
 /// Rows that are in the window of every pair are given up after this time and this number of pairs.
@@ -218,8 +219,9 @@ impl<'a> Inspection<'a> {
         Ok(self.report(verdicts, outcomes, again))
     }
 
-    /// Fails if a definition has changed, or if extra rows may come from a shard that the plan lacks.
-    async fn verify_plan(&self, rows: &BTreeMap<u128, Vec<SuspectRow>>) -> TableResult<()> {
+    /// Fails if a definition has changed, or if extra rows may come from a shard that the plan lacks. Also finds out
+    /// whether the task has kept such rows on purpose.
+    async fn verify_plan(&mut self, rows: &BTreeMap<u128, Vec<SuspectRow>>) -> TableResult<()> {
         let Comparison { diff, plan, .. } = self.comparison;
         plan.definitions.verify(&diff.servers, &plan.group).await?;
         let has_extra_rows = rows
@@ -228,6 +230,10 @@ impl<'a> Inspection<'a> {
             .any(|found| matches!(found.kind, DifferenceKind::Extra { .. }));
         if has_extra_rows && plan.group.refreshed(&diff.servers).await?.shards != plan.group.shards {
             return Err(Interruption::Ddl);
+        }
+        if has_extra_rows && self.other_origin.is_none() {
+            self.other_origin =
+                verification::kept_rows_reason(&diff.servers.context, &plan.group.target).await?;
         }
         Ok(())
     }
@@ -314,8 +320,7 @@ impl<'a> Inspection<'a> {
 
     /// Counts rows as not compared, and records the first reason.
     fn give_up(&mut self, doubt: Doubt, rows: u64) {
-        let Comparison { diff, plan, .. } = self.comparison;
-        let (report, context) = (&mut self.findings.report, &diff.servers.context);
+        let (report, context) = (&mut self.findings.report, &self.comparison.diff.servers.context);
         // Without a key, even an equal number of rows can be in doubt.
         report.not_compared += rows.max(1);
         if !report.reason.is_empty() {
