@@ -142,7 +142,7 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
 }
 
 /// Converts the progress of a diff to its form in `query-status`.
-fn diff_summary(diff: &DiffProgress) -> DiffSummary {
+pub fn diff_summary(diff: &DiffProgress) -> DiffSummary {
     let state = match diff.stage() {
         DiffStage::DiffNone | DiffStage::DiffRunning => "running",
         DiffStage::DiffFinished => "finished",

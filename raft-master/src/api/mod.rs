@@ -48,7 +48,7 @@ mod validation_selection;
 mod wait;
 
 pub use binlog_ends::BinlogEnds;
-pub use diff::check_diff_workers;
+pub use diff::{check_diff_workers, normalise_tables};
 pub use etcd_stub::EtcdStub;
 pub use forward::MAX_MESSAGE_BYTES;
 pub use service::MasterService;

@@ -63,8 +63,9 @@ async fn maintain_task(ctx: &LeaderContext, task: &str, config: &DiffConfig) -> 
         info!(%task, id, "the diff has ended");
     } else if let Some(start) = ctx.state(|state| plan_start(ctx, state, task, config)) {
         ctx.state(|state| check_diff_workers(ctx, state, task, &start.sources, &[]))?;
-        ctx.propose(Body::StartDiff(start)).await?;
-        info!(%task, "started an automatic diff");
+        if ctx.propose(Body::StartDiff(start)).await?.changed {
+            info!(%task, "started an automatic diff");
+        }
     }
     Ok(())
 }

@@ -75,6 +75,10 @@ fn body() -> impl Strategy<Value = Body> {
             Body::DropVerdicts(raft::DropVerdicts { task, source_id, ids: vec![id] })),
         1 => (task(), sources(), "[ab]{0,1}").prop_map(|(task, sources, binlog)|
             Body::SetCutover(raft::SetCutover { task, sources, binlog, gtid: String::new() })),
+        3 => (task(), sources(), 0..3i32, any::<bool>()).prop_map(|(task, sources, mode, automatic)|
+            Body::StartDiff(raft::StartDiff { task, sources, mode, automatic, ..Default::default() })),
+        2 => (task(), 1..4u64).prop_map(|(task, id)| Body::StopDiff(raft::StopDiff { task, id })),
+        2 => (task(), 1..4u64).prop_map(|(task, id)| Body::EndDiff(raft::EndDiff { task, id })),
         1 => (source(), 0..9i32).prop_map(|(source_id, stage)| Body::SetRelay(raft::SetRelay { source_id, stage })),
         1 => (task(), source(), 0..9u64, 1..4u64).prop_map(|(task, source_id, id, pos)| Body::RemoveOperator(
             raft::RemoveOperator { task, source_id, id, file: "b.1".into(), pos })),
@@ -85,7 +89,8 @@ fn body() -> impl Strategy<Value = Body> {
 }
 
 fn log() -> impl Strategy<Value = Vec<Command>> {
-    prop::collection::vec((0..1000u64, body()).prop_map(|(at, b)| command(at, b)), 0..120)
+    // Diff ids follow the time, so small times let random commands name an existing diff.
+    prop::collection::vec((0..3u64, body()).prop_map(|(at, b)| command(at, b)), 0..120)
 }
 
 fn run(state: &mut State, log: &[Command]) -> Vec<Outcome> {

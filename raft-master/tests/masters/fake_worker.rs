@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     cluster::{Cluster, free_port},
+    fake_diff::DiffScript,
     wait::until,
 };
 
@@ -76,6 +77,7 @@ pub struct Script {
     pub remove_meta_tasks: BTreeSet<String>,
     /// Meta stages that were seen committed, in order.
     pub metas: Vec<MetaStage>,
+    pub diff: DiffScript,
 }
 
 pub struct FakeWorker {
@@ -229,6 +231,8 @@ impl Script {
                     meta_wanted: wanted.into(),
                     errors: self.fail.iter().cloned().collect(),
                     shards: self.shards.clone(),
+                    diff: subtask.diff.as_ref().map(|diff| self.diff.progress(diff)),
+                    verification: self.diff.verification.clone(),
                     epoch_found: if self.epoch_in_target > source.epoch { self.epoch_in_target } else { 0 },
                     sync: Some(SyncProgress {
                         synced: true,
@@ -288,7 +292,7 @@ impl WorkerSession for Service {
                 (script.seen.clone(), script.earlier_version, script.checkpoint_format)
             };
             let hello = Hello {
-                runs_diffs: false,
+                runs_diffs: !earlier,
                 worker: this.name.clone(),
                 seen: Some(seen),
                 keeps_configs: false,
@@ -353,9 +357,12 @@ impl WorkerSession for Service {
 
     async fn diff_details(
         &self,
-        _: Request<DiffDetailsRequest>,
+        request: Request<DiffDetailsRequest>,
     ) -> Result<Response<DiffDetailsResponse>, Status> {
-        Err(Status::unimplemented("this worker runs no diffs"))
+        let (script, request) = (self.script.lock(), request.into_inner());
+        let subtasks = script.assignment.sources.iter().flat_map(|source| &source.subtasks);
+        let diff = subtasks.filter_map(|subtask| subtask.diff.as_ref()).find(|diff| diff.id == request.id);
+        Ok(Response::new(script.diff.details(diff.ok_or_else(|| Status::not_found("diff"))?, &request)))
     }
 
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {

@@ -34,7 +34,9 @@ async fn every_response_conforms_to_the_openapi_document() {
     let here = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
     let Some(program) = install_schemathesis(&here.join("..")).await else { return };
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
-    let _worker = FakeWorker::join(&cluster, "w1", 101).await;
+    let worker = FakeWorker::join(&cluster, "w1", 101).await;
+    // Requests with `wait_ms` would wait for a diff that never ends.
+    worker.with(|s| s.diff.finished_up_to = u64::MAX);
     let leader = &cluster.masters[cluster.leader().await];
     for name in ["s1", "s2"] {
         assert_eq!(leader.api("POST", "/sources", json!({ "source": http::source(name) })).await.0, 201);

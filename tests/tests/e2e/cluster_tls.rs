@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, path::Path, process::Command, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use dm_net::Security;
 use dm_proto::config::{TlsConfig, TlsKeys};
+use dm_proto::pb::{GetDiffRequest, master_client::MasterClient};
 use dm_tests::{
     Authority, Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, SourceFile, TaskFile,
     replace_file, wait_until,
@@ -216,6 +217,7 @@ async fn a_viewer_may_call_only_read_only_rpcs() -> Result<()> {
     }
     let read_only = [
         "GetCfg",
+        "GetDiff",
         "GetHistory",
         "GetMasterCfg",
         "GetOverview",
@@ -227,6 +229,10 @@ async fn a_viewer_may_call_only_read_only_rpcs() -> Result<()> {
         "ShowDDLLocks",
     ];
     ensure!(allowed == read_only.map(str::to_owned).into(), "{allowed:?}");
+    let channel = eve.connect(Endpoint::from_shared(format!("http://{master}"))?).await?;
+    let rows =
+        MasterClient::new(channel).get_diff(GetDiffRequest { samples: true, ..Default::default() }).await;
+    ensure!(rows.is_err_and(|status| status.code() == Code::PermissionDenied), "a viewer can read rows");
 
     let members = cluster.list_member().await?;
     let peer =

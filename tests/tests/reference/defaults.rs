@@ -26,6 +26,7 @@ fn minimal_config(title: &str) -> Value {
             "loaders": { "x": {} },
             "syncers": { "x": {} },
             "validators": { "x": {} },
+            "diff": {},
         }),
         "The source file" => json!({ "source-id": "s", "from": database, "purge": {}, "checker": {} }),
         "dm-master.toml" => json!({ "master-addr": "m:1" }),

@@ -118,6 +118,11 @@ syncers:
     safe-mode: true
     safe-mode-duration: "60s"
     enable-ansi-quotes: true
+diff:
+  after-load: false
+  interval: 24h
+  connections: 8
+  method: checksum
 validators:
   compares:
     mode: "full"

@@ -9,4 +9,5 @@ mod workers;
 
 pub use get::{get, get_sql};
 pub use operate::operate;
+pub use selection::normalise_tables;
 pub use workers::check_diff_workers;

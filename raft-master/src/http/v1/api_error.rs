@@ -61,6 +61,7 @@ fn http_status(code: Option<Code>) -> StatusCode {
             | Code::WorkerStage
             | Code::WorkerAnsweredError
             | Code::DocumentExists
+            | Code::DiffRejected
             | Code::InvalidOperation,
         ) => StatusCode::CONFLICT,
         Some(Code::NotSupportedYet) => StatusCode::NOT_IMPLEMENTED,
@@ -70,6 +71,7 @@ fn http_status(code: Option<Code>) -> StatusCode {
             | Code::WorkerTimeout
             | Code::StageNotReached
             | Code::OutcomeUnknown
+            | Code::DiffFailed
             | Code::SecretKeyMissing,
         ) => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,

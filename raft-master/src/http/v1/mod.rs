@@ -4,6 +4,7 @@ mod api_error;
 mod bodies;
 mod client;
 mod cluster;
+mod diff;
 mod docs_page;
 mod operations;
 mod parameters;
@@ -38,6 +39,7 @@ fn all_operations() -> Operations {
     let mut operations = Operations::new();
     sources::register(&mut operations);
     tasks::register(&mut operations);
+    diff::register(&mut operations);
     templates::register(&mut operations);
     tables::register(&mut operations);
     cluster::register(&mut operations);

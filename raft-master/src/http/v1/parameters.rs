@@ -12,6 +12,8 @@ use super::api_error::ApiError;
 pub enum Query {
     /// `true` or `false`.
     Flag(&'static str, &'static str),
+    /// An integer that is not negative.
+    Number(&'static str, &'static str),
     /// Any text.
     Text(&'static str, &'static str),
     /// A string parameter that may be repeated.
@@ -23,7 +25,11 @@ pub enum Query {
 impl Query {
     fn name(self) -> &'static str {
         match self {
-            Self::Flag(name, _) | Self::Text(name, _) | Self::List(name, _) | Self::Choice(name, ..) => name,
+            Self::Flag(name, _)
+            | Self::Number(name, _)
+            | Self::Text(name, _)
+            | Self::List(name, _)
+            | Self::Choice(name, ..) => name,
         }
     }
 
@@ -31,6 +37,9 @@ impl Query {
     pub fn describe(self) -> Value {
         let (description, schema) = match self {
             Self::Flag(_, description) => (description, json!({ "type": "boolean" })),
+            Self::Number(_, description) => {
+                (description, json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }))
+            }
             Self::Text(_, description) => (description, json!({ "type": "string" })),
             Self::List(_, description) => {
                 (description, json!({ "type": "array", "items": { "type": "string" } }))
@@ -50,6 +59,9 @@ impl Query {
             (Self::Flag(..), ["true" | "false"]) => Ok(()),
             // A form sends an empty value if nothing is selected.
             (Self::Choice(.., values), [value]) if value.is_empty() || values.contains(value) => Ok(()),
+            (Self::Number(..), [value]) => value.parse::<u64>().map(drop).map_err(|_| {
+                ApiError::bad_request(format!("query parameter `{name}` must be a non-negative integer"))
+            }),
             (Self::Flag(..), [_]) => {
                 Err(ApiError::bad_request(format!("query parameter `{name}` must be `true` or `false`")))
             }
@@ -99,6 +111,11 @@ impl Parameters {
     /// Returns the boolean query parameter `key`, if present.
     pub fn flag(&self, key: &str) -> Option<bool> {
         self.text(key).map(|text| text == "true")
+    }
+
+    /// Returns the integer query parameter `key`, if present.
+    pub fn number(&self, key: &str) -> Option<u64> {
+        self.text(key)?.parse().ok()
     }
 
     /// Returns the non-empty values of the repeated query parameter `key`.

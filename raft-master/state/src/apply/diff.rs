@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Starts a diff, or attaches to an active diff with the same mode and selection. Any other active diff causes a
-/// rejection, unless it is automatic and the new one is not.
+/// rejection, unless it is automatic. An automatic start never displaces a diff that its proposer has not seen end.
 pub fn start_diff(
     state: &mut State,
     c: &raft::StartDiff,
@@ -26,16 +26,17 @@ pub fn start_diff(
         Err(outcome) => return Ok(outcome),
     };
     let current = &mut state.tasks.entry(c.task.clone()).or_default().diff;
-    let conflict = || Ok(refused(code::DIFF_REJECTED, format!("task {} has another diff", c.task)));
     match current {
         Some(diff) if c.automatic && (diff.is_active() || diff.desired.id != c.previous_id) => {
-            return conflict();
+            return Ok(done(false, 0));
         }
         Some(diff) if diff.is_active() && diff.matches(mode, &sources, &c.tables) => {
             // A user now waits for the result, so the diff must no longer be replaced.
             return Ok(done(std::mem::take(&mut diff.automatic), 0));
         }
-        Some(diff) if diff.is_active() && !diff.automatic => return conflict(),
+        Some(diff) if diff.is_active() && !diff.automatic => {
+            return Ok(refused(code::DIFF_REJECTED, format!("task {} has another diff", c.task)));
+        }
         _ => {}
     }
     // Targets store results by id and outlive clusters. With a plain counter, a new cluster would take the

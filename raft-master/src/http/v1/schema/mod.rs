@@ -1,12 +1,14 @@
 //! The types of the HTTP API, with DM's names. The OpenAPI document is generated from them.
 
 mod cluster;
+mod diff;
 mod source;
 mod status;
 mod task;
 mod template;
 
 pub use cluster::*;
+pub use diff::*;
 pub use source::*;
 pub use status::*;
 pub use task::*;

@@ -2,6 +2,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::{DiffStatus, Verification};
+
 /// Stage of a subtask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TaskStage {
@@ -40,6 +42,10 @@ pub struct SubTaskStatus {
     pub sync_status: Option<SyncStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dump_status: Option<DumpStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diff_status: Option<DiffStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Verification>,
     /// The current errors, one per line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_msg: Option<String>,

@@ -1,5 +1,6 @@
 //! Converts between DM's JSON and configuration files. The functions are pure.
 
+mod diff;
 mod source;
 mod status;
 mod task_file;
@@ -9,6 +10,7 @@ mod task_patch;
 mod tests;
 mod unsupported;
 
+pub use diff::diff_json;
 pub use source::{source_file, source_json};
 pub use status::{source_status, subtask_statuses};
 pub use task_file::task_file;

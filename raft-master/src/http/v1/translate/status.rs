@@ -4,6 +4,7 @@ use dm_proto::{
     pb::{self, QueryStatusResponse, UnitType, sub_task_status::Status as Detail},
 };
 
+use super::diff::{diff_status, verification_json};
 use crate::http::v1::schema::{
     DumpStatus, LoadStatus, RelayStatus, SourceStatus, SubTaskStatus, SyncStatus, TaskStage,
 };
@@ -78,6 +79,8 @@ fn subtask_status(status: &pb::SubTaskStatus, source: &str, worker: &str) -> Sub
         load_status: load,
         sync_status: sync,
         dump_status: dump,
+        diff_status: status.diff.clone().map(|diff| diff_status(source, diff)),
+        verification: status.verification.clone().map(verification_json),
         error_msg: None,
     }
 }

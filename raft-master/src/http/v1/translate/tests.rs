@@ -246,6 +246,7 @@ fn unsupported_settings_are_listed() {
     let names = unsupported_settings(full);
     for name in [
         "validators",
+        "diff",
         "max-rows-per-second",
         "shadow-table-rules",
         "expression-filter",
