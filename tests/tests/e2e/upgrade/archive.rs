@@ -87,9 +87,10 @@ impl ArchiveEnvironment {
     }
 }
 
-/// Returns the path of the archive with the data directory of the earliest release.
-pub fn archive_path() -> Result<PathBuf> {
-    Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("tests/e2e/upgrade/master-9d37e4f.tar.xz"))
+/// Returns the path of the archive with the data directory of `release`, which is a commit.
+pub fn archive_path(release: &str) -> Result<PathBuf> {
+    Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?)
+        .join(format!("tests/e2e/upgrade/master-{release}.tar.xz")))
 }
 
 /// Runs `tar` with the arguments that `configure` adds.

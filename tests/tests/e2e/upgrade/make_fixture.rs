@@ -1,8 +1,8 @@
-//! Creates the archive with the programs of the earliest release: a master's data directory, its export and
+//! Creates an archive with the master of an earlier release: a master's data directory, its export and
 //! its API responses.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Cluster, Fixture, SourceFile, TaskFile, earlier_programs, wait_until};
+use dm_tests::{Cluster, Fixture, SourceFile, TaskFile, wait_until};
 use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 
@@ -79,7 +79,7 @@ async fn create_tasks(fixture: &Fixture, round: u8) -> Result<()> {
     call_api_ok(cluster, "POST", "/tasks/templates", template).await.map(drop)
 }
 
-/// Commits entries until the master writes a snapshot, which the earliest release does after 5000 entries.
+/// Commits entries until the master writes a snapshot, which it does after 5000 entries.
 async fn fill_log_until_snapshot(cluster: &Cluster) -> Result<()> {
     let snapshots = cluster.dir().join("m1/snapshots");
     let mut port = 0;
@@ -95,12 +95,14 @@ async fn fill_log_until_snapshot(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Run with `cargo test --test e2e make_fixture -- --ignored`. The archive represents users' data, so
+/// Run with `cargo test --test e2e make_fixture -- --ignored`. `RAFT_DM_RELEASE` names the commit, and `DM_BIN_DIR`
+/// a directory with that commit's `dm-master`, a `dm-worker` and a `dmctl`. The archive represents users' data, so
 /// regenerate it only to add more state.
 #[tokio::test]
 #[ignore = "rewrites the fixture"]
 async fn make_fixture() -> Result<()> {
-    let programs = earlier_programs()?.context("no programs")?;
+    let release = std::env::var("RAFT_DM_RELEASE").context("RAFT_DM_RELEASE")?;
+    let programs = std::env::var("DM_BIN_DIR").context("DM_BIN_DIR")?.into();
     let (environment, source, target) = ArchiveEnvironment::start().await?;
     let mut fixture =
         Fixture::start_between(source, target, environment.cluster_options(Some(programs))).await?;
@@ -122,7 +124,7 @@ async fn make_fixture() -> Result<()> {
     ensure!(exported.code == 0, "{exported:?}");
     cluster.write("answers.json", &format!("{:#}\n", master_responses(cluster).await?))?;
     cluster.kill9("m1")?;
-    let archive = archive_path()?;
+    let archive = archive_path(&release)?;
     run_tar(|tar| {
         let plain = ["--sort=name", "--numeric-owner", "--owner=0", "--group=0", "--mtime=@0", "--sparse"];
         tar.args(plain).arg("-cJf").arg(archive).arg("-C").arg(cluster.dir()).args([

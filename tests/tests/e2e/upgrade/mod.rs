@@ -1,4 +1,4 @@
-//! Tests compatibility with the data and programs of the earliest release (commit 9d37e4f), and with future
+//! Tests compatibility with the data and programs of earlier releases (commits 9d37e4f and d56c9fa), and with future
 //! formats.
 
 mod archive;

@@ -1,4 +1,4 @@
-//! Tests that the current programs read everything that the earliest release stored, and can run its tasks.
+//! Tests that the current programs read everything that earlier releases stored, and can run their tasks.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -14,8 +14,8 @@ use super::archive::{
     ACCOUNT, ArchiveEnvironment, ROUNDS, TIMEOUT, archive_path, call_api_ok, master_responses, run_tar,
 };
 
-fn unpack_archive(into: &Path) -> Result<()> {
-    let archive = archive_path()?;
+fn unpack_archive(release: &str, into: &Path) -> Result<()> {
+    let archive = archive_path(release)?;
     run_tar(|tar| tar.args(["--no-same-owner", "-xJf"]).arg(archive).arg("-C").arg(into))
 }
 
@@ -159,9 +159,18 @@ async fn check_archived_export(fixture: &mut Fixture, unpacked: &Path) -> Result
 
 #[tokio::test]
 async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
+    // The archives use the same ports, so they are checked one after the other.
+    for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8)] {
+        Box::pin(check_archive(release, cluster_version)).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
     let (environment, source, target) = ArchiveEnvironment::start().await?;
     let unpacked = environment.scratch.path();
-    unpack_archive(unpacked)?;
+    unpack_archive(release, unpacked)?;
+    assert_eq!(read_stored_state(&unpacked.join("m1"))?.cluster_version, cluster_version);
     environment.configure_secret_key()?;
     // The two clusters run one after the other, because both need the archive's ports.
     let mut fixture = Fixture::start_between(source, target, environment.cluster_options(None)).await?;
