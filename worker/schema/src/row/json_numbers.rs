@@ -4,7 +4,7 @@
 //! every DECIMAL as a DOUBLE. Its SQL parser is exact. A document with such a number is therefore written with
 //! `JSON_ARRAY` and `JSON_OBJECT` instead of as text.
 
-use std::ops::Range;
+use std::{borrow::Cow, ops::Range};
 
 use serde_json::Value as Json;
 
@@ -86,6 +86,15 @@ fn rewrite_numbers(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> O
 /// Returns whether SQL text is the result of [`exact_json_expression`].
 pub(super) fn is_json_expression(value: &[u8]) -> bool {
     value.starts_with(b"JSON_")
+}
+
+/// Escapes U+001F, the one control character that MySQL 5.7.20 prints unescaped, which makes the text invalid JSON.
+pub(super) fn escape_unit_separators(document: &[u8]) -> Cow<'_, [u8]> {
+    const UNIT_SEPARATOR: u8 = 0x1f;
+    if !document.contains(&UNIT_SEPARATOR) {
+        return document.into();
+    }
+    document.split(|byte| *byte == UNIT_SEPARATOR).collect::<Vec<_>>().join(br"\u001f".as_slice()).into()
 }
 
 /// Parses a document for a comparison. Numbers become strings of all their digits, so that none is rounded.

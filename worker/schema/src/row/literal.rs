@@ -179,6 +179,8 @@ pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
         push_label(out, &label);
     } else if let Some(n) = remap_member_number(plan, text) {
         out.extend_from_slice(n.to_string().as_bytes());
+    } else if kind == TypeKind::Json {
+        push_bytes(out, plan, &json_numbers::escape_unit_separators(text));
     } else if plan.quoted_value && !is_temporal(kind) {
         push_utf8_literal(out, strip_zerofill(text));
     } else if kind.is_integer()

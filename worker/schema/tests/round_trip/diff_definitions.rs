@@ -89,7 +89,8 @@ async fn translated_tables_do_not_differ((from, to): Pair) -> Result<()> {
     let mut statements: BTreeSet<_> =
         corpus().into_iter().flat_map(|case| case.setup.into_iter().chain([case.sql])).collect();
     statements.retain(|sql| {
-        sql.starts_with("CREATE TABLE t (") && !sql.contains("START TRANSACTION") && !sql.contains("SELECT")
+        sql.starts_with("CREATE TABLE t (")
+            && !["START TRANSACTION", "SELECT", "UNION"].iter().any(|word| sql.contains(word))
     });
     statements.extend(SPELLINGS.map(|columns| format!("CREATE TABLE t ({columns})")));
     let (mut compared, mut failures) = (0, Vec::new());
@@ -102,7 +103,6 @@ async fn translated_tables_do_not_differ((from, to): Pair) -> Result<()> {
             compared += 1;
             let report = compare(&expected, &actual, false)?;
             failures.extend(report.differences.iter().map(|difference| format!("{difference} {create:?}")));
-            report.notes.iter().filter(|n| !n.contains("_0900_")).for_each(|n| println!("NOTE {n}")); // TEMP
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));

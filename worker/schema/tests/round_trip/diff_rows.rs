@@ -8,7 +8,7 @@ use dm_schema::{
     TableModel, TableName,
     diff::{ChangeKeys, RepairStatement, RowRepair, RowValues, ShardDefinition, Side, TableComparison},
 };
-use dm_tests::{Database, DatabaseOptions, Pair, Server, pairs};
+use dm_tests::{Database, DatabaseOptions, Flavor, Pair, Server, pairs};
 use mysql_async::{Conn, Row, from_value, prelude::Queryable as _};
 
 use crate::{
@@ -68,6 +68,7 @@ struct Sessions {
     source: Conn,
     target: Conn,
     writer: Conn,
+    target_flavor: Flavor,
 }
 
 struct Fixture<'a> {
@@ -82,6 +83,7 @@ impl<'a> Fixture<'a> {
     async fn new(sessions: &'a mut Sessions, table: &str) -> Result<Self> {
         let source = read_model(&mut sessions.source, &TableName::new("src", table)).await?;
         let target = read_model(&mut sessions.target, &TableName::new("dst", table)).await?;
+        let target = TableModel { lacks_gb18030: sessions.target_flavor == Flavor::MariaDb, ..target };
         let shards = [ShardDefinition { model: source.clone(), extracted: Vec::new() }];
         let comparison = Arc::new(TableComparison::new(&shards, &target)?);
         let repair = RowRepair::new(Arc::clone(&comparison), &shards, &target)?;
@@ -259,6 +261,7 @@ async fn compare_and_repair_every_type((from, to): Pair) -> Result<()> {
         source: connect_with_setup(&source, READER).await?,
         target: connect_with_setup(target, READER).await?,
         writer: connect_with_setup(target, STRICT).await?,
+        target_flavor: to.flavor(),
     };
     source.run(&["CREATE DATABASE src COLLATE utf8mb4_general_ci"]).await?;
     target.run(&["CREATE DATABASE dst COLLATE utf8mb4_general_ci"]).await?;

@@ -2,7 +2,7 @@
 
 use crate::row::{
     digits::strip_zerofill,
-    json_numbers::{parse_for_comparison, push_canonical_tokens},
+    json_numbers::{escape_unit_separators, parse_for_comparison, push_canonical_tokens},
     value_comparison::{normalise_decimal, normalise_temporal, parse_double},
 };
 
@@ -62,9 +62,9 @@ impl CanonicalForm {
                 members.sort_unstable();
                 out.extend_from_slice(&members.join(&b','));
             }
-            Self::SortedJson => push_canonical_tokens(out, text)?,
+            Self::SortedJson => push_canonical_tokens(out, &escape_unit_separators(text))?,
             Self::Json => {
-                let mut document = parse_for_comparison(text)?;
+                let mut document = parse_for_comparison(&escape_unit_separators(text))?;
                 document.sort_all_objects();
                 serde_json::to_writer(out, &document).ok()?;
             }

@@ -163,12 +163,14 @@ fn compare_defaults(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: &m
     if columns.iter().any(|column| column.is_generated()) {
         return;
     }
+    let is_expression = |column: &Column| column.default.as_deref().is_some_and(|text| text.starts_with('('));
     let is_difference = match columns.map(default_value) {
         [from, to] if from == to => return,
         [InitialValue::Null, _] => false,
         [_, InitialValue::Null] => true,
         [InitialValue::Unknown, _] | [_, InitialValue::Unknown] => false,
-        _ => true,
+        // MariaDB converts a constant in parentheses to the column's type, and MySQL prints it as it was written.
+        _ => is_expression(columns[0]) == is_expression(columns[1]),
     };
     let texts = columns.map(|column| {
         column.default.as_ref().map_or("no default".to_owned(), |text| format!("the default {text}"))

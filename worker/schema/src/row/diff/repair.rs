@@ -163,6 +163,8 @@ pub struct RowRepair {
     /// The quoted columns that have `ON UPDATE CURRENT_TIMESTAMP`.
     auto_updated: Vec<String>,
     indexed: Vec<usize>,
+    /// Whether the target computes stored generated columns again for the condition of a DELETE, as MariaDB does.
+    recomputes_stored: bool,
     /// The columns for which [`Self::needs_reinsert`] is true.
     reinserted: Vec<usize>,
 }
@@ -193,6 +195,8 @@ impl RowRepair {
             shards,
             auto_updated: auto_updated.map(|column| quote_identifier(&column.name)).collect(),
             indexed: target.keys.iter().filter(|key| !key.special).flat_map(key_columns).collect(),
+            // Only MariaDB lacks this character set.
+            recomputes_stored: target.lacks_gb18030,
             reinserted: target.unique_keys().filter(|_| can_reinsert).flat_map(unique_columns).collect(),
             comparison,
         })
@@ -289,9 +293,12 @@ impl RowRepair {
         let mut terms = Vec::new();
         for (n, column) in self.comparison.columns(Side::Target).iter().enumerate() {
             let (value, is_key) = (row[n].as_deref(), self.comparison.key_columns().contains(&n));
-            // A virtual column follows from the others, and may have another value in the writing session.
-            let is_tested = column.definition.generated != Generated::Virtual
-                && tested.is_none_or(|tested| tested.contains(&n));
+            let is_computed = match column.definition.generated {
+                Generated::Stored => self.recomputes_stored,
+                generated => generated == Generated::Virtual,
+            };
+            // A computed column follows from the others, and may have another value in the writing session.
+            let is_tested = !is_computed && tested.is_none_or(|tested| tested.contains(&n));
             if !is_key && !is_tested {
                 continue;
             }
