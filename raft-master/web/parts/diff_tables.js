@@ -35,7 +35,7 @@ const hasDetails = (item) =>
   Boolean(differingRows(item) || item.reason || item.definition_differences.length || item.notes.length);
 
 function tableDetails(item) {
-  const samples = differingRows(item) ? item.samples.slice(0, MAX_SAMPLES) : [];
+  const samples = differingRows(item) ? item.samples.toSorted((a, b) => a.kind.localeCompare(b.kind)).slice(0, MAX_SAMPLES) : [];
   const remarks = (title, texts) => texts.length > 0 && h("div.remarks", h("h3", title), h("p.cause", texts.join("\n")));
   const isRouted = item.source_tables.some((name) => name !== item.table);
   return h(

@@ -5,7 +5,7 @@ use crate::context::{Context, shows_progress};
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::output::{with_interrupt_notice, write_stderr};
-use crate::terminal::Screen;
+use crate::terminal::{Screen, is_interactive_job};
 use crate::view;
 use dm_proto::pb::{DiffMode, DiffStage, GetDiffResponse};
 use std::io::IsTerminal;
@@ -86,7 +86,7 @@ async fn confirm_repair(
     if confirmed {
         return Ok(None);
     }
-    if std::io::stdin().is_terminal() {
+    if is_interactive_job() && std::io::stdin().is_terminal() {
         // A key that was pressed during the comparison must not answer the question.
         rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush)
             .map_err(|error| Failure::message(format!("cannot control the terminal: {error}")))?;

@@ -92,7 +92,10 @@ pub(super) fn render_next_commands(report: &DiffReport, is_shortened: bool) -> V
         }
         DiffStage::DiffFinished => vec![("compare again", scope.command(""))],
     };
-    if is_shortened {
+    if is_shortened && report.scope.tables != report.response.selected_tables {
+        // The masters keep only the repair, which lacks the other tables of this report.
+        commands.push(("compare and list all tables", scope.command("--output json")));
+    } else if is_shortened {
         commands.push(("list all tables", scope.task_command("--status --output json")));
     }
     let line = |(purpose, command)| Line::plain(format!("To {purpose}: ")).with_span(Tone::Accent, command);
