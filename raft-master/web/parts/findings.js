@@ -10,6 +10,7 @@ import { confirmAction, performAction } from "./dialog.js";
 const MAX_FINDINGS = 20;
 /** The errors for tables that differ or that need a diff. */
 const DIFF_CODES = [51112, 51113];
+const needsDiff = ({ code, kind }) => DIFF_CODES.includes(code) || ["rows-differ", "rows-missed"].includes(kind);
 const SEVERITIES = {
   Critical: ["bad", () => t("Critical")],
   Warning: ["warn", () => t("Warning")],
@@ -164,7 +165,7 @@ function findingCard(f) {
     f.advice && h("p", renderInlineCode(translatedAdvice(f))),
     h(
       "div.remedies",
-      DIFF_CODES.includes(f.code) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
+      needsDiff(f) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
       f.remedies.map((remedy) => h("div.remedy", remedyControl(f, remedy), copyableCommand(remedy.command))),
     ),
   );
