@@ -113,6 +113,7 @@ async fn a_row_that_never_stops_changing_is_compared_and_repaired() -> Result<()
 
 async fn check_stand_in(switches: &[Switch], method: &str) -> Result<()> {
     with_migration(between(pairs::MYSQL_80_TO_84), async |m| {
+        m.target.run(&[&format!("GRANT PROCESS ON *.* TO {}", dm_tests::TARGET_USER)]).await?;
         let stand_in = StandIn::start(m.target.port(), switches).await?;
         m.task.target_port = stand_in.port();
         let texts = "CREATE TABLE texts (id VARCHAR(9) PRIMARY KEY, e ENUM('2', '1'), j JSON, f FLOAT);";

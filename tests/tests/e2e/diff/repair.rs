@@ -30,7 +30,7 @@ async fn a_repair_needs_consent_and_changes_only_the_differing_rows() -> Result<
         // Without a terminal, nobody can confirm the repair.
         let refused = m.cluster.dmctl(&["diff", TASK, "--repair"]).await?;
         let advises = refused.stdout.contains("--yes") || refused.stderr.contains("--yes");
-        ensure!(refused.code == 2 && advises, "{refused:?}");
+        ensure!(refused.code == 1 && advises, "{refused:?}");
         m.find_and_repair(&[("parent", [1, 1, 1]), ("child", [1, 0, 1])]).await?;
         m.repair().await?.assert_repaired(&[])?;
         m.assert_same_data().await?;

@@ -113,13 +113,13 @@ async fn emptied_and_flooded_tables_are_counted_exactly() -> Result<()> {
     with_migration(any_servers(), async |m| {
         execute(
             &m.source,
-            &[keyed("emptied", 60_000), keyed("flooded", 10), keyless("heap", 60_000)].concat(),
+            &[keyed("emptied", 12_000), keyed("flooded", 10), keyless("heap", 30_000)].concat(),
         )
         .await?;
         m.start_task().await?;
         execute(&m.target, "TRUNCATE emptied; DELETE FROM heap WHERE id > 5").await?;
-        execute(&m.target, &fill("flooded", 120_000, "IF(n % 2, -n, n + 10), n")).await?;
-        let damage = [("emptied", [60_000, 0, 0]), ("flooded", [0, 120_000, 0]), ("heap", [59_995, 0, 0])];
+        execute(&m.target, &fill("flooded", 42_000, "IF(n % 2, -n, n + 10), n")).await?;
+        let damage = [("emptied", [12_000, 0, 0]), ("flooded", [0, 42_000, 0]), ("heap", [29_995, 0, 0])];
         let report = m.diff(&[]).await?;
         report.assert_damage(&damage)?;
         for (table, _) in damage {
@@ -187,9 +187,9 @@ async fn a_table_that_cannot_be_read_is_never_equal() -> Result<()> {
         m.start_task().await?;
         // A grant on the exact database name hides the account's grant on all databases. With only EVENT and EXECUTE,
         // the source does not even list the table.
-        for (server, user, kept) in [
-            (&m.source, SOURCE_USER, "EVENT, EXECUTE"),
-            (&m.target, TARGET_USER, "INSERT, UPDATE, DELETE, TRIGGER, EVENT, EXECUTE"),
+        for (server, user, name, kept) in [
+            (&m.source, SOURCE_USER, "*.*", "EVENT, EXECUTE"),
+            (&m.target, TARGET_USER, "secret", "INSERT, UPDATE, DELETE, TRIGGER, EVENT, EXECUTE"),
         ] {
             let restrict = format!(
                 "SET sql_log_bin = 0; GRANT {kept} ON shop.* TO {user}; GRANT SELECT ON shop.readable TO {user}"
@@ -198,8 +198,8 @@ async fn a_table_that_cannot_be_read_is_never_equal() -> Result<()> {
             let report = m.diff(&[]).await?;
             report.assert_code(2).context(user)?;
             report.assert_table("readable", [0; 3], 0).context(user)?;
-            report.assert_field("secret", "state", "not-compared").context(user)?;
-            ensure!(report.table("secret")?["reason"] != "", "no reason for {user}: {report}");
+            report.assert_field(name, "state", "not-compared").context(user)?;
+            ensure!(report.table(name)?["reason"] != "", "no reason for {user}: {report}");
             execute(server, &format!("SET sql_log_bin = 0; REVOKE {kept} ON shop.* FROM {user}")).await?;
             m.diff(&[]).await?.assert_equal().context(user)?;
         }

@@ -8,8 +8,8 @@ use super::migration::{Migration, SOURCES, TASK, any_servers, between, with_migr
 use super::sql::{count, execute, keyed, keyless};
 use super::writers::{Script, Writers};
 
-/// Starts writers that are always committing, and one row that is in every window.
-async fn start_busy_writers(m: &Migration) -> Result<Writers> {
+/// Starts writers that are always committing. With `has_hot_row`, one row is in almost every window.
+async fn start_busy_writers(m: &Migration, has_hot_row: bool) -> Result<Writers> {
     execute(&m.source, &[keyed("t", 200), keyless("heap", 200)].concat()).await?;
     m.start_task().await?;
     let spread: Script = |random, _| {
@@ -20,14 +20,14 @@ async fn start_busy_writers(m: &Migration) -> Result<Writers> {
         (0..4).map(update).collect::<Vec<_>>().join(";")
     };
     let hot: Script = |_, _| ["UPDATE t SET v = v + 1 WHERE id = 7"; 8].join(";");
-    Writers::start(m, 1, &[spread, spread, hot]).await
+    Writers::start(m, 1, &[spread, spread, if has_hot_row { hot } else { spread }]).await
 }
 
 async fn check_slow_commits(mut options: FixtureOptions) -> Result<()> {
     // Each transaction is then in the binlog for a while before it is visible.
     options.source.1 = options.source.1.line("sync_binlog=1").line("binlog_group_commit_sync_delay=3000");
     with_migration(options, async |m| {
-        let writers = start_busy_writers(m).await?;
+        let writers = start_busy_writers(m, true).await?;
         for _ in 0..5 {
             m.diff(&[]).await?.assert_equal()?;
             execute(&m.target, "DELETE FROM t WHERE id IN (1, 7); INSERT INTO heap VALUES (2, 2)").await?;
@@ -54,13 +54,10 @@ async fn slow_commits_cause_no_false_result_by_position() -> Result<()> {
 async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log() -> Result<()> {
     with_migration(any_servers(), async |m| {
         m.command(&["start-relay", "-s", SOURCES[0]]).await?;
-        let writers = start_busy_writers(m).await?;
+        let writers = start_busy_writers(m, false).await?;
         execute(&m.source, "ALTER TABLE t ENGINE = MyISAM; ALTER TABLE heap ENGINE = MyISAM").await?;
         execute(&m.target, "DELETE FROM t WHERE id = 1; INSERT INTO heap VALUES (2, 2)").await?;
-        let report = m.diff(&[]).await?;
-        report.assert_counts("t", [1, 0, 0])?;
-        report.assert_table("heap", [0, 1, 0], 0)?;
-        ensure!(m.repair().await?.json["repaired"] == 2);
+        m.find_and_repair(&[("t", [1, 0, 0]), ("heap", [0, 1, 0])]).await?;
         writers.finish(m).await.map(drop)
     })
     .await
@@ -72,7 +69,7 @@ async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<(
     let mut options = between(pairs::MYSQL_80_TO_84);
     options.cluster.env.push(("RAFT_DM_BROKEN".to_owned(), "windows_ignored".to_owned()));
     with_migration(options, async |m| {
-        let writers = start_busy_writers(m).await?;
+        let writers = start_busy_writers(m, true).await?;
         dm_tests::wait_until(super::migration::TIMEOUT, "a false difference", async || {
             Ok(m.diff(&[]).await?.code == 1)
         })

@@ -6,7 +6,7 @@ use std::{
 
 use dm_proto::{
     error::Code,
-    pb::{DiffTable, DiffTableState},
+    pb::{DiffRow, DiffTable, DiffTableState},
 };
 use dm_schema::TableName;
 use dm_target::DiffWriter;
@@ -123,6 +123,7 @@ impl TableRecord {
                 total.samples.push(sample.clone());
             }
         }
+        total.samples.sort_by_cached_key(sort_key);
     }
 
     /// Sets the final state. `incomplete` is the reason why a part of the table was not compared, if there is one.
@@ -138,6 +139,16 @@ impl TableRecord {
         report.estimated_rows = report.rows;
         report.reason = incomplete.unwrap_or(std::mem::take(&mut report.reason));
     }
+}
+
+/// Orders samples by their key, or by all values without one. A shorter text comes first, which suits numbers.
+fn sort_key(sample: &DiffRow) -> Vec<(usize, String)> {
+    let has_key = sample.columns.iter().any(|column| column.key);
+    let columns = sample.columns.iter().filter(|column| column.key || !has_key);
+    columns
+        .filter_map(|column| column.source.as_ref().or(column.target.as_ref()))
+        .map(|value| (value.text.len(), value.text.clone()))
+        .collect()
 }
 
 fn sample_bytes(report: &DiffTable) -> usize {
