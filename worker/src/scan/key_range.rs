@@ -101,6 +101,7 @@ fn join_conditions(lower: Option<String>, upper: Option<String>) -> String {
 /// The kind of SQL literal that represents a column's values in a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum LiteralKind {
+    Integer,
     Number,
     /// Dates and times.
     Quoted,
@@ -159,6 +160,12 @@ impl SplitKey {
         (!columns.is_empty()).then_some(Self { columns, nullable: false, is_unique })
     }
 
+    /// Returns whether the key is a single integer column whose values are unique.
+    pub fn is_unique_integer(&self) -> bool {
+        self.is_unique
+            && matches!(self.columns.as_slice(), [column] if column.literal == LiteralKind::Integer)
+    }
+
     /// Returns the names of the columns, in index order.
     pub fn column_names(&self) -> impl Iterator<Item = &str> {
         self.columns.iter().map(|column| column.name.as_str())
@@ -209,7 +216,7 @@ impl KeyColumn {
     fn format_literal(&self, value: &[u8]) -> String {
         let hex = || value.iter().map(|b| format!("{b:02x}")).collect::<String>();
         match &self.literal {
-            LiteralKind::Number => String::from_utf8_lossy(value).into_owned(),
+            LiteralKind::Integer | LiteralKind::Number => String::from_utf8_lossy(value).into_owned(),
             LiteralKind::Quoted => format!("'{}'", String::from_utf8_lossy(value)),
             LiteralKind::Bytes => format!("X'{}'", hex()),
             LiteralKind::Text(charset) => format!("_{charset} X'{}'", hex()),
@@ -224,7 +231,7 @@ fn literal_kind(column: &Column) -> Option<LiteralKind> {
     let kind = column.ty.kind;
     match kind {
         Decimal | Year => Some(LiteralKind::Number),
-        _ if kind.is_integer() => Some(LiteralKind::Number),
+        _ if kind.is_integer() => Some(LiteralKind::Integer),
         Date | Time | DateTime | Timestamp => Some(LiteralKind::Quoted),
         _ if kind.is_binary() => Some(LiteralKind::Bytes),
         Uuid | Inet4 | Inet6 => Some(LiteralKind::Text("utf8mb4".to_owned())),

@@ -3,10 +3,11 @@ use mysql_async::Value;
 
 use super::Comparison;
 use crate::{
-    scan::CHUNK_BYTES,
+    scan::{CHUNK_BYTES, KeyBound, KeyRange},
     unit::diff::{
         error::{Interruption, TableResult},
         plan::Chunk,
+        session::Session,
     },
 };
 
@@ -14,6 +15,8 @@ const MIN_CHUNK_ROWS: u64 = 20;
 const MAX_RANGE_ROWS: u64 = 50_000;
 /// The keys of a chunk must fit into one query, and into the memory of the server's range optimiser.
 const MAX_LOOKUP_ROWS: u64 = 2_000;
+/// An integer key is dense if its values span at most this many times the estimated number of rows.
+const MAX_DENSE_SPAN: u64 = 3;
 
 /// Returns the intended number of rows in a chunk of this kind.
 pub fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
@@ -41,16 +44,13 @@ pub async fn split_off_chunk(
 ) -> TableResult<(Chunk, Option<Chunk>)> {
     let Comparison { diff, plan, .. } = comparison;
     let Some((side, range)) = remaining.range() else { return Ok((remaining, None)) };
-    let query = range.split_point_sql("", &plan.table(side).quoted(), chunk_rows(comparison, &remaining));
-    let found = diff.servers.server(plan.source_of(side)).session().await?.query(&[query]).await?;
-    let Some(row) = found.into_iter().flatten().next() else { return Ok((remaining, None)) };
-    let value = |index| match row.as_ref(index) {
-        Some(Value::Bytes(value)) => Some(value.as_slice()),
-        _ => None,
+    let (table, rows) = (plan.table(side).quoted(), chunk_rows(comparison, &remaining));
+    let mut session = diff.servers.server(plan.source_of(side)).session().await?;
+    let bound = match compute_bound(&mut session, &table, range, rows, plan.group.estimated_rows).await? {
+        Some(bound) => Some(bound),
+        None => find_bound(&mut session, &table, range, rows).await?,
     };
-    // A NULL can appear in the key only after DDL.
-    let bound =
-        range.key().bound(&Vec::from_iter((0..row.len()).map_while(value))).ok_or(Interruption::Ddl)?;
+    let Some(bound) = bound else { return Ok((remaining, None)) };
     if range.lower() == Some(&bound) {
         return Err(Interruption::Incomparable(format!(
             "the key of {} does not sort as its definition says",
@@ -59,4 +59,48 @@ pub async fn split_off_chunk(
     }
     let (first, rest) = range.clone().split_at(bound);
     Ok((remaining.with_range(first), Some(remaining.with_range(rest))))
+}
+
+/// Computes the bound of at most `rows` rows of a dense integer key, which saves scanning them twice. Returns `None`
+/// for any other key, and near the end of the range.
+async fn compute_bound(
+    session: &mut Session<'_>,
+    table: &str,
+    range: &KeyRange,
+    rows: u64,
+    estimated_rows: u64,
+) -> TableResult<Option<KeyBound>> {
+    if !range.key().is_unique_integer() || estimated_rows < rows {
+        return Ok(None);
+    }
+    let column = range.key().column_list();
+    let found = session
+        .query(&[format!("SELECT MIN({column}), MAX({column}) FROM {table}{}", range.where_clause())])
+        .await?;
+    let number =
+        |index: usize| found.first()?.first()?.get_opt::<String, _>(index)?.ok()?.parse::<i128>().ok();
+    let is_dense = |(first, last): &(i128, i128)| {
+        (i128::from(rows)..i128::from(estimated_rows * MAX_DENSE_SPAN)).contains(&(last - first))
+    };
+    Ok(number(0)
+        .zip(number(1))
+        .filter(is_dense)
+        .map(|(first, _)| KeyBound(vec![(first + i128::from(rows) - 1).to_string()])))
+}
+
+/// Returns the key that follows the first `rows` rows of `range`, or `None` if there is no such row.
+async fn find_bound(
+    session: &mut Session<'_>,
+    table: &str,
+    range: &KeyRange,
+    rows: u64,
+) -> TableResult<Option<KeyBound>> {
+    let found = session.query(&[range.split_point_sql("", table, rows)]).await?;
+    let Some(row) = found.into_iter().flatten().next() else { return Ok(None) };
+    let value = |index| match row.as_ref(index) {
+        Some(Value::Bytes(value)) => Some(value.as_slice()),
+        _ => None,
+    };
+    // A NULL can appear in the key only after DDL.
+    range.key().bound(&Vec::from_iter((0..row.len()).map_while(value))).ok_or(Interruption::Ddl).map(Some)
 }
