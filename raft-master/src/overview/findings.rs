@@ -84,7 +84,13 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
             risk.clone().into(),
         ));
     }
-    if let Some(missed) = report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0) {
+    // The counter never falls, but a missed row outdates its table until a diff finds the table equal.
+    let verification = report.and_then(|r| r.verification.as_ref());
+    let is_repaired =
+        verification.is_some_and(|tables| tables.verified > 0 && tables.outdated + tables.different == 0);
+    if let Some(missed) =
+        report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0 && !is_repaired)
+    {
         let summary = format!("{subject}: row changes matched no row on the target ({missed})");
         let advice = &format!(
             "Check whether another client writes to the target tables. The worker's log names the tables, and \
