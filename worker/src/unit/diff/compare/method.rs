@@ -7,11 +7,11 @@ use dm_proto::config::DiffMethod;
 use parking_lot::Mutex;
 
 /// Checksums are not tried while a connection delivers rows faster than this, in bytes per second.
-const FAST_READ_RATE: f64 = 15e6;
+const FAST_READ_RATE: f64 = 8e6;
 /// Checksums must be this many times as fast to be worth their CPU.
-const REQUIRED_GAIN: f64 = 1.3;
+const REQUIRED_GAIN: f64 = 2.0;
 /// One chunk in this many uses the slower method, in case the conditions have changed.
-const RETRIAL_INTERVAL: u64 = 100;
+const RETRIAL_INTERVAL: u64 = 500;
 /// The duration of a smaller chunk is mostly latency.
 const MIN_MEASURED_BYTES: u64 = 256 << 10;
 
@@ -79,7 +79,7 @@ impl MethodChooser {
 mod tests {
     use super::*;
 
-    /// Returns how many of 200 chunks use checksums if the two methods have these rates in MB/s.
+    /// Returns how many of 1000 chunks use checksums if the two methods have these rates in MB/s.
     fn checksum_chunks(rows: f64, checksums: f64) -> usize {
         let chooser = MethodChooser::new(DiffMethod::Auto);
         let survey = |_: &u32| {
@@ -91,13 +91,13 @@ mod tests {
             );
             chosen
         };
-        (0..200).filter(survey).count()
+        (0..1000).filter(survey).count()
     }
 
     #[test]
     fn checksums_are_used_only_where_they_are_clearly_faster() {
         assert_eq!(checksum_chunks(60.0, 25.0), 0);
-        assert_eq!(checksum_chunks(3.0, 25.0), 197);
-        assert_eq!(checksum_chunks(10.0, 11.0), 3);
+        assert_eq!(checksum_chunks(3.0, 25.0), 997);
+        assert_eq!(checksum_chunks(7.0, 11.0), 3);
     }
 }

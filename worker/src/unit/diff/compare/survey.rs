@@ -81,7 +81,8 @@ impl RowCounts {
 /// Adds the hashes of source rows to buckets, and subtracts those of target rows.
 struct HashSums<'a> {
     plan: &'a TablePlan,
-    sums: Vec<u128>,
+    /// The sums are short, so that they stay in the CPU cache.
+    sums: Vec<u64>,
     suspects: Buckets,
     counts: RowCounts,
     /// The windows whose rows are suspects even if they are equal.
@@ -97,7 +98,7 @@ impl RowSink for HashSums<'_> {
 
     fn add(&mut self, side: Side, hash: RowHash, values: &Values) {
         let bucket = self.suspects.index(hash.identity);
-        self.sums[bucket] = self.sums[bucket].wrapping_add(signed(side, hash.row));
+        self.sums[bucket] = self.sums[bucket].wrapping_add(signed(side, hash.row >> 64) as u64);
         self.counts.add(side, 1);
         if let Some(unsettled) = self.unsettled {
             let mut changes = RowChanges::default();

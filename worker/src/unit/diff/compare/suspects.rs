@@ -20,7 +20,7 @@ pub struct Buckets(pub Vec<bool>);
 impl Buckets {
     /// Creates enough buckets that each has only a few of the chunk's rows. None is suspect.
     pub fn for_chunk(chunk: &Chunk) -> Self {
-        Self(vec![false; if matches!(chunk, Chunk::WholeTable) { 1 << 16 } else { 1 << 12 }])
+        Self(vec![false; if chunk.is_bounded() { 1 << 10 } else { 1 << 16 }])
     }
 
     /// Returns the bucket of a row.

@@ -182,7 +182,8 @@ impl Window {
             Some(XaStep::Prepare(xid)) => _ = self.prepared.insert(xid.clone()),
             Some(XaStep::Rollback(xid)) => _ = self.prepared.remove(xid),
             Some(XaStep::Commit(xid)) => {
-                if !self.prepared.remove(xid) && !is_in_both && has_relevant_rows {
+                let is_recorded = self.prepared.remove(xid);
+                if !is_recorded && !is_in_both && has_relevant_rows {
                     self.changes.unknown = Some("the rows of an XA transaction are unknown".to_owned());
                 }
             }
