@@ -164,9 +164,17 @@ impl<'a> Fixture<'a> {
             digests.push(rows.into_iter().flatten().flatten().collect::<BTreeSet<_>>());
         }
         ensure!(digests.iter().all(|side| side.len() == count), "different rows have the same checksum");
+        // MySQL 5.7 prints U+001F in a JSON string unescaped. If checksums differ, a diff compares the rows.
+        let is_json = self.source.columns.iter().all(|c| c.ty.kind == dm_schema::TypeKind::Json);
+        let has_unescaped_json = is_json
+            && self.rows(SOURCE, "TRUE").await?.iter().flatten().flatten().any(|value| value.contains(&0x1f));
         // Servers spell extreme floating-point numbers and the empty member of a SET differently.
-        let may_differ =
-            self.source.columns.iter().any(|c| c.ty.kind.is_float() || c.ty.labels.contains(&String::new()));
+        let may_differ = has_unescaped_json
+            || self
+                .source
+                .columns
+                .iter()
+                .any(|c| c.ty.kind.is_float() || c.ty.labels.contains(&String::new()));
         ensure!(
             digests[0] == digests[1] || may_differ || !has_same_types,
             "equal rows have different checksums"
