@@ -18,7 +18,7 @@ use crate::diff::{DiffCommand, DiffReport, Stage, TableState, find_disagreements
 /// The pause between diffs, which leaves most of a small machine to the writers and to replication.
 const DIFF_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the diffs of a run counted and found.
+/// The counts and findings of the diffs of a run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct DiffSummary {
     /// Diffs that started under writes and finished.

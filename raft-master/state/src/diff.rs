@@ -7,7 +7,7 @@ pub const DIFFS_SINCE: u64 = 9;
 /// The running or the last diff of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diff {
-    /// What the workers receive.
+    /// The diff request that the workers receive.
     pub desired: DesiredDiff,
     /// Whether the task file started the diff and no user has attached to it.
     pub automatic: bool,

@@ -15,7 +15,7 @@ use dm_proto::error::{Code, shell_word};
 use dm_proto::pb::{DiffMode, DiffStage, GetDiffResponse};
 use std::path::Path;
 
-/// What the command has done.
+/// The outcome of `dmctl diff`.
 enum Outcome {
     /// The report determines the exit code. The message may be empty.
     Compared(DiffReport, String),

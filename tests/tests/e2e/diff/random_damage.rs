@@ -185,6 +185,7 @@ impl Rounds {
             m.throttle(50).await?;
         }
         m.detach(&[]).await?;
+        // The seeded delay varies how far the diff has progressed when the next step begins.
         tokio::time::sleep(Duration::from_millis(self.random.random_range(0..200))).await;
         if ddl {
             commit(&mut connect(&m.source).await?, &self.next_ddl()).await?;

@@ -22,7 +22,7 @@ use crate::{
 /// A condition compares longer values by their digest.
 const MAX_LITERAL_BYTES: usize = 256;
 
-/// The character sets in which no two codes stand for the same character, so that a conversion can be reversed.
+/// The character sets in which no two codes encode the same character, so that a conversion can be reversed.
 const REVERSIBLE_CHARSETS: [&str; 12] = [
     "latin1", "latin2", "latin5", "latin7", "cp1250", "cp1251", "cp1256", "cp1257", "koi8r", "gbk", "gb2312",
     "gb18030",
@@ -30,7 +30,7 @@ const REVERSIBLE_CHARSETS: [&str; 12] = [
 
 /// How a value is found in a column.
 pub(super) enum ValueSearch {
-    /// By equality with this literal, which can use an index.
+    /// The column is matched by equality with this literal, which can use an index.
     Literal(String),
     /// By this condition.
     Condition(String),

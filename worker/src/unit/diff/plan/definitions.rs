@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The output of `SHOW CREATE TABLE` for the tables of a [`TableGroup`]. `None` stands for a missing table.
+/// The output of `SHOW CREATE TABLE` for the tables of a [`TableGroup`]. `None` means a missing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definitions {
     pub shards: Vec<Option<String>>,

@@ -31,7 +31,7 @@ pub struct TableChanges {
 }
 
 impl TableChanges {
-    /// Returns the mask of the changed columns of the row with this fingerprint. `None` stands for any row.
+    /// Returns the mask of the changed columns of the row with this fingerprint. `None` means any row.
     pub fn changed_columns(&self, fingerprint: Option<u64>) -> u64 {
         match fingerprint.filter(|_| !self.has_unknown_rows) {
             Some(fingerprint) => self.rows.get(&fingerprint).copied().unwrap_or(0),
