@@ -42,6 +42,11 @@ pub struct SubtaskContext {
 }
 
 impl SubtaskContext {
+    /// Returns a copy that does not share `target_connection`, and so does not keep that connection open.
+    pub fn with_own_connection(&self) -> Self {
+        Self { target_connection: SharedConnection::new(self.subtask.target.clone()), ..self.clone() }
+    }
+
     /// Returns whether transactions are identified by GTID, which is the default if the source has GTIDs.
     pub fn gtid_mode(&self) -> bool {
         self.identity.uses_gtids(&self.source)

@@ -461,7 +461,9 @@ impl Attempt {
 
     /// Tells the subtask's diffs whether its tables are completely loaded.
     fn set_loaded(&self, context: &SubtaskContext, is_loaded: bool) {
-        let loaded = || Arc::new(LoadedSubtask { desired: self.desired.clone(), context: context.clone() });
+        // The copy outlives the attempt, and a paused or finished subtask must hold no connection.
+        let context = context.with_own_connection();
+        let loaded = || Arc::new(LoadedSubtask { desired: self.desired.clone(), context });
         self.loaded.send_replace(is_loaded.then(loaded));
     }
 

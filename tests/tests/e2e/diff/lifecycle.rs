@@ -3,13 +3,21 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::wait_until;
+use dm_tests::{TARGET_USER, wait_until};
+use mysql_async::prelude::Queryable as _;
 
-use super::migration::{SOURCES, TASK, TIMEOUT, any_servers, with_migration};
+use super::migration::{Migration, SOURCES, TASK, TIMEOUT, any_servers, with_migration};
 use super::sql::{count, execute, keyed, keyless, logged_requests, start_general_log};
 
 const LATER_CHANGES: &str =
     "UPDATE t SET v = 0 WHERE id = 1; DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (0, 0)";
+
+/// Waits until the task's account has no session on the target.
+async fn wait_until_disconnected(m: &Migration) -> Result<()> {
+    let sessions = format!("information_schema.PROCESSLIST WHERE USER = '{TARGET_USER}'");
+    let is_closed = async || Ok(count(&m.target, &sessions).await? == 0);
+    wait_until(TIMEOUT, "the worker to close its connections to the target", is_closed).await
+}
 
 #[tokio::test]
 async fn a_paused_task_compares_its_unchanged_rows() -> Result<()> {
@@ -27,6 +35,7 @@ async fn a_paused_task_compares_its_unchanged_rows() -> Result<()> {
             report.assert_table("quiet", [0; 3], 0)?;
             report.assert_code(2)?;
         }
+        wait_until_disconnected(m).await?;
         // If the repair had copied the new row, the resumed task would stop at a duplicate key.
         ensure!(count(&m.target, "t WHERE id = 0").await? == 0, "the repair ran ahead of the task");
         m.command(&["resume-task", TASK]).await?;
@@ -53,7 +62,8 @@ async fn a_finished_full_task_compares_its_unchanged_rows() -> Result<()> {
         execute(&m.source, LATER_CHANGES).await?;
         let report = m.diff(&[]).await?;
         report.assert_table("t", [0; 3], 3)?;
-        report.assert_code(2)
+        report.assert_code(2)?;
+        wait_until_disconnected(m).await
     })
     .await
 }
@@ -90,6 +100,30 @@ async fn a_diff_waits_for_the_load_and_can_be_throttled_and_stopped() -> Result<
         m.diff(&[]).await?.assert_equal()?;
         ensure!(started.elapsed() > Duration::from_secs(2), "the diff took only {:?}", started.elapsed());
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_diff_waits_while_the_sources_history_list_is_too_long() -> Result<()> {
+    with_migration(any_servers(), async |m| {
+        execute(&m.source, &(keyed("t", 20_000) + "GRANT PROCESS ON *.* TO dm_source")).await?;
+        m.task.instance.push("loader: {max-history-length: 300}".to_owned());
+        m.start_task().await?;
+        // The source cannot purge the updates while this snapshot is open.
+        let mut snapshot = m.source.conn().await?;
+        snapshot.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
+        execute(&m.source, &"UPDATE t SET v = v + 1 WHERE id = 1;".repeat(500)).await?;
+        m.throttle(100).await?;
+        m.detach(&[]).await?;
+        m.wait_status("the diff to wait", |report| {
+            report.json["waiting"].to_string().contains("max-history-length")
+        })
+        .await?;
+        m.throttle(0).await?;
+        m.status().await?.assert_stage("running")?;
+        snapshot.disconnect().await?;
+        m.wait_result().await?.assert_equal()
     })
     .await
 }

@@ -156,7 +156,7 @@ impl Supervisor {
             {
                 self.status.diff.update(|summary| summary.waiting.clear());
                 let source = Arc::new(SourceConfig::parse(&desired.source_config)?);
-                return Ok((SubtaskContext { source, ..loaded.context.clone() }, desired));
+                return Ok((SubtaskContext { source, ..loaded.context.with_own_connection() }, desired));
             }
             // The stage may still be that of the previous assignment, so it must be seen twice.
             let is_paused = self.status.stage() == Stage::Paused
