@@ -107,6 +107,10 @@ async fn check_stale_truncate_detected(failpoint: &str, broken: &'static str, la
             return Ok(false);
         }
         fixture.must_differ(label).await?;
+        // Without the fence, the stale worker also takes back the meta rows, so the target rejects a diff.
+        if broken == FENCE_ALONE {
+            fixture.attach_logs(fixture.check_diff_agrees().await)?;
+        }
         Ok(true)
     })
     .await

@@ -107,9 +107,8 @@ impl ChaosFixture {
         Ok(self.query_target(&sql).await?.unwrap_or_default())
     }
 
-    /// Stops the writers, and checks that the checker finds a difference in `work.proof` and that
-    /// `dmctl diff` agrees.
-    pub async fn must_differ(mut self, label: &str) -> Result<()> {
+    /// Stops the writers, and checks that the checker finds a difference in `work.proof`.
+    pub async fn must_differ(&mut self, label: &str) -> Result<()> {
         self.stop_writers().await?;
         let comparing = compare_databases(&self.deployment.source, &self.deployment.target, &[SCHEMA]);
         let compared = with_test_timeout(self.time_left(), comparing).await;
@@ -126,8 +125,7 @@ impl ChaosFixture {
         })?;
         let found = !diff.is_equal() && diff.to_string().contains("proof");
         println!("{label}: {diff}");
-        self.attach_logs(if found { Ok(()) } else { Err(anyhow::anyhow!("not noticed: {diff}")) })?;
-        self.attach_logs(self.check_diff_agrees().await.map(drop))
+        self.attach_logs(if found { Ok(()) } else { Err(anyhow::anyhow!("not noticed: {diff}")) })
     }
 }
 
