@@ -261,6 +261,27 @@ async fn a_row_without_a_key_is_found_although_mysql_57_prints_a_json_double_as_
     assert_same(&fixture, "SELECT j, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM d.t").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn json_that_mysql_57_prints_with_an_unescaped_control_character_is_migrated() -> Result<()> {
+    let insert = |id| format!(r#"INSERT INTO d.t VALUES ({id}, '["a\\u001fb"]')"#);
+    for (source, target) in [pairs::MYSQL_57_TO_84, pairs::MYSQL_80_TO_57] {
+        let mut fixture = WorkerFixture::start(source, target, true).await?;
+        fixture.target.run(&["SET GLOBAL local_infile = 1"]).await?;
+        let create = "CREATE TABLE d.t (id INT PRIMARY KEY, j JSON)";
+        fixture.source.run(&["CREATE DATABASE d", create, &insert(1)]).await?;
+        for bit in 0..14 {
+            fixture.source.run(&[&format!("INSERT INTO d.t SELECT id + (1 << {bit}), j FROM d.t")]).await?;
+        }
+        fixture.load_first();
+        configure_validator(&mut fixture, "full");
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(&[&insert(0)]).await?;
+        assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 0);
+        assert_same(&fixture, "SELECT id, HEX(j->>'$[0]') FROM d.t").await?;
+    }
+    Ok(())
+}
+
 /// On MySQL 8.0 it inherits utf8mb4_0900_ai_ci.
 const NO_PAD_TABLE: &str = "CREATE TABLE d.t (k VARCHAR(9) PRIMARY KEY, u INT UNIQUE, v INT)";
 

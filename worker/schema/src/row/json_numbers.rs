@@ -99,6 +99,7 @@ pub(super) fn escape_unit_separators(document: &[u8]) -> Cow<'_, [u8]> {
 
 /// Parses a document for a comparison. Numbers become strings of all their digits, so that none is rounded.
 pub(super) fn parse_for_comparison(document: &[u8]) -> Option<Json> {
+    let document = &*escape_unit_separators(document);
     let (mut text, mut copied) = (Vec::with_capacity(document.len() * 2), 0);
     for token in json_tokens(document) {
         text.extend_from_slice(&document[copied..token.start]);

@@ -1,7 +1,7 @@
 //! Formats rows that were read with SELECT as input for `LOAD DATA`.
 
 use super::error::WriteError;
-use super::json_numbers::needs_expression;
+use super::json_numbers::{escape_unit_separators, needs_expression};
 use super::literal::remap_member_number;
 use super::plan::{ColumnPlan, StringEncoding, WARNING_INTRODUCERS};
 use crate::model::TypeKind;
@@ -80,6 +80,9 @@ impl LoadDataWriter {
             }
             match value {
                 None => out.extend_from_slice(b"\\N"),
+                Some(text) if plan.source_kind == TypeKind::Json => {
+                    push_load_data_field(out, &escape_unit_separators(text.as_ref()));
+                }
                 Some(text) => match remap_member_number(plan, text.as_ref()) {
                     Some(number) => out.extend_from_slice(number.to_string().as_bytes()),
                     None => push_load_data_field(out, plan.trim_insignificant_zeros(text.as_ref())),

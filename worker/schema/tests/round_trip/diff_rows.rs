@@ -166,8 +166,9 @@ impl<'a> Fixture<'a> {
         ensure!(digests.iter().all(|side| side.len() == count), "different rows have the same checksum");
         // MySQL 5.7 prints U+001F in a JSON string unescaped. If checksums differ, a diff compares the rows.
         let is_json = self.source.columns.iter().all(|c| c.ty.kind == dm_schema::TypeKind::Json);
-        let has_unescaped_json = is_json
-            && self.rows(SOURCE, "TRUE").await?.iter().flatten().flatten().any(|value| value.contains(&0x1f));
+        let rows = [self.rows(SOURCE, "TRUE").await?, self.rows(Side::Target, "TRUE").await?].concat();
+        let has_unescaped_json =
+            is_json && rows.iter().flatten().flatten().any(|value| value.contains(&0x1f));
         // Servers spell extreme floating-point numbers and the empty member of a SET differently.
         let may_differ = has_unescaped_json
             || self

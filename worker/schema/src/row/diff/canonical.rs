@@ -64,7 +64,7 @@ impl CanonicalForm {
             }
             Self::SortedJson => push_canonical_tokens(out, &escape_unit_separators(text))?,
             Self::Json => {
-                let mut document = parse_for_comparison(&escape_unit_separators(text))?;
+                let mut document = parse_for_comparison(text)?;
                 document.sort_all_objects();
                 serde_json::to_writer(out, &document).ok()?;
             }
