@@ -5,7 +5,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, type_code};
+use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Flavor, GtidSet, type_code};
 use dm_proto::error::{Code, Scope};
 use dm_relay::RelayError;
 use dm_replication::{BinlogClient, ReplicationError, StartAt};
@@ -40,6 +40,11 @@ struct RelaySwitch {
     file: String,
     /// The end offset and the bytes of the last event that was read from a binlog file.
     last: Option<(u64, Bytes)>,
+    /// The start GTIDs that a MariaDB source has not reached yet. Up to them, it omits transactions that the relay
+    /// log would return, and that the reader would reject as out of order.
+    unreached_gtids: Option<GtidSet>,
+    /// Decodes MariaDB's GTID_LIST events.
+    list_decoder: Decoder,
     polled_at: Instant,
 }
 
@@ -66,14 +71,8 @@ impl BinlogFeed {
                 }
             }
         }
+        let relay_switch = relay.map(|relay| RelaySwitch::new(relay, server, &at));
         let client = open_binlog(&context.source, &context.identity, at).await?;
-        let relay_switch = relay.map(|relay| RelaySwitch {
-            relay,
-            server,
-            file: String::new(),
-            last: None,
-            polled_at: Instant::now(),
-        });
         Ok(Self { input: FeedInput::Source(client), relay_switch })
     }
 
@@ -120,20 +119,51 @@ impl FeedInput {
 }
 
 impl RelaySwitch {
+    fn new(relay: Arc<RelayStatus>, server: String, start: &StartAt) -> Self {
+        let unreached_gtids = match start {
+            StartAt::Gtid(gtids @ GtidSet::MariaDb(_)) => Some(gtids.clone()),
+            _ => None,
+        };
+        Self {
+            relay,
+            server,
+            file: String::new(),
+            last: None,
+            unreached_gtids,
+            list_decoder: Decoder::new(Flavor::MariaDb),
+            polled_at: Instant::now(),
+        }
+    }
+
+    /// Removes the start GTIDs that a GTID_LIST event reports as reached. MariaDB sends this event at the start of a
+    /// file, and after the last omitted transaction of each domain.
+    fn record_reached_gtids(&mut self, kind: u8, event: &Bytes) {
+        let Some(unreached) = &mut self.unreached_gtids else { return };
+        self.list_decoder.observe_format_description(event);
+        if kind == type_code::MARIA_GTID_LIST
+            && let Ok((_, Event::MariaGtidList(list))) = self.list_decoder.decode(event)
+        {
+            unreached.subtract(&GtidSet::MariaDb(list.position()));
+        }
+        // A heartbeat means that the source is at the end of its binlog.
+        self.unreached_gtids.take_if(|unreached| unreached.is_empty() || kind == type_code::HEARTBEAT);
+    }
+
     /// Tracks the last event, after which the feed can switch to the relay log. A new file, or a logged event
     /// without a position, prevents a switch until the next event that has a position.
     fn record_event(&mut self, event: &Bytes) {
         let Ok(header) = EventHeader::parse(event) else { return };
         let kind = header.type_code;
+        self.record_reached_gtids(kind, event);
         if matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
             return;
         }
         match header.next_position() {
+            Some(_) if self.unreached_gtids.is_some() => {}
             Some(end) => self.last = Some((u64::from(end), event.clone())),
             None if kind == type_code::ROTATE => {
                 // An artificial ROTATE names the next file, or the file in which the stream starts.
-                let mut decoder =
-                    Decoder::new(self.relay.log().map_or(dm_binlog::Flavor::MySql, |l| l.flavor()));
+                let mut decoder = Decoder::new(self.relay.log().map_or(Flavor::MySql, |l| l.flavor()));
                 if let Ok((_, Event::Rotate(rotate))) = decoder.decode(event) {
                     self.file = String::from_utf8_lossy(rotate.file).into_owned();
                     self.last = None;
@@ -177,13 +207,9 @@ mod tests {
 
     #[test]
     fn no_switch_inside_a_transaction_without_positions() {
-        let mut change = RelaySwitch {
-            relay: Arc::new(RelayStatus::new(Default::default())),
-            server: String::new(),
-            file: String::new(),
-            last: None,
-            polled_at: Instant::now(),
-        };
+        let start = StartAt::Position(BinlogPosition::default());
+        let mut change =
+            RelaySwitch::new(Arc::new(RelayStatus::new(Default::default())), String::new(), &start);
         let mut end_after = |type_code, log_pos: u32, flags: u16| {
             let mut event = vec![0; 19];
             event[4] = type_code;

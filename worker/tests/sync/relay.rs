@@ -148,6 +148,36 @@ async fn mariadb_gtid_relay_feeds_its_tasks() -> Result<()> {
     assert_relay_feeds_task(Flavor::MariaDb, true).await
 }
 
+/// MariaDB omits the transactions before the start GTID. If the relay log returned them after a switch, they would
+/// look like GTIDs that are out of order.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_log_starts_while_a_mariadb_gtid_task_is_idle() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;
+    fixture.source.run(&["SET gtid_domain_id = 7", "INSERT INTO shop.n VALUES (2), (2)"]).await?;
+    // The stream starts by GTID after a load, whereas a resumed task reads from its last position.
+    fixture.load_first();
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    wait_for_heartbeats(&fixture).await?;
+    leader.set_relay_stage(Stage::Running).await?;
+    wait_for_relay_caught_up(&fixture, &leader).await?;
+    wait_for_heartbeats(&fixture).await?;
+
+    fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
+    wait_for_stream_origin(&leader, true).await?;
+    fixture.source.run(&["SET gtid_domain_id = 7", "INSERT INTO shop.n VALUES (4), (4)"]).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+}
+
+/// Waits until every stream has been open for two heartbeats. A task polls the relay log after each heartbeat.
+async fn wait_for_heartbeats(fixture: &WorkerFixture) -> Result<()> {
+    let sql = "SELECT MIN(TIME) age FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%' \
+               HAVING age > 2";
+    let are_old = || async { Ok(!query_rows(&fixture.source, sql).await?.is_empty()) };
+    wait_until(CATCH_UP_TIMEOUT, "two heartbeats on every stream", are_old).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_relay_feeds_its_tasks() -> Result<()> {
     assert_relay_feeds_task(Flavor::MariaDb, false).await
