@@ -50,6 +50,12 @@ impl DiffReport {
         self.response.tables.iter().filter(|table| differing_rows(table) > 0)
     }
 
+    /// Returns the names of the tables that differ or were not compared.
+    pub fn unequal_tables(&self) -> Vec<String> {
+        let tables = self.response.tables.iter().filter(|t| t.state() != DiffTableState::DiffTableEqual);
+        tables.map(|table| table.table.clone()).collect()
+    }
+
     /// Counts the tables of which some or all rows were not compared.
     pub fn incomplete_tables(&self) -> usize {
         let is_complete = |table: &DiffTable| match table.state() {
@@ -120,13 +126,13 @@ impl DiffReport {
         self.scope.tables.iter().map(String::as_str).filter(|entry| !matches(entry.to_lowercase())).collect()
     }
 
-    /// Combines this comparison with the later repair of some of its tables. A table that the repair has not
-    /// completed keeps the differences that the comparison found.
+    /// Combines this report with a later diff of some of its tables. A table that the later diff has not
+    /// completed keeps its earlier differences.
     #[must_use]
-    pub fn merge_repair(self, repair: Self) -> Self {
+    pub fn merge(self, later: Self) -> Self {
         let mut tables: BTreeMap<_, _> =
             self.response.tables.into_iter().map(|table| (table.table.clone(), table)).collect();
-        for table in repair.response.tables {
+        for table in later.response.tables {
             match (table.state(), tables.get_mut(&table.table)) {
                 (DiffTableState::DiffTablePending | DiffTableState::DiffTableRunning, Some(compared)) => {
                     compared.repaired = table.repaired;
@@ -134,7 +140,7 @@ impl DiffReport {
                 _ => drop(tables.insert(table.table.clone(), table)),
             }
         }
-        let response = GetDiffResponse { tables: tables.into_values().collect(), ..repair.response };
+        let response = GetDiffResponse { tables: tables.into_values().collect(), ..later.response };
         Self { scope: self.scope, response }
     }
 

@@ -166,9 +166,15 @@ async fn a_repair_needs_confirmation_and_selects_the_differing_tables() {
 
 #[tokio::test]
 async fn a_repair_does_not_hide_a_table_that_was_not_compared() {
-    let master =
-        master_with([finished(&[not_compared("d.a"), different("d.b")]), finished(&[repaired("d.b")])]);
-    assert_eq!(code_and_fields(&diff(&master, "--repair --yes", "").await, &["repaired"]), json!([2, 6]));
+    for (name, last_call) in [("d.a", r#"Start DiffCompare [] ["d.a"]"#), ("*.*", START)] {
+        let master = master_with([
+            finished(&[not_compared(name), different("d.b")]),
+            finished(&[repaired("d.b")]),
+            finished(&[not_compared(name)]),
+        ]);
+        assert_eq!(code_and_fields(&diff(&master, "--repair --yes", "").await, &["repaired"]), json!([2, 6]));
+        assert_eq!(master.calls(), [START, r#"Start DiffRepair [] ["d.b"]"#, last_call]);
+    }
 }
 
 #[tokio::test]

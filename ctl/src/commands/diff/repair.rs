@@ -10,8 +10,10 @@ use crate::view;
 use dm_proto::pb::{DiffMode, DiffStage, GetDiffResponse};
 use std::io::IsTerminal;
 
-/// The masters accept no more names, so a larger repair uses the selection of the comparison.
+/// The masters' limit for the names in one request.
 const MAX_NAMED_TABLES: usize = 1000;
+/// The entry of a report for the tables that the source account cannot see.
+const HIDDEN_TABLES: &str = "*.*";
 const NOT_CONFIRMED: &str = "The repair was not confirmed, so nothing was changed.";
 const NO_ANSWER: &str = "Standard input ended without an answer, so nothing was changed. Add --yes to repair \
                          without confirmation.";
@@ -62,12 +64,25 @@ impl DiffCommand {
 
     async fn repair_tables(&mut self, comparison: DiffReport) -> Result<DiffReport, Failure> {
         let names: Vec<_> = comparison.repairable_tables().map(|table| table.table.clone()).collect();
-        let scope = match names.len() {
-            ..=MAX_NAMED_TABLES => self.scope.with_tables(names),
-            _ => self.scope.clone(),
-        };
-        let started = self.client.start(&scope, DiffMode::DiffRepair).await?;
-        Ok(comparison.merge_repair(self.wait(started.id).await?))
+        let repair = self.run_on_tables(names, DiffMode::DiffRepair).await?;
+        let stored_exit_code = repair.exit_code();
+        let report = comparison.merge(repair);
+        if report.exit_code() <= stored_exit_code {
+            return Ok(report);
+        }
+        // The masters keep only the last diff, so `--status` would hide the tables that are still not equal.
+        let mut remaining = self.run_on_tables(report.unequal_tables(), DiffMode::DiffCompare).await?;
+        remaining.add_repaired(&report);
+        remaining.response.set_mode(DiffMode::DiffRepair);
+        Ok(report.merge(remaining))
+    }
+
+    /// Runs a diff of the tables with these `names`, or of the user's selection if the masters would reject them.
+    async fn run_on_tables(&mut self, names: Vec<String>, mode: DiffMode) -> Result<DiffReport, Failure> {
+        let are_accepted = names.len() <= MAX_NAMED_TABLES && !names.iter().any(|name| name == HIDDEN_TABLES);
+        let scope = if are_accepted { self.scope.with_tables(names) } else { self.scope.clone() };
+        let started = self.client.start(&scope, mode).await?;
+        self.wait(started.id).await
     }
 }
 

@@ -117,3 +117,27 @@ async fn a_repair_restores_the_rows_of_a_skipped_transaction() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+async fn the_status_after_a_repair_includes_the_tables_that_are_still_not_equal() -> Result<()> {
+    with_migration(any_servers(), async |m| {
+        execute(&m.source, &["t", "narrow", "busy"].map(|table| keyed(table, 10)).concat()).await?;
+        m.start_task().await?;
+        execute(&m.target, "DELETE FROM t WHERE id = 1; ALTER TABLE narrow MODIFY v TINYINT").await?;
+        let repaired = m.repair().await?;
+        repaired.assert_field("t", "repaired", 1)?;
+        ensure!(repaired.json["mode"] == "repair", "{repaired}");
+        for report in [repaired, m.status().await?] {
+            ensure!(report.code == 1 && report.names_in_state("different") == ["narrow"], "{report}");
+        }
+
+        m.command(&["pause-task", TASK]).await?;
+        execute(&m.source, "DELETE FROM busy WHERE id = 1").await?;
+        execute(&m.target, "DELETE FROM t WHERE id = 1; ALTER TABLE narrow MODIFY v INT").await?;
+        for report in [m.repair().await?, m.status().await?] {
+            ensure!(report.code == 2 && report.names_in_state("not-compared") == ["busy"], "{report}");
+        }
+        Ok(())
+    })
+    .await
+}
