@@ -340,6 +340,13 @@ async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     system.cluster.dmctl(&["unlock-ddl-lock", id, "-s", SOURCES[1], "--action", "skip"]).await?.success()?;
     // The shard's rows are matched by the other columns, and get the source's value when they are updated.
     system.wait_equal(1, "id, w, d").await?;
+    wait_until(TIMEOUT, "the merged table to need a diff", async || {
+        let status = system.cluster.subtask(TASK, SOURCES[1]).await?.unwrap_or_default();
+        let table = &status["verification"]["tables"][0];
+        ensure!(table["table"] == "shop.t" && table["state"] == "outdated", "{status}");
+        Ok(table["reason"].to_string().contains("was skipped"))
+    })
+    .await?;
 
     // An operator who knows that the other shards will follow can execute the DDL early.
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };

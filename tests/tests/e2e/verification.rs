@@ -234,12 +234,15 @@ async fn only_an_equal_diff_of_all_tables_lifts_the_record_of_damage() -> Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_a_filter_or_a_merge_keeps_are_marked_and_survive_a_repair() -> Result<()> {
+    const RULES: &str = "
+shard-mode: optimistic
+filters: {f: {schema-pattern: shop, table-pattern: a, events: [truncate table], action: Ignore}}
+routes: {r: {schema-pattern: shop, table-pattern: 'b*', target-schema: shop, target-table: b}}";
     let f = Fixture::start(|task| {
-task.instance.extend(["filter-rules: [f]", "route-rules: [r]"].map(str::to_owned));
-task.extra.extend(["shard-mode: optimistic",
-"filters: {f: {schema-pattern: shop, table-pattern: a, events: [truncate table], action: Ignore}}",
-"routes: {r: {schema-pattern: shop, table-pattern: 'b*', target-schema: shop, target-table: b}}"].map(str::to_owned));
-}).await?;
+        task.instance.extend(["filter-rules: [f]", "route-rules: [r]"].map(str::to_owned));
+        task.extra.push(RULES.to_owned());
+    })
+    .await?;
     let query = async |sql: &str| anyhow::Ok(f.target.conn().await?.query::<String, _>(sql).await?);
     let marked = format!(
         "SELECT table_name FROM dm_meta.{TASK}_verification WHERE record LIKE '%kept_rows%' ORDER BY 1"
@@ -258,4 +261,17 @@ task.extra.extend(["shard-mode: optimistic",
     );
     f.source.run(&["DROP TABLE shop.a"]).await?;
     wait_until(TIMEOUT, "the mark to be removed", async || Ok(query(&marked).await? == ["b"])).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_injected_statement_outdates_its_table() -> Result<()> {
+    let f = Fixture::start(|_| {}).await?;
+    f.diff(&[], 0).await?;
+    f.target.run(&["ALTER TABLE shop.b ADD w TEXT"]).await?;
+    f.source.run(&["ALTER TABLE shop.b ADD w INT"]).await?;
+    f.after_error(&["binlog", "inject", TASK, "ALTER TABLE shop.b DROP w"]).await?;
+    f.wait_synced().await?;
+    f.wait_for_states("b outdated").await?;
+    f.diff(&[], 0).await?;
+    f.wait_for_states("").await.map(drop)
 }

@@ -177,6 +177,14 @@ async fn merged_shards_with_a_unique_key_are_compared() -> Result<()> {
             ensure!(target_rows(m, tables).await? == loaded, "method {method} did not restore the loaded rows");
         }
 
+        // One script has the statements of both sources.
+        let loaded = target_rows(m, tables).await?;
+        let script = "DELETE FROM merged WHERE v = 7; UPDATE merged SET v = 0 WHERE id IN (9001, 9002);
+                      INSERT INTO merged VALUES (0, 0)";
+        execute(&m.target, script).await?;
+        m.apply_script(&m.write_script("shards", &[("merged", [4, 1, 2])]).await?).await?;
+        ensure!(target_rows(m, tables).await? == loaded, "the script did not restore the loaded rows");
+
         // A repair of one source must not take the other source's rows for extra rows.
         execute(&m.target, "UPDATE merged SET v = 0 WHERE id IN (9001, 9002, 9003)").await?;
         let report = m.diff(&["-s", SOURCES[1], "--repair", "--yes"]).await?;

@@ -90,6 +90,15 @@ impl RollingUpgrade {
         self.assert_replicating().await
     }
 
+    /// Checks that the current `dmctl` refuses a diff of the second task with `advice`, then installs the earliest.
+    async fn assert_diff_refused(&mut self, advice: &str) -> Result<()> {
+        self.install("dmctl", Build::Current)?;
+        let leader = self.fixture.cluster.leader().await?;
+        let output = self.fixture.cluster.dmctl_at(&leader, &["diff", NAMES[1]]).await?;
+        ensure!(output.code == 2 && output.stdout.contains(advice), "{output:?}");
+        self.install("dmctl", Build::Earliest)
+    }
+
     async fn move_source(&self, source: &str, worker: &str) -> Result<()> {
         if self.fixture.cluster.bound_worker(source).await?.as_deref() != Some(worker) {
             self.fixture.cluster.dmctl(&["transfer-source", source, worker]).await?.success()?;
@@ -136,7 +145,7 @@ impl RollingUpgrade {
         self.assert_commands_work()
             .await
             .context("the current dmctl and worker with the earliest masters")?;
-        self.install("dmctl", Build::Earliest)?;
+        self.assert_diff_refused("upgrade all masters and workers").await?;
 
         let leader = self.fixture.cluster.leader().await?;
         let followers: Vec<String> =
@@ -145,6 +154,7 @@ impl RollingUpgrade {
         self.restart_on_build(first, Build::Current).await?;
         self.transfer_leadership(first).await?;
         self.assert_commands_work().await.context("the current leader with the earliest followers")?;
+        self.assert_diff_refused("Upgrade all masters").await?;
         // A rollback is still possible, even after the current build has written entries as the leader.
         self.restart_on_build(first, Build::Earliest).await?;
         for master in [first, &followers[1], &leader] {
@@ -156,6 +166,8 @@ impl RollingUpgrade {
         self.assert_commands_work()
             .await
             .context("the earliest dmctl and worker with the current masters")?;
+        self.move_source("two", "w2").await?;
+        self.assert_diff_refused("Upgrade the worker").await?;
         self.restart_on_build("w2", Build::Current).await?;
 
         // With the cluster version raised, a rollback fails without causing damage.

@@ -99,8 +99,8 @@ impl DiffWriter {
         );
         // An invalid value is the only way to raise an error with a message conditionally, outside a stored program.
         let footer = format!(
-            "COMMIT;\nSET SESSION sql_mode = IF({SCRIPT_IS_CURRENT}, @@sql_mode, 'Nothing was changed because this script is \
-             out of date. Use dmctl diff with --repair or pause the task and write a new script.');\n"
+            "COMMIT;\nSET SESSION sql_mode = IF({SCRIPT_IS_CURRENT}, @@sql_mode, 'The rows of a source were not \
+             changed because this script is out of date. Use dmctl diff with --repair or pause the task and write a new script.');\n"
         );
         self.append_script(ScriptSection::Header, &item, &header).await?;
         self.append_script(ScriptSection::Footer, &item, &footer).await
