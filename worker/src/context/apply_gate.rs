@@ -8,7 +8,7 @@ use dm_binlog::{BinlogPosition, Gtid, GtidSet};
 use dm_schema::TableName;
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
-/// What is known about the transactions in a snapshot of the source.
+/// The known bounds of the transactions in a snapshot of the source.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotBounds {
     /// The snapshot contains every transaction up to this position, if one is known.

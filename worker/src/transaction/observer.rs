@@ -19,7 +19,7 @@ use crate::{
     source::{SourceIdentity, corrupt_event_failure},
 };
 
-/// What one binlog event means to an observer.
+/// The meaning of one binlog event for an observer.
 pub enum Observed {
     /// The event completes this transaction.
     Transaction(Box<Transaction>),

@@ -1,4 +1,4 @@
-//! What diffs have shown about each target table, and which events have put a table at risk since.
+//! Records the diff result of each target table, and the events that have put a table at risk since.
 //!
 //! Events are numbered by a *serial*. A comparison carries the serial from before its start, so its result never
 //! clears a later event.
@@ -27,7 +27,7 @@ pub struct TableResult {
     pub serial: u64,
 }
 
-/// What a statement or a binlog operator does to target tables.
+/// The effect of a statement or a binlog operator on target tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableEvent {
     /// The table, which may be [`ALL_TABLES`], may differ for this reason.

@@ -212,7 +212,8 @@ impl TableRun {
                     match split_off_chunk(Comparison { diff: &diff, plan, action }, rest).await {
                         Ok((chunk, rest)) => {
                             remaining = rest;
-                            running.push_back(spawn(compare_chunk(Arc::clone(&diff), Arc::clone(plan), action, chunk, permit)));
+                            let (diff, plan) = (Arc::clone(&diff), Arc::clone(plan));
+                            running.push_back(spawn(compare_chunk(diff, plan, action, chunk, permit)));
                         }
                         Err(error) => interruption = Some(error),
                     }

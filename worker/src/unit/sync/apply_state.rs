@@ -22,7 +22,7 @@ pub struct ApplyState<'a> {
     tables: TableRegistry,
     batcher: Batcher<'a>,
     shards: ShardReporter<'a>,
-    /// What the running DDL statement does to the verification state of its tables.
+    /// The effects of the running DDL statement on the verification state of its tables.
     table_events: Option<PendingEvents>,
 }
 

@@ -2,7 +2,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a diff compares.
+/// A request to compare tables.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 pub struct StartDiffRequest {
     /// The sources that take part. If omitted, all sources do.
@@ -13,7 +13,7 @@ pub struct StartDiffRequest {
     pub fix_sql: Option<bool>,
 }
 
-/// What a diff compares and repairs.
+/// A request to compare tables and repair their rows.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 pub struct RepairRequest {
     /// The sources that take part. If omitted, all sources do.
@@ -30,7 +30,7 @@ pub struct StartedDiff {
     pub attached: bool,
 }
 
-/// What a diff does about differences.
+/// The action that a diff takes on differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiffMode {
@@ -64,7 +64,7 @@ pub enum DiffState {
 /// The running or the last diff of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Diff {
-    /// 0 if the task has no diff.
+    /// The id of the diff, or 0 if the task has none.
     pub id: u64,
     pub mode: DiffMode,
     pub stage: DiffStage,
@@ -74,7 +74,7 @@ pub struct Diff {
     /// The `tables` of the request that started the diff.
     pub selected_tables: Vec<String>,
     pub status_list: Vec<DiffStatus>,
-    /// Present with `with_tables` or `with_samples`.
+    /// The result of each table, if the request has `with_tables` or `with_samples`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<DiffTable>>,
 }
@@ -140,7 +140,7 @@ pub enum DiffRowKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiffRow {
     pub kind: DiffRowKind,
-    /// Above 1 for identical rows of a table without a key.
+    /// The number of identical rows, which exceeds 1 only in a table without a key.
     pub count: u64,
     pub columns: Vec<DiffColumn>,
 }
@@ -164,9 +164,9 @@ pub struct DiffValue {
     pub text: String,
     /// Whether the value is binary and `text` is hexadecimal.
     pub hex: bool,
-    /// In bytes.
+    /// The number of bytes that are omitted before `text`.
     pub omitted_before: u64,
-    /// In bytes.
+    /// The number of bytes that are omitted after `text`.
     pub omitted_after: u64,
 }
 
@@ -174,7 +174,7 @@ pub struct DiffValue {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiffSql {
     pub sql: String,
-    /// 0 after the last page.
+    /// The number of the next page, or 0 after the last page.
     pub next_page: u64,
 }
 

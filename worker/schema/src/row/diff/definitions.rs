@@ -39,7 +39,7 @@ impl DefinitionPair<'_> {
 /// The result of [`compare_definitions`], as sentences.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DefinitionReport {
-    /// What the target lacks.
+    /// The parts of the definition that the target lacks.
     pub differences: Vec<String>,
     /// The compatible changes.
     pub notes: Vec<String>,

@@ -1,6 +1,6 @@
 //! Chooses between reading rows and server-side checksums, by measuring both.
 //!
-//! A checksum costs a server about three times the CPU of sending the rows, so it pays only if the network is the limit.
+//! A checksum costs a server more CPU than sending the rows, so it pays only if the network is the limit.
 use std::time::Duration;
 
 use dm_proto::config::DiffMethod;

@@ -39,7 +39,7 @@ pub struct Comparison<'a> {
     pub action: Action,
 }
 
-/// What happens to a confirmed difference, apart from being reported.
+/// The action for a confirmed difference, in addition to reporting it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     None,

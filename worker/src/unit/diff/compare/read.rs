@@ -68,7 +68,9 @@ pub async fn unless_blocking_ddl<T>(
         loop {
             tokio::time::sleep(DDL_PROBE_INTERVAL).await;
             if !chunk.is_bounded() && diff.servers.throttle.is_history_too_long() {
-                return Err(Interruption::Rejected("the source exceeded max-history-length while the table, which has no suitable key, was read".to_owned()));
+                let reason = "the source exceeded max-history-length while the table, which has no suitable \
+                              key, was read";
+                return Err(Interruption::Rejected(reason.to_owned()));
             }
             let servers: Vec<_> = plan.sources(chunk).into_iter().map(Some).chain([None]).collect();
             for server in servers {

@@ -45,7 +45,7 @@ pub enum Doubt {
     OtherOrigin,
 }
 
-/// What is known about a pair, apart from its rows.
+/// The facts about a pair of snapshots that can explain a difference.
 pub struct Evidence<'a> {
     pub unsettled: &'a Unsettled,
     /// Whether the target has applied any change of the windows.

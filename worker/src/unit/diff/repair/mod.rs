@@ -10,7 +10,7 @@ pub use self::{
     write::apply,
 };
 
-/// What has become of the differences of one identity.
+/// The result of repairing the differences of one identity.
 #[derive(Debug, Clone)]
 pub enum RepairOutcome {
     /// The target is unchanged, as requested.

@@ -36,7 +36,7 @@ use crate::{
 /// Another source's worker counts as stalled if it leaves a window unapplied for this long.
 const OTHER_SOURCE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the pairs of one diff have learnt about the sources.
+/// The state of the sources that one pair of snapshots passes on to the next.
 pub struct PairHistory {
     alignment: Alignment,
     sources: Vec<SourceHistory>,

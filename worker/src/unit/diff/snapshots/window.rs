@@ -30,7 +30,7 @@ use crate::{
     },
 };
 
-/// What the two snapshots of a pair contain of one source's transactions.
+/// The transactions of one source that each snapshot of a pair contains.
 pub struct PairBounds {
     pub source: SourceSnapshot,
     pub target: AppliedState,
