@@ -50,8 +50,9 @@ async fn a_change_finds_a_loaded_json_document() -> Result<()> {
     }
     let script = "route
          CREATE TABLE t (id INT PRIMARY KEY, j JSON) ;; INSERT INTO t VALUES (1, JSON_ARRAY(CONVERT(X'1F' USING utf8mb4)))
+         CREATE TABLE keyless AS SELECT * FROM t
          start
-         DELETE FROM t";
+         DELETE FROM t ;; DELETE FROM keyless";
     assert_outcomes(
         (Server::MySql57, Server::MariaDb),
         &[("a character that MySQL 5.7 does not escape", "equal", script)],

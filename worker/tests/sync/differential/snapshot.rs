@@ -476,5 +476,6 @@ fn normalise_json(text: &str) -> String {
         in_string ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;
     }
-    (result + &normalise_number(&token)).replace('\t', "\\t")
+    // MySQL 5.7 prints U+001F unescaped.
+    (result + &normalise_number(&token)).replace('\t', "\\t").replace('\u{1f}', "\\u001f")
 }
