@@ -133,6 +133,12 @@ wire_enum! {
         ValidationError = "validation-error",
         /// A shard is waiting at a shard DDL lock.
         ShardLock = "shard-lock",
+        /// A cutover is running, or waits for `--finish`.
+        Cutover = "cutover",
+        /// A cutover cannot complete its current stage.
+        CutoverStalled = "cutover-stalled",
+        /// The idle side of a cutover has received a write that did not come from replication.
+        ForeignWrite = "foreign-write",
         /// A source has no worker.
         NoWorker = "no-worker",
         /// The relay log of a source is not being written.
@@ -264,6 +270,7 @@ impl pb::SubtaskState {
             Self::SourceDisabled => "source disabled",
             Self::NoWorker => "no worker",
             Self::Done => "finished",
+            Self::Switched => "switched",
         }
     }
 }

@@ -42,6 +42,7 @@ pub use generated::raftdm::worker::v1 as worker;
 pub mod balance;
 pub mod config;
 mod config_cache;
+pub mod cutover;
 mod ddl_text;
 pub mod error;
 pub mod error_text;

@@ -91,6 +91,9 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
             format!("diff {}{mode}{flag}{}{}", c.task, c.tables.join(","), on(&c.sources))
         }
         Body::StopDiff(c) => format!("diff {} --stop", c.task),
+        Body::StartSwitch(c) => format!("cutover {}", c.task),
+        Body::UndoSwitch(c) => format!("cutover {} --undo", c.task),
+        Body::FinishCutover(c) => format!("cutover {} --finish", c.task),
         Body::JudgeRows(c) => {
             let verdict = c.verdict.unwrap_or_default();
             let which = match verdict.first == verdict.last {
@@ -123,6 +126,8 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         | Body::WorkerGone(_)
         | Body::DropVerdicts(_)
         | Body::EndDiff(_)
+        | Body::AdvanceCutover(_)
+        | Body::ConfirmDrain(_)
         | Body::Note(_)
         | Body::RaiseVersion(_) => return None,
     };

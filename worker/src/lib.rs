@@ -1,5 +1,6 @@
 //! Worker of the migration cluster: runs the subtasks of the sources that a leader binds to it.
 
+pub mod accounts;
 pub mod binding;
 pub mod catalog;
 pub mod check;
@@ -11,6 +12,7 @@ pub mod dump_files;
 pub mod failure;
 pub mod guards;
 pub mod metrics;
+pub mod objects;
 pub mod privileges;
 pub mod rules;
 pub mod runtime;

@@ -36,7 +36,7 @@ fn rank_and_tone(state: SubtaskState) -> (u8, Tone) {
         SubtaskState::Loading => (3, Tone::Accent),
         SubtaskState::Replicating => (3, Tone::Good),
         SubtaskState::NotStarted => (4, Tone::Faint),
-        SubtaskState::Done => (4, Tone::Faint),
+        SubtaskState::Done | SubtaskState::Switched => (4, Tone::Faint),
     }
 }
 

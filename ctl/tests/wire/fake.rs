@@ -335,6 +335,14 @@ master! {
             Ok(Response::new(pb::OperateSchemaResponse { result: true, msg: String::new(), sources }))
         }
 
+        async fn operate_cutover(&self, _: Request<pb::OperateCutoverRequest>) -> Result<Response<pb::OperateCutoverResponse>, Status> {
+            Err(Status::unimplemented("operate_cutover"))
+        }
+
+        async fn get_cutover(&self, _: Request<pb::GetCutoverRequest>) -> Result<Response<pb::GetCutoverResponse>, Status> {
+            Err(Status::unimplemented("get_cutover"))
+        }
+
         async fn operate_diff(&self, request: Request<pb::OperateDiffRequest>) -> Result<Response<pb::OperateDiffResponse>, Status> {
             let r = request.into_inner();
             self.record(format!("{:?} {:?} {:?} {:?}", r.op(), r.mode(), r.sources, r.tables)).await?;

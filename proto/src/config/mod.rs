@@ -57,8 +57,8 @@ pub use security::DatabaseTls;
 pub use source::{CheckerConfig, Flavor, RelayConfig, SourceConfig};
 pub use source_edit::{with_flavor, with_relay};
 pub use task::{
-    EXCLUDED_SQL_MODES, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig, TaskMode,
-    foreign_key_checks,
+    EXCLUDED_SQL_MODES, ObjectGroup, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig,
+    TaskMode, foreign_key_checks,
 };
 pub use tls::{Role, Roles, TlsConfig, TlsKeys};
 pub use tls_files::with_tls_files;

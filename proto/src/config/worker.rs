@@ -35,6 +35,10 @@ pub struct WorkerFile {
     /// Directory for relay logs. Overrides the `relay-dir` of each source. Default: the source's setting.
     #[arg(skip)]
     pub relay_dir: Option<String>,
+    /// Program that `dmctl cutover` runs to repoint a proxy or DNS, and with `--stop-writes hook` to stop
+    /// and resume writes. Set it on every worker.
+    #[arg(long, value_name = "FILE")]
+    pub cutover_hook: Option<String>,
     /// File with the cluster's join token, identical on every master and worker. Without TLS, the token is
     /// required to act as a member or to make changes. With neither TLS nor a token, anyone can do both.
     #[arg(long, value_name = "FILE")]
@@ -109,6 +113,8 @@ pub struct WorkerConfig {
     pub relay_dir: Option<PathBuf>,
     /// Bytes in `data_dir` that all tasks together may use for transactions that are too large for memory.
     pub spool_limit_bytes: u64,
+    /// The program that a cutover runs.
+    pub cutover_hook: Option<PathBuf>,
     pub log: LogConfig,
     /// Additional origins that browsers may use, in lower case.
     pub allowed_origins: Vec<String>,
@@ -134,6 +140,7 @@ impl WorkerConfig {
             data_dir: Some(self.data_dir.display().to_string()),
             relay_dir: self.relay_dir.as_ref().map(|d| d.display().to_string()),
             spool_limit_mb: Some(self.spool_limit_bytes >> 20),
+            cutover_hook: self.cutover_hook.as_ref().map(|hook| hook.display().to_string()),
             log_level: Some(self.log.level.clone()),
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
             log_format: Some(self.log.format().to_owned()),
@@ -202,6 +209,7 @@ impl WorkerFile {
             data_dir: non_empty(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
             relay_dir: non_empty(self.relay_dir).map(PathBuf::from),
             spool_limit_bytes: self.spool_limit_mb.unwrap_or(DEFAULT_SPOOL_LIMIT_MB).saturating_mul(1 << 20),
+            cutover_hook: non_empty(self.cutover_hook).map(PathBuf::from),
             log: log_config(self.log_level, self.log_file, self.log_format, Code::WorkerConfigToml)?,
             name,
             worker_addr,

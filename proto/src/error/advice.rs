@@ -28,8 +28,8 @@ const TASK_COMMANDS: [&str; 11] = [
     "validation show-error",
 ];
 
-/// This command takes the task name before its flags. Without `dmctl`, the word is a key of the task file.
-const DIFF: &str = "dmctl diff";
+/// These commands take the task name before their flags. Without `dmctl`, the words have other meanings.
+const COMMANDS_WITH_FLAGS: [&str; 2] = ["dmctl diff", "dmctl cutover"];
 
 /// Completes the backticked commands in `workaround`. For the task `shop`, `resume-task` becomes `resume-task
 /// shop`, and `start-task --remove-meta` gets the file name `shop.yaml`.
@@ -42,11 +42,10 @@ pub fn with_task(workaround: &str, task: &str) -> String {
     let complete = |(i, part): (usize, &&str)| {
         let command = part.strip_prefix("dmctl ").unwrap_or(part);
         let quoted = i % 2 == 1 && i < closed;
+        let (name, flags) = part.split_at(part.find(" --").unwrap_or(part.len()));
         match *part {
             part if quoted && TASK_COMMANDS.contains(&command) => format!("{part} {word}"),
-            part if quoted && (part == DIFF || part.starts_with("dmctl diff --")) => {
-                part.replacen(DIFF, &format!("{DIFF} {word}"), 1)
-            }
+            _ if quoted && COMMANDS_WITH_FLAGS.contains(&name) => format!("{name} {word}{flags}"),
             part if quoted && lacks_task_file(command) => format!("{part} {file}"),
             part => part.to_owned(),
         }

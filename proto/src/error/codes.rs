@@ -548,4 +548,25 @@ codes! {
     VerificationNeeded 51113 "validator" Downstream Medium NeedsPerson,
         "Tables may differ because of a skipped transaction, a missed row, or DDL that converted values.",
         "Run `dmctl diff` to compare the rows, or `dmctl diff --repair` to also make them equal.";
+    ObjectNotMigrated 51120 "sync-unit" Downstream Medium NeedsPerson,
+        "A view, stored program or account could not be migrated exactly. Replication is not affected.",
+        "Fix the reported cause, or create the object on the target yourself. `dmctl cutover --dry-run` lists all such objects.";
+    CutoverRejected 51121 "cutover" Internal Medium NeedsPerson,
+        "The cutover command is invalid, or is not possible in the current stage. Nothing was changed.",
+        "Check the stage with `dmctl cutover --status`.";
+    CutoverBlocked 51122 "cutover" Internal Medium NeedsPerson,
+        "The checklist has a blocker, so writes were not stopped.",
+        "Fix the blockers that `dmctl cutover --dry-run` lists.";
+    CutoverFailed 51123 "cutover" Internal High NeedsPerson,
+        "A step of the cutover failed. Before the point of no return the switch is undone; after it, the step is retried.",
+        "Fix the reported cause. `dmctl cutover --status` shows which side accepts writes.";
+    TaskSwitched 51124 "cutover" Internal High NeedsPerson,
+        "The task is being switched or has been switched. Running it again could overwrite the application's new data.",
+        "`dmctl cutover --status` shows which side accepts writes, and the commands that are possible.";
+    ForeignWrite 51125 "cutover" Internal High NeedsPerson,
+        "After a switch, the idle side received a write that the side in charge does not have.",
+        "Find and stop the client. Read the reported position with mysqlbinlog, and repeat the change on the side in charge if it is needed.";
+    CutoverHookFailed 51126 "cutover" Internal High NeedsPerson,
+        "The worker's `cutover-hook` is missing, has failed or has timed out.",
+        "Fix the program on the reported worker. The worker's log has its output.";
 }

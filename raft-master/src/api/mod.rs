@@ -6,6 +6,7 @@ mod binlog_schema;
 mod check;
 mod check_report;
 mod check_task;
+mod cutover;
 mod diff;
 mod doctor;
 mod doctor_members;

@@ -74,6 +74,7 @@ rpcs! {
         get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview;
         get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::get_history;
         get_diff(GetDiffRequest) -> GetDiffResponse, diff_result("diff --status"), diff::get;
+        get_cutover(GetCutoverRequest) -> GetCutoverResponse, viewer("cutover --status"), super::cutover::get;
 
         start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
         check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
@@ -99,6 +100,7 @@ rpcs! {
         get_diff_sql(GetDiffSqlRequest) -> GetDiffSqlResponse, operator("diff --fix-sql"), diff::get_sql;
 
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
+        operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, admin("cutover"), super::cutover::operate;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
         // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.

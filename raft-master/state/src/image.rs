@@ -8,6 +8,7 @@ use dm_proto::{
 use prost::Message;
 
 use crate::audit::AuditLog;
+use crate::cutover::Cutover;
 use crate::diff::Diff;
 use crate::documents::Documents;
 use crate::operators::Operators;
@@ -68,6 +69,7 @@ fn state_image(state: &State) -> StateImage {
         cluster_version: state.cluster_version,
         revision_counter: state.revision_counter,
         last_diff_id: state.last_diff_id,
+        cutovers: state.cutovers.values().map(Cutover::to_image).collect(),
         requests: state.requests.iter().cloned().collect(),
         audit: state.audit.iter().cloned().collect(),
         documents: state.documents.to_image(),
@@ -130,6 +132,7 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
         revision: s.revision,
         remove_meta: s.remove_meta,
         start_time: s.start_time.clone(),
+        start_position: s.start_position.clone(),
         created_at_ms: s.created_at_ms,
         operators: s.operators.iter().cloned().collect(),
         load_limit: s.load_limit,
@@ -158,6 +161,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         epoch_counter: image.epoch_counter,
         revision_counter: image.revision_counter,
         last_diff_id: image.last_diff_id,
+        cutovers: image.cutovers.into_iter().map(Cutover::restore).collect(),
         requests: Requests::restore(image.requests),
         audit: AuditLog::restore(image.audit),
         documents: Documents::restore(image.documents),
@@ -208,6 +212,7 @@ fn restore_subtask(
         adopt_meta: s.adopt_meta,
         remove_meta: s.remove_meta,
         start_time: s.start_time,
+        start_position: s.start_position,
         resume_serial: s.resume_serial,
         created_at_ms: s.created_at_ms,
         operators,

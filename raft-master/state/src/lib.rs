@@ -5,6 +5,7 @@
 
 mod apply;
 mod audit;
+mod cutover;
 mod diff;
 mod documents;
 mod formats;
@@ -23,8 +24,9 @@ mod shards;
 mod state;
 mod versions;
 
-pub use apply::{AUDIT_SINCE, MAX_VERDICTS, apply};
+pub use apply::{AUDIT_SINCE, MAX_VERDICTS, accepts_step, apply, cutover_conflict, switch_obstacle};
 pub use audit::AuditLog;
+pub use cutover::{CUTOVERS_SINCE, Channel, Cutover};
 pub use diff::{DIFFS_SINCE, Diff};
 pub use documents::{Documents, MAX_DOCUMENTS};
 pub use formats::FORMATS_SINCE;

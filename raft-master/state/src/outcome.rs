@@ -32,6 +32,10 @@ pub mod code {
     pub const WORKER_TOO_OLD: i32 = 51091;
     /// Another diff of the task is running.
     pub const DIFF_REJECTED: i32 = 51111;
+    /// The cutover's stage does not allow the command.
+    pub const CUTOVER_REJECTED: i32 = 51121;
+    /// The task is being switched, or has been switched.
+    pub const TASK_SWITCHED: i32 = 51124;
 }
 
 /// Creates a command with the proposer's time, in milliseconds since the Unix epoch.

@@ -1,7 +1,10 @@
 //! Turns the state of a lost cluster into the state of a new cluster.
-use dm_proto::worker::{MetaStage, Stage};
+use dm_proto::{
+    pb::CutoverStage,
+    worker::{MetaStage, Stage},
+};
 
-use crate::{DIFFS_SINCE, State};
+use crate::{DIFFS_SINCE, State, apply::set_desired};
 
 /// How far recovery advances epochs and diff ids. The lost members may have assigned values that this state
 /// does not contain.
@@ -39,7 +42,20 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
     for source in state.sources.values_mut() {
         source.binding = None;
     }
+    abandon_running_cutovers(&mut state);
     state
+}
+
+/// Ends the cutovers that were in progress, and pauses their tasks. The lost members may have committed later steps, so
+/// both undoing and completing a switch could open a second side.
+fn abandon_running_cutovers(state: &mut State) {
+    let mut channels = Vec::new();
+    for cutover in state.cutovers.values_mut().filter(|cutover| !cutover.stage().is_settled()) {
+        let text = "The cluster was recovered during the cutover. Check by hand which side accepts writes.";
+        cutover.enter(CutoverStage::CutoverFinished, 0, text);
+        channels.extend(cutover.running_channels());
+    }
+    set_desired(state, &channels, Stage::Paused);
 }
 
 #[cfg(test)]

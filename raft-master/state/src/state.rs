@@ -5,12 +5,14 @@ use std::{
 };
 
 use dm_proto::{
+    pb::CutoverPosition,
     raft,
     worker::{DesiredRelay, LoadLimit, MetaStage, Stage, Validation},
 };
 
 use crate::{
     audit::AuditLog,
+    cutover::Cutover,
     diff::Diff,
     documents::Documents,
     operators::Operators,
@@ -31,8 +33,8 @@ pub struct State {
     pub cluster_version: u64,
     /// The last epoch assigned to a binding. It never decreases.
     pub epoch_counter: u64,
-    /// The last number assigned as a task or validation revision, binlog operator or verdict id, or shard DDL
-    /// serial. It never decreases.
+    /// The last number assigned as a task or validation revision, binlog operator, verdict, switch or drain
+    /// id, or shard DDL serial. It never decreases.
     pub revision_counter: u64,
     /// The last id assigned to a diff. It never decreases.
     pub last_diff_id: u64,
@@ -42,6 +44,8 @@ pub struct State {
     pub sources: BTreeMap<String, Source>,
     /// By task name; a task without subtasks does not exist.
     pub tasks: BTreeMap<String, Task>,
+    /// By task name.
+    pub cutovers: BTreeMap<String, Cutover>,
     /// The ids of the most recently executed requests.
     pub requests: Requests,
     /// The audit log.
@@ -117,6 +121,8 @@ pub struct Subtask {
     pub remove_meta: bool,
     /// Overrides every other start point; empty = none.
     pub start_time: String,
+    /// Set by a switch: the subtask replicates from this position, without a load.
+    pub start_position: Option<CutoverPosition>,
     /// Incremented on every resume.
     pub resume_serial: u64,
     /// Milliseconds since 1970, from the command.
@@ -137,6 +143,10 @@ impl State {
     /// Returns the subtask of a task on a source.
     pub fn subtask(&self, task: &str, source_id: &str) -> Option<&Subtask> {
         self.tasks.get(task)?.subtasks.get(source_id)
+    }
+
+    pub(crate) fn subtask_mut(&mut self, task: &str, source_id: &str) -> Option<&mut Subtask> {
+        self.tasks.get_mut(task)?.subtasks.get_mut(source_id)
     }
 
     /// Returns the running or the last diff of a task.
@@ -225,6 +235,7 @@ impl Subtask {
             self.checkpoint_format = previous.checkpoint_format;
             self.remove_meta = previous.remove_meta;
             self.start_time = previous.start_time;
+            self.start_position = previous.start_position;
             self.adopt_meta |= previous.adopt_meta;
             self.adopts = previous.adopts;
         }

@@ -9,10 +9,11 @@ use std::{
 use dm_proto::{
     pb::{RegisterWorkerRequest, RegisterWorkerResponse},
     worker::{
-        Assignment, Authority, CheckItem, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
-        DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse, Hello, MetaStage,
-        Pong, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report, ShardReport, SourceEnd, SourceReport,
-        Stage, SubtaskReport, SyncProgress, TableTarget, TablesRequest, TablesResponse, Up, down, up,
+        AssignedCutover, Assignment, Authority, CheckCutoverResponse, CheckItem, CheckRequest, CheckResponse,
+        DefinitionRequest, DefinitionResponse, DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest,
+        ExamineResponse, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report,
+        ShardReport, SourceEnd, SourceReport, Stage, SubtaskReport, SyncProgress, TableTarget, TablesRequest,
+        TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -244,6 +245,7 @@ impl Script {
                 }
             });
             SourceReport {
+                cutovers: Vec::new(),
                 source_id: source.source_id.clone(),
                 epoch: source.epoch,
                 subtasks: subtasks.collect(),
@@ -293,6 +295,7 @@ impl WorkerSession for Service {
             };
             let hello = Hello {
                 runs_diffs: !earlier,
+                runs_cutovers: !earlier,
                 worker: this.name.clone(),
                 seen: Some(seen),
                 keeps_configs: false,
@@ -353,6 +356,13 @@ impl WorkerSession for Service {
         _: Request<DefinitionRequest>,
     ) -> Result<Response<DefinitionResponse>, Status> {
         Err(Status::unimplemented("definition"))
+    }
+
+    async fn check_cutover(
+        &self,
+        _: Request<AssignedCutover>,
+    ) -> Result<Response<CheckCutoverResponse>, Status> {
+        Err(Status::unimplemented("this worker runs no cutovers"))
     }
 
     async fn diff_details(

@@ -2,9 +2,9 @@
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use dm_proto::worker::{
-    CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, DiffDetailsRequest,
-    DiffDetailsResponse, Down, ExamineRequest, ExamineResponse, Hello, Pong, PurgeRelayAnswer,
-    PurgeRelayOrder, Question, TablesRequest, TablesResponse, Up, down, up,
+    AssignedCutover, CheckCutoverResponse, CheckRequest, CheckResponse, DefinitionRequest,
+    DefinitionResponse, DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse,
+    Hello, Pong, PurgeRelayAnswer, PurgeRelayOrder, Question, TablesRequest, TablesResponse, Up, down, up,
     worker_session_server::WorkerSession,
 };
 use dm_proto::{SessionConfigCache, error::Code};
@@ -94,6 +94,13 @@ impl WorkerSession for SessionService {
         Ok(Response::new(check::listing::list_source_tables(request.get_ref()).await))
     }
 
+    async fn check_cutover(
+        &self,
+        _: Request<AssignedCutover>,
+    ) -> Result<Response<CheckCutoverResponse>, Status> {
+        Err(Status::unimplemented("this worker runs no cutovers"))
+    }
+
     async fn diff_details(
         &self,
         request: Request<DiffDetailsRequest>,
@@ -170,6 +177,7 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
         uptime_ms,
         checkpoint_format: dm_target::FORMAT,
         runs_diffs: true,
+        runs_cutovers: true,
     };
     send(process, out, up::Body::Hello(hello))?;
     // A leader gets no report before one of its messages is admitted.

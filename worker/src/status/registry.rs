@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::worker::{Authority, Report, RowError, SourceReport, ValidatedTable};
+use dm_proto::worker::{Authority, CutoverReport, Report, RowError, SourceReport, ValidatedTable};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
@@ -32,6 +32,8 @@ struct SourceEntry {
     subtasks: BTreeMap<String, SubtaskEntry>,
     relay: Option<Arc<RelayStatus>>,
     binlog_end_requests: Option<Arc<BinlogEndRequests>>,
+    /// The cutovers that this worker coordinates, by task.
+    cutovers: BTreeMap<String, CutoverReport>,
     released_at: Option<Instant>,
 }
 
@@ -114,6 +116,17 @@ impl StatusRegistry {
         });
     }
 
+    /// Replaces or removes the report on the cutover of `task`.
+    pub fn set_cutover(&self, source_id: &str, task: &str, report: Option<CutoverReport>) {
+        self.update_and_notify(|inner| {
+            let Some(entry) = inner.sources.get_mut(source_id) else { return };
+            match report {
+                Some(report) => entry.cutovers.insert(task.to_owned(), report),
+                None => entry.cutovers.remove(task),
+            };
+        });
+    }
+
     /// Returns the handle for requesting polls of a bound source's binlog position.
     pub fn binlog_end_requests(&self, source_id: &str) -> Option<Arc<BinlogEndRequests>> {
         self.lock().sources.get(source_id)?.binlog_end_requests.clone()
@@ -192,6 +205,7 @@ impl StatusRegistry {
                         .or_else(|| entry.relay.as_ref()?.source_unreachable()),
                     subtasks: entry.subtasks.values().map(|s| s.status.report()).collect(),
                     relay: entry.relay.as_ref().and_then(|relay| relay.report()),
+                    cutovers: entry.cutovers.values().cloned().collect(),
                     end: entry.binlog_end_requests.as_ref().map(|requests| requests.report()),
                 })
                 .collect(),

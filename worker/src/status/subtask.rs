@@ -35,6 +35,8 @@ struct State {
     meta_owner: String,
     target_profile: String,
     released: bool,
+    /// The id of the last drain request that is fulfilled.
+    drained: u64,
     load: Option<LoadProgress>,
     stopped_at: Option<StopPoint>,
     needed_binlog: NeededBinlog,
@@ -228,6 +230,16 @@ impl SubtaskStatus {
         self.update_and_notify(|s| s.released = released);
     }
 
+    /// Reports that the drain request `id` of a cutover is fulfilled.
+    pub fn set_drained(&self, id: u64) {
+        self.update_and_notify(|s| s.drained = id);
+    }
+
+    /// Returns the id of the last drain request that is fulfilled.
+    pub fn drained(&self) -> u64 {
+        self.lock().drained
+    }
+
     /// Replaces the progress of the load.
     pub fn set_load(&self, progress: LoadProgress) {
         // No notification is needed, because sessions report frequently during a load.
@@ -295,6 +307,7 @@ impl SubtaskStatus {
         SubtaskReport {
             task: self.task.clone(),
             task_revision: s.task_revision,
+            drained: s.drained,
             resume_serial: s.resume_serial,
             stage: s.stage.into(),
             unit: s.unit.map(String::from).unwrap_or_default(),

@@ -12,10 +12,10 @@ use anyhow::{Context as _, Result, ensure};
 use dm_proto::{
     pb::{RegisterWorkerRequest, master_client::MasterClient},
     worker::{
-        Assignment, Authority, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
-        DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse, Hello, MetaStage,
-        Pong, PurgeRelayAnswer, PurgeRelayOrder, Report, SourceEnd, SourceReport, SubtaskReport,
-        SyncProgress, TablesRequest, TablesResponse, Up, down, up,
+        AssignedCutover, Assignment, Authority, CheckCutoverResponse, CheckRequest, CheckResponse,
+        DefinitionRequest, DefinitionResponse, DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest,
+        ExamineResponse, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, Report, SourceEnd,
+        SourceReport, SubtaskReport, SyncProgress, TablesRequest, TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -245,6 +245,13 @@ impl WorkerSession for Service {
         _: Request<DefinitionRequest>,
     ) -> Result<Response<DefinitionResponse>, Status> {
         Err(Status::unimplemented("definition"))
+    }
+
+    async fn check_cutover(
+        &self,
+        _: Request<AssignedCutover>,
+    ) -> Result<Response<CheckCutoverResponse>, Status> {
+        Err(Status::unimplemented("this worker runs no cutovers"))
     }
 
     async fn diff_details(

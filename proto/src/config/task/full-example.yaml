@@ -118,6 +118,7 @@ syncers:
     safe-mode: true
     safe-mode-duration: "60s"
     enable-ansi-quotes: true
+objects: [views, routines, triggers, events, accounts]
 diff:
   after-load: false
   interval: 24h

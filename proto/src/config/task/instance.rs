@@ -1,7 +1,7 @@
 //! Resolves an entry of `mysql-instances` and the named blocks that it refers to.
 
 use super::{
-    OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks,
+    ObjectGroup, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks,
     raw::{InstanceYaml, MetaYaml, TaskYaml},
 };
 use crate::config::diff::DiffConfig;
@@ -31,6 +31,7 @@ pub(super) struct SharedSettings {
     pub ignore_checks: BTreeSet<String>,
     pub online_ddl: Option<OnlineDdlConfig>,
     pub diff: DiffConfig,
+    pub objects: BTreeSet<ObjectGroup>,
     pub shard_mode: Option<ShardMode>,
 }
 
@@ -252,6 +253,7 @@ pub(super) fn resolve_instance(
         syncer,
         validator,
         diff: common.diff.clone(),
+        objects: common.objects.clone(),
         source_id: source,
     })
 }

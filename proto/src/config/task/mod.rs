@@ -3,6 +3,7 @@
 mod checks;
 mod extracts;
 mod instance;
+mod objects;
 mod raw;
 mod session;
 mod validate;
@@ -14,6 +15,7 @@ mod tests_bad;
 #[cfg(test)]
 mod tests_keys;
 
+pub use objects::ObjectGroup;
 pub use session::{EXCLUDED_SQL_MODES, foreign_key_checks};
 
 use super::units::{LoaderConfig, MydumperConfig, SyncerConfig};
@@ -78,6 +80,8 @@ pub struct SubtaskConfig {
     pub validator: ValidatorConfig,
     /// The settings of `dmctl diff`, which are the same for all sources.
     pub diff: super::DiffConfig,
+    /// What is migrated in addition to tables.
+    pub objects: BTreeSet<ObjectGroup>,
 }
 
 impl SubtaskConfig {

@@ -56,6 +56,10 @@ pub(super) struct TaskYaml {
     pub target_database: Option<DatabaseYaml>,
     /// The sources of the task, one entry for each. Required.
     pub mysql_instances: Option<Vec<Option<InstanceYaml>>>,
+    /// What to migrate in addition to tables. Views, routines and accounts are created after the load.
+    /// Triggers and events take effect only with `dmctl cutover`. Default: only tables are migrated.
+    #[schemars(extend("x-values" = super::ObjectGroup::ALL.map(super::ObjectGroup::as_str)))]
+    pub objects: Option<Vec<String>>,
     /// Recognise schema changes made with gh-ost and pt-online-schema-change: skip the tools' own tables, and
     /// alter the original table on the target. Default: `true`.
     pub online_ddl: Option<bool>,

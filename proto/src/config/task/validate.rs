@@ -3,6 +3,7 @@
 use super::{
     OnlineDdlConfig, TaskConfig, checks,
     instance::{Sections, SharedSettings, resolve_instance},
+    objects::parse_objects,
     raw::TaskYaml,
 };
 use crate::{
@@ -79,6 +80,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         ignore_checks: items.into_iter().collect(),
         online_ddl,
         diff: task.diff.take().unwrap_or_default().validate(mode)?,
+        objects: parse_objects(&task.objects.take().unwrap_or_default(), mode)?,
         shard_mode,
     };
 

@@ -2,6 +2,8 @@
 //!
 //! Never reword the message of a rejection. The audit log copies it into the state, which must be identical
 //! on masters of different releases.
+mod cutover;
+mod cutover_conflicts;
 mod diff;
 mod operators;
 mod shards;
@@ -10,6 +12,9 @@ mod tasks;
 mod validation;
 mod workers;
 
+pub(crate) use cutover::set_desired;
+pub use cutover::{accepts_step, switch_obstacle};
+pub use cutover_conflicts::cutover_conflict;
 pub use validation::MAX_VERDICTS;
 
 use dm_proto::raft::{self, Command, Outcome, command::Body};
@@ -53,7 +58,11 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
     if command.body.is_none() && crate::versions::simulates_next_version() {
         return Ok(done(true, 0));
     }
-    match command.body.as_ref().ok_or(Incompatible::UnknownKind)? {
+    let body = command.body.as_ref().ok_or(Incompatible::UnknownKind)?;
+    if let Some((_, reason)) = cutover_conflict(state, body) {
+        return Ok(refused(code::TASK_SWITCHED, reason));
+    }
+    match body {
         Body::InitCluster(c) => init_cluster(state, c),
         Body::RegisterWorker(c) => Ok(workers::register_worker(state, c)),
         Body::SetWorkerFormat(c) => Ok(workers::set_worker_format(state, c)),
@@ -80,6 +89,11 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         Body::StartDiff(c) => diff::start_diff(state, c, at),
         Body::StopDiff(c) => Ok(diff::stop_diff(state, &c.task, c.id, None)),
         Body::EndDiff(c) => Ok(diff::stop_diff(state, &c.task, c.id, Some(at))),
+        Body::StartSwitch(c) => Ok(cutover::start_switch(state, c, at)),
+        Body::AdvanceCutover(c) => cutover::advance_cutover(state, c, at),
+        Body::ConfirmDrain(c) => Ok(cutover::confirm_drain(state, c, at)),
+        Body::UndoSwitch(c) => Ok(cutover::undo_switch(state, c, at)),
+        Body::FinishCutover(c) => Ok(cutover::finish_cutover(state, c, at)),
         Body::Note(_) => Ok(done(true, 0)),
         Body::PutDocument(c) => Ok(state.documents.put(c)),
         Body::RaiseVersion(c) => raise_version(state, c.version),

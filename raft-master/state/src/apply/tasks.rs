@@ -45,6 +45,8 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
         let message = format!("subtasks with name {} for sources {taken:?} already exist", c.task);
         return refused(code::SUBTASK_EXISTS, message);
     }
+    // An undone or finished cutover describes a previous run.
+    state.cutovers.retain(|task, cutover| *task != c.task || cutover.is_active());
     state.revision_counter += 1;
     let revision = state.revision_counter;
     let task = state.tasks.entry(c.task.clone()).or_default();
@@ -66,6 +68,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
             adopts: String::new(),
             remove_meta: c.remove_meta,
             start_time: c.start_time.clone(),
+            start_position: None,
             resume_serial: 0,
             created_at_ms: proposed_at_ms,
             operators: Operators::default(),
@@ -152,6 +155,7 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     grant_turns(task);
     if task.subtasks.is_empty() {
         state.tasks.remove(&c.task);
+        state.cutovers.retain(|task, cutover| *task != c.task || cutover.record.ever_switched);
     }
     done(changed, 0)
 }

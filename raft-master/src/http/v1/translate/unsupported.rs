@@ -91,6 +91,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         syncer,
         validator,
         diff,
+        objects,
     } = subtask;
     // Secrets are never shown.
     let Endpoint { host, port, user, password: _, tls: _ } = target;
@@ -106,6 +107,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("ignore-checking-items", *ignore_checks != back.ignore_checks),
         ("meta", *start != back.start),
         ("diff", *diff != back.diff),
+        ("objects", *objects != back.objects),
     ];
     let mut names: Vec<_> = flagged_names(common).collect();
     if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {

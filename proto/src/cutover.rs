@@ -1,0 +1,109 @@
+//! The meaning of a cutover's stages and options, which masters, workers and clients must agree on.
+use std::time::Duration;
+
+use crate::pb::{Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverPosition, CutoverStage};
+
+/// The default of `--timeout`.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The highest value of `--timeout`.
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+
+impl CutoverStage {
+    /// Returns the name that users see.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::CutoverNone => "none",
+            Self::CutoverPreparing => "preparing",
+            Self::CutoverClosing => "closing",
+            Self::CutoverDraining => "draining",
+            Self::CutoverSealing => "sealing",
+            Self::CutoverOpening => "opening",
+            Self::CutoverReversing => "reversing",
+            Self::CutoverSwitched => "switched",
+            Self::CutoverUndoing => "undoing",
+            Self::CutoverUndone => "undone",
+            Self::CutoverFinishing => "finishing",
+            Self::CutoverFinished => "finished",
+        }
+    }
+
+    /// Returns whether a switch is running and has not reached the point of no return.
+    pub const fn can_undo(self) -> bool {
+        matches!(
+            self,
+            Self::CutoverPreparing | Self::CutoverClosing | Self::CutoverDraining | Self::CutoverSealing
+        )
+    }
+
+    /// Returns whether the switch is past the point of no return and `--finish` has not begun.
+    pub const fn has_switched(self) -> bool {
+        matches!(self, Self::CutoverOpening | Self::CutoverReversing | Self::CutoverSwitched)
+    }
+
+    /// Returns whether the stage lasts until the operator's next command.
+    pub const fn is_settled(self) -> bool {
+        matches!(
+            self,
+            Self::CutoverNone | Self::CutoverSwitched | Self::CutoverUndone | Self::CutoverFinished
+        )
+    }
+}
+
+impl CutoverOptions {
+    /// Returns `--timeout`, or its default.
+    pub fn timeout(&self) -> Duration {
+        if self.timeout_ms == 0 { DEFAULT_TIMEOUT } else { Duration::from_millis(self.timeout_ms) }
+    }
+}
+
+impl Cutover {
+    /// Returns whether this switch leads from the target to the sources.
+    pub fn is_back(&self) -> bool {
+        self.options.as_ref().is_some_and(|options| options.back)
+    }
+
+    /// Returns whether this switch has passed the point of no return.
+    pub fn has_switched(&self) -> bool {
+        self.stage().has_switched() || self.timeline.iter().any(|event| event.stage().has_switched())
+    }
+
+    /// Returns whether the application's writes belong on the task's target, and not on its sources.
+    pub fn target_in_charge(&self) -> bool {
+        self.has_switched() != self.is_back()
+    }
+}
+
+impl CutoverCheck {
+    /// Creates a line that needs no attention.
+    pub fn passed(name: &str, message: impl Into<String>) -> Self {
+        Self { name: name.to_owned(), message: message.into(), ..Self::default() }
+    }
+
+    /// Creates a line about a risk that does not prevent the switch.
+    pub fn warning(name: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        let state = CutoverCheckState::CutoverCheckWarning.into();
+        Self { state, advice: advice.into(), ..Self::passed(name, message) }
+    }
+
+    /// Creates a line that prevents the switch.
+    pub fn blocker(name: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { state: CutoverCheckState::CutoverCheckBlocker.into(), ..Self::warning(name, message, advice) }
+    }
+
+    /// Adds the SQL that the advice refers to.
+    pub fn with_statements(self, statements: impl IntoIterator<Item = String>) -> Self {
+        Self { statements: statements.into_iter().collect(), ..self }
+    }
+
+    /// Returns whether the line prevents the switch.
+    pub fn is_blocker(&self) -> bool {
+        self.state() == CutoverCheckState::CutoverCheckBlocker
+    }
+}
+
+impl std::fmt::Display for CutoverPosition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.file, self.pos)?;
+        if self.gtid.is_empty() { Ok(()) } else { write!(f, " (GTID set {})", self.gtid) }
+    }
+}

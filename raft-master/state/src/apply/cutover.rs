@@ -1,0 +1,303 @@
+//! Commands that start, advance and end a cutover.
+use dm_proto::{
+    pb::{CutoverOptions, CutoverStage, CutoverStage::*},
+    raft::{self, Outcome},
+    worker::{CutoverStep, DrainRequest, Stage},
+};
+
+use super::{diff::stop_diff, sources, tasks};
+use crate::{
+    cutover::{Channel, Cutover},
+    incompatible::Incompatible,
+    outcome::{code, done, refused},
+    state::State,
+};
+
+const MAX_FOREIGN_WRITES: usize = 20;
+
+fn rejected(message: String) -> Outcome {
+    refused(code::CUTOVER_REJECTED, message)
+}
+
+/// Returns why the state does not allow a new switch of `task`, if it does not.
+pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> Option<String> {
+    let previous = state.cutover_of(task);
+    match previous {
+        Some(previous) if previous.status.task != task => {
+            return Some(format!(
+                "task {task} is a reverse task of the cutover of task {}",
+                previous.status.task
+            ));
+        }
+        Some(previous) if !previous.stage().is_settled() => {
+            return Some(format!("the cutover of task {task} is {}", previous.stage().label()));
+        }
+        Some(previous) if previous.stage() == CutoverFinished && previous.status.target_in_charge() => {
+            return Some(format!("the cutover of task {task} is finished"));
+        }
+        _ => {}
+    }
+    match (options.back, state.is_switched(task)) {
+        (true, false) => return Some(format!("task {task} has not been switched to its target")),
+        (false, true) => return Some(format!("task {task} has already been switched to its target")),
+        _ => {}
+    }
+    let proposed = Cutover::proposed(state, task, options);
+    if proposed.record.sources.is_empty() {
+        return Some(format!("task {task} does not exist"));
+    }
+    for Channel { task: name, source_id, .. } in proposed.running_channels() {
+        match state.subtask(&name, &source_id).map(|subtask| subtask.desired) {
+            Some(Stage::Running) => {}
+            None if options.back => {
+                return Some(format!("task {task} has no reverse task, so there is no way back"));
+            }
+            _ => return Some(format!("task {name} is not running on source {source_id}")),
+        }
+    }
+    // One switch could unlock an account that the other has found locked.
+    let shares_source = |other: &&Cutover| proposed.record.sources.iter().any(|id| other.uses_source(id));
+    let other = state.cutovers.values().filter(|other| !other.stage().is_settled()).find(shares_source)?;
+    Some(format!(
+        "task {} has the same source, and its cutover is {}",
+        other.status.task,
+        other.stage().label()
+    ))
+}
+
+/// Starts a switch, or attaches to a running switch with the same options.
+pub fn start_switch(state: &mut State, c: &raft::StartSwitch, at_ms: u64) -> Outcome {
+    let options = c.options.clone().unwrap_or_default();
+    let mut cutover = Cutover::proposed(state, &c.task, &options);
+    if state.cutovers.get(&c.task).is_some_and(|running| {
+        (running.stage().can_undo() || matches!(running.stage(), CutoverOpening | CutoverReversing))
+            && running.status.options == cutover.status.options
+    }) {
+        return done(false, 0);
+    }
+    if let Some(obstacle) = switch_obstacle(state, &c.task, &options) {
+        return rejected(obstacle);
+    }
+    // A diff holds replication, and its snapshots block ALTER TABLE and CREATE TRIGGER.
+    for task in std::iter::once(&c.task).chain(&cutover.status.reverse_tasks) {
+        if let Some(id) = state.diff(task).map(|diff| diff.desired.id) {
+            stop_diff(state, task, id, None);
+        }
+    }
+    state.revision_counter += 1;
+    cutover.status.id = state.revision_counter;
+    cutover.record.plan_digest.clone_from(&c.plan_digest);
+    cutover.enter(CutoverPreparing, at_ms, "The switch was requested.");
+    state.cutovers.insert(c.task.clone(), cutover);
+    done(true, 0)
+}
+
+/// Returns whether a coordinator with `epoch` may commit `step`. The leader does not propose other steps.
+pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &CutoverStep) -> bool {
+    let Some(cutover) = state.cutovers.get(task).filter(|c| c.status.id == id && c.is_active()) else {
+        return false;
+    };
+    let (record, from, to) = (&cutover.record, cutover.stage(), step.to());
+    // A successor cannot know whether the old side has stayed closed, so it may only undo.
+    let is_successor = record.last_step != 0 && record.step_epoch != epoch;
+    let is_allowed = match (from, to) {
+        (_, CutoverUndoing) if from.can_undo() => true,
+        _ if from.can_undo() && is_successor => false,
+        (CutoverPreparing, CutoverClosing)
+        | (CutoverSealing, CutoverOpening)
+        | (CutoverOpening, CutoverReversing | CutoverSwitched)
+        | (CutoverReversing, CutoverSwitched)
+        | (CutoverUndoing, CutoverUndone)
+        | (CutoverFinishing, CutoverFinished) => true,
+        (CutoverClosing, CutoverDraining) => step.drain_to.keys().eq(&record.sources),
+        _ => from == to,
+    };
+    is_allowed
+        && step.from() == from
+        && step.previous == record.last_step
+        && state.binding(cutover.coordinating_source()).is_some_and(|binding| binding.epoch == epoch)
+}
+
+/// Commits a coordinator's step, together with its effect on the tasks of both directions.
+pub fn advance_cutover(
+    state: &mut State,
+    c: &raft::AdvanceCutover,
+    at_ms: u64,
+) -> Result<Outcome, Incompatible> {
+    let step = c.step.clone().unwrap_or_default();
+    let to = CutoverStage::try_from(step.to)
+        .map_err(|_| Incompatible::UnknownValue { field: "cutover stage", value: step.to })?;
+    let is_accepted = accepts_step(state, &c.task, c.id, c.epoch, &step);
+    let mut cutover = match state.cutovers.get(&c.task) {
+        Some(cutover) if cutover.status.id == c.id && cutover.record.last_step == step.id => {
+            return Ok(done(false, 0));
+        }
+        Some(cutover) if is_accepted => cutover.clone(),
+        _ => {
+            return Ok(refused(
+                code::INVALID_TRANSITION,
+                format!("the cutover step of task {} is outdated", c.task),
+            ));
+        }
+    };
+    cutover.enter(to, at_ms, &step.event);
+    record_step(&mut cutover, &step, c.epoch);
+    if !step.drain_to.is_empty() {
+        state.revision_counter += 1;
+        let (id, stop) = (state.revision_counter, to != CutoverClosing);
+        let request = |(key, position)| (key, DrainRequest { id, position: Some(position), stop });
+        cutover.record.drains = step.drain_to.clone().into_iter().map(request).collect();
+        cutover.record.drained = false;
+    }
+    match (step.from(), to) {
+        (CutoverReversing, CutoverSwitched) => start_opposite_direction(state, &cutover, &step, at_ms),
+        (CutoverUndoing, CutoverUndone) => set_desired(state, &cutover.running_channels(), Stage::Running),
+        (CutoverFinishing, _) if step.drain_to.is_empty() => remove_tasks(state, &cutover),
+        _ => {}
+    }
+    state.cutovers.insert(c.task.clone(), cutover);
+    Ok(done(true, 0))
+}
+
+/// Copies the values that `step` sets into the record.
+fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep, epoch: u64) {
+    (record.last_step, record.step_epoch) = (step.id, epoch);
+    if let Some(plan) = &step.plan {
+        record.plan.clone_from(plan);
+    }
+    if !step.servers.is_empty() {
+        status.servers.clone_from(&step.servers);
+    }
+    status.pause_ms = status.pause_ms.or(step.pause_ms);
+    status.failure = status.failure.take().or_else(|| step.failure.clone());
+    if (step.from(), step.to()) == (CutoverSealing, CutoverOpening) {
+        // Those writes concern the side that is now in charge.
+        status.foreign_writes.clear();
+    }
+    status.foreign_writes.extend_from_slice(&step.foreign_writes);
+    status.foreign_writes.drain(..status.foreign_writes.len().saturating_sub(MAX_FOREIGN_WRITES));
+}
+
+/// Starts replication from the new side to the old side, at the new side's position of the switch.
+fn start_opposite_direction(state: &mut State, cutover: &Cutover, step: &CutoverStep, at_ms: u64) {
+    let back = cutover.status.is_back();
+    for Channel { key, task, source_id } in cutover.running_channels() {
+        let config = match (step.reverse.get(&key), cutover.task_configs.get(&key)) {
+            (_, Some(config)) if back => config.to_string(),
+            (Some(files), _) => {
+                let config = files.source_config.clone();
+                sources::put_source(
+                    state,
+                    &raft::PutSource { source_id: source_id.clone(), config, replaces: true },
+                    at_ms,
+                );
+                files.task_config.clone()
+            }
+            _ => continue,
+        };
+        let sources = vec![source_id.clone()];
+        let start = raft::StartTask {
+            task,
+            config,
+            sources,
+            remove_meta: true,
+            replaces: true,
+            ..Default::default()
+        };
+        tasks::start_task(state, &start, at_ms);
+        let new_side =
+            cutover.status.servers.iter().find(|server| !server.old_side && (!back || server.source == key));
+        if let Some(subtask) = state.subtask_mut(&start.task, &source_id) {
+            subtask.start_position = new_side.and_then(|server| server.position.clone());
+        }
+    }
+}
+
+/// Pauses or resumes the subtasks of `channels` that exist.
+pub(crate) fn set_desired(state: &mut State, channels: &[Channel], stage: Stage) {
+    for channel in channels {
+        if let Some(subtask) = state.subtask_mut(&channel.task, &channel.source_id)
+            && subtask.desired != stage
+        {
+            subtask.desired = stage;
+            subtask.resume_serial += u64::from(stage == Stage::Running);
+        }
+    }
+}
+
+/// Removes the tasks of both directions, and the reverse tasks' source unless other tasks use it.
+fn remove_tasks(state: &mut State, cutover: &Cutover) {
+    for task in std::iter::once(&cutover.status.task).chain(&cutover.status.reverse_tasks) {
+        state.tasks.remove(task);
+    }
+    sources::remove_source(state, &raft::RemoveSource { source_id: cutover.status.reverse_source.clone() });
+}
+
+/// Records that the subtasks have fulfilled their drain requests. Subtasks that have stopped are paused, so that they
+/// do not run on another worker either.
+pub fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u64) -> Outcome {
+    let Some(cutover) = state.cutovers.get_mut(&c.task).filter(|cutover| !cutover.record.drained) else {
+        return done(false, 0);
+    };
+    let Some(stop) =
+        cutover.record.drains.values().find(|drain| drain.id == c.drain_id).map(|drain| drain.stop)
+    else {
+        return done(false, 0);
+    };
+    if cutover.stage() == CutoverDraining {
+        cutover.enter(
+            CutoverSealing,
+            at_ms,
+            "The last transactions are applied, and replication has stopped.",
+        );
+    }
+    cutover.record.drained = true;
+    if stop {
+        let channels = cutover.running_channels();
+        set_desired(state, &channels, Stage::Paused);
+    }
+    done(true, 0)
+}
+
+/// Makes the coordinator undo a switch. This excludes the point of no return, and is rejected after it.
+pub fn undo_switch(state: &mut State, c: &raft::UndoSwitch, at_ms: u64) -> Outcome {
+    let Some(cutover) = state.cutovers.get_mut(&c.task).filter(|cutover| cutover.status.id == c.id) else {
+        return rejected(format!("task {} has no switch to undo", c.task));
+    };
+    match cutover.stage() {
+        CutoverUndoing | CutoverUndone => done(false, 0),
+        stage if stage.can_undo() => {
+            cutover.status.failure.clone_from(&c.reason);
+            cutover.enter(CutoverUndoing, at_ms, "The switch is being undone.");
+            done(true, 0)
+        }
+        _ => rejected(format!("the switch of task {} is past the point of no return", c.task)),
+    }
+}
+
+/// Makes the coordinator finish a cutover, or with `force` ends the cutover immediately.
+pub fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: u64) -> Outcome {
+    let not_switched = || rejected(format!("task {} has not been switched", c.task));
+    let Some(cutover) = state.cutovers.get_mut(&c.task) else { return not_switched() };
+    match cutover.stage() {
+        CutoverFinished => return done(false, 0),
+        CutoverFinishing if !c.force => return done(false, 0),
+        _ if !cutover.is_active() => return not_switched(),
+        stage if c.force && !stage.can_undo() => {
+            cutover.enter(
+                CutoverFinished,
+                at_ms,
+                "The cutover was ended by force. The databases were left as they were.",
+            );
+            let cutover = cutover.clone();
+            if cutover.record.ever_switched {
+                remove_tasks(state, &cutover);
+            }
+        }
+        CutoverReversing | CutoverSwitched | CutoverUndone => {
+            cutover.enter(CutoverFinishing, at_ms, "The end of the cutover was requested.");
+        }
+        stage => return rejected(format!("the cutover of task {} is {}", c.task, stage.label())),
+    }
+    done(true, 0)
+}
