@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 
 use dm_proto::{
-    pb::DiffMode,
+    cutover::DEFAULT_TIMEOUT,
+    error::shell_word,
+    pb::{CutoverOptions, DiffMode, StopWrites},
     raft::{AuditedAction, command::Body},
     worker::{OperatorKind, RowVerdictKind, Stage},
 };
@@ -91,8 +93,13 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
             format!("diff {}{mode}{flag}{}{}", c.task, c.tables.join(","), on(&c.sources))
         }
         Body::StopDiff(c) => format!("diff {} --stop", c.task),
-        Body::StartSwitch(c) => format!("cutover {}", c.task),
+        Body::StartSwitch(c) => {
+            // Truncation would hide accounts that the switch leaves unlocked.
+            let what = switch_command(&c.task, &c.options.clone().unwrap_or_default());
+            return Some(AuditedAction { who: who.to_owned(), what });
+        }
         Body::UndoSwitch(c) => format!("cutover {} --undo", c.task),
+        Body::FinishCutover(c) if c.force => format!("cutover {} --finish --force", c.task),
         Body::FinishCutover(c) => format!("cutover {} --finish", c.task),
         Body::JudgeRows(c) => {
             let verdict = c.verdict.unwrap_or_default();
@@ -132,6 +139,27 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         | Body::RaiseVersion(_) => return None,
     };
     Some(entry_with_text(who, &what))
+}
+
+/// Formats a switch as the arguments of dmctl, with every option that differs from its default.
+pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
+    let direction = match (options.back, options.reverse) {
+        (true, _) => " --back",
+        (false, true) => " --reverse",
+        (false, false) => "",
+    };
+    let mut command = format!("cutover {}{direction}", shell_word(task));
+    command.extend(options.admins.iter().map(|admin| format!(" --admin {}", shell_word(admin))));
+    command += match options.stop_writes() {
+        StopWrites::Accounts => "",
+        StopWrites::Hook => " --stop-writes hook",
+        StopWrites::Manual => " --stop-writes manual",
+    };
+    match options.timeout() {
+        timeout if timeout == DEFAULT_TIMEOUT => command,
+        timeout if timeout.subsec_millis() == 0 => format!("{command} --timeout {}s", timeout.as_secs()),
+        timeout => format!("{command} --timeout {}ms", timeout.as_millis()),
+    }
 }
 
 /// Returns the Unix time in milliseconds of the last successful manual `transfer-source`. Automatic moves

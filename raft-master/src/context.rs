@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::{
     call::Call,
+    cutover_advice::conflict_error,
     handler_error::HandlerError,
     leader::{LeaderState, Observation},
     node::{Committed, Node},
@@ -114,6 +115,12 @@ impl LeaderContext {
         Err(Code::InvalidOperation
             .error(message)
             .with_workaround("Upgrade all masters, then run the command again."))
+    }
+
+    /// Fails if a cutover excludes the command. A handler calls this before its other checks, whose advice would be
+    /// wrong for a switched task.
+    pub fn check_cutover_allows(&self, body: &Body) -> Result<(), Error> {
+        self.state(|state| conflict_error(state, body)).map_or(Ok(()), Err)
     }
 
     /// Reads the replicated state.

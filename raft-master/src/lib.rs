@@ -5,6 +5,7 @@ pub mod api;
 pub mod audit;
 pub mod call;
 pub mod context;
+mod cutover_advice;
 mod diff_status;
 pub mod duties;
 pub mod handler_error;

@@ -8,7 +8,10 @@ use dm_state::{Condition, State, waiting_tables};
 use parking_lot::Mutex;
 use prometheus::{GaugeVec, IntCounter, IntGauge, Opts};
 
-use crate::leader::LeaderState;
+use crate::{
+    leader::{LeaderState, cutover_stall},
+    node::now_ms,
+};
 
 /// The metrics of this process. They have DM's names where DM has an equivalent.
 pub struct Metrics {
@@ -20,6 +23,8 @@ pub struct Metrics {
     ddl_waits: GaugeVec,
     unbound: IntGauge,
     without_worker: GaugeVec,
+    cutover_stalled: GaugeVec,
+    foreign_writes: GaugeVec,
     /// Serialises scrapes, because each scrape resets and refills the gauges.
     scrape_lock: Mutex<()>,
     security: Security,
@@ -70,6 +75,21 @@ impl Metrics {
                      shows it",
                 ),
                 &["source_id"],
+            )?)?,
+            cutover_stalled: registry.add(GaugeVec::new(
+                Opts::new(
+                    "dm_master_cutover_stalled",
+                    "1 if the task's cutover cannot complete its current stage; exported by the leader only",
+                ),
+                &["task"],
+            )?)?,
+            foreign_writes: registry.add(GaugeVec::new(
+                Opts::new(
+                    "dm_master_cutover_foreign_writes",
+                    "Number of recorded writes on the idle side of the task's cutover that no diff has \
+                     resolved; exported by the leader only",
+                ),
+                &["task"],
             )?)?,
             scrape_lock: Mutex::default(),
             certificate_expires: registry.add(IntGauge::new(
@@ -128,6 +148,22 @@ impl Metrics {
         self.unbound.set(i64::try_from(unbound).unwrap_or(i64::MAX));
     }
 
+    /// Refreshes the gauges of cutovers, or clears them on a follower. A cutover can outlive its task.
+    fn refresh_cutover_gauges(&self, leader: Option<&LeaderState>, state: &State) {
+        self.cutover_stalled.reset();
+        self.foreign_writes.reset();
+        let Some(leader) = leader else { return };
+        let active = state.cutovers.iter().filter(|(_, cutover)| cutover.is_active());
+        for task in state.tasks.keys().chain(active.map(|(task, _)| task)) {
+            let cutover = state.cutovers.get(task);
+            let running = cutover.filter(|cutover| !cutover.stage().is_settled());
+            let stall = running.and_then(|cutover| cutover_stall(state, &leader.workers, cutover, now_ms()));
+            self.cutover_stalled.with_label_values(&[task]).set(u8::from(stall.is_some()).into());
+            let writes = cutover.map_or(0, |cutover| cutover.unresolved_writes(state).len());
+            self.foreign_writes.with_label_values(&[task]).set(writes as f64);
+        }
+    }
+
     /// Renders the current metrics in the Prometheus text format. `leads` is true if a quorum confirms this
     /// master as the leader.
     pub fn render(
@@ -139,6 +175,7 @@ impl Metrics {
         let _guard = self.scrape_lock.lock();
         self.is_leader.set(leads.into());
         self.refresh_leader_gauges(leader, state);
+        self.refresh_cutover_gauges(leader, state);
         if let Some(health) = self.security.certificate_status() {
             self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
             self.certificate_stale.set(health.stale.into());

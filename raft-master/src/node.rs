@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::{
     audit,
+    cutover_advice::with_stage_advice,
     handler_error::{HandlerError, rejection_error},
     history::History,
     leader::LeaderState,
@@ -55,7 +56,24 @@ pub fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Identifies a command of the client call `call` across the call's attempts.
+fn request_id(call: &str, body: &Body) -> Vec<u8> {
+    let id = match body {
+        // The plan digest, the switch ID and the caller's address can differ between attempts.
+        Body::StartSwitch(command) => format!("{call} switch {}", command.task),
+        Body::UndoSwitch(command) => format!("{call} undo {}", command.task),
+        // One call can issue several commands, so the ID includes a checksum of the command.
+        _ => format!("{call} {:08x}", crc32fast::hash(&dm_state::command(0, body.clone()).encode_to_vec())),
+    };
+    id.into_bytes()
+}
+
 impl Node {
+    /// Returns true if an attempt of the client call `call` has already executed the command.
+    pub fn has_executed(&self, call: &str, body: &Body) -> bool {
+        self.state(|state, _| state.requests.contains(&request_id(call, body)))
+    }
+
     /// Commits a command and waits until it is applied on this master.
     pub async fn propose(&self, body: Body) -> Result<Committed, HandlerError> {
         self.commit(dm_state::command(now_ms(), body)).await
@@ -65,10 +83,8 @@ impl Node {
     /// `call` is retried.
     pub async fn propose_once(&self, call: &str, who: &str, body: Body) -> Result<Committed, HandlerError> {
         let audited = audit::entry_for_command(who, &body);
-        let mut command = dm_state::command(now_ms(), body);
-        // One call can issue several commands, so the ID includes a checksum of the command.
-        let change = raft::Command { proposed_at_ms: 0, ..command.clone() }.encode_to_vec();
-        command.request = format!("{call} {:08x}", crc32fast::hash(&change)).into_bytes();
+        let mut command =
+            raft::Command { request: request_id(call, &body), ..dm_state::command(now_ms(), body) };
         command.audited = audited.filter(|_| self.supports_audit());
         self.commit(command).await
     }
@@ -108,7 +124,11 @@ impl Node {
                 Ok(Committed { index: proposed.index, changed: done.changed, epoch: done.epoch })
             }
             Some(outcome::Result::Refused(r)) => {
-                Err(HandlerError::Refused(rejection_error(r.code, r.message)))
+                let error = rejection_error(r.code, r.message);
+                Err(HandlerError::Refused(match &command.body {
+                    Some(body) => self.state(|state, _| with_stage_advice(state, body, error)),
+                    None => error,
+                }))
             }
             None => Err(HandlerError::Unknown("the outcome of the Raft command is empty".into())),
         }

@@ -9,6 +9,7 @@ use dm_proto::{
 
 use super::{
     check_report::{self, ReportLimits},
+    cutover::check_objects_supported,
     tasks::{check_sources_exist, check_start_time, pre_check, wait_for_owners},
 };
 use crate::{context::LeaderContext, handler_error::HandlerError};
@@ -31,6 +32,7 @@ pub async fn handle(
     check_sources_exist(ctx, &sources)?;
     check_start_time(&config, &request.start_time)?;
     let owners = wait_for_owners(ctx, &sources).await?;
+    check_objects_supported(ctx, &config)?;
     let items = pre_check(ctx, &config.name, &file, (false, &request.start_time), &owners).await?;
     let limits = ReportLimits { errors: request.err_cnt, warnings: request.warn_cnt };
     let report = check_report::build_report(&items, limits);

@@ -9,6 +9,7 @@ use dm_proto::{
     },
     worker::{ExamineRequest, ExamineResponse, ExaminedTask, worker_session_client::WorkerSessionClient},
 };
+use dm_state::State;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
@@ -91,6 +92,12 @@ fn build_request(
         .ok_or("the source was removed during the check")?;
     let mut tasks = Vec::new();
     for view in overview.subtasks.iter().filter(|view| view.source == *id && view.state() != Done) {
+        // A switch creates triggers and enables events on the task's target.
+        let is_switching =
+            |state: &State| state.cutover_of(&view.task).is_some_and(|c| !c.stage().is_settled());
+        if view.state() == SubtaskState::Switched || ctx.state(is_switching) {
+            continue;
+        }
         let Some(stored) = ctx.state(|state| Some(state.subtask(&view.task, id)?.config.clone())) else {
             continue;
         };

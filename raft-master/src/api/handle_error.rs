@@ -52,6 +52,12 @@ async fn operate(
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
+    if kind.is_some() {
+        ctx.check_cutover_allows(&Body::SetOperator(SetOperator {
+            task: request.task.clone(),
+            ..Default::default()
+        }))?;
+    }
     let all = sources.iter().map(|source| operate_on_source(ctx, request, kind, source, position.as_ref()));
     join_all(all).await.into_iter().collect()
 }

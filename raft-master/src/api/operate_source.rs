@@ -263,6 +263,7 @@ async fn remove_sources(
                 .with_workaround("Check the ID with `operate-source show`.")
                 .into());
         }
+        ctx.check_cutover_allows(&Body::RemoveSource(RemoveSource { source_id: id.clone() }))?;
         if !tasks.is_empty() {
             let message = format!("source with name {id} need to operate has existing tasks {tasks:?}");
             return Err(Error::new(Code::SourceHasTasks, message).into());

@@ -50,6 +50,10 @@ async fn operate(
             .into());
     }
     let _lock = lock_task(ctx, task).await?;
+    if op == TaskOp::Resume {
+        let resume = SetStage { task: task.clone(), sources: Vec::new(), stage: Stage::Running.into() };
+        ctx.check_cutover_allows(&Body::SetStage(resume))?;
+    }
     let stops = matches!(op, TaskOp::Stop | TaskOp::Delete);
     let mut request = request.clone();
     let mut rows = Vec::new();

@@ -15,7 +15,9 @@ pub async fn get_overview(
     request: GetOverviewRequest,
 ) -> Result<GetOverviewResponse, HandlerError> {
     let GetOverviewRequest { task, sources } = request;
-    if !task.is_empty() && !ctx.state(|state| state.tasks.contains_key(&task)) {
+    // An active cutover stays visible after `stop-task`.
+    let has_cutover = ctx.state(|state| state.cutovers.get(&task).is_some_and(|cutover| cutover.is_active()));
+    if !task.is_empty() && !has_cutover && !ctx.state(|state| state.tasks.contains_key(&task)) {
         return Err(Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")).into());
     }
     if let Some(id) = sources.iter().find(|id| !ctx.state(|state| state.sources.contains_key(*id))) {
@@ -30,6 +32,7 @@ pub async fn get_overview(
     let is_source = |id: &String| sources.is_empty() || sources.contains(id);
     response.subtasks.retain(|s| is_task(&s.task) && is_source(&s.source));
     response.locks.retain(|lock| is_task(&lock.task));
+    response.cutovers.retain(|c| is_task(&c.task) || c.reverse_tasks.contains(&task));
     let subtasks = &response.subtasks;
     let is_selected =
         |id: &String| is_source(id) && (task.is_empty() || subtasks.iter().any(|s| s.source == *id));

@@ -4,8 +4,8 @@ use dm_net::Caller;
 use dm_proto::{
     config::Role,
     pb::{
-        DocumentOp, ErrorOp, GetDiffRequest, HandleErrorRequest, OperateDocumentRequest,
-        OperateSchemaRequest, OperateSourceRequest, SchemaOp, SourceOp,
+        CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, HandleErrorRequest, OperateCutoverRequest,
+        OperateDocumentRequest, OperateSchemaRequest, OperateSourceRequest, SchemaOp, SourceOp,
     },
 };
 use tonic::{Request, Status};
@@ -43,6 +43,11 @@ pub fn table_definition(request: &OperateSchemaRequest) -> Role {
 /// Requires a viewer to show the counts of a diff, and an operator to show its rows.
 pub fn diff_result(request: &GetDiffRequest) -> Role {
     if request.samples { Role::Operator } else { Role::Viewer }
+}
+
+/// Requires an operator for the checklist of a cutover, and an admin for the operations that change accounts.
+pub fn cutover(request: &OperateCutoverRequest) -> Role {
+    if request.op() == CutoverOp::Check { Role::Operator } else { Role::Admin }
 }
 
 /// Requires a viewer to list documents, and an operator to change them.

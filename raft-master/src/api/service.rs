@@ -5,7 +5,7 @@ use dm_proto::pb::{master_server::Master, *};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    audit, binlog_schema, check_task, diff, doctor, export,
+    audit, binlog_schema, check_task, cutover, diff, doctor, export,
     forward::{Forwarder, ServiceResponse},
     get_cfg, handle_error, inspect_task, limit_load, list_member, offline_member, operate_document,
     operate_leader, operate_source, operate_task, overview, query_status, register, relay,
@@ -74,7 +74,7 @@ rpcs! {
         get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview;
         get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::get_history;
         get_diff(GetDiffRequest) -> GetDiffResponse, diff_result("diff --status"), diff::get;
-        get_cutover(GetCutoverRequest) -> GetCutoverResponse, viewer("cutover --status"), super::cutover::get;
+        get_cutover(GetCutoverRequest) -> GetCutoverResponse, viewer("cutover --status"), cutover::get;
 
         start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
         check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
@@ -100,7 +100,7 @@ rpcs! {
         get_diff_sql(GetDiffSqlRequest) -> GetDiffSqlResponse, operator("diff --fix-sql"), diff::get_sql;
 
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
-        operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, admin("cutover"), super::cutover::operate;
+        operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, cutover("cutover"), cutover::operate;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
         // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.

@@ -14,6 +14,7 @@ use tracing::info;
 
 use super::{
     check_report::{self, ReportLimits},
+    cutover::check_objects_supported,
     source_results::{source_failure, source_success},
     tasks::{
         STORED_TASK_MIN_VERSION, check_sources_enabled, check_sources_exist, check_start_time, lock_task,
@@ -74,6 +75,13 @@ async fn check_and_start(
     check_start_time(&config, &request.start_time)?;
     let task = config.name.clone();
     let _lock = lock_task(ctx, &task).await?;
+    let (sources, remove_meta) = (requested.iter().cloned().collect(), request.remove_meta);
+    ctx.check_cutover_allows(&Body::StartTask(StartTask {
+        task: task.clone(),
+        sources,
+        remove_meta,
+        ..Default::default()
+    }))?;
     check_sources_exist(ctx, &requested)?;
     if !request.stopped {
         check_sources_enabled(ctx, &task, &requested)?;
@@ -108,6 +116,7 @@ async fn check_and_start(
     };
     if !is_retried_start(ctx, &command, is_recreated)? {
         let owners = wait_for_owners(ctx, &requested).await?;
+        check_objects_supported(ctx, &config)?;
         let items = pre_check(ctx, &task, &file, (request.remove_meta, &request.start_time), &owners).await?;
         let report = check_report::build_report(&items, ReportLimits::default());
         *check_text = report.text;

@@ -13,6 +13,7 @@ use tracing::info;
 
 use super::{
     check_report::{self, ReportLimits},
+    cutover::check_objects_supported,
     source_results::source_success,
     tasks::{
         STORED_TASK_MIN_VERSION, check_sources_exist, lock_task, pre_check, stored_config, wait_for_owners,
@@ -58,6 +59,7 @@ async fn check_and_update(
     let file = ctx.resolve_config(&request.task)?;
     let task = TaskConfig::check_yaml(&file)?.unwrap_or_default();
     let _lock = lock_task(ctx, &task).await?;
+    ctx.check_cutover_allows(&Body::StartTask(StartTask { task: task.clone(), ..Default::default() }))?;
     let stored = stored_config(ctx, &task)
         .ok_or_else(|| Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")))?;
     let stored = ctx.open_config(&stored)?;
@@ -75,6 +77,7 @@ async fn check_and_update(
             .into());
     }
     let owners = wait_for_owners(ctx, &sources).await?;
+    check_objects_supported(ctx, &config)?;
     let items = pre_check(ctx, &task, &file, (false, ""), &owners).await?;
     let report = check_report::build_report(&items, ReportLimits::default());
     *check_text = report.text;

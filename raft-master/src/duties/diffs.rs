@@ -73,6 +73,10 @@ async fn maintain_task(ctx: &LeaderContext, task: &str, config: &DiffConfig) -> 
 /// Returns the command for a diff that is due, provided that every subtask replicates or has finished.
 fn plan_start(ctx: &LeaderContext, state: &State, name: &str, config: &DiffConfig) -> Option<StartDiff> {
     let task = state.tasks.get(name)?;
+    if state.cutover_of(name).is_some_and(|cutover| !cutover.stage().is_settled() || cutover.has_ended(name))
+    {
+        return None;
+    }
     let trigger = due_trigger(task, config, now_ms())?;
     let mut needs_verification = false;
     for (source, stored) in &task.subtasks {

@@ -2,6 +2,7 @@
 
 mod assigner;
 mod balance;
+mod cutovers;
 mod diffs;
 mod reconcile;
 mod relocate;
@@ -76,6 +77,7 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     duties.spawn(reconcile::run(node.clone(), leader.clone()));
     duties.spawn(relocate::run(node.clone(), leader.clone()));
     duties.spawn(balance::run(node.clone(), leader.clone()));
+    duties.spawn(cutovers::run(node.clone(), leader.clone()));
     duties.spawn(diffs::run(node.clone(), leader.clone()));
     duties.spawn(versions::run(node.clone(), leader.clone()));
     node.leader.send_replace(Some(leader.clone()));

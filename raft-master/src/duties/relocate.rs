@@ -60,11 +60,14 @@ async fn relocate_loop(node: &Arc<Node>, leader: &LeaderState) {
     }
 }
 
-/// Returns the sources to which their workers cannot connect. An unreachable target does not count.
+/// Returns the sources to which their workers cannot connect. An unreachable target does not count, and
+/// neither does a source in a running cutover.
 fn unreachable_sources(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
     let reports = leader.workers.reports();
     node.state(|state, _| {
-        let unreachable = owner_reports(state, &reports).filter(|source| source.error.is_some());
+        let unreachable = owner_reports(state, &reports).filter(|source| {
+            source.error.is_some() && state.unsettled_cutover_on(&source.source_id).is_none()
+        });
         unreachable.map(|source| source.source_id.clone()).collect()
     })
 }

@@ -185,7 +185,7 @@ impl Session {
                                 self.leader.workers.record_start_time(&self.worker, self.incarnation, started);
                                 // Use the sender's incarnation, because another process may respond at this address.
                                 self.leader.workers.record_checkpoint_format(&self.worker, message.incarnation, checkpoint_format(hello));
-                                self.leader.workers.record_diff_support(&self.worker, message.incarnation, hello.runs_diffs);
+                                self.leader.workers.record_features(&self.worker, message.incarnation, hello);
                                 if hello.answers_questions {
                                     self.leader.workers.enable_end_requests(&self.worker, self.incarnation, Arc::clone(&questions));
                                 }

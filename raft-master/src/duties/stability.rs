@@ -48,6 +48,9 @@ pub fn instability_reason(
     reports: &[WorkerReport],
     condition: impl Fn(&str) -> Condition,
 ) -> Option<String> {
+    if let Some(cutover) = state.cutovers.values().find(|cutover| !cutover.stage().is_settled()) {
+        return Some(format!("the cutover of task {} is {}", cutover.status.task, cutover.stage().label()));
+    }
     // Ignore workers that have shut down gracefully.
     let mut workers = state.workers.iter().filter(|(_, worker)| worker.incarnation != 0);
     if let Some((name, _)) = workers.find(|(name, _)| condition(name) != Condition::Live) {

@@ -7,7 +7,7 @@ use dm_proto::{
 };
 use dm_state::{Source, State, shard_order};
 
-use super::assigned_diff::AssignedDiff;
+use super::{assigned_cutover::CutoverAssignment, assigned_diff::AssignedDiff};
 use crate::vault::Vault;
 
 type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
@@ -16,12 +16,14 @@ type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
 /// shared with the state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerAssignment {
-    /// The message without the configurations and diffs.
+    /// The message without the configurations, diffs and cutovers.
     assignment: Assignment,
     /// The stored configurations in message order: each source, followed by its subtasks.
     configs: Vec<Arc<str>>,
     /// The diffs of the tasks in the message, by task name.
     diffs: BTreeMap<String, Arc<AssignedDiff>>,
+    /// The active cutovers, each with the ID of its coordinating source.
+    cutovers: Vec<(String, CutoverAssignment)>,
 }
 
 impl WorkerAssignment {
@@ -44,8 +46,14 @@ impl WorkerAssignment {
             load_limit: s.load_limit,
             validation: s.validation.clone(),
             shards: shard_order(state, task, id),
+            drain: state.cutover_of(task).and_then(|cutover| cutover.drain_for(task, id)).cloned(),
+            switched: state.is_switched(task),
+            start_position: s.start_position.clone(),
             ..Subtask::default()
         });
+        let coordinated = state.cutovers.values().filter(|c| c.is_active() && c.coordinating_source() == id);
+        self.cutovers
+            .extend(coordinated.map(|cutover| (id.to_owned(), CutoverAssignment::new(state, cutover))));
         self.assignment.sources.push(BoundSource {
             source_id: id.to_owned(),
             epoch: binding.epoch,
@@ -85,6 +93,9 @@ impl WorkerAssignment {
         let mut assignment = self.assignment.clone();
         for source in &mut assignment.sources {
             (source.config, source.config_as_before) = text(&source.source_id, "")?;
+            for (_, cutover) in self.cutovers.iter().filter(|(id, _)| *id == source.source_id) {
+                source.cutovers.push(cutover.to_message(vault)?);
+            }
             for subtask in &mut source.subtasks {
                 (subtask.config, subtask.config_as_before) = text(&source.source_id, &subtask.task)?;
             }

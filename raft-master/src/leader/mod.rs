@@ -2,11 +2,13 @@
 //! tasks that use it are in `duties`.
 
 mod answered_requests;
+mod assigned_cutover;
 mod assigned_diff;
 mod assignment;
 mod binlog_end_requests;
 mod checkpoint_formats;
 mod config_summaries;
+mod cutover_stall;
 mod dial;
 mod move_limit;
 mod observation;
@@ -19,10 +21,12 @@ mod unreachable;
 mod workers;
 
 pub use answered_requests::AnsweredRequests;
+pub use assigned_cutover::CutoverAssignment;
 pub use assignment::{Assignments, WorkerAssignment};
 pub use binlog_end_requests::BinlogEndRequests;
 pub use checkpoint_formats::workers_too_old_error;
 pub use config_summaries::{SourceSummary, TaskSummary};
+pub use cutover_stall::cutover_stall;
 pub use dial::{DialError, dial};
 pub use move_limit::MoveLimit;
 pub use observation::{LinkState, Observation};

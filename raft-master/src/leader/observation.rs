@@ -33,6 +33,8 @@ pub struct Observation {
     pub checkpoint_format: u32,
     /// Whether the process supports diffs. `None` before its hello.
     pub runs_diffs: Option<bool>,
+    /// Whether the process supports cutovers and `objects`. `None` before its hello.
+    pub runs_cutovers: Option<bool>,
     /// When the last message arrived.
     pub last_heard: Option<Instant>,
     /// The state of the connection.
@@ -59,6 +61,7 @@ impl Observation {
             started: None,
             checkpoint_format: 0,
             runs_diffs: None,
+            runs_cutovers: None,
             last_heard: None,
             link: LinkState::Down,
             report: None,

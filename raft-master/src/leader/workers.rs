@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use dm_proto::worker::Report;
+use dm_proto::worker::{Hello, Report};
 use dm_state::{Condition, Liveness, State, WorkerLiveness};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -91,9 +91,12 @@ impl ObservedWorkers {
         self.observe(worker, incarnation, |observation| observation.checkpoint_format = format);
     }
 
-    /// Records whether the worker supports diffs.
-    pub fn record_diff_support(&self, worker: &str, incarnation: u64, runs_diffs: bool) {
-        self.observe(worker, incarnation, |observation| observation.runs_diffs = Some(runs_diffs));
+    /// Records whether the worker supports diffs and cutovers.
+    pub fn record_features(&self, worker: &str, incarnation: u64, hello: &Hello) {
+        self.observe(worker, incarnation, |observation| {
+            observation.runs_diffs = Some(hello.runs_diffs);
+            observation.runs_cutovers = Some(hello.runs_cutovers);
+        });
     }
 
     /// Registers the session's request queue, for a worker that supports binlog end requests.

@@ -12,7 +12,7 @@ use dm_proto::{
 };
 use dm_state::State;
 
-use super::{findings, locks, members, subtasks};
+use super::{cutovers, findings, locks, members, subtasks};
 use crate::{
     audit::paused_by,
     context::LeaderContext,
@@ -87,6 +87,10 @@ fn add_observed(
             if stored.desired == Stage::Paused {
                 (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
             }
+            if cutovers::mark_if_stopped(state, &mut view) {
+                overview.subtasks.push(view);
+                continue;
+            }
             let since_ms = view.since_ms;
             let report = observed.and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
             let mut found = findings::subtask_findings(&view, report);
@@ -99,6 +103,7 @@ fn add_observed(
         }
         overview.sources.push(source);
     }
+    cutovers::add_cutovers(overview, state, &ctx.leader.workers);
     overview.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
 }
 

@@ -20,13 +20,14 @@ const ESCALATION_DELAY_MS: u64 = 60_000;
 /// A disk is low on space if it has less free than both this and a tenth of its size.
 const LOW_DISK_BYTES: u64 = 10 << 30;
 
-fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
+/// Creates a finding without a cause or advice.
+pub fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
     Finding { severity: severity.into(), kind: kind.into(), summary, ..Default::default() }
 }
 
 /// Sets the cause, advice and code of a finding from `error`. The cause is the message, followed by the
 /// server's error.
-fn with_error(finding: Finding, error: ProcessError) -> Finding {
+pub fn with_error(finding: Finding, error: ProcessError) -> Finding {
     // The finding has a separate field for the binlog position.
     let message = strip_locations(&error.message);
     let cause = match error.raw_cause.as_str() {

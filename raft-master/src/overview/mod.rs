@@ -2,6 +2,7 @@
 //! findings.
 
 mod cluster;
+mod cutovers;
 mod findings;
 mod locks;
 mod members;
@@ -9,3 +10,6 @@ mod remedy;
 mod subtasks;
 
 pub use cluster::build_overview;
+pub use cutovers::foreign_write_finding;
+pub use findings::subtask_findings;
+pub use subtasks::subtask_view;

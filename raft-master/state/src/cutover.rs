@@ -62,7 +62,8 @@ impl Cutover {
         }
         while options.reverse && reverse_tasks.len() < task_configs.len() {
             let is_taken = |name: &String| {
-                state.tasks.contains_key(name)
+                name == task
+                    || state.tasks.contains_key(name)
                     || state.cutover_of(name).is_some()
                     || reverse_tasks.contains(name)
             };
@@ -135,16 +136,40 @@ impl Cutover {
         self.channels(self.status.target_in_charge())
     }
 
-    /// Returns whether `task`, the cutover's task or a reverse task, would write to the side in charge.
+    /// Returns whether `task`, the cutover's task or a reverse task, must not run: it would write to the side in
+    /// charge, or the switch has not restarted it and its checkpoint precedes the other direction's writes.
     pub fn has_ended(&self, task: &str) -> bool {
+        let has_entered = |stage| self.status.timeline.iter().any(|event| event.stage() == stage);
+        let has_reversed =
+            has_entered(CutoverStage::CutoverReversing) && has_entered(CutoverStage::CutoverSwitched);
         self.status.target_in_charge() == (task == self.status.task)
+            || (self.status.has_switched() && !has_reversed)
+    }
+
+    /// Returns the subtasks that have an unconfirmed drain request. `--finish` does not wait for a subtask that
+    /// has been removed or can never run.
+    pub fn draining_channels(&self, state: &State) -> Vec<Channel> {
+        let mut channels = self.running_channels();
+        channels.retain(|c| !self.record.drained && self.record.drains.contains_key(&c.key));
+        if self.stage() == CutoverStage::CutoverFinishing {
+            channels.retain(|c| state.subtask(&c.task, &c.source_id).is_some() && !self.has_ended(&c.task));
+        }
+        channels
+    }
+
+    /// Returns when the current stage was entered.
+    pub fn stage_since_ms(&self) -> u64 {
+        let events = self.status.timeline.iter().rev().take_while(|event| event.stage == self.status.stage);
+        events.last().map_or(0, |event| event.at_ms)
     }
 
     /// Returns the drain request for a subtask, if any.
     pub fn drain_for(&self, task: &str, source_id: &str) -> Option<&DrainRequest> {
-        let channel =
-            self.running_channels().into_iter().find(|c| c.task == task && c.source_id == source_id)?;
-        self.record.drains.get(&channel.key)
+        let key = match self.status.reverse_tasks.iter().position(|name| name == task) {
+            Some(index) => self.record.sources.get(index)?,
+            None => source_id,
+        };
+        self.record.drains.get(key).filter(|_| !self.has_ended(task))
     }
 
     /// Returns the complete record, as the coordinator receives it.
@@ -192,7 +217,22 @@ impl State {
         self.cutovers.values().find(reverses).or_else(|| self.cutovers.get(task))
     }
 
-    /// Returns whether a switch has put the target of `task` in charge, so that the task must not write there.
+    /// Returns the cutover that uses a source and is not in a settled stage.
+    pub fn unsettled_cutover_on(&self, source_id: &str) -> Option<&Cutover> {
+        self.cutovers.values().find(|cutover| !cutover.stage().is_settled() && cutover.uses_source(source_id))
+    }
+
+    /// Returns whether a switch of `task` with these options is running and is not being undone.
+    pub fn is_switching_with(&self, task: &str, options: &CutoverOptions) -> bool {
+        self.cutovers.get(task).is_some_and(|running| {
+            let stage = running.stage();
+            (stage.can_undo()
+                || matches!(stage, CutoverStage::CutoverOpening | CutoverStage::CutoverReversing))
+                && running.status.options == Cutover::proposed(self, task, options).status.options
+        })
+    }
+
+    /// Returns whether a switch has ended `task`, so that the task must not write to its target.
     pub fn is_switched(&self, task: &str) -> bool {
         self.cutover_of(task).is_some_and(|cutover| cutover.has_ended(task))
     }

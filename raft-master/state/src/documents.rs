@@ -25,6 +25,11 @@ impl Documents {
         self.0.get(&(kind.to_owned(), name.to_owned()))
     }
 
+    /// Returns whether another document with `bytes` of text is within the limits.
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        self.0.len() < MAX_DOCUMENTS && self.0.values().map(String::len).sum::<usize>() + bytes <= MAX_BYTES
+    }
+
     /// Stores a document, or deletes it if the text is empty. Rejects a document that exceeds the limits.
     pub(crate) fn put(&mut self, c: &PutDocument) -> Outcome {
         let key = (c.kind.clone(), c.name.clone());

@@ -6,6 +6,7 @@
 mod apply;
 mod audit;
 mod cutover;
+mod cutover_commands;
 mod diff;
 mod documents;
 mod formats;
@@ -27,6 +28,7 @@ mod versions;
 pub use apply::{AUDIT_SINCE, MAX_VERDICTS, accepts_step, apply, cutover_conflict, switch_obstacle};
 pub use audit::AuditLog;
 pub use cutover::{CUTOVERS_SINCE, Channel, Cutover};
+pub use cutover_commands::{CLAIM_TIMEOUT_MS, cutover_commands};
 pub use diff::{DIFFS_SINCE, Diff};
 pub use documents::{Documents, MAX_DOCUMENTS};
 pub use formats::FORMATS_SINCE;

@@ -53,6 +53,10 @@ fn abandon_running_cutovers(state: &mut State) {
     for cutover in state.cutovers.values_mut().filter(|cutover| !cutover.stage().is_settled()) {
         let text = "The cluster was recovered during the cutover. Check by hand which side accepts writes.";
         cutover.enter(CutoverStage::CutoverFinished, 0, text);
+        // A finished cutover no longer keeps its reverse tasks from resuming.
+        state
+            .tasks
+            .retain(|task, _| !(cutover.status.reverse_tasks.contains(task) && cutover.has_ended(task)));
         channels.extend(cutover.running_channels());
     }
     set_desired(state, &channels, Stage::Paused);

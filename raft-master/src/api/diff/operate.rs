@@ -55,6 +55,11 @@ async fn start(
     let task = &request.task;
     let tables = normalise_tables(task, &request.tables)?;
     let _lock = lock_task(ctx, task).await?;
+    ctx.check_cutover_allows(&Body::StartDiff(StartDiff {
+        task: task.clone(),
+        mode: request.mode,
+        ..StartDiff::default()
+    }))?;
     let sources = ctx.state(|state| select_sources(state, task, &request.sources))?;
     let previous = current_diff(ctx, task).await?.filter(Diff::is_active);
     match &previous {

@@ -1,6 +1,6 @@
 //! Commands that start, advance and end a cutover.
 use dm_proto::{
-    pb::{CutoverOptions, CutoverStage, CutoverStage::*},
+    pb::{CutoverOptions, CutoverPosition, CutoverStage, CutoverStage::*, ForeignWrite},
     raft::{self, Outcome},
     worker::{CutoverStep, DrainRequest, Stage},
 };
@@ -37,7 +37,7 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
         }
         _ => {}
     }
-    match (options.back, state.is_switched(task)) {
+    match (options.back, previous.is_some_and(|previous| previous.status.target_in_charge())) {
         (true, false) => return Some(format!("task {task} has not been switched to its target")),
         (false, true) => return Some(format!("task {task} has already been switched to its target")),
         _ => {}
@@ -47,7 +47,8 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
         return Some(format!("task {task} does not exist"));
     }
     for Channel { task: name, source_id, .. } in proposed.running_channels() {
-        match state.subtask(&name, &source_id).map(|subtask| subtask.desired) {
+        let subtask = state.subtask(&name, &source_id).filter(|_| !state.is_switched(&name));
+        match subtask.map(|subtask| subtask.desired) {
             Some(Stage::Running) => {}
             None if options.back => {
                 return Some(format!("task {task} has no reverse task, so there is no way back"));
@@ -56,8 +57,7 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
         }
     }
     // One switch could unlock an account that the other has found locked.
-    let shares_source = |other: &&Cutover| proposed.record.sources.iter().any(|id| other.uses_source(id));
-    let other = state.cutovers.values().filter(|other| !other.stage().is_settled()).find(shares_source)?;
+    let other = proposed.record.sources.iter().find_map(|id| state.unsettled_cutover_on(id))?;
     Some(format!(
         "task {} has the same source, and its cutover is {}",
         other.status.task,
@@ -69,10 +69,7 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
 pub fn start_switch(state: &mut State, c: &raft::StartSwitch, at_ms: u64) -> Outcome {
     let options = c.options.clone().unwrap_or_default();
     let mut cutover = Cutover::proposed(state, &c.task, &options);
-    if state.cutovers.get(&c.task).is_some_and(|running| {
-        (running.stage().can_undo() || matches!(running.stage(), CutoverOpening | CutoverReversing))
-            && running.status.options == cutover.status.options
-    }) {
+    if state.is_switching_with(&c.task, &options) {
         return done(false, 0);
     }
     if let Some(obstacle) = switch_obstacle(state, &c.task, &options) {
@@ -106,13 +103,22 @@ pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &Cutov
         (CutoverPreparing, CutoverClosing)
         | (CutoverSealing, CutoverOpening)
         | (CutoverOpening, CutoverReversing | CutoverSwitched)
-        | (CutoverReversing, CutoverSwitched)
         | (CutoverUndoing, CutoverUndone)
         | (CutoverFinishing, CutoverFinished) => true,
-        (CutoverClosing, CutoverDraining) => step.drain_to.keys().eq(&record.sources),
+        (CutoverClosing, CutoverDraining) => !step.drain_to.is_empty(),
+        // Without a position, the opposite direction would begin with a load.
+        (CutoverReversing, CutoverSwitched) => {
+            record.sources.iter().all(|key| switch_position(cutover, step, key).is_some())
+        }
         _ => from == to,
     };
+    let is_valid_drain = match to {
+        CutoverClosing | CutoverDraining => step.drain_to.keys().eq(&record.sources),
+        _ => to == CutoverFinishing,
+    };
     is_allowed
+        && (step.drain_to.is_empty() || is_valid_drain)
+        && ![0, record.last_step].contains(&step.id)
         && step.from() == from
         && step.previous == record.last_step
         && state.binding(cutover.coordinating_source()).is_some_and(|binding| binding.epoch == epoch)
@@ -141,7 +147,8 @@ pub fn advance_cutover(
         }
     };
     cutover.enter(to, at_ms, &step.event);
-    record_step(&mut cutover, &step, c.epoch);
+    record_step(&mut cutover, &step, c.epoch, at_ms);
+    audit_changes(state, &cutover, &step, at_ms);
     if !step.drain_to.is_empty() {
         state.revision_counter += 1;
         let (id, stop) = (state.revision_counter, to != CutoverClosing);
@@ -160,7 +167,7 @@ pub fn advance_cutover(
 }
 
 /// Copies the values that `step` sets into the record.
-fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep, epoch: u64) {
+fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep, epoch: u64, at_ms: u64) {
     (record.last_step, record.step_epoch) = (step.id, epoch);
     if let Some(plan) = &step.plan {
         record.plan.clone_from(plan);
@@ -174,8 +181,30 @@ fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep,
         // Those writes concern the side that is now in charge.
         status.foreign_writes.clear();
     }
-    status.foreign_writes.extend_from_slice(&step.foreign_writes);
+    // The time is compared with the start of a diff, so it comes from the leader's clock and always increases.
+    let found_at_ms =
+        at_ms.max(status.foreign_writes.last().map_or(0, |last| last.found_at_ms.saturating_add(1)));
+    status
+        .foreign_writes
+        .extend(step.foreign_writes.iter().map(|write| ForeignWrite { found_at_ms, ..write.clone() }));
     status.foreign_writes.drain(..status.foreign_writes.len().saturating_sub(MAX_FOREIGN_WRITES));
+}
+
+/// Records the step's changes of accounts and settings in the audit log, under the coordinator's name.
+fn audit_changes(state: &mut State, cutover: &Cutover, step: &CutoverStep, at_ms: u64) {
+    let worker = state.binding(cutover.coordinating_source()).map_or("", |binding| &binding.worker);
+    let who = format!("dm-worker {worker}");
+    for change in &step.changes {
+        let what = format!("cutover {}: {change}", cutover.status.task);
+        state.audit.record(at_ms, &raft::AuditedAction { who: who.clone(), what }, &done(true, 0));
+    }
+}
+
+/// Returns the new side's position of the switch, for the channel of source `key`.
+fn switch_position(cutover: &Cutover, step: &CutoverStep, key: &str) -> Option<CutoverPosition> {
+    let servers = if step.servers.is_empty() { &cutover.status.servers } else { &step.servers };
+    let source = if cutover.status.is_back() { key } else { "" };
+    servers.iter().find(|server| server.source == source)?.position.clone()
 }
 
 /// Starts replication from the new side to the old side, at the new side's position of the switch.
@@ -193,7 +222,11 @@ fn start_opposite_direction(state: &mut State, cutover: &Cutover, step: &Cutover
                 );
                 files.task_config.clone()
             }
-            _ => continue,
+            _ => {
+                // The reverse task of an earlier switch must not resume from its outdated checkpoint.
+                state.tasks.remove(&task);
+                continue;
+            }
         };
         let sources = vec![source_id.clone()];
         let start = raft::StartTask {
@@ -205,10 +238,8 @@ fn start_opposite_direction(state: &mut State, cutover: &Cutover, step: &Cutover
             ..Default::default()
         };
         tasks::start_task(state, &start, at_ms);
-        let new_side =
-            cutover.status.servers.iter().find(|server| !server.old_side && (!back || server.source == key));
         if let Some(subtask) = state.subtask_mut(&start.task, &source_id) {
-            subtask.start_position = new_side.and_then(|server| server.position.clone());
+            subtask.start_position = switch_position(cutover, step, &key);
         }
     }
 }

@@ -19,17 +19,39 @@ pub fn cutover_conflict<'a>(state: &'a State, body: &Body) -> Option<(&'a Cutove
         Body::PutSource(c) if !state.sources.contains_key(&c.source_id) => {
             return source_conflict(state, &c.source_id);
         }
+        // Later stages allow an update, because they may need a new password or address to complete.
+        Body::PutSource(c) => {
+            let cutover = state.unsettled_cutover_on(&c.source_id).filter(|c| c.stage().can_undo())?;
+            return Some((
+                cutover,
+                format!("source {} is being switched by task {}", c.source_id, cutover.status.task),
+            ));
+        }
         _ => return None,
     };
     let cutover = state.cutover_of(task)?;
     let (stage, owner) = (cutover.stage(), &cutover.status.task);
+    let is_own_source = |id: &String| match task == owner {
+        true => cutover.record.sources.contains(id),
+        false => *id == cutover.status.reverse_source,
+    };
     let message = match body {
+        // `--finish` waits for this task, so the operator must be able to fix or remove it.
+        Body::SetStage(_) | Body::SetOperator(_) | Body::RemoveSubtasks(_)
+            if stage == CutoverStage::CutoverFinishing
+                && !cutover.record.drained
+                && !cutover.has_ended(task) =>
+        {
+            return None;
+        }
         _ if !stage.is_settled() => format!("the cutover of task {owner} is {}", stage.label()),
         Body::StartTask(c) if c.remove_meta && stage == CutoverStage::CutoverFinished => return None,
         _ if writes && cutover.has_ended(task) => {
-            format!("task {task} has been switched: the application now writes to its target")
+            format!(
+                "task {task} has been switched, and running it again could overwrite the application's data"
+            )
         }
-        Body::StartTask(c) if cutover.is_active() && !c.sources.iter().all(|id| cutover.uses_source(id)) => {
+        Body::StartTask(c) if cutover.is_active() && !c.sources.iter().all(is_own_source) => {
             format!("task {task} cannot get another source before the cutover of task {owner} is finished")
         }
         _ => return None,

@@ -1,0 +1,258 @@
+//! The lines of a switch's checklist that follow from the replicated state and the workers' reports. They concern
+//! the running direction, which for a switch back consists of the reverse tasks.
+use std::time::Duration;
+
+use dm_proto::{
+    FindingKind,
+    config::TaskConfig,
+    error::{Code, Error, shell_word, with_task},
+    pb::{CutoverCheck, CutoverOptions, Finding, SourceView, SubtaskState, SubtaskView, Verification},
+    worker::Stage,
+};
+use dm_state::{Channel, Cutover, State};
+use tokio::time::{Instant, timeout_at};
+
+use crate::{
+    context::LeaderContext,
+    cutover_advice::{advice_for_task, possible_commands},
+    leader::listed_locks,
+    node::now_ms,
+    overview::{foreign_write_finding, subtask_findings, subtask_view},
+    status::ObservedSource,
+};
+
+/// How long the checklist waits for subtasks that are starting, as they are after an undo or a switch.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A subtask of the running direction.
+struct CheckedSubtask {
+    view: SubtaskView,
+    findings: Vec<Finding>,
+}
+
+impl CheckedSubtask {
+    fn sentence(&self, predicate: &str) -> String {
+        format!("Task {} on source {} {predicate}.", self.view.task, self.view.source)
+    }
+
+    fn blocker(&self, name: &str, predicate: &str, advice: &str) -> CutoverCheck {
+        CutoverCheck::blocker(name, self.sentence(predicate), with_task(advice, &self.view.task))
+    }
+
+    fn warning(&self, name: &str, predicate: &str, advice: &str) -> CutoverCheck {
+        CutoverCheck::warning(name, self.sentence(predicate), with_task(advice, &self.view.task))
+    }
+}
+
+/// Returns the blocker for the `reason` that [`dm_state::switch_obstacle`] has found.
+pub fn obstacle_line(state: &State, proposed: &Cutover, reason: String) -> CutoverCheck {
+    let is_paused = |c: &Channel| {
+        let subtask = state.subtask(&c.task, &c.source_id);
+        subtask.is_some_and(|subtask| subtask.desired != Stage::Running) && !state.is_switched(&c.task)
+    };
+    let running = proposed.record.sources.iter().find_map(|id| state.unsettled_cutover_on(id));
+    let advice = match (running, proposed.running_channels().into_iter().find(is_paused)) {
+        (Some(running), _) => possible_commands(state, running),
+        (None, Some(paused)) => with_task("Run `dmctl resume-task`.", &paused.task),
+        (None, None) => advice_for_task(state, &proposed.status.task),
+    };
+    CutoverCheck::blocker("task", as_sentence(&reason), advice)
+}
+
+/// Returns the lines "task", "lag", "errors" and "diff".
+pub async fn check_replication(
+    ctx: &LeaderContext,
+    proposed: &Cutover,
+    options: &CutoverOptions,
+) -> Result<Vec<CutoverCheck>, Error> {
+    let subtasks = wait_for_subtasks(ctx, proposed).await;
+    let mut task = file_lines(ctx, proposed)?;
+    let mut errors: Vec<_> = subtasks.iter().flat_map(error_lines).collect();
+    let mut diff = Vec::new();
+    ctx.state(|state| {
+        task.extend(subtasks.iter().flat_map(|subtask| task_lines(state, subtask)));
+        task.extend(shard_lock_line(state, &proposed.status.task).filter(|_| !options.back));
+        let write =
+            state.cutovers.get(&proposed.status.task).and_then(|last| foreign_write_finding(state, last));
+        errors.extend(write.map(|write| CutoverCheck::warning("errors", describe(&write), write.advice)));
+        diff.extend(subtasks.iter().flat_map(|subtask| diff_lines(state, subtask)));
+    });
+    let or_passed = |lines: Vec<CutoverCheck>, name, message: &str| match lines.is_empty() {
+        true => vec![CutoverCheck::passed(name, message)],
+        false => lines,
+    };
+    let mut lines = or_passed(task, "task", "Every subtask is replicating.");
+    lines.extend(lag_line(&subtasks, options.timeout()));
+    lines.extend(or_passed(errors, "errors", "No subtask reports an error or a finding."));
+    lines.extend(or_passed(diff, "diff", &verified_message(&subtasks)));
+    Ok(lines)
+}
+
+/// Observes the subtasks of the running direction, after waiting for those whose state is about to change.
+async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<CheckedSubtask> {
+    use SubtaskState::{NoWorker, Starting, StateUnknown};
+    let (deadline, mut reports) = (Instant::now() + START_TIMEOUT, ctx.leader.workers.changes());
+    let channels = proposed.running_channels();
+    loop {
+        let subtasks: Vec<_> =
+            ctx.state(|state| channels.iter().filter_map(|c| observe(ctx, state, c)).collect());
+        let is_starting =
+            subtasks.iter().any(|s| matches!(s.view.state(), NoWorker | Starting | StateUnknown));
+        if !is_starting
+            || Instant::now() >= deadline
+            || timeout_at(deadline, reports.changed()).await.is_err()
+        {
+            return subtasks;
+        }
+    }
+}
+
+fn observe(ctx: &LeaderContext, state: &State, channel: &Channel) -> Option<CheckedSubtask> {
+    let Channel { task, source_id, .. } = channel;
+    let observed = ObservedSource::capture(ctx, state, source_id).filter(|observed| observed.is_alive);
+    let source = SourceView { source: source_id.clone(), enabled: true, ..SourceView::default() };
+    let view = subtask_view(task, &source, state.subtask(task, source_id)?, None, observed.as_ref(), false);
+    let report = observed.as_ref().and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
+    Some(CheckedSubtask { findings: subtask_findings(&view, report), view })
+}
+
+/// Checks that the task file has a mode that replicates, and no source on which the task is not started.
+fn file_lines(ctx: &LeaderContext, proposed: &Cutover) -> Result<Vec<CutoverCheck>, Error> {
+    let (task, mut lines) = (&proposed.status.task, Vec::new());
+    let mut files: Vec<_> = proposed.task_configs.values().collect();
+    files.dedup();
+    for file in files {
+        let config = TaskConfig::parse(&ctx.open_config(file)?)?;
+        if !config.mode.syncs() {
+            let message =
+                format!("Task {task} has `task-mode: {}`, which does not replicate.", config.mode.as_str());
+            lines.push(CutoverCheck::blocker("task", message, "Migrate with `task-mode: all`."));
+        }
+        for source in config.sources().filter(|id| !proposed.task_configs.contains_key(*id)) {
+            let message =
+                format!("Task {task} is not started on source {source}, so that source is not switched.");
+            lines.push(CutoverCheck::warning(
+                "task",
+                message,
+                "Start the task there if the application uses it.",
+            ));
+        }
+    }
+    lines.dedup();
+    Ok(lines)
+}
+
+fn task_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
+    let (view, mut lines) = (&subtask.view, Vec::new());
+    if view.state() != SubtaskState::Replicating {
+        let predicate = format!("is not replicating (state: {})", view.state().label());
+        lines.push(subtask.blocker("task", &predicate, "Check the task with `dmctl query-status`."));
+    }
+    for operator in state.subtask(&view.task, &view.source).iter().flat_map(|stored| stored.operators.iter())
+    {
+        let position = format!("{}:{}", operator.file, operator.pos);
+        let [task, source, at] = [&view.task, &view.source, &position].map(|word| shell_word(word));
+        let advice =
+            format!("Wait until it is applied, or run `dmctl binlog revert {task} -s {source} -b {at}`.");
+        lines.push(subtask.blocker(
+            "task",
+            &format!("has a pending `binlog` command at {position}"),
+            &advice,
+        ));
+    }
+    lines
+}
+
+fn shard_lock_line(state: &State, task: &str) -> Option<CutoverCheck> {
+    let lock = listed_locks(state, task).into_iter().next()?;
+    let message = format!("Not all shards of `{}`.`{}` have applied the same DDL.", lock.schema, lock.table);
+    let advice =
+        format!("Alter the remaining shards, which `dmctl shard-ddl-lock {}` lists.", shell_word(task));
+    Some(CutoverCheck::blocker("task", message, advice))
+}
+
+/// Reports the highest lag. An unknown lag counts as the highest.
+fn lag_line(subtasks: &[CheckedSubtask], timeout: Duration) -> Option<CutoverCheck> {
+    let slowest = subtasks.iter().max_by_key(|subtask| subtask.view.lag_seconds.unwrap_or(u64::MAX))?;
+    Some(match slowest.view.lag_seconds {
+        None => slowest.warning("lag", "has an unknown lag", "Check the task with `dmctl query-status`."),
+        Some(lag) if Duration::from_secs(lag) > timeout => slowest.blocker(
+            "lag",
+            &format!("is {lag} s behind, which exceeds the timeout of {} s", timeout.as_secs_f64()),
+            "Wait until the task has caught up, or raise `--timeout`.",
+        ),
+        Some(lag) => CutoverCheck::passed("lag", format!("The lag is {lag} s.")),
+    })
+}
+
+fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
+    use FindingKind::{RowsDiffer, RowsMissed, TaskError, TaskFinding, TaskRetrying, ValidationError};
+    // A hazard that may have damaged rows outdates the tables until a diff has found them equal.
+    let is_outdated = subtask.view.verification.as_ref().is_none_or(|tables| tables.outdated > 0);
+    subtask.findings.iter().filter_map(move |finding| {
+        let is_blocker = match (finding.kind()?, Code::from_number(finding.code)) {
+            (TaskError | TaskRetrying | RowsDiffer | ValidationError, _) => true,
+            // The line "diff" covers these.
+            (TaskFinding, Some(Code::TablesDiffer | Code::VerificationNeeded)) => return None,
+            (TaskFinding, Some(Code::TargetAutomation | Code::CascadeNotReplicated)) => is_outdated,
+            (TaskFinding | RowsMissed, _) => false,
+            _ => return None,
+        };
+        Some(match is_blocker {
+            true => CutoverCheck::blocker("errors", describe(finding), &finding.advice),
+            false => CutoverCheck::warning("errors", describe(finding), &finding.advice),
+        })
+    })
+}
+
+fn diff_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
+    const COMPARE: &str = "Compare the rows with `dmctl diff`.";
+    let mut lines = Vec::new();
+    if state
+        .diff(&subtask.view.task)
+        .is_some_and(|diff| diff.is_active() && diff.includes(&subtask.view.source))
+    {
+        let advice = "Wait for the result, which `dmctl diff --status` shows.";
+        lines.push(subtask.warning("diff", "has a running diff, which the switch stops", advice));
+    }
+    let Some(Verification { different, outdated, never_verified, .. }) = subtask.view.verification else {
+        lines.push(subtask.warning("diff", "has no result of a diff", COMPARE));
+        return lines;
+    };
+    if different > 0 {
+        let predicate = format!("has {} in which the last diff found differences", count_tables(different));
+        lines.push(subtask.blocker("diff", &predicate, "Make the rows equal with `dmctl diff --repair`."));
+    }
+    for (count, problem) in [(outdated, "that may differ"), (never_verified, "that no diff has verified")] {
+        if count > 0 {
+            lines.push(subtask.warning("diff", &format!("has {} {problem}", count_tables(count)), COMPARE));
+        }
+    }
+    lines
+}
+
+fn verified_message(subtasks: &[CheckedSubtask]) -> String {
+    let results =
+        subtasks.iter().filter_map(|s| s.view.verification.as_ref()).filter(|tables| tables.verified > 0);
+    match results.map(|tables| tables.oldest_verified_at_ms).min() {
+        Some(oldest_ms) => {
+            let minutes = now_ms().saturating_sub(oldest_ms) / 60_000;
+            format!("A diff has found every table equal. The oldest result is {minutes} min old.")
+        }
+        None => "There are no tables to compare.".to_owned(),
+    }
+}
+
+fn count_tables(count: u64) -> String {
+    format!("{count} table{}", if count == 1 { "" } else { "s" })
+}
+
+fn describe(finding: &Finding) -> String {
+    let parts: Vec<&str> = std::iter::once(finding.summary.as_str()).chain(finding.cause.lines()).collect();
+    as_sentence(&parts.join(": "))
+}
+
+fn as_sentence(text: &str) -> String {
+    let mut chars = text.trim_end_matches('.').chars();
+    chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).chain(['.']).collect()
+}

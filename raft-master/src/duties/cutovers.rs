@@ -1,0 +1,104 @@
+//! Commits the steps of cutovers. The application cannot write during some steps, so this duty reacts to each
+//! report immediately and is not throttled.
+use std::{sync::Arc, time::Duration};
+
+use dm_proto::{
+    error::Code,
+    raft::{AdvanceCutover, UndoSwitch, command::Body},
+};
+use dm_state::cutover_commands;
+use futures::future::join_all;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::{
+    context::LeaderContext,
+    handler_error::HandlerError,
+    leader::{LeaderState, owner_reports},
+    node::{Node, now_ms},
+};
+
+/// How often the timeout of an unclaimed switch is checked while no worker reports.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Advances all cutovers until this master stops leading.
+pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+    let ctx = LeaderContext { node, leader, call: Arc::default() };
+    tokio::select! {
+        () = ctx.leader.cancel.cancelled() => {}
+        () = advance_cutovers(&ctx) => {}
+    }
+}
+
+async fn advance_cutovers(ctx: &LeaderContext) {
+    let (mut observed, mut applied) = (ctx.leader.workers.changes(), ctx.node.consensus.applied());
+    let mut was_failing = false;
+    loop {
+        observed.mark_unchanged();
+        applied.mark_unchanged();
+        let outcomes = join_all(plan_commands(ctx).into_iter().map(|body| commit(ctx, body))).await;
+        if let Some(problem) = outcomes.into_iter().find_map(Result::err) {
+            if !std::mem::replace(&mut was_failing, true) {
+                warn!(?problem, "cannot commit a step of a cutover, retrying");
+            }
+            sleep(RETRY_DELAY).await;
+            continue;
+        }
+        was_failing = false;
+        tokio::select! {
+            Ok(()) = observed.changed() => {}
+            Ok(()) = applied.changed() => {}
+            () = sleep(IDLE_INTERVAL) => {}
+        }
+    }
+}
+
+fn plan_commands(ctx: &LeaderContext) -> Vec<Body> {
+    if ctx.state(|state| state.cutovers.is_empty()) {
+        return Vec::new();
+    }
+    let reports = ctx.leader.workers.reports();
+    ctx.state(|state| cutover_commands(state, owner_reports(state, &reports), now_ms()))
+}
+
+async fn commit(ctx: &LeaderContext, body: Body) -> Result<(), HandlerError> {
+    match body {
+        Body::AdvanceCutover(command) => commit_step(ctx, command).await,
+        Body::UndoSwitch(command) => undo_switch(ctx, command).await,
+        body => ctx.propose(body).await.map(drop),
+    }
+}
+
+/// Commits a step with its files encrypted. The files contain passwords, so the step must never be logged as a whole.
+async fn commit_step(ctx: &LeaderContext, mut command: AdvanceCutover) -> Result<(), HandlerError> {
+    let step = command.step.get_or_insert_default();
+    for files in step.reverse.values_mut() {
+        (files.source_config, files.task_config) =
+            (ctx.seal(&files.source_config), ctx.seal(&files.task_config));
+    }
+    let (from, to, changes) = (step.from(), step.to(), step.changes.clone());
+    let (task, id) = (command.task.clone(), command.id);
+    match ctx.propose(Body::AdvanceCutover(command)).await {
+        Ok(_) => {
+            info!(%task, id, from = from.label(), to = to.label(), ?changes, "committed a step of the cutover");
+            Ok(())
+        }
+        // The step exceeds the size limit of a command, so no retry can succeed.
+        Err(HandlerError::Refused(error)) if error.is(Code::InvalidOperation) && from.can_undo() => {
+            let reason = Code::CutoverFailed
+                .error(format!("cannot store the plan for the switch of task {task}"))
+                .caused_by(&error)
+                .with_workaround("Split the task into tasks with fewer sources or databases.");
+            undo_switch(ctx, UndoSwitch { task, id, reason: Some(reason.into()) }).await
+        }
+        Err(problem) => Err(problem),
+    }
+}
+
+async fn undo_switch(ctx: &LeaderContext, command: UndoSwitch) -> Result<(), HandlerError> {
+    ctx.propose(Body::UndoSwitch(command.clone())).await?;
+    let reason = command.reason.unwrap_or_default().message;
+    warn!(task = %command.task, id = command.id, %reason, "undoing the switch");
+    Ok(())
+}

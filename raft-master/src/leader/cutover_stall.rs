@@ -1,0 +1,82 @@
+//! Explains why a cutover does not advance.
+use std::time::Instant;
+
+use dm_proto::{
+    error::{Code, Error, with_task},
+    pb::CutoverStage,
+    worker::Stage,
+};
+use dm_state::{Binding, Channel, Condition, Cutover, State};
+
+use super::{observation::Observation, workers::ObservedWorkers};
+
+/// A stage in which no side may accept writes counts as stalled after this time, even without an error.
+const MAX_OPENING_MS: u64 = 60_000;
+
+/// Returns why the cutover's stage does not advance or, in a settled stage, why its idle side is not watched.
+pub fn cutover_stall(
+    state: &State,
+    workers: &ObservedWorkers,
+    cutover: &Cutover,
+    now_ms: u64,
+) -> Option<Error> {
+    if !cutover.is_active() {
+        return None;
+    }
+    let (task, source, stage) = (&cutover.status.task, cutover.coordinating_source(), cutover.stage());
+    let stall = |message: String, advice: &str| {
+        Code::CutoverFailed.error(message).with_workaround(with_task(advice, task))
+    };
+    let Some((Binding { worker, epoch, .. }, observation)) = live_owner(state, workers, source) else {
+        let message = format!("source {source} has no worker to run the cutover of task {task}");
+        return Some(stall(message, "Start a dm-worker. It continues the cutover automatically."));
+    };
+    if observation.runs_cutovers == Some(false) {
+        let message =
+            format!("dm-worker {worker} runs an earlier version that cannot run the cutover of task {task}");
+        return Some(stall(message, "Upgrade or stop that worker."));
+    }
+    let mut reports = observation.source(source, *epoch).into_iter().flat_map(|source| &source.cutovers);
+    if let Some(error) = reports.find(|report| report.id == cutover.status.id).and_then(|r| r.error.clone()) {
+        return Some(error.into());
+    }
+    match stage {
+        CutoverStage::CutoverFinishing => {
+            cutover.draining_channels(state).iter().find_map(|channel| blocked_drain(state, workers, channel))
+        }
+        CutoverStage::CutoverOpening | CutoverStage::CutoverUndoing
+            if now_ms.saturating_sub(cutover.stage_since_ms()) > MAX_OPENING_MS =>
+        {
+            let (stage, seconds) = (stage.label(), MAX_OPENING_MS / 1000);
+            let message = format!(
+                "the cutover of task {task} on dm-worker {worker} has been {stage} for over {seconds} s"
+            );
+            Some(stall(message, "Check the worker's log. Restarting the worker repeats the stage."))
+        }
+        _ => None,
+    }
+}
+
+fn live_owner<'a>(
+    state: &'a State,
+    workers: &ObservedWorkers,
+    source: &str,
+) -> Option<(&'a Binding, Observation)> {
+    let binding = state.binding(source)?;
+    let is_dead = workers.condition(&binding.worker, Instant::now()) == Condition::Dead;
+    Some((binding, workers.get(&binding.worker).filter(|_| !is_dead)?))
+}
+
+/// Returns an error if `--finish` waits for a subtask that is paused or has an error.
+fn blocked_drain(state: &State, workers: &ObservedWorkers, channel: &Channel) -> Option<Error> {
+    let Channel { task, source_id, .. } = channel;
+    let (binding, observation) = live_owner(state, workers, source_id)?;
+    let cause = match observation.subtask(source_id, binding.epoch, task).and_then(|s| s.errors.first()) {
+        Some(error) => &error.message,
+        None if state.subtask(task, source_id)?.desired != Stage::Running => "the task is paused",
+        None => return None,
+    };
+    let message = format!("task {task} cannot apply the last transactions of source {source_id}");
+    let advice = "Fix the cause and run `dmctl resume-task`, or finish without those transactions with `dmctl stop-task`.";
+    Some(Code::CutoverFailed.error(message).with_cause(cause).with_workaround(with_task(advice, task)))
+}

@@ -1,0 +1,109 @@
+//! The cutovers in the overview, with their findings and their effect on the states of subtasks.
+use dm_proto::{
+    FindingKind,
+    error::{Code, with_task},
+    pb::{
+        self, CutoverStage, Finding, ForeignWrite, GetOverviewResponse, Severity, SubtaskState, SubtaskView,
+    },
+};
+use dm_state::{Cutover, State};
+
+use super::findings::{finding, with_error};
+use crate::{
+    cutover_advice::possible_commands,
+    leader::{ObservedWorkers, cutover_stall},
+};
+
+/// Adds the cutovers that are not finished, and the findings about the active ones.
+pub fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: &ObservedWorkers) {
+    for cutover in state.cutovers.values().filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished)
+    {
+        overview.cutovers.push(pb::Cutover { servers: Vec::new(), ..cutover.status.clone() });
+        let found = [
+            cutover.is_active().then(|| stage_finding(state, cutover)),
+            stall_finding(state, workers, cutover, overview.now_ms),
+            foreign_write_finding(state, cutover),
+        ];
+        let task = &cutover.status.task;
+        overview
+            .findings
+            .extend(found.into_iter().flatten().map(|found| Finding { task: task.clone(), ..found }));
+    }
+}
+
+/// Corrects the view of a subtask that a cutover has stopped, and returns whether it is such a subtask.
+pub fn mark_if_stopped(state: &State, view: &mut SubtaskView) -> bool {
+    let Some(cutover) = state.cutover_of(&view.task) else { return false };
+    if cutover.has_ended(&view.task) {
+        view.set_state(SubtaskState::Switched);
+        view.paused_by.clear();
+    } else if !cutover.stage().is_settled() && view.state() == SubtaskState::PausedByUser {
+        "the cutover".clone_into(&mut view.paused_by);
+    } else {
+        return false;
+    }
+    (view.since_ms, view.lag_seconds, view.rows_per_second) = (0, None, 0);
+    true
+}
+
+fn stage_finding(state: &State, cutover: &Cutover) -> Finding {
+    let (task, stage) = (&cutover.status.task, cutover.stage());
+    let summary = match (stage.is_settled(), cutover.status.target_in_charge()) {
+        (false, _) => format!("the cutover of task {task} is {}", stage.label()),
+        (true, true) => format!("task {task} has been switched to its target"),
+        (true, false) => format!("task {task} has been switched back to its source"),
+    };
+    let advice = possible_commands(state, cutover);
+    let since_ms = cutover.stage_since_ms();
+    Finding { since_ms, ..Finding::with_advice(Severity::Notice, FindingKind::Cutover, summary, advice) }
+}
+
+fn stall_finding(
+    state: &State,
+    workers: &ObservedWorkers,
+    cutover: &Cutover,
+    now_ms: u64,
+) -> Option<Finding> {
+    let (task, stage) = (&cutover.status.task, cutover.stage());
+    let error = cutover_stall(state, workers, cutover, now_ms)?;
+    let (severity, summary) = match stage.is_settled() {
+        true => (Severity::Warning, format!("the idle side of task {task} is not being watched for writes")),
+        false => {
+            (Severity::Critical, format!("the cutover of task {task} is stalled while {}", stage.label()))
+        }
+    };
+    Some(with_error(finding(severity, FindingKind::CutoverStalled, summary), error.into()))
+}
+
+/// Returns the finding about the foreign writes that no diff has resolved.
+pub fn foreign_write_finding(state: &State, cutover: &Cutover) -> Option<Finding> {
+    let (task, writes) = (&cutover.status.task, cutover.unresolved_writes(state));
+    let since_ms = writes.first()?.found_at_ms;
+    let verb = if writes.iter().all(|write| write.tables.is_empty()) { "may have" } else { "has" };
+    let summary =
+        format!("the idle side of task {task} {verb} received writes that did not come from replication");
+    let mut running: Vec<String> =
+        cutover.running_channels().into_iter().map(|channel| channel.task).collect();
+    running.dedup();
+    running.retain(|task| state.tasks.contains_key(task) && !cutover.has_ended(task));
+    let repairs: Vec<String> = running.iter().map(|task| with_task("`dmctl diff --repair`", task)).collect();
+    let resolution = match repairs.is_empty() {
+        true => with_task("The finding stays until `dmctl cutover --finish`.", task),
+        false => format!("Then run {}, which reverts the change on the idle side.", repairs.join(" and ")),
+    };
+    Some(Finding {
+        since_ms,
+        code: Code::ForeignWrite.number(),
+        cause: writes.into_iter().map(describe_write).collect::<Vec<_>>().join("; "),
+        advice: format!("{} {resolution}", Code::ForeignWrite.entry().workaround),
+        ..finding(Severity::Critical, FindingKind::ForeignWrite, summary)
+    })
+}
+
+fn describe_write(write: &ForeignWrite) -> String {
+    let (address, position) = (&write.address, write.position.clone().unwrap_or_default());
+    match write.tables.is_empty() {
+        true => format!("the binlog of {address} could not be checked from {position}"),
+        false => format!("{} on {address} at {position}", write.tables.join(", ")),
+    }
+}
