@@ -3,8 +3,11 @@
 use crate::args::OutputFormat;
 use crate::client::{CallOptions, ClusterClient};
 use crate::failure::Failure;
+use crate::interrupts::Interrupts;
+use crate::output::write_stderr;
 use crate::terminal::{Progress, is_interactive_job};
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
+use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Stdin};
 
@@ -21,6 +24,7 @@ pub struct Context {
     pub output: Option<OutputFormat>,
     /// The progress indicator of the running command.
     pub(crate) progress: Progress,
+    pub(crate) interrupts: Interrupts,
     /// The interactive mode and confirmations share one buffer, so that neither loses a line to the other.
     pub(crate) input: BufReader<Stdin>,
 }
@@ -48,6 +52,19 @@ impl Context {
         let mut bounded = (&mut self.input).take(MAX_LINE_BYTES);
         let length = bounded.read_until(b'\n', &mut bytes).await.map_err(Failure::message)?;
         Ok((length > 0).then(|| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// Asks a yes-or-no question on standard error. Returns `None` if the input ends without an answer.
+    pub(crate) async fn confirm(&mut self, question: &str) -> Result<Option<bool>, Failure> {
+        if is_interactive_job() && std::io::stdin().is_terminal() {
+            // A key that was pressed earlier must not answer the question.
+            rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush)
+                .map_err(|error| Failure::message(format!("cannot control the terminal: {error}")))?;
+        }
+        write_stderr(&format!("{question} [y/N] "));
+        let answer = self.read_line().await?;
+        write_stderr("\n");
+        Ok(answer.map(|line| matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes")))
     }
 
     /// Stops, pauses or resumes one task.

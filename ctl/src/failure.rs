@@ -16,7 +16,7 @@ pub enum Failure {
     UnknownCommand(String),
     /// The user requested help. The exit code is 0.
     Help(String),
-    /// A report of `doctor` or `diff` whose exit code is not 0, and the error that follows it, if any.
+    /// A report of `doctor`, `diff` or `cutover` whose exit code is not 0, and the error that follows it, if any.
     Report { code: u8, stdout: String, error: Option<String> },
 }
 

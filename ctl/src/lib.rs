@@ -4,10 +4,12 @@ pub mod args;
 pub mod client;
 pub mod commands;
 pub mod context;
+mod cutover;
 mod diff;
 pub mod failure;
 mod files;
 mod interactive;
+mod interrupts;
 pub mod jsonpb;
 mod manual;
 mod output;
@@ -25,6 +27,7 @@ use dm_process::Signals;
 use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, normalize_long_flags, parse_duration};
 use dm_proto::error::Code;
 use failure::Failure;
+use interrupts::Interrupts;
 use output::{write_stderr, write_stdout};
 use std::io::{IsTerminal, Write};
 use terminal::{Line, Progress, Screen, Tone, is_interactive_job};
@@ -63,12 +66,19 @@ pub async fn run(words: Vec<String>) -> u8 {
     }
     let interactive = root.command.is_none();
     let is_diff = matches!(root.command, Some(Command::Diff(_)));
+    // These commands exit with 0 only for a result, so SIGTERM must not do so.
+    let signal_code = match root.command {
+        Some(Command::Diff(_)) => Some(DIFF_ERROR_CODE),
+        Some(Command::Cutover(_)) => Some(ERROR_CODE),
+        _ => None,
+    };
+    let interrupts = Interrupts::default();
     let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
         && root.output.is_none()
         && std::io::stdout().is_terminal()
         && is_interactive_job();
     tokio::select! {
-        result = run_command(root) => {
+        result = run_command(root, interrupts.clone()) => {
             let code = print_result(result, if is_diff { DIFF_ERROR_CODE } else { ERROR_CODE });
             if hint && code == 0 {
                 // A closed standard error must not fail the command.
@@ -76,13 +86,13 @@ pub async fn run(words: Vec<String>) -> u8 {
             }
             code
         }
-        code = wait_for_exit_signal(interactive) => if is_diff { DIFF_ERROR_CODE } else { code },
+        code = wait_for_exit_signal(interactive, &interrupts) => signal_code.unwrap_or(code),
     }
 }
 
 /// Connects to the masters and runs the command, or the interactive mode if no command is given.
-async fn run_command(root: Root) -> Result<String, Failure> {
-    let mut context = connect(&root.connection, root.output).await?;
+async fn run_command(root: Root, interrupts: Interrupts) -> Result<String, Failure> {
+    let mut context = connect(&root.connection, root.output, interrupts).await?;
     match root.command {
         Some(command) => commands::execute(&mut context, command, root.source).await,
         None => interactive::run_interactive(&mut context).await.map(|()| String::new()),
@@ -90,7 +100,11 @@ async fn run_command(root: Root) -> Result<String, Failure> {
 }
 
 /// Connects to a master with the addresses, certificates and join token from the flags and the environment.
-async fn connect(flags: &ConnectionArgs, output: Option<OutputFormat>) -> Result<Context, Failure> {
+async fn connect(
+    flags: &ConnectionArgs,
+    output: Option<OutputFormat>,
+    interrupts: Interrupts,
+) -> Result<Context, Failure> {
     if let Some(path) = &flags.config {
         // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
@@ -127,6 +141,7 @@ async fn connect(flags: &ConnectionArgs, output: Option<OutputFormat>) -> Result
         rpc_timeout,
         output,
         progress,
+        interrupts,
         input: tokio::io::BufReader::new(tokio::io::stdin()),
     })
 }
@@ -146,13 +161,15 @@ fn print_result(result: Result<String, Failure>, error_code: u8) -> u8 {
 }
 
 /// Waits for a termination signal and returns the exit code: 0 for SIGTERM and for Ctrl-C in the interactive
-/// mode, otherwise 1.
-async fn wait_for_exit_signal(interactive: bool) -> u8 {
+/// mode, otherwise 1. Skips a Ctrl-C that the command catches.
+async fn wait_for_exit_signal(interactive: bool, interrupts: &Interrupts) -> u8 {
     let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()];
-    let Ok(signals) = Signals::listen(&[terminate, interrupt, SignalKind::hangup(), SignalKind::quit()])
-    else {
-        return std::future::pending().await;
-    };
-    let signal = signals.first().await;
-    u8::from(signal != terminate && !(interactive && signal == interrupt))
+    while let Ok(signals) = Signals::listen(&[terminate, interrupt, SignalKind::hangup(), SignalKind::quit()])
+    {
+        let signal = signals.first().await;
+        if signal != interrupt || !interrupts.deliver() {
+            return u8::from(signal != terminate && !(interactive && signal == interrupt));
+        }
+    }
+    std::future::pending().await
 }

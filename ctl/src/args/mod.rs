@@ -2,6 +2,7 @@
 
 mod booleans;
 mod commands;
+mod cutover;
 mod diff;
 mod legacy;
 mod relay;
@@ -15,6 +16,7 @@ use clap_complete::Shell;
 
 pub use booleans::normalise_bool_flags;
 pub use commands::*;
+pub use cutover::*;
 pub use diff::*;
 pub use legacy::*;
 pub use relay::*;
@@ -36,8 +38,8 @@ pub struct Root {
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else json (`diff` and `doctor`:
-    /// auto).
+    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else json (`cutover`, `diff` and
+    /// `doctor`: auto).
     #[arg(long, global = true, value_enum, env = "DMCTL_OUTPUT", hide_env = true)]
     pub output: Option<OutputFormat>,
     #[command(subcommand)]
@@ -69,7 +71,7 @@ pub struct ConnectionArgs {
     /// Comma-separated addresses of the masters. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]
     pub master_addr: Option<String>,
-    /// Timeout for `query-status`, `doctor`, each request of `diff`, and reading a configuration
+    /// Timeout for `query-status`, `doctor`, each request of `diff` and `cutover`, and reading a configuration
     #[arg(long, global = true, default_value = "10m", value_name = "DURATION")]
     pub rpc_timeout: String,
     /// No effect: the file must exist, but its content is ignored
@@ -137,6 +139,8 @@ pub enum Command {
     BinlogSchema(BinlogSchema),
     /// Compare every row between source and target while a task runs, and repair what differs
     Diff(DiffArgs),
+    /// Move the application's writes from the sources of a task to its target, or back
+    Cutover(CutoverArgs),
     /// Compare changed rows between source and target while a task replicates
     #[command(arg_required_else_help = true)]
     Validation(ValidationArgs),

@@ -5,6 +5,7 @@ mod balance;
 mod binlog;
 mod binlog_schema;
 mod config;
+mod cutover;
 mod diff;
 mod dm_1_0;
 mod doctor;
@@ -49,7 +50,7 @@ pub async fn execute(
 /// Returns the message shown next to the spinner, or `None` for commands that redraw the screen themselves.
 fn progress_message(command: &Command) -> Option<&'static str> {
     Some(match command {
-        Command::Top(_) | Command::Diff(_) => return None,
+        Command::Top(_) | Command::Diff(_) | Command::Cutover(_) => return None,
         Command::QueryStatus(args) if args.watch.is_some() => return None,
         Command::StartTask(_) => "checking the databases, then starting the task",
         Command::CheckTask(_) => "checking the databases",
@@ -72,6 +73,7 @@ async fn dispatch_command(
         // These commands format their own output.
         Command::Top(args) => return top::run_top(context, args, sources).await,
         Command::Diff(args) => return diff::run_diff(context, args, sources).await,
+        Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await,
         Command::Doctor => return doctor::run_doctor(context, &sources).await,
         Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
             return status::show_status_table(context, args, sources).await;

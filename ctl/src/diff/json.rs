@@ -1,15 +1,15 @@
 //! The JSON document of a diff. Unlike in DM's responses, counts are numbers.
 
-use super::{DiffReport, state_name, waiting_reason};
+use super::{DiffReport, object_state_name, state_name, waiting_reason};
 use crate::failure::Failure;
 use crate::jsonpb::format_struct;
 use crate::terminal::escape_controls_in_json;
-use dm_proto::pb::{DiffColumn, DiffMode, DiffRow, DiffRowKind, DiffStage, DiffTable, DiffValue};
+use dm_proto::pb::{DiffColumn, DiffMode, DiffObject, DiffRow, DiffRowKind, DiffStage, DiffTable, DiffValue};
 use serde_json::{Value, json};
 
 /// Formats `report`. `result` is false if the command has failed, and `message` then holds the error.
 pub fn format_report(report: &DiffReport, result: bool, message: &str) -> Result<String, Failure> {
-    let (response, totals) = (&report.response, report.totals());
+    let (response, totals, objects) = (&report.response, report.totals(), report.object_totals());
     let mode = match response.mode() {
         DiffMode::DiffCompare => "compare",
         DiffMode::DiffRepair => "repair",
@@ -39,9 +39,23 @@ pub fn format_report(report: &DiffReport, result: bool, message: &str) -> Result
         "notCompared": totals.not_compared,
         "repaired": totals.repaired,
         "checksumRows": response.sources.iter().map(|source| source.checksum_rows).sum::<u64>(),
+        "objects": objects.all,
+        "objectsDifferent": objects.different,
+        "objectsNotCompared": objects.not_compared,
+        "objectDifferences": report.unequal_objects().map(object_json).collect::<Value>(),
     });
     document["tables"] = response.tables.iter().map(table_json).collect();
     Ok(escape_controls_in_json(&format_struct(&document)?))
+}
+
+fn object_json((source, object): (&str, &DiffObject)) -> Value {
+    json!({
+        "source": source,
+        "kind": object.kind,
+        "name": object.name,
+        "state": object_state_name(object.state()),
+        "reason": object.reason,
+    })
 }
 
 fn table_json(table: &DiffTable) -> Value {

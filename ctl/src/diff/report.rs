@@ -1,8 +1,10 @@
-//! Decides what the result of a diff means. Only a finished diff that compared all its tables is equal.
+//! Decides what the result of a diff means. Only a finished diff that compared all its tables and objects is equal.
 
 use super::DiffScope;
 use dm_proto::error::{Code, Error};
-use dm_proto::pb::{DiffProgress, DiffStage, DiffTable, DiffTableState, GetDiffResponse};
+use dm_proto::pb::{
+    DiffObject, DiffObjectState, DiffProgress, DiffStage, DiffTable, DiffTableState, GetDiffResponse,
+};
 use std::collections::{BTreeMap, HashSet};
 
 /// The progress or the result of a diff.
@@ -21,6 +23,14 @@ pub struct Totals {
     pub different: u64,
     pub not_compared: u64,
     pub repaired: u64,
+}
+
+/// The counts of the views, stored programs and accounts of all sources.
+#[derive(Clone, Copy, Debug)]
+pub struct ObjectTotals {
+    pub all: u64,
+    pub different: u64,
+    pub not_compared: u64,
 }
 
 impl DiffReport {
@@ -43,6 +53,23 @@ impl DiffReport {
             not_compared: sum(|table| table.not_compared),
             repaired: sum(|table| table.repaired),
         }
+    }
+
+    pub fn object_totals(&self) -> ObjectTotals {
+        let sum = |count: fn(&DiffProgress) -> u64| self.response.sources.iter().map(count).sum();
+        ObjectTotals {
+            all: sum(|source| source.objects),
+            different: sum(|source| source.objects_different),
+            not_compared: sum(|source| source.objects_not_compared),
+        }
+    }
+
+    /// Returns the first objects that are not equal, each with its source.
+    pub fn unequal_objects(&self) -> impl Iterator<Item = (&str, &DiffObject)> {
+        self.response
+            .sources
+            .iter()
+            .flat_map(|s| s.object_differences.iter().map(|object| (s.source.as_str(), object)))
     }
 
     /// Returns the tables that a repair would change.
@@ -72,15 +99,22 @@ impl DiffReport {
         tables.filter(|t| t.state() == DiffTableState::DiffTableDifferent || differing_rows(t) > 0).count()
     }
 
-    fn is_complete(&self) -> bool {
-        self.is_finished() && self.incomplete_tables() == 0 && self.error().is_none()
+    fn has_differences(&self) -> bool {
+        self.different_tables() > 0 || self.object_totals().different > 0
     }
 
-    /// Returns the state of all tables together.
+    fn is_complete(&self) -> bool {
+        self.is_finished()
+            && self.incomplete_tables() == 0
+            && self.object_totals().not_compared == 0
+            && self.error().is_none()
+    }
+
+    /// Returns the state of all tables and objects together.
     pub fn state(&self) -> DiffTableState {
         match self.response.stage() {
             DiffStage::DiffRunning => DiffTableState::DiffTableRunning,
-            _ if self.different_tables() > 0 => DiffTableState::DiffTableDifferent,
+            _ if self.has_differences() => DiffTableState::DiffTableDifferent,
             _ if self.is_complete() => DiffTableState::DiffTableEqual,
             _ => DiffTableState::DiffTableNotCompared,
         }
@@ -88,7 +122,7 @@ impl DiffReport {
 
     /// Returns 2 unless everything was compared, else 1 if something differs, else 0.
     pub fn exit_code(&self) -> u8 {
-        if self.is_complete() { u8::from(self.different_tables() > 0) } else { 2 }
+        if self.is_complete() { u8::from(self.has_differences()) } else { 2 }
     }
 
     /// Returns the error of a diff that has failed, or that has finished without a table that it should have
@@ -127,9 +161,20 @@ impl DiffReport {
     }
 
     /// Combines this report with a later diff of some of its tables. A table that the later diff has not
-    /// completed keeps its earlier differences.
+    /// completed keeps its earlier differences, and so do the objects unless it has compared them.
     #[must_use]
-    pub fn merge(self, later: Self) -> Self {
+    pub fn merge(self, mut later: Self) -> Self {
+        for earlier in self.response.sources {
+            let lacks_objects = |s: &&mut DiffProgress| {
+                s.source == earlier.source && s.objects + s.objects_different + s.objects_not_compared == 0
+            };
+            if let Some(source) = later.response.sources.iter_mut().find(lacks_objects) {
+                source.objects = earlier.objects;
+                source.objects_different = earlier.objects_different;
+                source.objects_not_compared = earlier.objects_not_compared;
+                source.object_differences = earlier.object_differences;
+            }
+        }
         let mut tables: BTreeMap<_, _> =
             self.response.tables.into_iter().map(|table| (table.table.clone(), table)).collect();
         for table in later.response.tables {
@@ -164,6 +209,15 @@ pub fn state_name(state: DiffTableState) -> &'static str {
         DiffTableState::DiffTableEqual => "equal",
         DiffTableState::DiffTableDifferent => "different",
         DiffTableState::DiffTableNotCompared => "not-compared",
+    }
+}
+
+pub fn object_state_name(state: DiffObjectState) -> &'static str {
+    match state {
+        DiffObjectState::DiffObjectDifferent => "different",
+        DiffObjectState::DiffObjectMissing => "missing",
+        DiffObjectState::DiffObjectExtra => "extra",
+        DiffObjectState::DiffObjectNotCompared => "not-compared",
     }
 }
 

@@ -1,5 +1,6 @@
-//! Renders the masters' overview of the cluster, and the result of a diff, for a terminal.
+//! Renders the masters' overview of the cluster, diffs and cutovers for a terminal.
 
+pub mod cutover;
 mod diff;
 mod events;
 mod findings;

@@ -2,9 +2,10 @@
 
 use crate::fake::{FakeMaster, NO_LEADER};
 use crate::{DmctlOutput, dmctl, dmctl_with, write_file};
+use dm_proto::pb::DiffObjectState::{DiffObjectMissing, DiffObjectNotCompared};
 use dm_proto::pb::DiffStage::{DiffFailed, DiffFinished, DiffRunning, DiffStopped};
 use dm_proto::pb::DiffTableState::{DiffTableDifferent, DiffTableEqual, DiffTableNotCompared};
-use dm_proto::pb::{DiffMode, DiffProgress, DiffStage, DiffTable, GetDiffResponse};
+use dm_proto::pb::{DiffMode, DiffObject, DiffProgress, DiffStage, DiffTable, GetDiffResponse};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
@@ -52,7 +53,7 @@ async fn diff(master: &FakeMaster, flags: &str, input: &str) -> DmctlOutput {
 }
 
 /// Returns the exit code, followed by the named fields of the only JSON document.
-fn code_and_fields(run: &DmctlOutput, names: &[&str]) -> Value {
+pub fn code_and_fields(run: &DmctlOutput, names: &[&str]) -> Value {
     let document: Value = serde_json::from_str(&run.out).expect(&run.err);
     [json!(run.code)].into_iter().chain(names.iter().map(|name| document[name].clone())).collect()
 }
@@ -237,5 +238,36 @@ async fn a_signal_detaches_and_exits_with_2() {
         assert_eq!(output.status.code(), Some(2));
         assert!(String::from_utf8_lossy(&output.stderr).contains("dmctl diff t1 --stop"), "{output:?}");
         assert_eq!(master.calls(), [START]);
+    }
+}
+
+#[tokio::test]
+async fn objects_affect_the_exit_code_also_after_a_repair_of_the_rows() {
+    for (state, code, name) in
+        [(DiffObjectMissing, 1, "different"), (DiffObjectNotCompared, 2, "not-compared")]
+    {
+        let object =
+            DiffObject { kind: "view".into(), name: "d.v".into(), state: state.into(), ..Default::default() };
+        let with_object = |table| {
+            let mut response = finished(&[table]);
+            let source = &mut response.sources[1];
+            (source.objects, source.object_differences) = (3, vec![object.clone()]);
+            source.objects_different = u64::from(state == DiffObjectMissing);
+            source.objects_not_compared = u64::from(state == DiffObjectNotCompared);
+            response
+        };
+        let master = master_with([
+            with_object(equal("d.a")),
+            with_object(different("d.a")),
+            finished(&[repaired("d.a")]),
+        ]);
+        let shown = diff(&master, "--output table", "").await;
+        assert!(
+            shown.code == code && shown.out.contains("view d.v") && !shown.out.contains("are equal"),
+            "{}",
+            shown.out
+        );
+        let run = diff(&master, "--repair --yes", "").await;
+        assert_eq!(code_and_fields(&run, &["state", "objects", "repaired"]), json!([code, name, 3, 6]));
     }
 }

@@ -27,6 +27,7 @@ pub struct FakeMaster {
     /// The request ID of the last `OperateTask` request.
     pub request: Arc<Mutex<String>>,
     pub diffs: Arc<Mutex<crate::fake_diff::FakeDiffs>>,
+    pub cutover: Arc<Mutex<crate::fake_cutover::FakeCutover>>,
 }
 
 impl FakeMaster {
@@ -335,12 +336,15 @@ master! {
             Ok(Response::new(pb::OperateSchemaResponse { result: true, msg: String::new(), sources }))
         }
 
-        async fn operate_cutover(&self, _: Request<pb::OperateCutoverRequest>) -> Result<Response<pb::OperateCutoverResponse>, Status> {
-            Err(Status::unimplemented("operate_cutover"))
+        async fn operate_cutover(&self, request: Request<pb::OperateCutoverRequest>) -> Result<Response<pb::OperateCutoverResponse>, Status> {
+            let r = request.into_inner();
+            let argument = if r.force { "force" } else { r.plan_digest.as_str() };
+            self.record(format!("{:?} {argument}", r.op()).trim_end().to_owned()).await?;
+            self.cutover.lock().operate(r).map(Response::new)
         }
 
-        async fn get_cutover(&self, _: Request<pb::GetCutoverRequest>) -> Result<Response<pb::GetCutoverResponse>, Status> {
-            Err(Status::unimplemented("get_cutover"))
+        async fn get_cutover(&self, request: Request<pb::GetCutoverRequest>) -> Result<Response<pb::GetCutoverResponse>, Status> {
+            self.cutover.lock().get(request.get_ref()).map(Response::new)
         }
 
         async fn operate_diff(&self, request: Request<pb::OperateDiffRequest>) -> Result<Response<pb::OperateDiffResponse>, Status> {

@@ -4,8 +4,10 @@
 mod advice;
 mod binlog;
 mod config;
+mod cutover;
 mod diff;
 mod fake;
+mod fake_cutover;
 mod fake_diff;
 mod masters;
 mod output;

@@ -5,7 +5,7 @@ use crate::context::{Context, shows_progress};
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::output::{with_interrupt_notice, write_stderr};
-use crate::terminal::{Screen, is_interactive_job};
+use crate::terminal::Screen;
 use crate::view;
 use dm_proto::pb::{DiffMode, DiffStage, GetDiffResponse};
 use std::io::IsTerminal;
@@ -67,7 +67,7 @@ impl DiffCommand {
         let repair = self.run_on_tables(names, DiffMode::DiffRepair).await?;
         let stored_exit_code = repair.exit_code();
         let report = comparison.merge(repair);
-        if report.exit_code() <= stored_exit_code {
+        if report.exit_code() <= stored_exit_code || report.unequal_tables().is_empty() {
             return Ok(report);
         }
         // The masters keep only the last diff, so `--status` would hide the tables that are still not equal.
@@ -101,17 +101,9 @@ async fn confirm_repair(
     if confirmed {
         return Ok(None);
     }
-    if is_interactive_job() && std::io::stdin().is_terminal() {
-        // A key that was pressed during the comparison must not answer the question.
-        rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush)
-            .map_err(|error| Failure::message(format!("cannot control the terminal: {error}")))?;
-    }
-    write_stderr("Repair the target? [y/N] ");
-    let answer = with_interrupt_notice(NOT_CONFIRMED, context.read_line()).await?;
-    write_stderr("\n");
-    Ok(match answer.map(|line| line.trim().to_ascii_lowercase()).as_deref() {
-        Some("y" | "yes") => None,
-        Some(_) => Some(NOT_CONFIRMED),
+    Ok(match with_interrupt_notice(NOT_CONFIRMED, context.confirm("Repair the target?")).await? {
+        Some(true) => None,
+        Some(false) => Some(NOT_CONFIRMED),
         None => Some(NO_ANSWER),
     })
 }

@@ -5,12 +5,13 @@ mod rows;
 mod summary;
 
 use super::pages::{join_blocks, paragraph};
-use crate::diff::{DiffReport, differing_rows, percent_read, state_name};
+use crate::diff::{DiffReport, differing_rows, object_state_name, percent_read, state_name};
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_count, pluralise, progress_bar, wrap};
-use dm_proto::pb::{DiffTable, DiffTableState};
+use dm_proto::pb::{DiffObjectState, DiffTable, DiffTableState};
 use std::cmp::Reverse;
 
 const MAX_LISTED_TABLES: usize = 20;
+const MAX_LISTED_OBJECTS: usize = 10;
 const MAX_DETAILED_TABLES: usize = 5;
 /// The limit for the rows, the definition differences and the notes of one table.
 const MAX_DETAILS: usize = 3;
@@ -49,6 +50,7 @@ pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> Strin
     screen.render(&join_blocks([
         list,
         shown,
+        render_objects(report, screen),
         [summary::render_summary(report, screen), paragraph(Tone::Plain, message, screen)].concat(),
         summary::render_next_commands(report, is_shortened),
     ]))
@@ -72,6 +74,24 @@ pub fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
     let total =
         format!("The repair will insert {inserts}, update {updates} and delete {deletes} in {tables}.");
     screen.render(&join_blocks([list, paragraph(Tone::Strong, &total, screen)]))
+}
+
+/// Renders the views, stored programs and accounts that are not equal.
+fn render_objects(report: &DiffReport, screen: &Screen) -> Vec<Line> {
+    let (mut lines, totals) = (Vec::new(), report.object_totals());
+    let shown: Vec<_> = report.unequal_objects().take(MAX_LISTED_OBJECTS).collect();
+    for (source, object) in &shown {
+        let tone =
+            if object.state() == DiffObjectState::DiffObjectNotCompared { Tone::Warning } else { Tone::Bad };
+        lines.push(
+            Line::styled(Tone::Strong, format!("{} {}  ", object.kind, object.name))
+                .with_span(tone, object_state_name(object.state()))
+                .with_span(Tone::Faint, format!("  (source {source})")),
+        );
+        lines.extend(render_labelled("reason", &object.reason, screen));
+    }
+    lines.extend(omission((totals.different + totals.not_compared) as usize, shown.len(), "more object"));
+    lines
 }
 
 /// Returns the sort rank and the colour of a table. Tables that need attention sort first.

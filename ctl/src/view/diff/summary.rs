@@ -18,8 +18,11 @@ pub(super) fn render_summary(report: &DiffReport, screen: &Screen) -> Vec<Line> 
 
 fn headline(report: &DiffReport) -> (Tone, String) {
     let (response, task, rows) = (&report.response, &report.scope.task, report.totals().rows);
-    let size =
+    let mut size =
         format!("{} in {}", pluralise(rows as usize, "row"), pluralise(response.tables.len(), "table"));
+    if let objects @ 1.. = report.object_totals().all {
+        size.push_str(&format!(", and {}", pluralise(objects as usize, "other object")));
+    }
     match response.stage() {
         DiffStage::DiffNone => (Tone::Warning, format!("No diff has been started for task {task}.")),
         DiffStage::DiffRunning => {
@@ -50,6 +53,15 @@ fn counts(report: &DiffReport) -> Vec<(Tone, String)> {
     if let (tables @ 1.., true) = (report.incomplete_tables(), report.is_finished()) {
         sentences
             .push((Tone::Warning, format!("The result is incomplete for {}.", pluralise(tables, "table"))));
+    }
+    let objects = report.object_totals();
+    if objects.different > 0 {
+        let count = pluralise(objects.different as usize, "object");
+        sentences.push((Tone::Bad, format!("Found differences in {count}. A repair changes only rows.")));
+    }
+    if objects.not_compared > 0 {
+        let count = pluralise(objects.not_compared as usize, "object");
+        sentences.push((Tone::Warning, format!("Could not compare {count}.")));
     }
     sentences
 }

@@ -1,0 +1,88 @@
+//! Arguments of `cutover`.
+
+use clap::{Args, ValueEnum};
+use dm_proto::config::parse_duration;
+use dm_proto::cutover::MAX_TIMEOUT;
+use dm_proto::pb::{CutoverOptions, StopWrites};
+use std::time::Duration;
+
+/// `cutover`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit code: 0 if the switch is complete, the dry run has no blocker, or --status, --undo or \
+                        --finish has succeeded; otherwise 1."
+)]
+pub struct CutoverArgs {
+    /// Name of the task, or its file
+    pub task: String,
+    /// Show the checklist and the accounts that would be locked, without changing anything
+    #[arg(long, conflicts_with = "action")]
+    pub dry_run: bool,
+    /// After the switch, replicate from the target to the source, so that `--back` is possible
+    #[arg(long, conflicts_with = "action")]
+    pub reverse: bool,
+    /// Account that is never locked, as `USER` or `USER@HOST`; can be repeated
+    #[arg(long, value_name = "USER", conflicts_with = "action")]
+    pub admin: Vec<String>,
+    /// How the application's writes are stopped
+    #[arg(long, value_enum, value_name = "METHOD", default_value = "accounts", conflicts_with = "action")]
+    pub stop_writes: StopWritesMethod,
+    /// Undo the switch if the wait for a low lag, or the pause of writes, takes longer. Default: 30s.
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, conflicts_with = "action")]
+    pub timeout: Option<Duration>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub yes: bool,
+    /// Show the stage, the side in charge and the timeline of the running or the last switch
+    #[arg(long, group = "action")]
+    pub status: bool,
+    /// Cancel a switch that has not reached the point of no return, and reopen the old side
+    #[arg(long, group = "action")]
+    pub undo: bool,
+    /// Switch from the target back to the source; requires an earlier switch with `--reverse`
+    #[arg(long, conflicts_with = "action")]
+    pub back: bool,
+    /// End the cutover: remove its tasks and meta tables, and restore the triggers of the idle side, which
+    /// stays closed
+    #[arg(long, group = "action")]
+    pub finish: bool,
+    /// With `--finish`: end the cutover without connecting to any database
+    #[arg(long, requires = "finish")]
+    #[arg(conflicts_with_all = ["status", "undo", "back", "dry_run", "reverse", "admin", "stop_writes", "timeout"])]
+    pub force: bool,
+}
+
+/// The values of `--stop-writes`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum StopWritesMethod {
+    /// lock the accounts that can write, and close their connections
+    Accounts,
+    /// run the worker's `cutover-hook`
+    Hook,
+    /// you have already stopped the application
+    Manual,
+}
+
+impl CutoverArgs {
+    /// Returns the options of the switch.
+    pub fn options(&self) -> CutoverOptions {
+        let stop_writes = match self.stop_writes {
+            StopWritesMethod::Accounts => StopWrites::Accounts,
+            StopWritesMethod::Hook => StopWrites::Hook,
+            StopWritesMethod::Manual => StopWrites::Manual,
+        };
+        CutoverOptions {
+            back: self.back,
+            reverse: self.reverse,
+            admins: self.admin.clone(),
+            stop_writes: stop_writes.into(),
+            timeout_ms: self.timeout.map_or(0, |timeout| timeout.as_millis() as u64),
+        }
+    }
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_duration(text)
+        .filter(|timeout| (Duration::from_millis(1)..=MAX_TIMEOUT).contains(timeout))
+        .ok_or_else(|| format!("expected a duration from 1ms to {}s, such as 30s", MAX_TIMEOUT.as_secs()))
+}

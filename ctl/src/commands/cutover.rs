@@ -1,0 +1,249 @@
+//! `cutover`: moves the application's writes to the target, or back.
+
+use super::overview::fetch_overview;
+use crate::args::CutoverArgs;
+use crate::context::{Context, shows_progress};
+use crate::cutover::{
+    CutoverClient, CutoverUpdate, cutover_command, format_report, is_running_switch, side_name,
+    switch_command, switch_error,
+};
+use crate::failure::Failure;
+use crate::files::resolve_task_name;
+use crate::output::{with_interrupt_notice, write_stdout};
+use crate::terminal::{Line, Progress, Screen, Tone};
+use crate::view::cutover as view;
+use dm_proto::error::Code;
+use dm_proto::pb::{Cutover, CutoverOptions, CutoverStage, OperateCutoverResponse};
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(5);
+const NOT_CONFIRMED: &str = "The command was not confirmed, so nothing was changed.";
+
+/// Prints the text for the operator while the command runs.
+#[derive(Clone, Copy)]
+struct Printer {
+    /// Standard output is reserved for the JSON document, so text goes to standard error.
+    is_json: bool,
+    screen: Screen,
+}
+
+impl Printer {
+    /// Prints and flushes `lines`. Returns false if the output is closed or full.
+    fn print(&self, lines: &[Line]) -> bool {
+        let text: String = lines.iter().map(|line| line.render(self.screen.colour) + "\n").collect();
+        if self.is_json { std::io::stderr().write_all(text.as_bytes()).is_ok() } else { write_stdout(&text) }
+    }
+
+    /// Prints `lines`, followed by an empty line.
+    fn print_block(&self, lines: &[Line]) -> bool {
+        self.print(lines) && self.print(&[Line::default()])
+    }
+
+    /// Prints `lines` unless the JSON document replaces them.
+    fn print_result(&self, lines: &[Line]) {
+        if !self.is_json {
+            self.print(lines);
+        }
+    }
+}
+
+/// One invocation of the command. Its actions return the message of the JSON document.
+struct CutoverCommand<'a> {
+    context: &'a mut Context,
+    client: CutoverClient,
+    printer: Printer,
+    task: String,
+}
+
+/// Runs the command. With JSON output, a failure also carries the document.
+pub(super) async fn run_cutover(
+    context: &mut Context,
+    args: CutoverArgs,
+    sources: Vec<String>,
+) -> Result<String, Failure> {
+    let task = resolve_task_name(args.task.clone());
+    // The only master that the user has specified may fail during the switch. If this request fails, the next
+    // one is retried and reports the error.
+    if let Ok(Some(overview)) = fetch_overview(&mut context.masters, &task, &[], OVERVIEW_TIMEOUT).await {
+        context.masters.add_addresses(overview.masters.into_iter().map(|master| master.address));
+    }
+    let is_json = !context.output_or_auto().is_table();
+    let printer = Printer { is_json, screen: if is_json { Screen::PIPE } else { Screen::detect() } };
+    let client = CutoverClient::new(context, task.clone());
+    let mut command = CutoverCommand { context, client, printer, task };
+    let outcome = Box::pin(command.run_action(&args, &sources)).await;
+    let report = &command.client.report;
+    match outcome {
+        _ if !is_json => outcome.map(|_| String::new()),
+        Ok(message) => Ok(format_report(report, true, &message)? + "\n"),
+        Err(failure) => {
+            let stdout = format_report(report, false, &failure.text())? + "\n";
+            Err(Failure::Report { code: 1, stdout, error: Some(failure.text()) })
+        }
+    }
+}
+
+impl CutoverCommand<'_> {
+    async fn run_action(&mut self, args: &CutoverArgs, sources: &[String]) -> Result<String, Failure> {
+        if !sources.is_empty() {
+            let message = format!("a cutover applies to all sources of task {}", self.task);
+            return Err(Code::CutoverRejected.error(message).with_workaround("Omit --source.").into());
+        }
+        let mut cutover = self.client.fetch().await?;
+        if args.dry_run {
+            return self.dry_run(&args.options()).await;
+        } else if args.status {
+            self.printer.print_result(&view::render_status(&self.client.report, &self.printer.screen));
+        } else if args.undo {
+            self.client.undo().await?;
+            cutover = self.wait_for(cutover.id, CutoverStage::CutoverUndone).await?;
+        } else if args.finish {
+            cutover = self.finish(&cutover, args.force, args.yes).await?;
+        } else {
+            cutover = self.switch(&cutover, &args.options(), args.yes).await?;
+        }
+        Ok(view::summarise(&self.task, &cutover))
+    }
+
+    async fn dry_run(&mut self, options: &CutoverOptions) -> Result<String, Failure> {
+        let plan = self.check(options).await?;
+        let (message, command) = ("Nothing blocks the switch.", switch_command(&self.task, options));
+        self.printer.print_result(&view::render_switch_plan(&plan, &self.printer.screen));
+        self.printer.print_result(&[
+            Line::default(),
+            Line::styled(Tone::Good, message),
+            Line::plain("To switch: ").with_span(Tone::Accent, command),
+        ]);
+        Ok(message.to_owned())
+    }
+
+    /// Returns the plan of a switch. If the plan has a blocker, prints the plan and fails.
+    async fn check(&mut self, options: &CutoverOptions) -> Result<OperateCutoverResponse, Failure> {
+        let progress = Progress::new("checking the task and the databases");
+        let plan = progress.show_during(self.shows_progress(), Box::pin(self.client.check(options))).await?;
+        let Some(error) = self.client.report.blocker_error(options) else { return Ok(plan) };
+        self.printer.print_result(&view::render_switch_plan(&plan, &self.printer.screen));
+        Err(error.into())
+    }
+
+    /// Starts a switch, or attaches to the `current` one. Fails unless the switch completes.
+    async fn switch(
+        &mut self,
+        current: &Cutover,
+        options: &CutoverOptions,
+        confirmed: bool,
+    ) -> Result<Cutover, Failure> {
+        let cutover = if is_running_switch(current, &self.task, options) {
+            let text = "Attached to the running switch. Ctrl-C undoes it until the point of no return.";
+            let cancel = self.context.interrupts.catch_next();
+            self.printer.print_block(&[Line::plain(text)]);
+            self.follow(current.id, Some(cancel)).await?
+        } else {
+            let plan = self.check(options).await?;
+            self.confirm_switch(&plan, options, confirmed).await?;
+            // Catch Ctrl-C before the request is sent, because the switch can start without a response.
+            let cancel = self.context.interrupts.catch_next();
+            let id = self.start(&plan, current).await?;
+            self.follow(id, Some(cancel)).await?
+        };
+        switch_error(&cutover).map_or(Ok(cutover), |error| Err(error.into()))
+    }
+
+    /// Prints the plan and, unless the switch is already `confirmed`, asks the user.
+    async fn confirm_switch(
+        &mut self,
+        plan: &OperateCutoverResponse,
+        options: &CutoverOptions,
+        confirmed: bool,
+    ) -> Result<(), Failure> {
+        let rejected = |reason: &str, advice: String| {
+            let message = format!("the switch of task {} was not started, because {reason}", self.task);
+            Err(Code::CutoverRejected.error(message).with_workaround(advice).into())
+        };
+        if !self.printer.print_block(&view::render_switch_plan(plan, &self.printer.screen)) {
+            let advice = "Send the output to a terminal or a writable file.".to_owned();
+            return rejected("the SQL that reopens the old side cannot be printed", advice);
+        }
+        if confirmed {
+            return Ok(());
+        }
+        if !std::io::stdin().is_terminal() {
+            let advice = format!("Run `{} --yes`.", switch_command(&self.task, options));
+            return rejected("there is no terminal to confirm it", advice);
+        }
+        self.confirm(&format!("Switch to the {} now?", side_name(!options.back))).await
+    }
+
+    async fn start(&mut self, plan: &OperateCutoverResponse, previous: &Cutover) -> Result<u64, Failure> {
+        let (notice, visible) = (self.detach_notice(), self.shows_progress());
+        let (progress, start) =
+            (Progress::new("starting the switch"), Box::pin(self.client.start(plan, previous)));
+        let started = with_interrupt_notice(&notice, progress.show_during(visible, start)).await;
+        // The masters repeat the checks, and can find a new blocker.
+        let blockers: Vec<_> = self.client.report.checks.iter().filter(|c| c.is_blocker()).cloned().collect();
+        self.printer.print_result(&view::render_checklist(&blockers, &self.printer.screen));
+        started
+    }
+
+    async fn finish(&mut self, current: &Cutover, force: bool, confirmed: bool) -> Result<Cutover, Failure> {
+        let changes_nothing = match current.stage() {
+            CutoverStage::CutoverNone | CutoverStage::CutoverFinished => true,
+            CutoverStage::CutoverFinishing => !force,
+            _ => false,
+        };
+        if !confirmed && !changes_nothing && std::io::stdin().is_terminal() {
+            self.printer.print_block(&view::render_finish_plan(current, force, &self.printer.screen));
+            self.confirm("Finish the cutover?").await?;
+        }
+        self.client.finish(force).await?;
+        self.wait_for(current.id, CutoverStage::CutoverFinished).await
+    }
+
+    async fn confirm(&mut self, question: &str) -> Result<(), Failure> {
+        if with_interrupt_notice(NOT_CONFIRMED, self.context.confirm(question)).await? == Some(true) {
+            return Ok(());
+        }
+        let error =
+            Code::CutoverRejected.error(format!("the command for task {} was not confirmed", self.task));
+        Err(error.with_workaround("Nothing was changed. To confirm, answer `y`, or add --yes.").into())
+    }
+
+    /// Follows switch `id`, and fails unless it settles in the stage `expected`.
+    async fn wait_for(&mut self, id: u64, expected: CutoverStage) -> Result<Cutover, Failure> {
+        let cutover = self.follow(id, None).await?;
+        if cutover.stage() == expected {
+            return Ok(cutover);
+        }
+        let (task, stage) = (&self.task, cutover.stage().label());
+        let message = format!("the cutover of task {task} is {stage} instead of {}", expected.label());
+        let advice = format!("`{}` shows which side is in charge.", cutover_command(task, "--status"));
+        Err(Code::CutoverFailed.error(message).with_workaround(advice).into())
+    }
+
+    /// Prints the timeline of switch `id` as it grows, and then the outcome.
+    async fn follow(&mut self, id: u64, cancel: Option<oneshot::Receiver<()>>) -> Result<Cutover, Failure> {
+        let (printer, notice, visible) = (self.printer, self.detach_notice(), self.shows_progress());
+        let progress = Progress::new("waiting for the next step");
+        let show = |update: CutoverUpdate<'_>| {
+            progress.suspend(|| {
+                printer.print(&view::render_update(&update, &self.task, &printer.screen));
+            });
+        };
+        let follow = Box::pin(self.client.follow(id, cancel, show));
+        let settled = with_interrupt_notice(&notice, progress.show_during(visible, follow)).await;
+        printer.print_result(&[Line::default()]);
+        printer.print_result(&view::render_outcome(&self.client.report, &printer.screen));
+        settled
+    }
+
+    fn detach_notice(&self) -> String {
+        let status = cutover_command(&self.task, "--status");
+        format!("Detached. The cutover continues in the cluster.\nTo see which side is in charge: {status}")
+    }
+
+    fn shows_progress(&self) -> bool {
+        shows_progress(Some(self.context.output_or_auto()))
+    }
+}

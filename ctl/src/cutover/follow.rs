@@ -1,0 +1,110 @@
+//! Follows a cutover until its stage is settled.
+
+use super::{CutoverClient, cutover_command, describe_stage};
+use crate::failure::Failure;
+use dm_proto::error::{Code, Error};
+use dm_proto::pb::{Cutover, CutoverEvent, ProcessError};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// How long the master holds a request. It responds immediately when the timeline grows.
+const POLL_WAIT_MS: u32 = 500;
+/// How long a stage may report errors before dmctl gives up, unless `--rpc-timeout` is shorter.
+const MAX_FAILING_TIME: Duration = Duration::from_secs(60);
+
+/// A change that the user should see immediately.
+pub enum CutoverUpdate<'a> {
+    Event(&'a CutoverEvent),
+    /// The current stage has failed, and is being retried.
+    Error(&'a ProcessError),
+    UndoRequested,
+    UndoFailed(Failure),
+}
+
+/// The history of a cutover since the last entry of its timeline.
+struct StageWatch {
+    since: Instant,
+    failing_since: Option<Instant>,
+    shown_error: Option<ProcessError>,
+}
+
+impl StageWatch {
+    fn new() -> Self {
+        Self { since: Instant::now(), failing_since: None, shown_error: None }
+    }
+}
+
+impl CutoverClient {
+    /// Passes the changes of switch `id` to `show` until its stage is settled. If `cancel` receives a message,
+    /// requests that the switch is undone, and continues to wait.
+    pub async fn follow(
+        &mut self,
+        id: u64,
+        mut cancel: Option<oneshot::Receiver<()>>,
+        show: impl Fn(CutoverUpdate<'_>),
+    ) -> Result<Cutover, Failure> {
+        self.report.planned_servers = None;
+        let (mut known_events, mut watch) = (0, StageWatch::new());
+        loop {
+            let cutover = tokio::select! {
+                biased;
+                Some(()) = async { cancel.as_mut()?.await.ok() } => {
+                    cancel = None;
+                    show(CutoverUpdate::UndoRequested);
+                    if let Err(failure) = self.undo().await {
+                        show(CutoverUpdate::UndoFailed(failure));
+                    }
+                    continue;
+                }
+                cutover = self.poll(known_events as u32, POLL_WAIT_MS) => cutover?,
+            };
+            cancel.take_if(|receiver| receiver.is_terminated());
+            if cutover.id != id {
+                return Err(replaced_error(&self.report.task).into());
+            }
+            for event in cutover.timeline.iter().skip(known_events) {
+                show(CutoverUpdate::Event(event));
+                watch = StageWatch::new();
+            }
+            known_events = cutover.timeline.len();
+            if cutover.stage().is_settled() {
+                return Ok(cutover);
+            }
+            if let Some(error) = &self.report.error
+                && watch.shown_error.as_ref() != Some(error)
+            {
+                show(CutoverUpdate::Error(error));
+                watch.shown_error = Some(error.clone());
+                watch.failing_since.get_or_insert_with(Instant::now);
+            }
+            if self.is_stalled(&cutover, &watch) {
+                return Err(stalled_error(&cutover, watch.shown_error).into());
+            }
+        }
+    }
+
+    fn is_stalled(&self, cutover: &Cutover, watch: &StageWatch) -> bool {
+        let switch_timeout = cutover.options.clone().unwrap_or_default().timeout();
+        match watch.failing_since.filter(|_| self.report.error.is_some()) {
+            Some(since) => since.elapsed() >= self.rpc_timeout.min(MAX_FAILING_TIME),
+            None => watch.since.elapsed() >= self.rpc_timeout.saturating_add(switch_timeout),
+        }
+    }
+}
+
+fn replaced_error(task: &str) -> Error {
+    let message = format!("the switch of task {task} was replaced or removed before its result was read");
+    let advice = format!("`{}` shows which side is in charge.", cutover_command(task, "--status"));
+    Code::CutoverFailed.error(message).with_workaround(advice)
+}
+
+fn stalled_error(cutover: &Cutover, cause: Option<ProcessError>) -> Error {
+    let (task, stage) = (&cutover.task, cutover.stage().label());
+    let advice = format!(
+        "{} The cluster keeps retrying without dmctl. Fix the cause, and check the result with `{}`.",
+        describe_stage(cutover),
+        cutover_command(task, "--status")
+    );
+    let error = Code::CutoverFailed.error(format!("the cutover of task {task} is stalled in stage {stage}"));
+    error.with_cause(cause.unwrap_or_default().message).with_workaround(advice)
+}

@@ -1,0 +1,40 @@
+//! Runs a cutover and interprets its state, for every command that needs one.
+
+mod client;
+mod follow;
+mod json;
+mod report;
+
+pub use client::CutoverClient;
+pub use follow::CutoverUpdate;
+pub use json::format_report;
+pub use report::{
+    CutoverReport, check_state_name, describe_stage, is_running_switch, side_name, switch_error,
+};
+
+use dm_proto::cutover::DEFAULT_TIMEOUT;
+use dm_proto::error::shell_word;
+use dm_proto::pb::{CutoverOptions, StopWrites};
+
+/// Returns the command line for the cutover of `task`, followed by `flags`.
+pub fn cutover_command(task: &str, flags: &str) -> String {
+    format!("dmctl cutover {} {flags}", shell_word(task)).trim_end().to_owned()
+}
+
+/// Returns the command line of a switch with `options`.
+pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
+    let mut flags = Vec::new();
+    if options.back || options.reverse {
+        flags.push(if options.back { "--back" } else { "--reverse" }.to_owned());
+    }
+    flags.extend(options.admins.iter().map(|admin| format!("--admin {}", shell_word(admin))));
+    match options.stop_writes() {
+        StopWrites::Accounts => {}
+        StopWrites::Hook => flags.push("--stop-writes hook".to_owned()),
+        StopWrites::Manual => flags.push("--stop-writes manual".to_owned()),
+    }
+    if options.timeout() != DEFAULT_TIMEOUT {
+        flags.push(format!("--timeout {:?}", options.timeout()));
+    }
+    cutover_command(task, &flags.join(" "))
+}

@@ -1,0 +1,111 @@
+//! Renders what the operator has to see before a switch or before the end of a cutover.
+
+use super::{render_hanging, render_open_sql, render_statements, server_name};
+use crate::cutover::{check_state_name, describe_stage, side_name};
+use crate::terminal::{Line, Screen, Tone, pluralise};
+use crate::view::pages::{join_blocks, paragraph};
+use dm_proto::pb::{
+    Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverServer, OperateCutoverResponse,
+    StopWrites,
+};
+
+/// Renders the checklist. Blockers come last, so that they stay on the screen.
+pub fn render_checklist(checks: &[CutoverCheck], screen: &Screen) -> Vec<Line> {
+    let mut checks: Vec<_> = checks.iter().collect();
+    checks.sort_by_key(|check| check.state());
+    checks.into_iter().flat_map(|check| render_check(check, screen)).collect()
+}
+
+fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
+    let tone = match check.state() {
+        CutoverCheckState::CutoverCheckPassed => Tone::Good,
+        CutoverCheckState::CutoverCheckWarning => Tone::Warning,
+        CutoverCheckState::CutoverCheckBlocker => Tone::Bad,
+    };
+    let head = Line::styled(tone, format!("{:9}", check_state_name(check.state()).to_uppercase()))
+        .with_span(Tone::Strong, format!("{:10}  ", check.name));
+    let indent = head.width();
+    [
+        render_hanging(head, Tone::Plain, &check.message, screen),
+        render_hanging(
+            Line::spaces(indent).with_span(Tone::Faint, "fix  "),
+            Tone::Plain,
+            &check.advice,
+            screen,
+        ),
+        render_statements(&check.statements, indent),
+    ]
+    .concat()
+}
+
+/// Renders the checklist, the accounts, the SQL that reopens the old side, and the consequences of a switch.
+pub fn render_switch_plan(plan: &OperateCutoverResponse, screen: &Screen) -> Vec<Line> {
+    let options = plan.options.clone().unwrap_or_default();
+    let heading = format!(
+        "Keep this SQL. It reopens the {} if the cluster is lost before the {} is opened:",
+        side_name(options.back),
+        side_name(!options.back)
+    );
+    let is_blocked = plan.checks.iter().any(CutoverCheck::is_blocker);
+    join_blocks([
+        render_checklist(&plan.checks, screen),
+        plan.servers.iter().flat_map(|server| render_accounts(server, screen)).collect(),
+        render_open_sql(&plan.servers, true, &heading, screen),
+        if is_blocked { Vec::new() } else { render_consequences(&options, screen) },
+    ])
+}
+
+fn render_accounts(server: &CutoverServer, screen: &Screen) -> Vec<Line> {
+    if server.accounts.is_empty() {
+        return Vec::new();
+    }
+    let verb = if server.old_side { "locks" } else { "unlocks" };
+    let count = pluralise(server.accounts.len(), "account");
+    let mut lines =
+        paragraph(Tone::Strong, &format!("The switch {verb} {count} on {}:", server_name(server)), screen);
+    lines.extend(server.accounts.iter().map(|account| Line::spaces(2).with_span(Tone::Plain, account)));
+    lines
+}
+
+fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
+    let (old, new, timeout) = (side_name(options.back), side_name(!options.back), options.timeout());
+    let switch = format!(
+        "The switch stops writes on the {old} and opens the {new}. It is undone if the {new} is not ready \
+         within {timeout:?}."
+    );
+    let unproven =
+        format!("The closing is unproven: no account is locked, so a client could still write to the {old}.");
+    let closing = match options.stop_writes() {
+        StopWrites::Accounts => {
+            (Tone::Plain, "Locked accounts lose their connections, and cannot read either.".to_owned())
+        }
+        StopWrites::Hook => (Tone::Warning, format!("The hook must stop the application. {unproven}")),
+        StopWrites::Manual => (Tone::Warning, format!("Stop the application first. {unproven}")),
+    };
+    let way_back = match options.reverse || options.back {
+        true => (Tone::Plain, format!("Afterwards, the {new} is replicated to the {old}.")),
+        false => (Tone::Warning, "Without --reverse, there is no way back after the switch.".to_owned()),
+    };
+    [(Tone::Plain, switch), closing, way_back]
+        .iter()
+        .flat_map(|(tone, text)| paragraph(*tone, text, screen))
+        .collect()
+}
+
+/// Renders the consequences of `--finish`.
+pub fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Vec<Line> {
+    let idle = side_name(!cutover.target_in_charge());
+    let effect = match force {
+        true => {
+            "With --force, no database is changed: locked accounts stay locked, removed triggers are not \
+                 restored, and the meta tables remain."
+                .to_owned()
+        }
+        false => format!("The meta tables are removed. The {idle} gets its triggers back, and stays closed."),
+    };
+    let text = format!(
+        "{} Finishing ends replication, so you can no longer switch to the {idle}. {effect}",
+        describe_stage(cutover)
+    );
+    paragraph(Tone::Plain, &text, screen)
+}

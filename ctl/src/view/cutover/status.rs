@@ -1,0 +1,188 @@
+//! Renders the timeline and the state of a switch, and the commands that can follow.
+
+use super::{render_hanging, render_open_sql, server_name};
+use crate::cutover::{
+    CutoverReport, CutoverUpdate, cutover_command, describe_stage, side_name, switch_command,
+};
+use crate::terminal::{Line, Screen, Tone, format_age};
+use crate::view::findings::render_finding;
+use crate::view::pages::{join_blocks, paragraph};
+use dm_proto::error::{Code, with_task};
+use dm_proto::pb::CutoverStage::*;
+use dm_proto::pb::{
+    Cutover, CutoverEvent, CutoverOptions, Finding, ForeignWrite, ProcessError, Severity, StopWrites,
+};
+
+/// Renders a change of the running cutover of `task`.
+pub fn render_update(update: &CutoverUpdate<'_>, task: &str, screen: &Screen) -> Vec<Line> {
+    match update {
+        CutoverUpdate::Event(event) => render_event(event, screen),
+        CutoverUpdate::Error(error) => render_error("Retrying", error, task, screen),
+        CutoverUpdate::UndoRequested => {
+            let text =
+                "Interrupted: requesting that the switch is undone. Press Ctrl-C again to stop waiting.";
+            paragraph(Tone::Warning, text, screen)
+        }
+        CutoverUpdate::UndoFailed(failure) => {
+            paragraph(Tone::Bad, &format!("Cannot undo the switch: {}", failure.text()), screen)
+        }
+    }
+}
+
+fn render_event(event: &CutoverEvent, screen: &Screen) -> Vec<Line> {
+    let (seconds, ms) = (event.at_ms / 1000 % 86_400, event.at_ms % 1000);
+    let time = format!("{:02}:{:02}:{:02}.{ms:03}Z  ", seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let tone = match event.stage() {
+        CutoverSwitched | CutoverFinished => Tone::Good,
+        CutoverUndoing | CutoverUndone => Tone::Warning,
+        _ => Tone::Accent,
+    };
+    let head = Line::styled(Tone::Faint, time).with_span(tone, format!("{:11}", event.stage().label()));
+    render_hanging(head, Tone::Plain, &event.text, screen)
+}
+
+fn render_error(title: &str, error: &ProcessError, task: &str, screen: &Screen) -> Vec<Line> {
+    let finding = Finding {
+        severity: Severity::Warning.into(),
+        summary: format!("{title}: {}", error.message),
+        code: error.err_code,
+        cause: error.raw_cause.clone(),
+        advice: with_task(&error.workaround, task),
+        ..Default::default()
+    };
+    render_finding(&finding, 0, screen)
+}
+
+/// Renders `--status`. The outcome comes last, so that it stays on the screen.
+pub fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
+    let Some(cutover) = &report.cutover else { return Vec::new() };
+    let mut timeline: Vec<_> =
+        cutover.timeline.iter().flat_map(|event| render_event(event, screen)).collect();
+    if let Some(last) = cutover.timeline.last() {
+        let age = format_age(last.at_ms, report.now_ms);
+        timeline.push(Line::styled(Tone::Faint, format!("The last event was {age} ago.")));
+    }
+    let errors = [("The switch failed", &cutover.failure), ("Retrying", &report.error)];
+    let errors = errors
+        .into_iter()
+        .filter_map(|(title, error)| Some(render_error(title, error.as_ref()?, &cutover.task, screen)));
+    join_blocks([
+        timeline,
+        render_manual_sql(cutover, screen),
+        join_blocks(errors),
+        render_outcome(report, screen),
+    ])
+}
+
+/// Renders the SQL that opens the closed servers, with the condition under which that is safe.
+fn render_manual_sql(cutover: &Cutover, screen: &Screen) -> Vec<Line> {
+    let (old, new) = (side_name(cutover.is_back()), side_name(!cutover.is_back()));
+    let heading = match cutover.stage() {
+        CutoverUndone => return Vec::new(),
+        _ if cutover.has_switched() => {
+            format!("This SQL reopens the {old}. Writes to the {old} would not reach the {new}:")
+        }
+        _ => format!("This SQL reopens the {old} if the cluster is lost before the {new} is opened:"),
+    };
+    let reopening = render_open_sql(&cutover.servers, true, &heading, screen);
+    if !cutover.has_switched() || cutover.pause_ms.is_some() {
+        return reopening;
+    }
+    let heading = format!("This SQL opens the {new} if no worker can:");
+    join_blocks([reopening, render_open_sql(&cutover.servers, false, &heading, screen)])
+}
+
+/// Returns the stage and the side in charge as sentences.
+pub fn summarise(task: &str, cutover: &Cutover) -> String {
+    let stage = match cutover.stage() {
+        CutoverNone => format!("Task {task} has had no cutover."),
+        CutoverSwitched if cutover.is_back() => format!("Task {} has switched back.", cutover.task),
+        CutoverSwitched => format!("Task {} has switched.", cutover.task),
+        CutoverUndone => format!("The switch of task {} was undone.", cutover.task),
+        CutoverFinished => format!("The cutover of task {} is finished.", cutover.task),
+        stage => format!("The cutover of task {} is in stage {}.", cutover.task, stage.label()),
+    };
+    let locks_accounts = cutover.options.as_ref().is_none_or(|o| o.stop_writes() == StopWrites::Accounts);
+    let caveat = match cutover.stage().has_switched() && !locks_accounts {
+        true => " The closing of the old side is unproven, because no account was locked.",
+        false => "",
+    };
+    format!("{stage} {}{caveat}", describe_stage(cutover))
+}
+
+/// Renders the side in charge, the pause, the positions, foreign writes and the next commands.
+pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
+    let Some(cutover) = &report.cutover else { return Vec::new() };
+    let mut lines = paragraph(Tone::Strong, &summarise(&report.task, cutover), screen);
+    if let Some(ms) = cutover.pause_ms {
+        lines.push(Line::plain(format!("Writes were paused for {:.3} s.", ms as f64 / 1000.0)));
+    }
+    lines.extend(cutover.servers.iter().filter_map(|server| {
+        Some(Line::plain(format!("Position of {}: {}", server_name(server), server.position.as_ref()?)))
+    }));
+    if has_way_back(cutover) {
+        lines.push(Line::plain(format!("Reverse replication: {}", cutover.reverse_tasks.join(", "))));
+    }
+    // The user may have named a reverse task, which the commands do not accept.
+    let task = if cutover.task.is_empty() { &report.task } else { &cutover.task };
+    let command =
+        |(purpose, command)| Line::plain(format!("To {purpose}: ")).with_span(Tone::Accent, command);
+    join_blocks([
+        lines,
+        render_foreign_writes(&cutover.foreign_writes, report.now_ms, screen),
+        next_commands(task, cutover).into_iter().map(command).collect(),
+    ])
+}
+
+fn render_foreign_writes(writes: &[ForeignWrite], now_ms: u64, screen: &Screen) -> Vec<Line> {
+    let error = Code::ForeignWrite.error("");
+    let render = |(n, write): (usize, &ForeignWrite)| {
+        let summary = match write.tables.as_slice() {
+            [] => format!("The binlog of the idle side {} could not be checked for writes", write.address),
+            tables => format!("The idle side {} received a write to {}", write.address, tables.join(", ")),
+        };
+        let finding = Finding {
+            severity: Severity::Critical.into(),
+            summary,
+            code: Code::ForeignWrite.number(),
+            since_ms: write.found_at_ms,
+            place: write.position.as_ref().map(ToString::to_string).unwrap_or_default(),
+            advice: if n + 1 == writes.len() { error.workaround.to_string() } else { String::new() },
+            ..Default::default()
+        };
+        render_finding(&finding, now_ms, screen)
+    };
+    writes.iter().enumerate().flat_map(render).collect()
+}
+
+fn has_way_back(cutover: &Cutover) -> bool {
+    matches!(cutover.stage(), CutoverSwitched | CutoverUndone)
+        && cutover.target_in_charge()
+        && cutover.options.as_ref().is_some_and(|options| options.reverse)
+}
+
+fn next_commands(task: &str, cutover: &Cutover) -> Vec<(&'static str, String)> {
+    let options = cutover.options.clone().unwrap_or_default();
+    let same = switch_command(task, &options);
+    // The masters keep the administrators of the previous switch.
+    let opposite =
+        switch_command(task, &CutoverOptions { back: !options.back, admins: Vec::new(), ..options });
+    let finish = ("end the cutover", cutover_command(task, "--finish"));
+    match cutover.stage() {
+        CutoverNone => vec![("see the checklist", cutover_command(task, "--dry-run"))],
+        CutoverPreparing | CutoverClosing | CutoverDraining | CutoverSealing => {
+            vec![("attach", same), ("undo", cutover_command(task, "--undo"))]
+        }
+        CutoverOpening | CutoverReversing => vec![("attach", same)],
+        CutoverUndoing => vec![("attach", cutover_command(task, "--undo"))],
+        CutoverSwitched if cutover.is_back() => vec![("switch to the target again", opposite), finish],
+        CutoverSwitched if has_way_back(cutover) => vec![("switch back", opposite), finish],
+        CutoverSwitched => vec![finish],
+        CutoverUndone => vec![("try again", same)],
+        CutoverFinishing => vec![
+            ("attach", finish.1),
+            ("end it without the databases", cutover_command(task, "--finish --force")),
+        ],
+        CutoverFinished => Vec::new(),
+    }
+}
